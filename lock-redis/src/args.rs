@@ -66,12 +66,12 @@ impl Dispatch {
     const SENT: u8 = 1;
     const WITHDRAWN: u8 = 2;
 
-    /// False if the request was withdrawn, and must not be sent.
+    /// Marks the request as sent. False if it was withdrawn, and must not be sent.
     pub(crate) fn send(&self) -> bool {
         self.0.compare_exchange(Self::OPEN, Self::SENT, SeqCst, SeqCst) != Err(Self::WITHDRAWN)
     }
 
-    /// False if it is too late for that.
+    /// Withdraws the request. False if it was sent already.
     pub(crate) fn withdraw(&self) -> bool {
         self.0.compare_exchange(Self::OPEN, Self::WITHDRAWN, SeqCst, SeqCst) != Err(Self::SENT)
     }
@@ -84,12 +84,14 @@ impl Dispatch {
 
 impl AcquireArgs {
     pub(crate) fn new(request: &AcquireRequest, keyspace: &Keyspace) -> Self {
-        let (mut text, mut first) = (String::with_capacity(160), None);
+        let mut text = String::with_capacity(160);
+        let mut first = None;
         for key in request.keys() {
             keyspace.push_record(&mut text, key);
             first.get_or_insert(text.len());
             text.push('\n');
         }
+
         let ends = [first.unwrap_or_default(), text.len()];
         push_claim(&mut text, request);
         Self { request: request.clone(), text, ends, resumes: None, dispatch: Dispatch::default() }

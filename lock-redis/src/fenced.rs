@@ -67,12 +67,16 @@ impl FencedRedis {
         operation: &'static str,
         value: &[u8],
     ) -> Result<FencedAccess<Option<Vec<u8>>>> {
-        let (whole_name, name) = (checked_name(name)?.to_owned(), shown(name)?);
-        let (token, owner) = (fence.token.to_string(), fence.owner.expose_hex());
+        let whole_name = checked_name(name)?.to_owned();
+        let name = shown(name)?;
+        let token = fence.token.to_string();
+        let owner = fence.owner.expose_hex();
         let shared: &[u8] = if fence.shared { b"s" } else { b"" };
         // A write is sent only once, since a late copy could undo a newer write.
         let resend = if operation == "r" { Resend::UntilTimeout } else { Resend::Never };
-        let (key, value) = (name.clone(), value.to_vec());
+        let key = name.clone();
+        let value = value.to_vec();
+
         let accessing = self.redis.run(|core| async move {
             let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
             let record = &[format!("{}:fenced", core.keyspace.record(&whole_name))];
@@ -82,6 +86,7 @@ impl FencedRedis {
             });
             calling.await
         });
+
         let access = accessing.await.map(|access| access.answer);
         access.map_err(|error| error.with_operation("fenced access").with_key(&name))
     }
@@ -98,6 +103,7 @@ fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
     let shape = redis::from_redis_value_ref::<(u8, Option<Vec<u8>>)>(answer);
     let (code, rest) = shape.map_err(|_other| unexpected_reply(answer))?;
     let newest = || FencingToken::new(std::str::from_utf8(rest.as_deref()?).ok()?.parse().ok()?);
+
     match code {
         0 => {
             let newest = newest().ok_or_else(|| unexpected_reply(answer))?;

@@ -47,11 +47,12 @@ fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
     Box::pin(async move {
         nodes.ensure_all_slots_are_served()?;
         let nodes = nodes.all();
+
         let mut health = Health { round_trip: Duration::ZERO, quarantine: Duration::ZERO };
         for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await)
         {
             health.round_trip = health.round_trip.max(took?);
-            let left = node.registration().map(|it| it.remaining_grace());
+            let left = node.registration().map(|registration| registration.remaining_grace());
             health.quarantine = health.quarantine.max(left.unwrap_or_default());
         }
         Ok(health)

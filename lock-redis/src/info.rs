@@ -16,8 +16,8 @@ pub(crate) struct ServerInfo {
 impl ServerInfo {
     /// What to ask. The last command gives the connection this name.
     pub(crate) fn questions(name: Option<&str>) -> Vec<Cmd> {
-        let sections =
-            ["server", "replication", "memory"].map(|it| redis::cmd("INFO").arg(it).clone());
+        let sections = ["server", "replication", "memory"]
+            .map(|section| redis::cmd("INFO").arg(section).clone());
         let naming = name.map(|name| redis::cmd("CLIENT").arg("SETNAME").arg(name).clone());
         sections.into_iter().chain(naming).collect()
     }
@@ -25,11 +25,11 @@ impl ServerInfo {
     /// Reads the answers to the [`questions`](Self::questions).
     pub(crate) fn read(answers: Vec<RedisResult<Value>>) -> Result<Self> {
         // The last two commands may be refused, but each must be answered.
-        if let Some(Err(error)) =
-            answers.iter().find(|it| it.as_ref().is_err_and(|it| it.code().is_none()))
-        {
+        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+        if let Some(error) = errors.find(|error| error.code().is_none()) {
             return Err(error::connecting(error.clone()));
         }
+
         let mut answers = answers.into_iter().map(|answer| answer.map_err(error::connecting));
         let mut next = || answers.next().unwrap_or_else(|| Err(unlike()));
         let mut info = String::new();
@@ -95,6 +95,7 @@ pub(crate) fn check_server(info: &str) -> Result<bool> {
         Some(valkey) => at_least(valkey, (7, 2), "Valkey")?,
         None => at_least(redis, (6, 2), "Redis")?,
     }
+
     if field(info, "arch_bits") == Some("32") {
         let message = "a 32-bit server can't count microseconds exactly in a script";
         return Err(Error::unsupported(message));

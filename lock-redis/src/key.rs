@@ -20,7 +20,8 @@ const RESERVED: &AsciiSet = &CONTROLS
 
 /// Whether a byte is one of those that most keys consist of. None of them is reserved.
 static USUAL: [bool; 256] = {
-    let (mut usual, mut byte) = ([false; 256], 0_u8);
+    let mut usual = [false; 256];
+    let mut byte = 0_u8;
     while byte.is_ascii() {
         usual[byte as usize] = matches!(byte, b'-'..=b':' | b'A'..=b'Z' | b'_' | b'a'..=b'z');
         byte += 1;
@@ -68,15 +69,19 @@ fn crc16(crc: u16, byte: u8) -> u16 {
 
 /// For each slot, the least number that is in it as a hash tag.
 static TAGS: LazyLock<Vec<usize>> = LazyLock::new(|| {
-    let (mut tags, mut missing, mut crcs) = (vec![usize::MAX; SLOTS], SLOTS, Vec::new());
+    let mut tags = vec![usize::MAX; SLOTS];
+    let mut missing = SLOTS;
+    let mut crcs = Vec::new();
     while missing > 0 {
         let number = crcs.len();
         let without_last_digit = if number < 10 { 0 } else { crcs[number / 10] };
         let crc = crc16(without_last_digit, b"0123456789"[number % 10]);
         crcs.push(crc);
+
         let tag = &mut tags[usize::from(crc) % SLOTS];
         if *tag == usize::MAX {
-            (*tag, missing) = (number, missing - 1);
+            *tag = number;
+            missing = missing - 1;
         }
     }
     tags
@@ -170,6 +175,7 @@ impl Keyspace {
         if self.plain {
             return text.push_str(key);
         }
+
         text.push_str(&self.prefix);
         text.push_str(":{");
         if key.bytes().all(|byte| USUAL[usize::from(byte)]) {
@@ -235,6 +241,7 @@ impl Keyspace {
             let whole = || beside.strip_prefix('{')?.strip_suffix('}');
             return LockKey::new(beside.strip_prefix(':').or_else(whole)?).ok();
         }
+
         let encoded = record.strip_prefix(&self.prefix)?.strip_prefix(":{")?.strip_suffix('}')?;
         let decoded = percent_decode_str(encoded).decode_utf8().ok()?;
         // Each key has one name only: with another percent-encoding it is not Leasehold's.

@@ -76,7 +76,7 @@ impl fmt::Display for QuorumHealth {
 
 /// The servers, in the order given. An error for each that could not be reached yet.
 fn servers(quorum: &QuorumBackend) -> Vec<Result<&RedisBackend>> {
-    let plain = quorum.nodes::<PlainRedis>().into_iter().map(|node| node.map(|it| &it.redis));
+    let plain = quorum.nodes::<PlainRedis>().into_iter().map(|node| node.map(|plain| &plain.redis));
     let nodes = quorum.nodes::<RedisBackend>().into_iter().zip(plain);
     nodes.map(|(records, plain)| records.or_else(|error| plain.map_err(|_| error))).collect()
 }
@@ -85,12 +85,13 @@ impl RedisQuorum for QuorumBackend {
     async fn health(&self) -> Result<QuorumHealth> {
         let each = servers(self).into_iter().map(|server| async move { server?.health().await });
         let nodes = join_all(each).await;
+
         let least = |of: fn(&Health) -> Duration| {
             let mut all: Vec<_> = nodes.iter().flatten().map(of).collect();
             all.sort_unstable();
             all.get(self.needed() - 1).copied()
         };
-        match (least(|it| it.round_trip), least(|it| it.quarantine)) {
+        match (least(|health| health.round_trip), least(|health| health.quarantine)) {
             (Some(round_trip), Some(quarantine)) => {
                 Ok(QuorumHealth { whole: Health { round_trip, quarantine }, nodes })
             }
@@ -112,6 +113,7 @@ fn too_few(needed: usize, nodes: &[Result<Health>]) -> Error {
     for (number, error) in ill.clone() {
         message.push_str(&format!("; node {number}: {error}"));
     }
+
     let error = Error::new(ErrorKind::Unavailable, Effect::None, message);
     match ill.map(|(_, first)| first.clone()).next() {
         Some(first) => error.with_source(first),

@@ -38,6 +38,7 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
             let token = FencingToken::new(now)?;
             return Some(Ok(Some(AcquireReply::Granted { now, token, ttl })));
         };
+
         Some(Ok(Some(match number(parts.first()?)? {
             1 => AcquireReply::Granted {
                 now: number(parts.get(1)?)?,
@@ -123,6 +124,7 @@ fn for_each<T>(answer: &Value, leases: usize, read: fn(u64) -> T) -> Result<(u64
     let Value::Array(parts) = answer else {
         return Err(unexpected_reply(answer));
     };
+
     let failed = |part| text(part).map_or_else(|| unexpected_reply(part), caught);
     let answers =
         parts.iter().skip(1).map(|part| number(part).map(read).ok_or_else(|| failed(part)));
@@ -285,12 +287,14 @@ pub(crate) fn inspected(answer: &Value) -> Result<KeyState> {
             return None;
         };
         let now = number(parts.first()?)?;
+
         let Value::Array(leases) = parts.get(1)? else {
             return None;
         };
         let mut leases =
             leases.iter().map(|lease| lease_info(lease, now)).collect::<Option<Vec<_>>>()?;
         leases.sort_by_key(|lease| lease.token);
+
         let Value::Array(waiters) = parts.get(2)? else {
             return None;
         };
@@ -304,12 +308,14 @@ pub(crate) fn lease_info(lease: &Value, now: u64) -> Option<LeaseInfo> {
     let Value::Array(parts) = lease else {
         return None;
     };
+
     let holder = Holder::decode(text(parts.get(6)?)?);
     if holder.is_foreign() {
         let ends = parts.get(3).and_then(number);
         let left = ends.map(|ends| Duration::from_micros(ends.saturating_sub(now)));
         return Some(LeaseInfo::foreign(holder, left));
     }
+
     let permits = u32::try_from(number(parts.first()?)?).ok()?;
     let limit = u32::try_from(number(parts.get(1)?)?).ok()?;
     let expiry = number(parts.get(3)?)?;

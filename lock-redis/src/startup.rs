@@ -85,7 +85,8 @@ impl Startup {
         )
     }
 
-    /// The same in the background. If it takes too long for a call, it says so, and goes on.
+    /// One attempt to connect in the background. If it takes too long for a call, it reports that
+    /// in `failure`, and goes on.
     async fn attempt(&self, failure: &watch::Sender<Option<Error>>) -> Result<Arc<Queue>> {
         let dialer = Dialer::new(&self.config)?;
         let allowance = async {
@@ -97,12 +98,14 @@ impl Startup {
                 })
                 .await;
             dialer.first_contact.wait_while_prompt(runtime.now() + PROMPT_ALLOWANCE).await;
+
             let message = "not connected yet: the server is slow or silent, and connecting goes on";
             let error = connecting_to(&self.config.server.addresses()?, unavailable(message));
             failure
                 .send_if_modified(|failure| failure.is_none() && failure.replace(error).is_none());
             pending().await
         };
+
         // A call that waits for this attempt has a deadline of its own.
         let outlasts_quarantine = false;
         select(self.connect_by(&dialer, outlasts_quarantine), pin!(allowance))
@@ -133,12 +136,13 @@ impl Startup {
                 max_transit,
                 runtime: config.runtime.clone(),
             });
+
             if config.quarantine().is_some() {
                 // A server that has just restarted is in quarantine, mostly for two seconds, and
                 // would refuse the first lock.
                 let connected = core.runtime.now();
                 for registration in
-                    core.nodes.reached().await.iter().filter_map(|it| it.registration())
+                    core.nodes.reached().await.iter().filter_map(|node| node.registration())
                 {
                     registration.wait_for_short_grace(connected + SHORT_QUARANTINE).await;
                     if outlasts_quarantine {
@@ -146,6 +150,7 @@ impl Startup {
                     }
                 }
             }
+
             let queue = self.connected.get_or_init(|| Queue::new(core));
             if self.process.is_watched() {
                 queue.listen_for_revocations();
@@ -177,26 +182,30 @@ impl Startup {
     /// Waits for the connection: during the allowance of the first attempt, and after that until
     /// `until`, or for one `response_timeout` if that is `None`. A refusal is returned at once.
     pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
-        let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
+        let runtime = &self.config.runtime;
+        let mut failure = self.keep_trying();
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout.get());
+
         // Both waits also end with the task.
         failure.wait_for(Option::is_some).await.ok();
         let refused =
-            |failure: &Option<Error>| failure.as_ref().is_some_and(|it| !it.is_retryable());
+            |failure: &Option<Error>| failure.as_ref().is_some_and(|error| !error.is_retryable());
         let waiting = failure.wait_for(refused);
         timeout_at(runtime.clock(), until, waiting).await;
+
         self.connected().ok_or_else(|| {
             let error = failure.borrow().clone().unwrap_or_else(|| {
                 let message = "not connected yet, and no executor runs the task that connects";
                 Error::new(ErrorKind::Unavailable, Effect::None, message)
             });
-            // Whatever the attempt has sent, the caller's operation was not.
+            // Whatever the attempt has sent, the caller's operation was not sent.
             error.with_effect(Effect::None)
         })
     }
 }
 
-/// The last clone of a backend is gone, as when the last locker is dropped at the end of `main`.
+/// Signs off when the last clone of a backend is gone, as when the last locker is dropped at the
+/// end of `main`.
 impl Drop for Startup {
     fn drop(&mut self) {
         if let Some(signing_off) = self.connected().and_then(|queue| ops::sign_off(&queue.core)) {
@@ -208,7 +217,8 @@ impl Drop for Startup {
 /// Tries until it is connected or the backend is dropped. It goes on after a refusal too, since
 /// somebody may correct the server.
 async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<Error>>) {
-    let (mut failed, mut causes) = (0, Vec::new());
+    let mut failed = 0;
+    let mut causes = Vec::new();
     while let Some(startup) = startup.upgrade() {
         let Err(error) = startup.attempt(&failure).await else {
             if !causes.is_empty() {
@@ -216,6 +226,7 @@ async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<E
             }
             return;
         };
+
         observe::backend::reconnected(observe::backend::Link::Commands, false);
         let cause = error.to_string();
         if causes.len() < CAUSES && !causes.contains(&cause) {
@@ -224,6 +235,7 @@ async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<E
             observe::warn!(error, "not connected to the server yet, trying again");
         }
         failure.send_replace(Some(error));
+
         let runtime = &startup.config.runtime;
         let sleep = runtime.sleep(PAUSES.delay(failed, runtime.entropy()));
         drop(startup);

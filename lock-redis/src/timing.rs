@@ -14,8 +14,8 @@ pub(crate) const BEAT: Duration = Duration::from_secs(3);
 /// and an entry that the server loses in a crash.
 pub(crate) const REGISTERED_LONGER: Duration = Duration::from_secs(5);
 
-/// The first second of an epoch, in which no lease is extended. The waits for absent processes and
-/// for old primaries count from its end.
+/// The renewal pause: the first second of an epoch, in which no lease is extended. The waits for
+/// absent processes and for old primaries count from its end.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
 
 /// How long a new epoch stays closed at least. A holder that reaches its server is back by then,
@@ -69,6 +69,6 @@ const _: () = {
         beat < REGISTERED_LONGER.as_millis(),
         "an entry must outlast a lease since its heartbeat"
     );
-    assert!(beat <= CONFIRMED_FOR.as_millis(), "a process must find a new primary in its grace");
+    assert!(beat <= CONFIRMED_FOR.as_millis(), "a new primary must be found within its quarantine");
     assert!(beat < DOUBT.as_millis(), "a process that is in contact must give up nothing");
 };

@@ -75,11 +75,13 @@ impl RedisBackend {
         Self::connecting(config).await
     }
 
-    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
+    /// Boxes the work of connecting, so that it is compiled here and not in each crate that awaits
+    /// it.
     fn connecting(config: RedisConfig) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let startup = Startup::new(config)?;
             startup.config.runtime.ready()?;
+
             let connecting = Arc::clone(&startup);
             startup.config.runtime.run(async move { connecting.connect().await }).await?;
             Ok(Self { startup })
@@ -155,6 +157,7 @@ impl fmt::Debug for RedisBackend {
         let Some(queue) = self.startup.connected() else {
             return backend.field("connected", &false).finish_non_exhaustive();
         };
+
         let Core { nodes, keyspace, .. } = &*queue.core;
         match &*nodes.all() {
             [one] => backend.field("server", &one.connector().address().to_string()),

@@ -57,6 +57,7 @@ impl LockBackend for RedisBackend {
             // In a box, this does not make the future of every acquire larger.
             return poll_acquire(self, request, deadline).boxed().await;
         }
+
         let queue =
             self.connected(Some(deadline)).await.map_err(about("acquire", request.key()))?;
         queue.acquire(request, deadline).await.map_err(about("acquire", request.key()))
@@ -97,11 +98,13 @@ impl LockBackend for RedisBackend {
                 Capability::Batch,
                 Capability::Downgrade,
             ]);
+
         // The keys of a Cluster are on different servers. If that turns out only later, such a
         // request is refused, and the locker takes the keys in turn.
         if !self.startup.connected().is_some_and(|queue| queue.core.nodes.is_cluster()) {
             capabilities = capabilities.with(Capability::SeveralKeys);
         }
+
         match self.startup.config.longest_ttl().and_then(|longest| Ttl::new(longest).ok()) {
             Some(longest) => capabilities.with_longest_ttl(longest),
             None => capabilities,
@@ -125,7 +128,7 @@ impl LockBackend for RedisBackend {
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
-        self.health().await.map(|it| HealthReport::new(it.round_trip, it.quarantine))
+        self.health().await.map(|health| HealthReport::new(health.round_trip, health.quarantine))
     }
 
     fn fence_name(&self, key: &LockKey) -> String {
@@ -140,7 +143,9 @@ impl LockBackend for RedisBackend {
 
     /// Removes this process from each server's registry.
     async fn sign_off(&self) {
-        if let Some(signing_off) = self.startup.connected().and_then(|it| ops::sign_off(&it.core)) {
+        if let Some(signing_off) =
+            self.startup.connected().and_then(|queue| ops::sign_off(&queue.core))
+        {
             self.runtime().run(signing_off).await;
         }
     }

@@ -28,6 +28,7 @@ impl AddressMap {
     /// leases are still renewed.
     pub(crate) async fn translate(&self, named: Vec<(String, u16)>) -> Result<Vec<(String, u16)>> {
         let Some(map) = self.0.clone() else { return Ok(named) };
+
         let translating = tokio::task::spawn_blocking(move || {
             // A Cluster names a server once for each of its ranges of slots.
             let mut known = HashMap::new();
@@ -36,6 +37,7 @@ impl AddressMap {
             });
             each.collect()
         });
+
         #[expect(clippy::disallowed_methods, reason = "another thread works in real time")]
         match tokio::time::timeout(TIMEOUT, translating).await {
             Ok(Ok(translated)) => Ok(translated),

@@ -66,7 +66,7 @@ impl Certificates {
         *self == Self::default()
     }
 
-    /// Checks them, for a url with TLS or without.
+    /// Checks the certificates, for a url with TLS or without.
     pub(super) fn check(&self, is_tls: bool) -> Result<()> {
         if is_tls {
             let loaded = self.load()?;
@@ -85,8 +85,9 @@ impl Certificates {
 
     /// The same with the content of each file in place of its path.
     pub(crate) fn load(&self) -> Result<Self> {
-        let load =
-            |field, given: &Option<Vec<u8>>| given.as_deref().map(|it| pem(field, it)).transpose();
+        let load = |field, given: &Option<Vec<u8>>| {
+            given.as_deref().map(|given| pem(field, given)).transpose()
+        };
         Ok(Self {
             root: load(ROOT, &self.root)?,
             client: load(CERTIFICATE, &self.client)?,
@@ -100,6 +101,7 @@ impl Certificates {
         let (roots, given) = self.roots()?.unwrap_or_else(|| (default_roots(), Vec::new()));
         let verifier = Verifier::new(roots, given, &provider);
         let identity = self.identity(&provider)?;
+
         let builder =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let unfit = |error| {
@@ -109,6 +111,7 @@ impl Certificates {
             .map_err(unfit)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
+
         Ok(match identity {
             Some(identity) => {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
@@ -119,7 +122,8 @@ impl Certificates {
 
     fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>> {
         let Some(pem) = &self.root else { return Ok(None) };
-        let (given, mut roots) = (certificates(ROOT, pem)?, RootCertStore::empty());
+        let given = certificates(ROOT, pem)?;
+        let mut roots = RootCertStore::empty();
         for certificate in &given {
             roots
                 .add(certificate.clone())
@@ -136,6 +140,7 @@ impl Certificates {
             (None, Some(_)) => return Err(refuse(CERTIFICATE, "set together with `client_key`")),
             (None, None) => return Ok(None),
         };
+
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_may_show_the_key| {
             refuse(
                 KEY,
@@ -146,6 +151,7 @@ impl Certificates {
             refuse(KEY, "an RSA key of at least 2048 bits, or an ECDSA or Ed25519 key")
                 .with_source(error)
         })?;
+
         let identity = CertifiedKey::new(chain, key);
         // The server judges the rest: it accepts X.509 version 1, which rustls can't read.
         if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
@@ -184,6 +190,7 @@ fn pem(field: &'static str, given: &[u8]) -> Result<Vec<u8>> {
             Error::invalid(field, if is_path { given } else { "…" }, bound)
         })?
     };
+
     // In a variable the line ends may be written out, and in a file the lines may be indented.
     let text = String::from_utf8_lossy(&read).replace("\\r", "").replace("\\n", "\n");
     Ok(text.lines().map(setting::trim).collect::<Vec<_>>().join("\n").into_bytes())

@@ -84,7 +84,8 @@ impl RedisConfig {
     /// User and password for the Sentinels. Without them, Sentinels that ask for a login get that
     /// of the server. In a file and in variables, they are `sentinel_user` and `sentinel_password`.
     pub fn sentinel_login(mut self, login: Credentials) -> Self {
-        (self.sentinel_user, self.sentinel_password) = (Some(login.user), Some(login.password));
+        self.sentinel_user = Some(login.user);
+        self.sentinel_password = Some(login.password);
         self
     }
 
@@ -94,9 +95,9 @@ impl RedisConfig {
             (Some(_), None) => {
                 Err(Error::invalid("sentinel_password", "", "set together with `sentinel_user`"))
             }
-            (user, password) => {
-                Ok(password.as_ref().map(|it| Credentials::new(user.unwrap_or("default"), it)))
-            }
+            (user, password) => Ok(password
+                .as_ref()
+                .map(|password| Credentials::new(user.unwrap_or("default"), password))),
         }
     }
 }
@@ -121,7 +122,8 @@ impl Provider {
 
     /// Calls the function on a thread of its own: if it blocks, leases are still renewed.
     pub(crate) async fn ask(&self) -> Result<Credentials> {
-        let (provide, (mut sender, given)) = (Arc::clone(&self.0), oneshot::channel());
+        let provide = Arc::clone(&self.0);
+        let (mut sender, given) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
             let given = Handle::current().block_on(async {
                 match select(provide(), pin!(sender.closed())).await {
@@ -131,6 +133,7 @@ impl Provider {
             });
             let _nobody_waits = given.map(|given| sender.send(given));
         });
+
         given.await.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
             let message = "the provider of credentials failed";
             Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)

@@ -55,6 +55,7 @@ impl Given {
                 *field = given;
             }
         }
+
         set(&mut config.server, self.url.map(ServerSource::Url));
         set(&mut config.sentinel_user, self.sentinel_user.map(Some));
         set(&mut config.sentinel_password, self.sentinel_password.map(Some));
@@ -72,6 +73,7 @@ impl Given {
         set(&mut config.full_quarantine, self.full_quarantine);
         set(&mut config.quarantine_margin, self.quarantine_margin);
         set(&mut config.unsafe_settings, self.unsafe_settings);
+
         #[cfg(feature = "tls")]
         {
             let pem = |given: Option<String>| given.map(|pem| Some(pem.into_bytes()));
@@ -85,11 +87,12 @@ impl Given {
     fn from_variables(lookup: &impl Fn(&str) -> Option<String>) -> Result<Self> {
         // Quotes and spaces may belong to a password.
         let password = lookup("SENTINEL_PASSWORD");
-        let password = password.map(|it| it.trim_end_matches(['\r', '\n']).to_owned());
+        let password = password.map(|password| password.trim_end_matches(['\r', '\n']).to_owned());
+
         Ok(Self {
             url: read("url", lookup)?,
             sentinel_user: read("sentinel_user", lookup)?,
-            sentinel_password: password.filter(|it| !it.is_empty()),
+            sentinel_password: password.filter(|password| !password.is_empty()),
             client_name: read("client_name", lookup)?,
             prefix: read("prefix", lookup)?,
             lanes: read("lanes", lookup)?,

@@ -45,6 +45,7 @@ impl Endpoints {
                 "a url on one line, with nothing on other lines",
             ));
         }
+
         let (scheme, rest) = given.split_at(given.find("://").unwrap_or(0));
         let url = scheme.to_ascii_lowercase() + rest;
         let read = match url.split_once("+sentinel://") {
@@ -54,6 +55,7 @@ impl Endpoints {
         let read = read.map_err(|error| {
             pasting_mistake(given).map_or(error, |bound| Error::invalid("url", "…", bound))
         })?;
+
         url_options::check(
             url.split_once(['?', '#']).map_or("", |(_, options)| options),
             &read.info,
@@ -76,11 +78,13 @@ impl Endpoints {
         if !matches!(scheme, "redis" | "rediss" | "valkey" | "valkeys") {
             return Err(refused());
         }
+
         let (hosts, path) = rest.split_once('/').ok_or_else(refused)?;
         let (path, options) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
         let (name, database) = path.split_once('/').unwrap_or((path, ""));
         let (login, hosts) =
             hosts.rsplit_once('@').map_or(("", hosts), |(login, rest)| (login, rest));
+
         let with_port = |host: &str| {
             let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
             if has_port { host.to_owned() } else { format!("{host}:{SENTINEL_PORT}") }
@@ -91,6 +95,7 @@ impl Endpoints {
             "{scheme}://{login}{at}{}/{database}{options}",
             hosts.join(",")
         ))?;
+
         let name = percent_decode_str(name).decode_utf8().map_err(|_no_text| refused())?;
         if name.is_empty()
             || name.contains(['?', '#', '"', '\n'])
@@ -108,6 +113,7 @@ impl Endpoints {
         let (authority, path) = rest.split_at(end);
         let start = authority.rfind('@').map_or(0, |at| at + 1);
         let (login, hosts) = authority.split_at(start);
+
         let is_socket = scheme.ends_with("unix");
         if is_socket && !login.is_empty() {
             let bound =
@@ -117,10 +123,12 @@ impl Endpoints {
         if hosts.contains('=') || login.to_ascii_lowercase().contains(",password=") {
             return Err(Error::invalid("url", shown(scheme), BEHIND_HOSTS));
         }
+
         if is_socket || !hosts.contains(',') {
             let info = parse(url)?;
             return Ok(Self { hosts: vec![info.addr().clone()], info, primary: None });
         }
+
         let each = hosts.split(',').map(|host| parse(&format!("{scheme}://{login}{host}{path}")));
         let infos = each.collect::<Result<Vec<_>>>()?;
         let hosts = infos.iter().map(|info| info.addr().clone()).collect();
@@ -146,6 +154,7 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
             return Err(Error::invalid("url", shown(scheme), bound));
         }
     }
+
     // The `redis` crate reads `rediss://` only with a TLS of its own, which is not used.
     let is_tls = matches!(scheme, "rediss" | "valkeys");
     let plain = if is_tls { url.replacen(scheme, "redis", 1) } else { url.to_owned() };
@@ -154,6 +163,7 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
         let why = why.split(" - ").next().unwrap_or_default();
         refused(&format!("a Redis url ({why})"))
     })?;
+
     Ok(match info.addr().clone() {
         ConnectionAddr::Tcp(host, port) if is_tls => {
             info.set_addr(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None })

@@ -32,6 +32,7 @@ impl Decides {
         let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
         let is_login =
             has(&["user", "login", "pass", "pwd", "auth", "credential", "token", "secret"]);
+
         Some(match &*name {
             _ if has(&["timeout"]) => return None,
             "db" | "dbindex" | "dbnum" | "dbnumber" | "defaultdb" | "select" => Self::Database,
@@ -50,7 +51,8 @@ impl Decides {
 
     /// Whether the connection is made as this value says.
     fn is_obeyed(self, value: &str, info: &ConnectionInfo) -> bool {
-        let (settings, switch) = (info.redis_settings(), setting::parse::<bool>(value).ok());
+        let settings = info.redis_settings();
+        let switch = setting::parse::<bool>(value).ok();
         let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
         match self {
             Self::Database => value.parse() == Ok(settings.db()),
@@ -69,7 +71,8 @@ impl Decides {
     /// What to write instead.
     fn remedy(self, value: &str, info: &ConnectionInfo) -> String {
         let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
-        let number = value.parse::<u16>().map_or_else(|_| "NUMBER".to_owned(), |it| it.to_string());
+        let number =
+            value.parse::<u16>().map_or_else(|_| "NUMBER".to_owned(), |number| number.to_string());
         match self {
             Self::Database if is_socket => return format!("name the database once, as `?db={number}`"),
             Self::Database => return format!("end the path of the url with the database, as `/{number}`"),
@@ -94,13 +97,15 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
         |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
     let passes = |option: &str| {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let (name, value) = (decode(name), decode(value));
+        let name = decode(name);
+        let value = decode(value);
         match Decides::of(&name) {
             Some(decides) if decides.is_obeyed(&value, info) => Ok(true),
             Some(decides) => Err(refused(&name, &decides.remedy(&value, info))),
             None => Ok(false),
         }
     };
+
     for option in options.split(['&', '#']) {
         // Some clients have other separators, which a password that is in use may contain.
         if !passes(option)? {

@@ -31,6 +31,7 @@ impl RedisConfig {
             let bound = format!("1 to {MAX_LANES}");
             return Err(Error::invalid("lanes", self.lanes, bound));
         }
+
         let milli = Duration::from_millis(1);
         let minute = Duration::from_secs(60);
         within("response_timeout", self.response_timeout.get(), milli, minute)?;
@@ -48,6 +49,7 @@ impl RedisConfig {
             MIN_RETENTION,
             Ttl::MAX.get(),
         )?;
+
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
         self.sentinel_credentials()?;
         let endpoints = self.server.endpoints();

@@ -42,7 +42,8 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(shown)?, self.algorithms.all);
+        let parsed = ParsedCertificate::try_from(shown)?;
+        let algorithms = self.algorithms.all;
         let chain = verify_server_cert_signed_by_trust_anchor(
             &parsed,
             &self.roots,
@@ -50,6 +51,7 @@ impl ServerCertVerifier for Verifier {
             now,
             algorithms,
         );
+
         if self.given.iter().any(|given| given == shown) {
             // The dates are checked before anything else, so no other error hides theirs.
             chain.or_else(|error| if is_about_dates(&error) { Err(error) } else { Ok(()) })?;

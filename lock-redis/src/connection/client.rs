@@ -47,6 +47,7 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
     let interval = (user_timeout / 3).max(Duration::from_secs(1));
     let probes = TcpKeepalive::new().with_time(user_timeout).with_interval(interval);
     let tcp = TcpSettings::default().set_nodelay(true).set_keepalive(probes);
+
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     let tcp = tcp.set_user_timeout(user_timeout);
     #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
@@ -105,6 +106,7 @@ impl Transport {
             let drives_itself = ready(()).boxed();
             return Ok((connection, drives_itself));
         };
+
         let (connection, driver) =
             MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
         Ok((connection, driver.boxed()))
@@ -143,13 +145,13 @@ impl Transport {
         }
     }
 
-    /// `None` if only the `redis` crate can open it.
+    /// Opens a stream to the server. `None` if only the `redis` crate can open it.
     async fn open(&self, info: &ConnectionInfo) -> io::Result<Option<Stream>> {
         let settings = info.tcp_settings();
         Ok(Some(match (info.addr(), self) {
             (ConnectionAddr::Tcp(host, port), Self { machine: Some(machine), .. }) => {
-                let (idle, unacknowledged) =
-                    (self.user_timeout.get(), self.unacknowledged(Duration::ZERO));
+                let idle = self.user_timeout.get();
+                let unacknowledged = self.unacknowledged(Duration::ZERO);
                 Stream::new(machine.connect(host, *port, idle, unacknowledged).await?, false)
             }
             (ConnectionAddr::Tcp(host, port), _) => {
@@ -180,12 +182,14 @@ impl Transport {
         let addresses = lookup_host((host, port)).await?;
         let clock = SystemClock::new();
         let began = clock.now();
+
         let attempts: Vec<_> =
             addresses.map(|address| TcpStream::connect(address).boxed()).collect();
         if attempts.is_empty() {
             return Err(io::Error::other("the host has no address"));
         }
         let (stream, _slower) = select_ok(attempts).await?;
+
         stream.set_nodelay(settings.nodelay())?;
         let socket = SockRef::from(&stream);
         settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;

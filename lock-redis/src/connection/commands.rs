@@ -63,7 +63,8 @@ impl Commands {
         response_timeout: Timeout,
         runtime: &Runtime,
     ) -> Self {
-        let (patience, runtime) = (Patience::new(response_timeout), runtime.clone());
+        let patience = Patience::new(response_timeout);
+        let runtime = runtime.clone();
         Self(Arc::new(Inner { connection, patience, runtime }))
     }
 
@@ -83,6 +84,7 @@ impl Commands {
         let answer = pin!(self.ask_patiently(command));
         let answer = patience.wait(runtime.clock(), answer, is_given_up).await;
         let answer = answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
+
         if matches!(&answer, Err(error) if error.code().is_none()) {
             patience.note_broken();
         }
@@ -127,7 +129,7 @@ impl Commands {
     /// As [`ask`](Self::ask), for however long it takes.
     pub(super) async fn ask_patiently(&self, command: &Cmd) -> RedisResult<Value> {
         let mut connection = self.0.connection.clone();
-        // If tokio's budget held it back, a later command could overtake it.
+        // If tokio's budget held this command back, a later one could overtake it.
         unconstrained(connection.send_packed_command(command)).await?.extract_error()
     }
 
@@ -136,7 +138,7 @@ impl Commands {
     pub(super) fn server_info(&self, name: Option<&str>) -> BoxFuture<'_, Result<ServerInfo>> {
         let questions = ServerInfo::questions(name);
         Box::pin(async move {
-            ServerInfo::read(join_all(questions.iter().map(|it| self.ask(it))).await)
+            ServerInfo::read(join_all(questions.iter().map(|question| self.ask(question))).await)
         })
     }
 
@@ -148,11 +150,13 @@ impl Commands {
         self.for_each("UNSUBSCRIBE", channels).await
     }
 
-    /// A command for several channels has an answer for each of them. Before version 1.8, the
-    /// `redis` crate takes the further ones for the answers to later commands.
+    /// Sends one command for each channel. A command for several channels has several answers, and
+    /// before version 1.8 the `redis` crate takes the further ones for the answers to later
+    /// commands.
     async fn for_each(&self, command: &str, channels: &[String]) -> RedisResult<()> {
-        let all: Vec<_> = channels.iter().map(|it| redis::cmd(command).arg(it).clone()).collect();
-        try_join_all(all.iter().map(|it| self.ask(it))).await.map(drop)
+        let all: Vec<_> =
+            channels.iter().map(|channel| redis::cmd(command).arg(channel).clone()).collect();
+        try_join_all(all.iter().map(|command| self.ask(command))).await.map(drop)
     }
 }
 
@@ -179,7 +183,8 @@ mod tests {
     };
 
     async fn connect(server: &RedisServer) -> (Socket, Messages) {
-        let (url, (sender, messages)) = (server.tcp_url(), mpsc::unbounded_channel());
+        let url = server.tcp_url();
+        let (sender, messages) = mpsc::unbounded_channel();
         let info = url.as_str().into_connection_info().unwrap();
         let config = RedisConfig::new(url).response_timeout(Duration::from_secs(20));
         let dialer = Dialer::new(&config.runtime(Runtime::tokio())).unwrap();
@@ -190,9 +195,10 @@ mod tests {
     async fn commands_keep_the_order_of_their_first_polls_and_their_bytes() {
         let server = RedisServer::start();
         let (socket, _messages) = connect(&server).await;
-        let text = |it: usize| [b"\xff\r\n".repeat(it % 50), it.to_string().into()].concat();
+        let text =
+            |number: usize| [b"\xff\r\n".repeat(number % 50), number.to_string().into()].concat();
         let swaps: Vec<_> =
-            (0..3_000).map(|it| cmd("GETSET").arg("k").arg(text(it)).clone()).collect();
+            (0..3_000).map(|number| cmd("GETSET").arg("k").arg(text(number)).clone()).collect();
         let mut asking = Vec::new();
         for swap in &swaps {
             let mut answer = Box::pin(futures::future::maybe_done(socket.commands.ask(swap)));
@@ -216,7 +222,7 @@ mod tests {
         server.pause();
         let sets = [("long", vec![0; 32 << 20]), ("k", b"late".to_vec())];
         let sets = sets.map(|(key, value)| cmd("SET").arg(key).arg(value).clone());
-        let [mut long, mut given_up] = sets.each_ref().map(|it| Box::pin(commands.ask(it)));
+        let [mut long, mut given_up] = sets.each_ref().map(|set| Box::pin(commands.ask(set)));
         assert!(poll!(&mut long).is_pending() && poll!(&mut given_up).is_pending());
         yield_now().await;
         drop(given_up);
@@ -231,9 +237,11 @@ mod tests {
         let server = RedisServer::start();
         server.command(&["ACL", "SETUSER", "default", "resetchannels", "&a", "&b"]);
         let (socket, mut messages) = connect(&server).await;
-        let (allowed, denied) = (["a", "b"].map(String::from), ["c".to_owned()]);
+        let allowed = ["a", "b"].map(String::from);
+        let denied = ["c".to_owned()];
         let answers =
-            join_all([&allowed[..], &denied].map(|it| socket.commands.subscribe(it))).await;
+            join_all([&allowed[..], &denied].map(|channels| socket.commands.subscribe(channels)))
+                .await;
         assert!(answers[0].is_ok() && answers[1].is_err(), "{answers:?}");
         server.command(&["PUBLISH", "b", "text"]);
         assert_eq!(messages.recv().await.unwrap().get_payload_bytes(), b"text");
@@ -244,7 +252,7 @@ mod tests {
         let server = RedisServer::start();
         let (socket, mut messages) = connect(&server).await;
         let last = [cmd("QUIT"), cmd("PING")];
-        let answers = join_all(last.iter().map(|it| socket.commands.ask(it))).await;
+        let answers = join_all(last.iter().map(|command| socket.commands.ask(command))).await;
         assert!(answers[0].is_ok(), "{answers:?}");
         assert!(answers[1].as_ref().unwrap_err().is_connection_dropped(), "{answers:?}");
         assert!(messages.recv().await.is_none());

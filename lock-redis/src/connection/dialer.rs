@@ -68,7 +68,8 @@ pub(crate) struct Dialer {
     pub(crate) outwaits_stalls: bool,
     pub(crate) connection_timeout: Timeout,
     pub(crate) runtime: Runtime,
-    /// The same, for the wait for an answer: a server does not follow a virtual clock.
+    /// The runtime with a real clock, for the wait for an answer: a server does not follow a
+    /// virtual clock.
     pub(crate) real_time: Runtime,
     pub(crate) first_contact: FirstContact,
     me: Weak<Self>,
@@ -82,6 +83,7 @@ impl Dialer {
         let info = info.set_redis_settings(settings);
         let transport = Transport::new(config)?;
         let sentinel_login = config.sentinel_credentials()?;
+
         Ok(Arc::new_cyclic(|me| Self {
             info,
             transport,
@@ -157,11 +159,14 @@ impl Dialer {
                 }
                 connected => connected?,
             };
+
             socket.commands.ask(command).await.map_err(error::command)?;
             self.note_first_answer(&socket);
             socket.commands.patience().note_established();
             Ok(socket)
         };
+
+        // Begin with the login that was accepted last, and try the other one if it is refused.
         let shares = self.sentinels_share_login.load(Ordering::Relaxed);
         let mut answer = ask(shares).await;
         if self.sentinel_login.is_none() && answer.as_ref().is_err_and(error::refuses_login) {
@@ -170,6 +175,7 @@ impl Dialer {
                 self.sentinels_share_login.store(!shares, Ordering::Relaxed);
             }
         }
+
         answer.map_err(|error| {
             if !error::refuses_login(&error) {
                 return error;
@@ -197,8 +203,9 @@ impl Dialer {
                     self.sentinel_login(shares).await?.set_protocol(protocol)
                 }
             });
+
             let (closed, pushes) = Closed::new(messages);
-            // This and `Commands` have timeouts of their own.
+            // The crate's timeouts are off, since this function and `Commands` have their own.
             let mut config = AsyncConnectionConfig::new()
                 .set_connection_timeout(None)
                 .set_response_timeout(None)
@@ -207,12 +214,14 @@ impl Dialer {
                 config = config.set_push_sender(pushes);
             }
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
+
             let connecting = async {
                 let began = self.real_time.now();
                 let (connection, driver) = self.transport.connect(info, config).await?;
                 let commands = Commands::new(connection, self.response_timeout, &self.real_time);
                 // Connecting has taken two round trips or more.
                 commands.patience().note_latency(self.real_time.now().since(began) / 2);
+
                 let death = self.until_dead(commands.clone(), at.clone(), peer);
                 let socket = Socket::new(commands, closed, driver, death, &self.runtime);
                 for command in &rest {
@@ -220,6 +229,7 @@ impl Dialer {
                 }
                 Ok(socket)
             };
+
             let connecting = pin!(connecting);
             let connecting = self.first_contact.follow(connecting);
             let connected = self.connection_timeout.connect(self.runtime.clock(), connecting);
@@ -259,6 +269,7 @@ impl Dialer {
     async fn server_login(&self) -> Result<RedisConnectionInfo> {
         let given = self.info.redis_settings().clone();
         let Some(provider) = &self.credentials else { return Ok(given) };
+
         let until = self.runtime.now() + self.connection_timeout.get();
         let credentials = timeout_at(self.runtime.clock(), until, provider.ask()).await;
         let credentials = credentials.unwrap_or_else(|| {
@@ -272,6 +283,7 @@ impl Dialer {
         if shares {
             return Ok(self.server_login().await?.set_db(0));
         }
+
         let settings = RedisConnectionInfo::default();
         Ok(match &self.sentinel_login {
             Some(login) => login.put_into(settings),

@@ -26,9 +26,10 @@ pub(crate) struct Epoch {
 }
 
 impl Epoch {
-    /// It counts as closed until a heartbeat says otherwise.
+    /// A new epoch, which counts as closed until a heartbeat says otherwise.
     pub(crate) fn new(number: u64, id: &str) -> Self {
-        let (head, name) = ([HEAD, id].concat(), Mutex::default());
+        let head = [HEAD, id].concat();
+        let name = Mutex::default();
         Self { number, head, closed: AtomicU64::new(1), is_over: AtomicBool::new(false), name }
     }
 

@@ -93,7 +93,7 @@ impl Connection {
         &self.0.runtime
     }
 
-    /// For how promptly the server answers.
+    /// The commands of the socket, which know how promptly the server answers.
     pub(crate) fn commands(&self) -> &Commands {
         &self.0.socket.commands
     }
@@ -126,6 +126,7 @@ impl Connection {
         if !quarantine.is_empty() || !epoch.is_tracked() {
             return quarantine;
         }
+
         let postpone = |due| (due <= now.as_nanos()).then(|| (now + LOOK_AGAIN).as_nanos());
         let looks = self.0.next_look.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
         if looks.is_ok() { "v".to_owned() } else { quarantine }
@@ -174,6 +175,7 @@ impl Connection {
         let Some(keyspace) = self.0.declared.as_ref().filter(|_| op.takes_records()) else {
             return self.call(op, keys, args);
         };
+
         // In a Cluster, a script declares further names of its key. A server that is migrating the
         // slot refuses the script as a whole if one of them is missing there.
         let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
@@ -190,28 +192,35 @@ impl Connection {
         let Some(keyspace) = self.0.declared.as_ref().filter(|_| records.len() > 1) else {
             return self.run(op, records, &[]).await;
         };
+
         let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
         let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
         until_known(|| self.call(op, &[""; 0], &names)).await
     }
 
+    /// Calls a script by its digest, or with its text if the server has lacked it.
     fn call(
         &self,
         op: Op,
         keys: &[impl AsRef<str>],
         args: &[&[u8]],
     ) -> BoxFuture<'_, Result<Value>> {
-        let (script, uploads) = (self.0.scripts.get(op), &self.0.uploads[op as usize]);
-        let sizes = keys.iter().map(|key| key.as_ref().len()).chain(args.iter().map(|it| it.len()));
+        let script = self.0.scripts.get(op);
+        let uploads = &self.0.uploads[op as usize];
+
+        let sizes =
+            keys.iter().map(|key| key.as_ref().len()).chain(args.iter().map(|arg| arg.len()));
         let mut call = Cmd::with_capacity(3 + keys.len() + args.len(), 64 + sizes.sum::<usize>());
         call.arg("EVALSHA").arg(script.sha()).arg(keys.len());
         keys.iter().for_each(|key| call.write_arg(key.as_ref().as_bytes()));
         args.iter().for_each(|arg| call.write_arg(arg));
+
         Box::pin(async move {
             let upload = uploads.next_call();
             if upload.brings_text {
                 call = with_text(&call, script.source());
             }
+
             let error = match self.send(&call).await {
                 Ok(answer) => {
                     uploads.has_run.store(true, Ordering::Relaxed);
@@ -219,9 +228,11 @@ impl Connection {
                 }
                 Err(error) => error,
             };
+
             if error.kind() != redis::ErrorKind::Server(ServerErrorKind::NoScript) {
                 return Err(self.failed(error));
             }
+            // A server that lacks one script may have forgotten all of them.
             uploads.was_refused(upload);
             self.0.uploads.iter().for_each(|any| any.has_run.store(false, Ordering::Relaxed));
             Err(error::no_script())
@@ -254,7 +265,9 @@ impl Connection {
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
-        let (is_dead, error) = (error.is_io_error(), error::command(error));
+
+        let is_dead = error.is_io_error();
+        let error = error::command(error);
         match error.code() {
             // The server is now a replica, or a proxy has connected to it again without our login.
             Some("READONLY" | "NOAUTH") => {
@@ -269,6 +282,7 @@ impl Connection {
             _ if is_dead => self.abandon(),
             _ => {}
         }
+
         // The server may have changed, so the next script checks its epoch.
         self.0.next_look.store(0, Ordering::Relaxed);
         error

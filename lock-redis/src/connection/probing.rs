@@ -28,18 +28,21 @@ pub(super) async fn answers_another<'a>(
 ) -> bool {
     let began = runtime.now();
     let Ok(probe) = dial().await else { return false };
+
     let witnessing = async {
         if let Some(server) = run_id(&probe).await {
             runtime.sleep(runtime.now().since(began) / 2 + PROBE_DELAY).await;
-            if is_replaced(&server, &dial, patience, runtime).await {
+            if watch_for_replacement(&server, &dial, patience, runtime).await {
                 return true;
             }
         }
         pending().await
     };
+
     let script = async {
         is_answer(probe.commands.ask_patiently(redis::cmd("EVAL").arg("return 1").arg(0)).await)
     };
+
     // The question for the id goes first, so that no pause holds it back.
     let has_answered = select(pin!(witnessing), pin!(script)).await.factor_first().0;
 
@@ -50,7 +53,7 @@ pub(super) async fn answers_another<'a>(
 
 /// Reports a stall for as long as witnesses reach this server. Returns whether one has reached
 /// another.
-async fn is_replaced<'a>(
+async fn watch_for_replacement<'a>(
     server: &str,
     dial: &(impl Fn() -> BoxFuture<'a, Result<Socket>> + Sync),
     patience: &Patience,
@@ -71,7 +74,8 @@ async fn is_replaced<'a>(
     false
 }
 
-/// Empty if the server does not tell it, and `None` if the connection has ended.
+/// Asks for the server's `run_id`. Empty if the server hides it, and `None` if the connection has
+/// ended.
 async fn run_id(socket: &Socket) -> Option<String> {
     let answer = socket.commands.ask_patiently(redis::cmd("INFO").arg("server")).await;
     let info = answer.as_ref().ok().and_then(reply::text).unwrap_or_default();
@@ -79,7 +83,7 @@ async fn run_id(socket: &Socket) -> Option<String> {
     is_answer(answer).then_some(id)
 }
 
-/// A refusal is an answer too, such as that of a replica or a Sentinel.
+/// Whether the server has answered. A refusal counts too, such as that of a replica or a Sentinel.
 fn is_answer(result: RedisResult<Value>) -> bool {
     result.err().is_none_or(|error| error.code().is_some())
 }

@@ -17,6 +17,7 @@ impl Connection {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
         let answer = self.command(&command).await?;
+
         let read = || {
             let Value::Array(parts) = &answer else {
                 return None;

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::commands::{Closed, Commands};
 
-/// How often a task is polled in a row before the others have their turn.
+/// How often a task is polled in a row before it yields to the others.
 const POLLS_IN_A_ROW: usize = 8;
 
 /// Clones share the socket. It is closed with the last one, also while answers are outstanding.
@@ -46,6 +46,7 @@ impl Socket {
                 guest.await;
             }
         };
+
         let (driver, stop) = abortable(driver);
         // A guest outlives a socket that has ended.
         let driving = async {
@@ -57,6 +58,7 @@ impl Socket {
             stop.abort();
             pending::<()>().await;
         };
+
         runtime.spawn(Box::pin(async {
             // The socket first: after a pause of this thread, an answer that lies there has not
             // timed out.
@@ -80,6 +82,7 @@ async fn poll_when_woken<const N: usize>(
 ) {
     let wakes = Arc::new(Wakes { state: AtomicU8::new(PARTS.iter().sum()), ..Wakes::default() });
     let wakers = PARTS.map(|bit| Waker::from(Arc::new(Part { bit, wakes: Arc::clone(&wakes) })));
+
     poll_fn(|context| {
         wakes.task.register(context.waker());
         for _ in 0..POLLS_IN_A_ROW {
@@ -91,10 +94,12 @@ async fn poll_when_woken<const N: usize>(
                     return Poll::Ready(());
                 }
             }
+
             if wakes.state.fetch_and(!POLLED, Ordering::AcqRel) == POLLED {
                 return Poll::Pending;
             }
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     })
@@ -156,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_during_a_poll_passes_no_scheduler_until_others_must_have_their_turn() {
+    fn a_wake_during_a_poll_passes_no_scheduler_until_the_task_must_yield() {
         assert_eq!(first_poll(POLLS_IN_A_ROW - 1), (true, false, 1));
         assert_eq!(first_poll(POLLS_IN_A_ROW), (false, true, 1));
     }

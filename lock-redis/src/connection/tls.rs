@@ -47,6 +47,7 @@ impl Tls {
             }
             Ok(())
         });
+
         if let Err(error) = renewed {
             observe::debug!(%error, "the certificates that were read before stay in use");
         }

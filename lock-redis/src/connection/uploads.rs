@@ -21,7 +21,10 @@ pub(super) struct Upload {
 
 impl Uploads {
     pub(super) fn next_call(&self) -> Upload {
-        match self.number.fetch_update(Relaxed, Relaxed, |it| (it % 2 == 1).then_some(it + 1)) {
+        match self
+            .number
+            .fetch_update(Relaxed, Relaxed, |number| (number % 2 == 1).then_some(number + 1))
+        {
             Ok(wanted) => Upload { brings_text: true, number: wanted + 1 },
             Err(number) => Upload { brings_text: false, number },
         }
@@ -41,12 +44,12 @@ mod tests {
     fn calls_that_are_refused_together_bring_the_text_once() {
         let uploads = Uploads::default();
         let first = [(); 3].map(|()| uploads.next_call());
-        assert_eq!(first.map(|it| it.brings_text), [false; 3]);
+        assert_eq!(first.map(|call| call.brings_text), [false; 3]);
         let again = first.map(|refused| {
             uploads.was_refused(refused);
             uploads.next_call()
         });
-        assert_eq!(again.map(|it| it.brings_text), [true, false, false]);
+        assert_eq!(again.map(|call| call.brings_text), [true, false, false]);
         uploads.was_refused(again[2]);
         assert!(uploads.next_call().brings_text, "the server has forgotten it again");
     }

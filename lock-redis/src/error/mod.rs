@@ -66,7 +66,7 @@ pub(crate) fn no_script() -> Error {
     unavailable("the server does not have the script yet").with_code("NOSCRIPT")
 }
 
-/// Whether that is the error.
+/// Whether this is the error of [`no_script`].
 pub(crate) fn lacks_script(error: &Error) -> bool {
     error.code() == Some("NOSCRIPT")
 }
@@ -100,6 +100,7 @@ fn read_failure_to_connect(error: RedisError) -> Error {
     if let Some((code, refused)) = refusal::read(&text_of(&error)) {
         return refused.with_effect(Effect::None).with_code(code).with_source(redact(error));
     }
+
     let known = |message: &'static str| (ErrorKind::Unavailable, Cow::Borrowed(message));
     let (kind, message) = if error.is_connection_refusal() {
         known("connection refused: no server listens there")
@@ -188,8 +189,9 @@ pub(crate) fn command(error: RedisError) -> Error {
     if let Some(refused) = refused(&text_of(&error)) {
         return refused.with_source(redact(error));
     }
-    let (said, failed) =
-        (sanitize(&text_of(&error)), |kind, it| Error::new(kind, Effect::Unknown, it));
+
+    let said = sanitize(&text_of(&error));
+    let failed = |kind, message| Error::new(kind, Effect::Unknown, message);
     let failure = match error.code() {
         _ if error.is_timeout() => {
             failed(ErrorKind::Unavailable, "the server does not answer".into())
@@ -197,7 +199,7 @@ pub(crate) fn command(error: RedisError) -> Error {
         _ if error.is_io_error() => {
             failed(ErrorKind::Unavailable, "the connection broke before the answer".into())
         }
-        // It may pass, as when a provider's quota is used up.
+        // An unknown refusal may pass, as when a provider's quota is used up.
         Some(code) if !is_about_a_script(&said) => {
             failed(ErrorKind::Unavailable, format!("the server refuses: {said}")).with_code(code)
         }
@@ -206,10 +208,12 @@ pub(crate) fn command(error: RedisError) -> Error {
     failure.with_source(redact(error))
 }
 
-/// Servers differ in their words for a script that has failed, but all name it.
+/// Whether this text reports a failed script. Servers differ in their words, but all say "script"
+/// or "Lua".
 fn is_about_a_script(text: &str) -> bool {
     let text = text.to_lowercase();
-    text.contains("script") || text.split(|it: char| !it.is_alphabetic()).any(|word| word == "lua")
+    text.contains("script")
+        || text.split(|letter: char| !letter.is_alphabetic()).any(|word| word == "lua")
 }
 
 /// The error for a text that a script caught while it worked on one of several keys.

@@ -156,6 +156,7 @@ impl Lack {
         if !text.contains("NOPERM") && !denied.iter().any(|words| text.contains(words)) {
             return None;
         }
+
         let named = text.split_once("permissions to run the '");
         let name = named.and_then(|(_, rest)| Some(rest.split_once('\'')?.0.to_owned()));
         Some(if name.is_none() && text.contains("channel") {
@@ -204,6 +205,7 @@ pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
     if let Some(error) = unknown_command(text) {
         return Some(("ERR", error));
     }
+
     // The error of a script has the code somewhere within its text.
     let mut words = text.split_whitespace().map(|word| word.trim_start_matches('-'));
     let known = words.find_map(|word| BY_CODE.iter().find(|known| known.by == word))?;
@@ -219,6 +221,7 @@ fn unknown_command(text: &str) -> Option<Error> {
         let message = "the server does not know a command that the scripts need: was it renamed?";
         return Some(Error::new(ErrorKind::Unsupported, Effect::Unknown, message));
     }
+
     let (_, rest) = text.split_once("unknown command ")?;
     let name = rest.split(['\'', '`', '"', ',']).find(|part| !part.trim().is_empty())?;
     let message = format!(

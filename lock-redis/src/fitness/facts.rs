@@ -79,9 +79,11 @@ impl Facts {
             Some("slave") => Some(Replica::Refuses),
             _ => None,
         };
-        let connected: u32 = field("connected_slaves").and_then(|it| it.parse().ok()).unwrap_or(0);
+        let connected: u32 =
+            field("connected_slaves").and_then(|count| count.parse().ok()).unwrap_or(0);
         // A backup, or a tool that follows the server, is listed too. It has no port and no offset.
         let is_tool = |line: &&str| line.contains(",port=0,") && line.contains(",offset=0,");
+
         Self {
             process: field("run_id").map(str::to_owned),
             unserved: info::check_server(info).err().map(|error| error.to_string()),
@@ -104,7 +106,7 @@ impl Facts {
     /// have.
     pub(crate) fn needs_pinning(&self) -> bool {
         self.stores == Stores::Records
-            && self.maxmemory_policy.as_ref().is_none_or(|it| it.starts_with("volatile-"))
+            && self.maxmemory_policy.as_ref().is_none_or(|policy| policy.starts_with("volatile-"))
     }
 
     /// Whether the two would evict the same names.

@@ -31,12 +31,15 @@ pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
 /// by themselves.
 pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
     let twice = role(facts).filter(|_| facts.replica != Some(Replica::Refuses));
-    let found =
-        [twice, eviction(facts)].into_iter().flatten().filter(|it| it.severity > Severity::Note);
+    let found = [twice, eviction(facts)]
+        .into_iter()
+        .flatten()
+        .filter(|finding| finding.severity > Severity::Note);
+
     Preflight::new(match policy {
         UnsafeSettings::Refuse => found.collect(),
         UnsafeSettings::Warn => {
-            found.map(|it| Finding { severity: Severity::Warn, ..it }).collect()
+            found.map(|finding| Finding { severity: Severity::Warn, ..finding }).collect()
         }
         UnsafeSettings::Ignore => Vec::new(),
     })
@@ -98,6 +101,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
         Stores::PlainKeys => "set `maxmemory-policy noeviction`, and keep caches on another server",
         _ => "set `maxmemory-policy noeviction`, or `volatile-lru` if the server is a cache too",
     };
+
     let Some(policy) = facts.maxmemory_policy.as_deref() else {
         let reason = "could not read `maxmemory-policy`: under some, held locks can be evicted";
         return Some(finding(Check::Eviction, Severity::Warn, reason, remedy));
@@ -105,6 +109,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
     if policy == "noeviction" {
         return None;
     }
+
     // The time to live of a plain key is its lease, so it can't do without.
     if policy.starts_with("volatile-") && facts.stores != Stores::PlainKeys {
         let reason = format!(
@@ -113,6 +118,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
         let remedy = "set `maxmemory-policy noeviction` if the order of waiters must hold then";
         return Some(finding(Check::Eviction, Severity::Note, reason, remedy));
     }
+
     Some(if facts.maxmemory == Some(0) {
         let reason = format!(
             "maxmemory-policy is `{policy}`: as soon as a limit is set, held locks can be evicted"
@@ -137,9 +143,11 @@ fn replicas(facts: &Facts) -> Option<Finding> {
             finding(Check::Replicas, Severity::Note, reason, "add a replica (`CLUSTER REPLICATE`)")
         });
     }
+
     if facts.replicas == 0 || facts.replica.is_some() {
         return None;
     }
+
     let count = facts.replicas;
     if facts.min_replicas && facts.scripts_need_replicas {
         return (count == 1).then(|| {
@@ -147,6 +155,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
             finding(Check::Replicas, Severity::Warn, reason, "add a second replica")
         });
     }
+
     let lacks = match facts.min_replicas {
         true => ", and a server that lets scripts write without them",
         false => " and no `min-replicas-to-write`",
@@ -161,6 +170,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     };
     let upgrade = if facts.scripts_need_replicas { "" } else { "use Redis from 6.2.7 on, " };
     let second = if count == 1 { "add a second replica, then " } else { "" };
+
     Some(finding(
         Check::Replicas,
         severity,
@@ -172,8 +182,9 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// After a failover, one replica is the primary, and needs the minimum for itself. Those that are
-/// left must be too few for the old primary.
+/// Warns of a `min-replicas-to-write` that an old primary could still meet. After a failover, one
+/// replica is the primary, and needs the minimum for itself. Those that are left must be too few
+/// for the old primary.
 fn low_minimum(facts: &Facts) -> Option<Finding> {
     let needed =
         facts.needed_replicas.filter(|_| facts.min_replicas && !facts.cluster && !facts.watched)?;
@@ -215,7 +226,8 @@ pub(crate) fn cluster_clocks(offsets: impl Iterator<Item = Offset> + Clone) -> O
 
 /// Warns of a failover that takes longer than a renewed lease of the default ttl lasts.
 fn slow_failover(facts: &Facts) -> Option<Finding> {
-    let timeout = facts.failover_timeout.filter(|it| *it > SLOW_FAILOVER && facts.replicas > 0)?;
+    let timeout =
+        facts.failover_timeout.filter(|timeout| *timeout > SLOW_FAILOVER && facts.replicas > 0)?;
     let (setting, remedy) = match facts.cluster {
         true => ("cluster-node-timeout", "CONFIG SET cluster-node-timeout 5000` on each node"),
         false => (
@@ -223,6 +235,7 @@ fn slow_failover(facts: &Facts) -> Option<Finding> {
             "SENTINEL SET <name> down-after-milliseconds 5000` on each Sentinel",
         ),
     };
+
     let ttl = (timeout * 3 / 2 + SLOW_FAILOVER) * 3 / 2;
     Some(finding(
         Check::Replicas,
@@ -279,6 +292,7 @@ fn clock(facts: &Facts) -> Option<Finding> {
     if by < NOTED {
         return None;
     }
+
     let severity = if by >= FAR_APART { Severity::Warn } else { Severity::Note };
     Some(finding(
         Check::Clock,
@@ -309,7 +323,7 @@ mod tests {
 
     fn found(facts: &Facts) -> Vec<(Check, Severity)> {
         let all = [by_info(facts), by_settings(facts)].concat();
-        assert!(all.iter().all(|it| !it.reason.is_empty() && !it.remedy.is_empty()));
+        assert!(all.iter().all(|finding| !finding.reason.is_empty() && !finding.remedy.is_empty()));
         all.into_iter().map(|finding| (finding.check, finding.severity)).collect()
     }
 
@@ -371,7 +385,8 @@ mod tests {
 
     #[test]
     fn the_clocks_of_a_cluster_are_compared_with_each_other() {
-        let [ahead, behind] = [Offset::Ahead, Offset::Behind].map(|it| it(Duration::from_secs(20)));
+        let [ahead, behind] =
+            [Offset::Ahead, Offset::Behind].map(|offset| offset(Duration::from_secs(20)));
         assert_eq!(cluster_clocks([ahead, ahead].into_iter()), None);
         assert!(cluster_clocks([ahead, behind].into_iter()).unwrap().reason.contains("by 40.0 s"));
     }

@@ -24,6 +24,7 @@ pub(super) fn persistence(facts: &Facts) -> Option<Finding> {
         (false, _, Some(true)) => "everything since its last snapshot when it restarts",
         (false, _, Some(false)) => "every lock when it restarts (no appendonly, no save)",
     };
+
     let (severity, then, remedy) = match facts.quarantine {
         None => (
             Severity::Warn,
@@ -49,6 +50,7 @@ pub(super) fn persistence(facts: &Facts) -> Option<Finding> {
             format!("{KEEP_ALL}, or use `full_quarantine`"),
         ),
     };
+
     let reason = format!("the server forgets {forgets}: {then}");
     Some(finding(Check::Persistence, severity, reason, remedy))
 }
@@ -59,6 +61,7 @@ pub(super) fn failover(facts: &Facts) -> Option<Finding> {
     if facts.replicas == 0 || facts.replica.is_some() {
         return None;
     }
+
     let fence = "check fencing tokens where two holders would do harm";
     let (condition, remedy) = match facts.quarantine {
         _ if facts.stores == Stores::PlainKeys => {
@@ -68,6 +71,7 @@ pub(super) fn failover(facts: &Facts) -> Option<Finding> {
         None => ("since the quarantine is off", format!("use `full_quarantine`, or {fence}")),
         Some(_) => ("if its holder is frozen", format!("use `full_quarantine`, or {fence}")),
     };
+
     let reason = format!(
         "a failover can lose the newest leases, also with `appendfsync always`: two processes can then hold one key, {condition}"
     );
@@ -84,13 +88,16 @@ mod tests {
 
     /// Whether the finding speaks of two holders, and whether it advises a full quarantine.
     fn says(found: Option<Finding>) -> Option<(bool, bool)> {
-        found.map(|it| (it.reason.contains("two processes"), it.remedy.contains("full_quarantine")))
+        found.map(|finding| {
+            (finding.reason.contains("two processes"), finding.remedy.contains("full_quarantine"))
+        })
     }
 
     #[test]
     fn a_restart_admits_two_holders_unless_the_server_keeps_all_or_all_wait() {
         let of = |sync: &str, quarantine, stores| {
-            let (appends, append_sync) = (Some(true), Some(sync.to_owned()));
+            let appends = Some(true);
+            let append_sync = Some(sync.to_owned());
             says(persistence(&Facts {
                 appends,
                 append_sync,

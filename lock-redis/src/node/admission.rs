@@ -69,12 +69,15 @@ impl Admission {
     ) -> Result<(Connection, Settings)> {
         let knows_flags = check_server(&info.text)?;
         let facts = Facts { stores: self.stores, ..Facts::read(&info.text) };
+
         // Several connections are made at the same time. The first one tries the server for all.
         let mut known = self.known.lock().await;
         let is_first = known.process.is_none();
         if known.process.as_deref() != Some(info.process()) {
             (known.tried, known.logged) = Default::default();
         }
+
+        // Try one dialect of the scripts after the other, until the server can run one.
         let found = fitness::at_connect(&facts, self.policy);
         let connection = loop {
             let dialect = Dialect {
@@ -84,9 +87,11 @@ impl Admission {
                     && (known.tried.no_info || info.epoch_id().is_none()),
             };
             self.check(dialect)?;
+
             let cached = known.scripts.take().filter(|scripts| scripts.dialect == dialect);
             let scripts = cached.unwrap_or_else(|| Arc::new(Scripts::new(&self.scripts, dialect)));
             let connection = with(Arc::clone(known.scripts.insert(scripts)));
+
             let noted = fitness::stored_epoch_id(&Facts {
                 stored_epoch_id: dialect.stored_epoch_id,
                 ..Facts::default()
@@ -95,14 +100,17 @@ impl Admission {
             if is_first {
                 found.clone().or_refuse().map(drop)?;
             }
+
             if known.tried.passed {
                 break connection;
             }
+
             let epoch_id =
                 info.epoch_id().filter(|_| self.scripts.has_quarantine && !dialect.stored_epoch_id);
             match trial(&connection, keyspace, &epoch_id.unwrap_or_default()).await? {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
-                // Then it is not known that the flags were why it has refused.
+                // The flags may not have been the reason for an earlier refusal, so they are tried
+                // again.
                 Trial::NotNow => known.tried.no_flags = false,
                 Trial::NoFlags => {
                     known.tried.no_flags = true;
@@ -115,6 +123,7 @@ impl Admission {
             }
             break connection;
         };
+
         known.process = Some(info.process().to_owned());
         let now = connection.runtime().now();
         let settings = Settings::new(facts, self.policy, known.tried.bulk, now);
@@ -139,8 +148,8 @@ impl Known {
     /// Logs the findings that are new.
     fn log<'a>(&mut self, findings: impl Iterator<Item = &'a Finding>, connection: &Connection) {
         let findings: Vec<_> = findings.cloned().collect();
-        for Finding { reason, remedy, .. } in findings.iter().filter(|it| !self.logged.contains(it))
-        {
+        let new = findings.iter().filter(|finding| !self.logged.contains(finding));
+        for Finding { reason, remedy, .. } in new {
             let server = connection.address().to_string();
             observe::warn!(server, reason, remedy, "unsafe server setting");
         }

@@ -48,9 +48,11 @@ impl ReconnectBackoff {
 
     /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.
     pub(super) fn note_attempt(&self, runtime: &Runtime, failed: bool) {
-        let (now, mut last) = (runtime.now(), self.0.lock());
+        let now = runtime.now();
+        let mut last = self.0.lock();
         let calm = last.next == Timestamp::ORIGIN || now.since(last.next) > CALM;
         let pauses = if failed { AFTER_FAILURE } else { AFTER_CONNECTION };
+
         last.attempts = if calm { 0 } else { last.attempts.saturating_add(1) };
         last.next = now + pauses.delay(last.attempts, runtime.entropy());
         last.failing = failed.then(|| last.failing.filter(|_| !calm).unwrap_or(now));

@@ -77,8 +77,16 @@ impl Tries {
             | Resend::Never
             | Resend::AsWaiterUntil(_) => (false, now + node.connector.response_timeout()),
         };
-        let (repeated, has_lost_login) = (false, false);
-        Self { resend, is_waiter, until, written: now, repeated, has_lost_login, outdated: 0 }
+
+        Self {
+            resend,
+            is_waiter,
+            until,
+            written: now,
+            repeated: false,
+            has_lost_login: false,
+            outdated: 0,
+        }
     }
 
     /// Waits for the connection with this number.
@@ -103,20 +111,24 @@ impl Tries {
             let message = "timed out again after reconnecting";
             return Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
         }
+
         if self.resend == Resend::InBackground {
             return pending().await;
         }
         if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {
             link.commands().outwait_stall().await;
         }
+
         link.overdue(self.until.max(self.written + node.connector.response_timeout())).await
     }
 
-    /// Called when a copy has failed. An error if no further one is sent. A refusal is an answer.
+    /// Records that a copy has failed. Returns `Ok` if another copy is to be sent, and otherwise
+    /// the error for the caller. A refusal counts as an answer.
     pub(crate) fn failed(&mut self, node: &Node, error: Error) -> Result<()> {
         let now = node.connector.runtime().now();
         let did_nothing =
             |cause: Again| error.effect() == Effect::None && cause.is_cause_of(&error);
+
         if did_nothing(Again::Unsent) && now < self.until {
             self.written = now;
         } else if did_nothing(Again::Outdated) && self.outdated < OUTDATED {
@@ -127,6 +139,7 @@ impl Tries {
         } else if !is_no_answer(&error) {
             return Err(unsure(error, self.repeated));
         } else {
+            // The connection has ended without an answer, so this copy may have taken effect.
             if matches!(self.resend, Resend::UntilTimeout | Resend::InBackground) && !self.repeated
             {
                 self.until = self.written + node.connector.response_timeout();
@@ -134,7 +147,8 @@ impl Tries {
             if self.resend == Resend::Never || now >= self.until {
                 return Err(error);
             }
-            (self.repeated, self.written) = (true, now);
+            self.repeated = true;
+            self.written = now;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::{error::unavailable, info::ServerInfo, recovery::Session, reply};
 const NO_STORED_ID: &str = "000000000000000000000000";
 
 impl Link {
-    /// For the rounds of recovery on this connection. `None` without quarantine.
+    /// The session in which rounds of recovery use this connection. `None` without quarantine.
     pub(super) fn session(&self) -> Option<Session<'_>> {
         Some(Session::new(self.registration()?, self, &self.epoch()))
     }
@@ -43,10 +43,12 @@ impl Link {
         let began = self.runtime().now();
         let info = self.server_info().await?;
         if info.is_replica() {
-            // It accepts writes, or the script would not have run. The next connection judges that.
+            // This replica accepts writes, or the script would not have run. The next connection
+            // judges whether it is fit.
             self.abandon();
             return Err(unavailable("the server has become a replica"));
         }
+
         self.enter_epoch(&info).await?;
         let Some(session) = self.session() else { return Ok(()) };
         session.notice_flush(began).await.map_err(|error| error.with_effect(Effect::None))
@@ -61,6 +63,7 @@ impl Link {
         store.arg(&name).arg(&random[..NO_STORED_ID.len()]).arg("NX");
         // A server that refuses this refuses new locks too, and says why each time.
         let _refused = self.command(&store).await;
+
         let stored = self.command(redis::cmd("GET").arg(&name)).await?;
         Ok(reply::text(&stored).unwrap_or(NO_STORED_ID).to_owned())
     }

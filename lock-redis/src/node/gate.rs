@@ -34,13 +34,16 @@ impl Link {
                 && !registration.admits(&epoch, intent)?
             {
                 let admitted = self
-                    .run_round(registration, &epoch, intent, move |it| Box::pin(it.admit(intent)))
+                    .run_round(registration, &epoch, intent, move |session| {
+                        Box::pin(session.admit(intent))
+                    })
                     .await;
                 if epoch.is_over() {
                     return Err(Again::Unsent.error());
                 }
                 admitted.map_err(|error| error.with_effect(Effect::None))?;
             }
+
             let (answer, judging) = match send(Arc::clone(&epoch)).await {
                 Ok((answer, outcome)) => (answer, self.judge(&epoch, intent, outcome)),
                 Err(error) if Again::Outdated.is_cause_of(&error) => {
@@ -49,6 +52,7 @@ impl Link {
                 }
                 Err(error) => return Err(error),
             };
+
             let Some(judging) = judging else { return Ok((answer, Verdict::Counts)) };
             match judging.await {
                 Ok(Verdict::Outdated) => Err(Again::Outdated.error()),
@@ -58,23 +62,27 @@ impl Link {
         }
     }
 
-    /// `None` if the caller may have the answer at once.
+    /// Records an outcome, and returns the round that must judge it. `None` if the caller may have
+    /// the answer at once.
     fn judge(
         &self,
         epoch: &Arc<Epoch>,
         intent: Intent,
         outcome: Outcome,
     ) -> Option<BoxFuture<'_, Result<Verdict>>> {
-        let registration = self.registration().filter(|it| !it.record(epoch, &outcome))?;
-        Some(self.run_round(registration, epoch, intent, |it| Box::pin(it.judge(outcome))))
+        let registration =
+            self.registration().filter(|registration| !registration.record(epoch, &outcome))?;
+        Some(
+            self.run_round(registration, epoch, intent, |session| Box::pin(session.judge(outcome))),
+        )
     }
 
     fn refresh_in_background(&self) -> BoxFuture<'_, Result<()>> {
         self.in_background(|link| async move { link.refresh_epoch().await })
     }
 
-    /// Other rounds may wait for this one, so it runs where no blocked caller can hold it up. All
-    /// operations but acquires are there already.
+    /// Runs a round on the backend's thread, since other rounds may wait for it, and a blocked
+    /// caller must not hold them up. All operations but acquires are there already.
     fn run_round<'a, T: Send + 'static>(
         &'a self,
         registration: &'a Arc<Registration>,
@@ -85,6 +93,7 @@ impl Link {
         if intent != Intent::Acquire {
             return round(Session::new(registration, self, epoch));
         }
+
         let registration = Arc::clone(registration);
         let epoch = Arc::clone(epoch);
         self.in_background(

@@ -24,7 +24,7 @@ const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
 
 /// How often an attempt to connect shows that it runs. It may take any time on a slow server.
 const PULSE: Duration = Duration::from_secs(1);
-/// After this long without that, its executor hangs.
+/// An attempt that has shown no pulse for this long is on an executor that hangs.
 const HANGS: Duration = Duration::from_secs(3);
 
 /// One of the connections to a server.
@@ -73,7 +73,8 @@ impl Lane {
         number: usize,
     ) -> Self {
         let lane = Self::with(Progress::Running(Timestamp::ORIGIN), connector, outage_log, number);
-        let (no_error, reconnects) = (None, false);
+        let no_error = None;
+        let reconnects = false;
         *lane.attempt.lock() = lane.begin(no_error, reconnects, Dialing::Once);
         lane
     }
@@ -105,11 +106,13 @@ impl Lane {
         Box::pin(async move {
             let runtime = self.connector.runtime();
             let began = runtime.now();
+
             loop {
                 let mut attempt = match self.current() {
                     Ok(link) => return Ok(link),
                     Err(attempt) => attempt,
                 };
+
                 let until = if is_waiter { until } else { until.min(self.futile_from(began)) };
                 let hangs = attempt.hangs_from();
                 match timeout_at(runtime.clock(), until.min(hangs), attempt.end()).await.flatten() {
@@ -169,6 +172,7 @@ impl Lane {
                 (attempt.last_error.clone(), Dialing::EachSecond)
             }
         };
+
         let reconnects = true;
         *attempt = self.begin(last_error, reconnects, dialing);
         Err(attempt.clone())
@@ -178,14 +182,18 @@ impl Lane {
     /// is not the first one.
     fn begin(&self, last_error: Option<Error>, reconnects: bool, dialing: Dialing) -> Attempt {
         let (sender, progress) = watch::channel(Progress::Running(self.connector.runtime().now()));
-        let (connector, backoff) = (self.connector.clone(), Arc::clone(&self.backoff));
-        let (outage_log, number) = (Arc::clone(&self.outage_log), self.number);
+        let connector = self.connector.clone();
+        let backoff = Arc::clone(&self.backoff);
+        let outage_log = Arc::clone(&self.outage_log);
+        let number = self.number;
+
         self.connector.runtime().spawn(Box::pin(async move {
             let runtime = connector.runtime();
             let connecting = pin!(async {
                 backoff.wait(runtime).await;
                 let connected = connector.connect(dialing).await;
                 backoff.note_attempt(runtime, connected.is_err());
+
                 if reconnects {
                     observe::backend::reconnected(
                         observe::backend::Link::Commands,
@@ -195,12 +203,14 @@ impl Lane {
                 outage_log.report_attempt(number, &connector, connected.as_ref().err());
                 connected
             });
+
             if let Either::Left((connected, _)) =
                 select(connecting, pin!(pulse(runtime, &sender))).await
             {
                 sender.send_replace(Progress::Ended(connected));
             }
         }));
+
         Attempt { progress, last_error }
     }
 }
@@ -218,7 +228,7 @@ async fn pulse(runtime: &Runtime, sender: &watch::Sender<Progress>) {
 impl Attempt {
     /// Waits for its result. `None` if it was cut off.
     async fn end(&mut self) -> Option<Result<Link>> {
-        self.progress.wait_for(|it| matches!(it, Progress::Ended(_))).await.ok()?;
+        self.progress.wait_for(|progress| matches!(progress, Progress::Ended(_))).await.ok()?;
         match &*self.progress.borrow() {
             Progress::Ended(result) => Some(result.clone()),
             Progress::Running(_) => None,

@@ -12,10 +12,10 @@ const CAUSES: usize = 8;
 /// Logs the outages of one server. While a connection to it can't be made, each new cause is logged
 /// once. When all connections are back, that is logged too.
 #[derive(Debug, Default)]
-pub(crate) struct OutageLog(Mutex<Now>);
+pub(crate) struct OutageLog(Mutex<Outage>);
 
 #[derive(Debug, Default)]
-struct Now {
+struct Outage {
     /// Which connections can't be made.
     failing: BTreeSet<usize>,
     since: Timestamp,
@@ -30,23 +30,27 @@ impl OutageLog {
         connector: &Connector,
         failed: Option<&Error>,
     ) {
-        let (server, at) = (connector.address().to_string(), connector.runtime().now());
-        let mut now = self.0.lock();
+        let server = connector.address().to_string();
+        let at = connector.runtime().now();
+        let mut outage = self.0.lock();
+
         let Some(error) = failed else {
-            if now.failing.remove(&connection) && now.failing.is_empty() {
-                let lasted = at.since(now.since);
-                now.causes.clear();
+            if outage.failing.remove(&connection) && outage.failing.is_empty() {
+                let lasted = at.since(outage.since);
+                outage.causes.clear();
                 observe::info!(server, ?lasted, "connected to the server again");
             }
             return;
         };
-        if now.failing.is_empty() {
-            now.since = at;
+
+        if outage.failing.is_empty() {
+            outage.since = at;
         }
-        now.failing.insert(connection);
+        outage.failing.insert(connection);
+
         let cause = error.to_string();
-        if now.causes.len() < CAUSES && !now.causes.contains(&cause) {
-            now.causes.push(cause);
+        if outage.causes.len() < CAUSES && !outage.causes.contains(&cause) {
+            outage.causes.push(cause);
             let error: &(dyn std::error::Error + 'static) = error;
             observe::warn!(server, error, "the server can't be reached, trying again");
         }

@@ -35,8 +35,9 @@ pub(super) async fn get<'a>(
     if let Ok(connection) = pool.get().await {
         return Ok(connection);
     }
-    // The pool does not say why it has none. Another attempt does, or else the server is only slow.
-    // A full pool refuses that connection.
+
+    // The pool does not say why it has no connection, so dial once more to get the error. If that
+    // succeeds, the server is only slow, and the pool takes the connection unless it is full.
     drop(pool.add(connector.connect(Dialing::Once).await?));
     pool.get().await.map_err(|error| match error {
         RunError::User(error) => error,
@@ -51,13 +52,17 @@ impl ManageConnection for Connector {
     /// Tries again until the connection timeout is over. The pool would measure that time by the
     /// system's clock, and not by the runtime's.
     async fn connect(&self) -> Result<Link> {
-        let (runtime, timeout) = (self.runtime(), self.connection_timeout());
-        let (start, mut pause) = (runtime.now(), FIRST_PAUSE);
+        let runtime = self.runtime();
+        let timeout = self.connection_timeout();
+        let start = runtime.now();
+        let mut pause = FIRST_PAUSE;
+
         loop {
             let outcome = Self::connect(self, Dialing::Once).await;
             if outcome.is_ok() || runtime.now().since(start) >= timeout {
                 return outcome;
             }
+
             runtime.sleep(pause.min(timeout / 2)).await;
             pause = pause.saturating_mul(2);
         }

@@ -26,12 +26,15 @@ impl Node {
     }
 
     async fn probe_lane(&self, lane: usize) -> Result<Duration> {
-        let (link, runtime) = (self.nth(lane).await?, self.connector.runtime());
+        let link = self.nth(lane).await?;
+        let runtime = self.connector.runtime();
         let sent = runtime.now();
+
         let name = [link.keyspace().probe()];
         let probing = pin!(link.run(Op::Probe, &name, &[]));
         let probing = pin!(link.run_if_fit(sent, probing));
         let overdue = pin!(link.overdue(sent + self.connector.response_timeout()).map(Err));
+
         match select(probing, overdue).await.factor_first().0 {
             Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
             // If only the slot of the probe's own name is being migrated, the server is healthy.

@@ -38,6 +38,7 @@ impl Node {
         let outage_log = Arc::<OutageLog>::default();
         let lane = |number| Lane::connect(connector.clone(), Arc::clone(&outage_log), number);
         let attempts = join_all((0..lanes).map(lane)).await;
+
         let has_one = attempts.iter().any(Result::is_ok);
         let lanes = attempts.into_iter().enumerate().map(|(number, attempt)| match attempt {
             Err(error) if has_one && error.is_retryable() => {
@@ -90,17 +91,17 @@ impl Node {
         self.nth(0).await
     }
 
-    /// Since when all attempts to make that connection have failed.
+    /// Since when all attempts to make the first connection have failed.
     pub(super) fn unreachable_since(&self) -> Option<Timestamp> {
         self.lanes[0].failing_since()
     }
 
-    /// Sends a heartbeat on that connection.
+    /// Sends a heartbeat on the first connection.
     pub(crate) async fn beat(&self) -> Result<()> {
         self.first_link().await?.beat(None).await
     }
 
-    /// Writes the manifest on that connection.
+    /// Writes the manifest on the first connection.
     pub(super) async fn publish(&self) -> Result<()> {
         self.first_link().await?.publish().await
     }
@@ -138,6 +139,7 @@ impl Node {
         if self.lanes.len() == 1 {
             return 0;
         }
+
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let lanes = self.lanes.len() as u64;

@@ -81,12 +81,14 @@ impl Settings {
         if connection.is_broken() {
             return Err(unavailable("the connection ended before the server's settings were read"));
         }
+
         let (reading, sent) = {
             let mut latest = self.reading.lock();
             let fresh = latest.as_ref().filter(|(_, sent)| now < *sent + FRESH);
             fresh.and_then(|(reading, sent)| Some((reading.upgrade()?, *sent))).unwrap_or_else(
                 || {
-                    let (sent, connection) = (connection.runtime().now(), connection.clone());
+                    let sent = connection.runtime().now();
+                    let connection = connection.clone();
                     let read =
                         async move { connection.command(redis::cmd("INFO").arg("memory")).await };
                     let reading = read.boxed().shared();
@@ -95,6 +97,7 @@ impl Settings {
                 },
             )
         };
+
         match reading.await {
             Ok(answer) => {
                 let read = Facts::read(reply::text(&answer).unwrap_or_default());
@@ -106,6 +109,7 @@ impl Settings {
             Err(error) if error.is_retryable() => return Err(error),
             Err(error) => observe::debug!(%error, "the server no longer shows its settings"),
         }
+
         self.fresh_until.fetch_max((sent + FRESH).as_nanos(), Relaxed);
         Ok(Checked::Same)
     }

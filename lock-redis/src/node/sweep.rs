@@ -24,13 +24,16 @@ const RECORDS_PER_SCRIPT: usize = 128;
 /// Sweeps now and then, for as long as the node is in use.
 pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
-    let (mut pause, mut cursor) = (AT_FIRST, None);
+    let mut pause = AT_FIRST;
+    let mut cursor = None;
     loop {
         runtime.sleep(pause).await;
         pause = EVERY;
+
         let node = weak.upgrade()?;
         match round(&node, cursor.unwrap_or(0)).await {
-            // Processes that live for a short time would never reach the end of a large database.
+            // Go on from a random cursor. Otherwise processes that live for a short time would
+            // never reach the end of a large database.
             Ok(next) if next != 0 && cursor.is_none() => {
                 cursor = Some(runtime.entropy().unit().to_bits() & u64::from(u32::MAX));
             }
@@ -50,7 +53,9 @@ async fn round(node: &Node, mut cursor: u64) -> Result<u64> {
     if !(node.connector.take_wrote_in_bulk() || node.first_link().await?.dialect().pinned) {
         return Ok(cursor);
     }
-    let (link, mut empty) = (node.pooled_link().await?, 0);
+
+    let link = node.pooled_link().await?;
+    let mut empty = 0;
     while empty < EMPTY_STEPS {
         let swept;
         (cursor, swept) = step(&link, cursor).await?;
@@ -67,6 +72,7 @@ async fn step(link: &Link, cursor: u64) -> Result<(u64, u64)> {
     let keyspace = link.keyspace();
     let (next, mut names) = link.scan(cursor, &keyspace.records_under(""), NAMES_PER_STEP).await?;
     names.retain(|name| keyspace.key(name).is_some());
+
     let mut swept = 0;
     for records in names.chunks(RECORDS_PER_SCRIPT) {
         swept += reply::number(&link.run_on_each(Op::Sweep, records).await?).unwrap_or_default();

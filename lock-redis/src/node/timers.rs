@@ -13,7 +13,7 @@ use crate::{
 impl Node {
     /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
     pub(crate) async fn update_manifest(&self) {
-        if self.registration().is_some_and(|it| it.publishes_manifest())
+        if self.registration().is_some_and(|registration| registration.publishes_manifest())
             && let Err(error) = self.publish().await
         {
             observe::debug!(%error, "the manifest was not updated");
@@ -21,7 +21,7 @@ impl Node {
     }
 }
 
-/// Ends when nothing else uses the node.
+/// Rings a timer and does what is due, until nothing else uses the node.
 pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
@@ -35,6 +35,7 @@ pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
             None => {}
         }
         drop(node);
+
         if next.is_none() {
             change.changed().await.ok()?;
         }
@@ -56,6 +57,7 @@ pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
             let _failed = node.publish().await;
             due = now + FOR_REPLICAS;
         }
+
         drop(node);
         runtime.sleep_until(due).await;
     }

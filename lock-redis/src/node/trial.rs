@@ -43,6 +43,7 @@ pub(super) async fn trial(
                 };
             }
         };
+
     let Value::Array(words) = &answer else { return Err(error::unexpected_reply(&answer)) };
     let words: Vec<_> = words.iter().filter_map(reply::text).collect();
     let mut bulk = true;

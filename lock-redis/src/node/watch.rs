@@ -57,27 +57,32 @@ impl Node {
         if self.is_watched.load(Relaxed) || self.is_watched.swap(true, Relaxed) {
             return;
         }
+
         let running = Running(Arc::clone(&self.is_watched));
         let node = Weak::clone(&self.me);
-        let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
+        let publishes_manifest =
+            self.registration().is_some_and(|registration| registration.publishes_manifest());
         let setup = self.connector.resolver().setup();
         let has_quarantine = self.registration().is_some();
         let needs_confirmation = setup == Setup::Sentinels && has_quarantine;
+
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
             duties.extend(
-                has_quarantine.then(|| while_holding(node(), |it| it.glance().boxed()).boxed()),
+                has_quarantine.then(|| while_holding(node(), |node| node.glance().boxed()).boxed()),
             );
             if setup == Setup::Cluster && has_quarantine {
-                duties.push(while_holding(node(), |it| it.ask_voters().boxed()).boxed());
+                duties.push(while_holding(node(), |node| node.ask_voters().boxed()).boxed());
             }
             if publishes_manifest {
                 duties.extend(
-                    [Timer::Manifest, Timer::Contact].map(|it| keep_ringing(node(), it).boxed()),
+                    [Timer::Manifest, Timer::Contact]
+                        .map(|timer| keep_ringing(node(), timer).boxed()),
                 );
             }
             duties.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
+
             select_all(duties).await;
             drop(running);
         }));
@@ -85,7 +90,7 @@ impl Node {
 
     /// Whether the server's registry shows that this process holds nothing there.
     pub(crate) fn is_idle(&self) -> bool {
-        self.registration().is_some_and(|it| it.is_idle())
+        self.registration().is_some_and(|registration| registration.is_idle())
     }
 
     /// Sends a last heartbeat to the present primary. It is repeated through the short outage of a
@@ -111,22 +116,28 @@ impl Node {
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
             // The Sentinels were just asked where the primary is, which confirms it too.
-            if let Some(it) = self.registration().filter(|_| resolver.setup() == Setup::Sentinels) {
-                it.ask_majority().await;
+            if let Some(registration) =
+                self.registration().filter(|_| resolver.setup() == Setup::Sentinels)
+            {
+                registration.ask_majority().await;
             }
+
             // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
             link.beat(due).await?;
+
             // An idle process has nothing to lose, and reads the settings with its next acquire.
             if !self.is_idle() {
                 link.check_settings(link.runtime().now()).await?;
             }
             Ok(())
         };
+
         let checked = pin!(checked);
         let search = self.search_while_hung().boxed();
         let checked = self.asking_majority(pin!(select(checked, search))).await.factor_first().0;
+
         if matches!(&checked, Err(error) if may_have_another_server(error)) {
             resolver.resolve(address).await?;
         }
@@ -138,8 +149,11 @@ impl Node {
         // Without a connection, this starts to make one, which begins with a look at the epoch.
         let Some(link) = self.try_nth(0) else { return };
         let Some(session) = link.session() else { return };
-        let (glance, search) = (pin!(session.glance()), pin!(self.search_while_silent(&link)));
+
+        let glance = pin!(session.glance());
+        let search = pin!(self.search_while_silent(&link));
         self.asking_majority(pin!(select(glance, search))).await;
+
         // If the connection has ended, the regular check may still be waiting on it.
         drop(self.try_nth(0));
     }
@@ -213,22 +227,27 @@ impl Failures {
             self.since = None;
             return;
         }
+
         let now = node.connector.runtime().now();
         let address = node.connector.address();
         let allowed = FAILURE_TOLERANCE.start().saturating_mul(2_u32.saturating_pow(self.replaced));
         if now.since(*self.since.get_or_insert(now)) < allowed.min(*FAILURE_TOLERANCE.end()) {
             return;
         }
+
         if self.replaced == 0 {
             let server = address.to_string();
             let error = error as &dyn std::error::Error;
             observe::warn!(server, error, "the heartbeat keeps failing: connecting again");
         }
-        (self.since, self.replaced) = (None, self.replaced.saturating_add(1));
+
+        self.since = None;
+        self.replaced = self.replaced.saturating_add(1);
         address.reconnect();
     }
 }
 
+/// Clears `Node::is_watched` when the watching task ends, or is dropped with its executor.
 struct Running(Arc<AtomicBool>);
 
 impl Drop for Running {
@@ -248,6 +267,7 @@ async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) 
             check(&node).await;
         }
         drop(node);
+
         if let Some(mut change) = change {
             change.changed().await.ok()?;
         }
@@ -255,18 +275,22 @@ async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) 
     }
 }
 
-/// Holds the node only while it checks it, so that it ends when nothing else uses the node.
+/// Checks the server when a heartbeat is due, and at once when its connection ends. The node is
+/// held only during a check, so that this ends when nothing else uses the node.
 async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut node = weak.upgrade()?;
     let runtime = node.connector.runtime().clone();
-    let is_due = node.registration().map(|it| it.beat_is_due()).unwrap_or_default();
+    let is_due =
+        node.registration().map(|registration| registration.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
     let mut failures = None::<Failures>;
+
     loop {
-        let usual = node.registration().map_or(BEAT, |it| it.pause());
+        let usual = node.registration().map_or(BEAT, |registration| registration.pause());
         let pause = if failures.is_some() { RETRY_PAUSE } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
+
         let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));
         let due = async {
             match ended.take() {
@@ -275,8 +299,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
             }
         };
         select(pin!(is_due.notified()), pin!(due)).await;
+
         node = weak.upgrade()?;
-        if node.registration().is_some_and(|it| it.take_registry_is_stuck()) {
+        if node.registration().is_some_and(|registration| registration.take_registry_is_stuck()) {
             node.connector.resolver().move_registry();
         }
         match node.check(Some(runtime.now()), &mut ended).await {

@@ -28,9 +28,11 @@ pub(crate) struct Answered {
 
 impl Core {
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let (args, no_ticket) = (Arc::new(AcquireArgs::new(request, &self.keyspace)), None);
+        let args = Arc::new(AcquireArgs::new(request, &self.keyspace));
+        let no_ticket = None;
         let asking = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout);
         let answered = asking.await?.answer;
+
         match answered.acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 self.sent_ids.remember_delivery(request);
@@ -60,17 +62,22 @@ impl Core {
             let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
             return Err(Error::unsupported(message));
         }
+
         let asking = self.nodes.call(request.key(), args.record(), resend, |link| async move {
             let in_flight = self.sent_ids.sending(args);
             let answered = self.acquire_on(&link, args, ticket, class, resend.deadline()).await;
-            self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
-            // Unless the effect is unknown, no copy of it can reach the server later.
+            self.refusal_log
+                .answered(request.key(), answered.as_ref().map(|answer| &answer.acquired));
+
+            // Unless the effect is unknown, no copy of the request can reach the server later.
             if !answered.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
                 in_flight.answered();
             }
             answered
         });
+
         let called = asking.await?;
+
         // An earlier copy may have been granted. During a grace period that can't be known.
         if called.repeated && is_closed(&called.answer.acquired) {
             let message = "the server restarted or was flushed before the answer came";
@@ -79,6 +86,7 @@ impl Core {
         Ok(called)
     }
 
+    /// Sends the request once on this connection, and has recovery judge the answer.
     async fn acquire_on(
         &self,
         link: &Link,
@@ -89,24 +97,28 @@ impl Core {
     ) -> Result<Answered> {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
-            // In a block, the request shares its room in the future with the answer.
+
+            // This block lets the request and the answer share their room in the future.
             let Decided { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
-                    let (args, epoch) = (Arc::clone(args), Arc::clone(&epoch));
+                    let args = Arc::clone(args);
+                    let epoch = Arc::clone(&epoch);
                     let acquiring =
                         Acquiring { args, ticket: ticket.cloned(), deadline, epoch, quarantine };
                     link.queue().acquire(acquiring, class).await
                 });
                 link.run_if_fit(now, asking).await?
             };
+
             let outcome = match reply {
                 AcquireReply::Granted { now, token, ttl } => {
                     self.refusal_log.check_token(token, now);
                     Outcome::Granted(args.request.id(), Grant { token, ttl, since: sent })
                 }
                 AcquireReply::Waiting { .. } => {
-                    let (ttl, is_slow) = (args.request.ttl(), link.commands().is_slow());
+                    let ttl = args.request.ttl();
+                    let is_slow = link.commands().is_slow();
                     Outcome::Queued { sent, ttl, is_slow }
                 }
                 AcquireReply::Held { .. } if is_closed(&reply) => Outcome::Closed,
@@ -114,12 +126,15 @@ impl Core {
             };
             Ok((Answered { sent, epoch, acquired: reply }, outcome))
         });
+
         let (mut answered, verdict) = asking.await?;
+
         // The end of the grace period in the answer may be outdated.
         if let Verdict::Closed(left, awaited) = verdict
             && let AcquireReply::Held { held, .. } = &mut answered.acquired
         {
-            (held.retry_after, held.holders) = (Some(left), awaited);
+            held.retry_after = Some(left);
+            held.holders = awaited;
         }
         Ok(answered)
     }

@@ -22,27 +22,29 @@ pub(crate) async fn extend_many(
     deadline: Timestamp,
 ) -> Vec<Result<Extension>> {
     let mut answers: Vec<Option<Result<Extension>>> = leases.iter().map(|_| None).collect();
-    let mut together = BTreeMap::<usize, Vec<usize>>::new();
+    let mut by_lane = BTreeMap::<usize, Vec<usize>>::new();
     for (index, lease) in leases.iter().enumerate() {
         match core.check_ttl(lease.ttl) {
             Ok(()) => {
                 // Leases on the same connection are sent together. In a Cluster, each lease is sent
                 // separately.
                 let lane = core.nodes.lane_of(&lease.key).unwrap_or(index);
-                together.entry(lane).or_default().push(index);
+                by_lane.entry(lane).or_default().push(index);
             }
             Err(error) => answers[index] = Some(Err(about(error, &lease.key))),
         }
     }
-    let chunks = together.values().flat_map(|some| some.chunks(LEASES_PER_SCRIPT));
+
+    let chunks = by_lane.values().flat_map(|indices| indices.chunks(LEASES_PER_SCRIPT));
     let mut running: FuturesUnordered<_> =
         chunks.map(|chunk| extend_chunk(core, leases, chunk, deadline)).collect();
+
     let mut until = deadline;
     while let Some(Some((chunk, extended))) =
         timeout_at(core.runtime.clock(), until, running.next()).await
     {
         for (index, answer) in chunk.iter().zip(extended) {
-            // Its holder must learn of that in time, however long another server takes.
+            // The holder must learn of its extension in time, however long another server takes.
             if matches!(answer, Ok(Extension::Extended)) {
                 let held_back = (leases[*index].ttl.get() / 6).max(core.response_timeout);
                 until = until.min(core.runtime.now() + held_back);
@@ -50,6 +52,7 @@ pub(crate) async fn extend_many(
             answers[*index] = Some(answer.map_err(|error| about(error, &leases[*index].key)));
         }
     }
+
     let late = || Error::new(ErrorKind::Unavailable, Effect::Unknown, "no answer in time");
     let each = answers.into_iter().zip(leases);
     each.map(|(answer, lease)| answer.unwrap_or_else(|| Err(about(late(), &lease.key)))).collect()
@@ -64,6 +67,7 @@ async fn extend_chunk<'a>(
 ) -> (&'a [usize], Vec<Result<Extension>>) {
     let chosen: Vec<_> = chunk.iter().filter_map(|index| leases.get(*index)).cloned().collect();
     let ran = core.extend_all(&chosen, Resend::Until(deadline)).await;
+
     let failed = |error: Error| chunk.iter().map(|_| Err(error.clone())).collect();
     let answers = ran.unwrap_or_else(failed);
     (chunk, answers)

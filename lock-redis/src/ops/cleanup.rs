@@ -30,6 +30,7 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
     let mut pauses = PAUSES.delays(core.runtime.entropy());
+
     while let Err(error) = core.release(key, id, ReleaseKind::Abandon, Resend::InBackground).await {
         if !error.is_retryable() || core.runtime.now() >= until {
             observe::debug!(%key, %error, "an id could not be given up; its ttl will end it");
@@ -45,7 +46,10 @@ pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + 
     // After a fork, the entries are the parent's.
     core.runtime.ready().ok()?;
     let mut nodes = core.nodes.all();
-    nodes.retain(|node| node.registration().is_some_and(|it| it.may_be_registered()));
+    nodes.retain(|node| {
+        node.registration().is_some_and(|registration| registration.may_be_registered())
+    });
+
     (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
         let beats = nodes.iter().map(|node| node.sign_off());
         for error in join_all(beats).await.into_iter().filter_map(Result::err) {

@@ -48,27 +48,34 @@ impl Core {
         id: LeaseId,
         permits: Option<u32>,
     ) -> Result<Downgrade> {
-        let (hex, record) = (&id.expose_hex(), &[self.keyspace.record(key)]);
+        let hex = &id.expose_hex();
+        let record = &[self.keyspace.record(key)];
         let kept = &permits.map(|permits| permits.to_string()).unwrap_or_default();
+
+        // Narrow the lease in the table first: once the call is sent, others may get the rest.
         let undo = self.process.narrow(id, permits);
         let intent = if permits.is_none() { Intent::Share(id) } else { Intent::Change };
+
         let downgrading =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
                 let link = &link;
                 link.perform(intent, |epoch| async move {
-                    let (quarantine, sent) = (epoch.quarantine_arg(), self.runtime.now());
+                    let quarantine = epoch.quarantine_arg();
+                    let sent = self.runtime.now();
                     let args = [hex, epoch.id(), &quarantine, kept, &self.process.channel];
                     let args = args.map(str::as_bytes);
                     let answer = link.queue().script(Op::Downgrade, record, &args).await?;
+
                     let (now, downgraded) = reply::downgraded(&answer)?;
                     link.compare_clocks(sent, now);
-                    downgraded.map(|it| {
-                        (it, Outcome::Downgraded { id, is_missing: it == Downgrade::Lost })
+                    downgraded.map(|answer| {
+                        (answer, Outcome::Downgraded { id, is_missing: answer == Downgrade::Lost })
                     })
                 })
                 .await
             });
-        match downgrading.await.map(|it| it.answer) {
+
+        match downgrading.await.map(|called| called.answer) {
             Ok((_, Verdict::Lost(_))) => Ok(Downgrade::Lost),
             Ok((downgraded, _)) => Ok(downgraded),
             // Even if this call did nothing, this process may have stored the lease with its new
@@ -91,7 +98,9 @@ impl Core {
     }
 
     pub(crate) async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        let (record, channel) = (&[self.keyspace.record(key)], &self.keyspace.revocations());
+        let record = &[self.keyspace.record(key)];
+        let channel = &self.keyspace.revocations();
+
         // This is sent only once: a second copy would take the key from the next holder.
         let revoking = self.nodes.call(key, &record[0], Resend::Never, |link| async move {
             let link = &link;
@@ -100,6 +109,7 @@ impl Core {
                 let args = [epoch.id(), &quarantine, channel].map(str::as_bytes);
                 let answer = link.queue().script(Op::Revoke, record, &args).await?;
                 let (ids, left) = reply::revoked(&answer)?;
+
                 // Notifies the holders in this process. Others receive a message from the server.
                 ids.iter().for_each(|id| self.process.revoked_on(*id, key));
                 Ok((Revoked { leases: ids.len() }, Outcome::Revoked(ids, left)))

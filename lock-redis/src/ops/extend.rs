@@ -19,7 +19,8 @@ impl Core {
         extended.into_iter().next().unwrap_or(Ok(Extension::Lost))
     }
 
-    /// Returns the results in the order of the leases.
+    /// Extends these leases, and returns the results in their order. If a new epoch extends no
+    /// lease yet, this waits and tries again.
     pub(crate) async fn extend_all(
         &self,
         leases: &[ExtendRequest],
@@ -30,11 +31,13 @@ impl Core {
         };
         let records: &Vec<_> =
             &leases.iter().map(|lease| self.keyspace.record(&lease.key)).collect();
+
         let until = match resend {
             Resend::Until(until) => until,
             // Long enough for the usual grace period after a restart.
             _ => self.runtime.now() + self.response_timeout.max(SHORT_QUARANTINE),
         };
+
         loop {
             let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
                 self.extend_on(&link, leases, records).await
@@ -43,7 +46,7 @@ impl Core {
                 Err(error)
                     if Again::TooEarly.is_cause_of(&error)
                         && self.wait_to_extend(&records[0], until).await => {}
-                extended => return extended.map(|it| it.answer),
+                extended => return extended.map(|called| called.answer),
             }
         }
     }
@@ -68,24 +71,29 @@ impl Core {
                 .flat_map(|lease| [lease.id.expose_hex(), lease.ttl.as_micros().to_string()]);
             let args: Vec<_> = args.collect();
             let args: Vec<_> = args.iter().map(String::as_bytes).collect();
+
             let sent = self.runtime.now();
             let answer = link.queue().script(Op::Extend, records, &args).await?;
             let (now, answers) = reply::extended(&answer, records.len())?;
             link.compare_clocks(sent, now);
+
             let outcome = outcome(leases, &answers, sent);
             Ok((answers, outcome))
         });
+
         let (mut answers, verdict) = extending.await?;
         if let Verdict::Lost(lost) = verdict {
-            let each = answers.iter_mut().zip(leases).filter(|(_, it)| lost.contains(&it.id));
+            let each = answers.iter_mut().zip(leases).filter(|(_, lease)| lost.contains(&lease.id));
             each.for_each(|(answer, _)| *answer = Ok(Extension::Lost));
         }
         Ok(answers)
     }
 }
 
+/// Sorts the leases of a renewal into those that the server has extended and those that it lacks.
 fn outcome(leases: &[ExtendRequest], answers: &[Result<Extension>], sent: Timestamp) -> Outcome {
-    let (mut extended, mut missing) = (Vec::new(), Vec::new());
+    let mut extended = Vec::new();
+    let mut missing = Vec::new();
     for (lease, answer) in leases.iter().zip(answers) {
         match answer {
             Ok(Extension::Extended) => extended.push((lease.id, lease.ttl)),

@@ -29,6 +29,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
     let no_ticket = None;
     let Answered { sent, acquired, .. } =
         core.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?.answer;
+
     match acquired {
         AcquireReply::Granted { token, ttl, .. } => {
             core.sent_ids.remember_delivery(request.to());

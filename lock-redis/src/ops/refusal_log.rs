@@ -47,8 +47,13 @@ struct Refusal {
 
 impl RefusalLog {
     pub(crate) fn new(server: String, runtime: Runtime) -> Self {
-        let (lasting, tokens_ahead, known) = Default::default();
-        Self { server, runtime, lasting, tokens_ahead, known }
+        Self {
+            server,
+            runtime,
+            lasting: AtomicBool::new(false),
+            tokens_ahead: AtomicBool::new(false),
+            known: Mutex::default(),
+        }
     }
 
     /// Logs once that a token is far ahead of the server's clock, which showed `now`. The floor
@@ -76,12 +81,14 @@ impl RefusalLog {
     /// Takes note of a refusal, and logs it if it is new. That somebody else holds the lock is no
     /// refusal.
     pub(crate) fn refused(&self, key: &LockKey, error: &Error) {
-        let (kind, code) = (error.kind(), error.code());
+        let kind = error.kind();
+        let code = error.code();
         let passing = code.is_none_or(|code| PASSING.contains(&code));
         let concerns_all = kind == ErrorKind::Unavailable;
         if kind == ErrorKind::IdReused || (concerns_all && passing) {
             return;
         }
+
         let last = self.runtime.now();
         let mut known = self.known.lock();
         known.retain(|refusal| last.since(refusal.last) < FORGOTTEN);
@@ -90,6 +97,7 @@ impl RefusalLog {
             known.last = last;
             return;
         }
+
         known.push(Refusal { kind, code: code.map(str::to_owned), last });
         self.lasting.fetch_or(concerns_all, Ordering::Relaxed);
         observe::warn!(server = self.server, %key, %error, "locks are refused");
@@ -101,6 +109,7 @@ impl RefusalLog {
         if !self.lasting.load(Ordering::Relaxed) {
             return;
         }
+
         let now = self.runtime.now();
         let mut known = self.known.lock();
         let mut lasting = false;
@@ -117,6 +126,7 @@ impl RefusalLog {
             lasting |= concerns_all && !over;
             !over
         });
+
         self.lasting.store(lasting, Ordering::Relaxed);
     }
 }

@@ -14,6 +14,7 @@ use crate::{
 };
 
 impl Core {
+    /// Releases one key of a lease, and says whether the lease was still held.
     pub(crate) async fn release(
         &self,
         key: &LockKey,
@@ -24,13 +25,16 @@ impl Core {
         if self.sent_ids.is_withdrawn(id) {
             return Ok(Release::NotHeld);
         }
+
         let resend = if is_unawaited() { Resend::InBackground } else { resend };
+        // Record the release before it is sent, so that no new epoch reclaims the lease as held.
         let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
             Some(lease) => Record::AsGranted(lease),
             None => Record::Named(self.keyspace.record(key).into()),
         };
         let args = &ReleaseArgs { key: key.clone(), id, kind, record };
+
         let releasing = pin!(self.nodes.call(key, args.record.name(), resend, |link| async move {
             link.queue().release(args.clone()).await
         }));
@@ -39,10 +43,12 @@ impl Core {
         } else {
             releasing.await
         };
+
         if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
             self.sent_ids.add_unanswered_release(id);
         }
         let Called { answer, repeated } = released?;
+
         // An earlier copy of this release, which had no answer, may have ended the lease.
         let sent_before =
             self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;

@@ -20,6 +20,7 @@ use crate::args::{AcquireArgs, ReleaseKind};
 #[derive(Debug)]
 pub(crate) struct SentIds {
     ids: Mutex<Ids>,
+    /// How many ids have unanswered or withdrawn calls. While it is zero, most calls need no mutex.
     count: AtomicUsize,
     runtime: Runtime,
     max_transit: Duration,
@@ -66,6 +67,7 @@ impl SentIds {
         let id = args.request.id();
         let now = self.runtime.now();
         let mut ids = self.ids(now);
+
         if args.request.has_single_use_id()
             && !ids.acquires.contains_key(&id)
             && args.dispatch.withdraw()
@@ -74,7 +76,7 @@ impl SentIds {
         } else {
             ids.acquires.insert(id, now + self.max_transit);
         }
-        self.count(&ids);
+        self.update_count(&ids);
     }
 
     /// Call this when the caller is about to receive the lease for `request`. From then on, a
@@ -83,6 +85,7 @@ impl SentIds {
         if request.min_hold().is_none() && self.count.load(Ordering::Acquire) == 0 {
             return;
         }
+
         let now = self.runtime.now();
         let mut ids = self.ids(now);
         let hold_ends = request.min_hold().map(|hold| now + hold);
@@ -110,7 +113,7 @@ impl SentIds {
         let now = self.runtime.now();
         let mut ids = self.ids(now);
         ids.acquires.insert(id, now + self.max_transit);
-        self.count(&ids);
+        self.update_count(&ids);
     }
 
     /// Remembers that a release of `id` had no answer.
@@ -118,7 +121,7 @@ impl SentIds {
         let now = self.runtime.now();
         let mut ids = self.ids(now);
         ids.releases.insert(id, now + self.max_transit);
-        self.count(&ids);
+        self.update_count(&ids);
     }
 
     /// Whether an earlier release of `id` had no answer. This also forgets that release.
@@ -127,7 +130,7 @@ impl SentIds {
             && self.ids(self.runtime.now()).releases.remove(&id).is_some()
     }
 
-    fn count(&self, ids: &Ids) {
+    fn update_count(&self, ids: &Ids) {
         self.count.store(
             ids.acquires.len() + ids.releases.len() + ids.withdrawals.len(),
             Ordering::Release,
@@ -143,7 +146,7 @@ impl SentIds {
             ids.releases.retain(|_, until| *until > now);
             ids.withdrawals.retain(|_, until| *until > now);
             ids.next_sweep = now + self.max_transit / 4;
-            self.count(&ids);
+            self.update_count(&ids);
         }
         ids
     }

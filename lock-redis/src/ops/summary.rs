@@ -16,7 +16,7 @@ use crate::{
 pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
     let record = &[core.keyspace.record(key)];
     let looking = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-        let looked = each(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
+        let looked = read_totals(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
         looked.unwrap_or_else(|| Ok(Totals::default()))
     });
     Ok(looking.await?.answer.summary())
@@ -24,10 +24,11 @@ pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
 
 /// Reads these records in one script. Returns a result for each.
 pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
-    each(&link.run_on_each(Op::Summary, records).await?, records.len())
+    read_totals(&link.run_on_each(Op::Summary, records).await?, records.len())
 }
 
-fn each(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
+/// Reads the answer of `summary.lua`, which must have one entry for each record.
+fn read_totals(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
     read(answer).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(answer))
 }
 
@@ -74,10 +75,12 @@ fn read_one(answer: &Value, now: u64) -> Option<Result<Totals>> {
             failed => Some(Err(caught(text(failed)?))),
         };
     };
+
     let exclusive = match parts.first()? {
         Value::Int(0) => None,
         lease => Some(reply::lease_info(lease, now)?),
     };
+
     let at = |place| number(parts.get(place)?);
     let limit = u32::try_from(at(2)?).ok()?;
     Some(Ok(Totals { exclusive, permits: at(1)?, limit, waiters: at(3)? }))

@@ -24,8 +24,11 @@ pub(crate) async fn raise(
         let bound = format_args!("at most {GREATEST_TOKEN}").to_string();
         return Err(Error::invalid("token", token, bound));
     }
-    let (hex, digits) = (&id.expose_hex(), &format!("{:016}", token.get()));
+
+    let hex = &id.expose_hex();
+    let digits = &format!("{:016}", token.get());
     let record = &[core.keyspace.record(key)];
+
     let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
         let link = &link;
         link.perform(Intent::Change, |_epoch| async move {

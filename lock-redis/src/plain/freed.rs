@@ -54,16 +54,19 @@ impl Freed {
         Self { watched: Arc::default(), database }
     }
 
-    /// A waiter that begins before the backend is connected may get no notification.
+    /// Registers a waiter for this key. One that begins before the backend is connected may get no
+    /// notification.
     pub(super) fn watch(&self, key: &LockKey, redis: &RedisBackend) -> Watch {
         let channel = format!("__keyspace@{}__:{key}", self.database);
-        let (all, mut freed) = (Arc::clone(&self.watched), Arc::default());
+        let all = Arc::clone(&self.watched);
+        let mut freed = Arc::default();
         all.send_if_modified(|watched| {
             let awaited = watched.entry(channel.clone()).or_default();
             awaited.by += 1;
             freed = Arc::clone(&awaited.freed);
             awaited.by == 1
         });
+
         let watched = self.watched.subscribe();
         // The listening task has the only other receiver. If there is none, the task was not
         // started yet, or has ended with its executor.
@@ -106,6 +109,7 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
         if watched.wait_for(|watched| !watched.is_empty()).await.is_err() {
             return;
         }
+
         let channels = watched.borrow_and_update().keys().cloned().collect();
         let pause = match listen_once(&mut watched, &connector, channels).boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
@@ -127,7 +131,8 @@ async fn listen_once(
     let first: Vec<_> = channels.iter().cloned().collect();
     let (connection, mut messages, _moved) = connector.listen(&first).await?;
     // Earlier events were missed, so the waiters try now.
-    tell(watched, &first);
+    notify_waiters(watched, &first);
+
     loop {
         let message = match select(pin!(messages.recv()), pin!(watched.changed())).await {
             Either::Left((Some(message), _)) => Some(message),
@@ -135,15 +140,16 @@ async fn listen_once(
             Either::Left((None, _)) | Either::Right((Err(_), _)) => return Ok(()),
         };
         if let Some(message) = message {
-            tell(watched, freed(&message).as_slice());
+            notify_waiters(watched, freed(&message).as_slice());
             continue;
         }
+
         let now: BTreeSet<_> = watched.borrow_and_update().keys().cloned().collect();
         let new: Vec<_> = now.difference(&channels).cloned().collect();
         let old: Vec<_> = channels.difference(&now).cloned().collect();
         if !new.is_empty() {
             connection.commands.subscribe(&new).await.map_err(error::connecting)?;
-            tell(watched, &new);
+            notify_waiters(watched, &new);
         }
         if !old.is_empty() {
             connection.commands.unsubscribe(&old).await.map_err(error::connecting)?;
@@ -158,7 +164,10 @@ fn freed(message: &Msg) -> Option<String> {
     frees.then(|| message.get_channel_name().to_owned())
 }
 
-fn tell(watched: &watch::Receiver<Watched>, channels: &[String]) {
+fn notify_waiters(watched: &watch::Receiver<Watched>, channels: &[String]) {
     let watched = watched.borrow();
-    channels.iter().filter_map(|channel| watched.get(channel)).for_each(|it| it.freed.notify_one());
+    channels
+        .iter()
+        .filter_map(|channel| watched.get(channel))
+        .for_each(|awaited| awaited.freed.notify_one());
 }

@@ -133,6 +133,7 @@ fn fits(request: &AcquireRequest) -> Result<()> {
     } else {
         return Ok(());
     };
+
     let error = Error::unsupported(format!("plain keys have no {lacks}"));
     Err(error.with_operation("acquire").with_key(request.key()))
 }
@@ -149,11 +150,13 @@ impl LockBackend for PlainRedis {
             let error = Error::unsupported(message);
             return Err(error.with_operation("acquire").with_key(request.key()));
         }
+
         self.redis.try_acquire(request).await
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        let (has_tried, watch) = (AtomicBool::new(false), OnceLock::new());
+        let has_tried = AtomicBool::new(false);
+        let watch = OnceLock::new();
         // A free key needs no notification, so only the second try subscribes. It follows at once.
         let freed = || {
             let subscribe = || watch.get_or_init(|| self.freed.watch(request.key(), &self.redis));

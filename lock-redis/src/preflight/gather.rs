@@ -32,10 +32,11 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
     let node_timeout =
         if facts.cluster { setting(connection, "cluster-node-timeout").await } else { None };
     Ok(Facts {
-        failover_timeout: node_timeout.and_then(|it| Some(Duration::from_millis(it.parse().ok()?))),
+        failover_timeout: node_timeout
+            .and_then(|millis| Some(Duration::from_millis(millis.parse().ok()?))),
         needed_replicas: setting(connection, "min-replicas-to-write")
             .await
-            .and_then(|it| it.parse().ok()),
+            .and_then(|count| count.parse().ok()),
         append_sync: setting(connection, "appendfsync").await,
         snapshots: setting(connection, "save").await,
         max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),
@@ -47,10 +48,12 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
 
 /// How far the server's clock is from ours. Time that the network may have taken does not count.
 async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<Offset> {
-    let (sent, before) = (runtime.now(), wall_clock());
+    let sent = runtime.now();
+    let before = wall_clock();
     let Value::Array(parts) = connection.command(&redis::cmd("TIME")).await.ok()? else {
         return None;
     };
+
     let after = before + runtime.now().since(sent);
     let [seconds, micros] = [0, 1].map(|at| parts.get(at).and_then(reply::number));
     let server = Duration::from_secs(seconds?) + Duration::from_micros(micros?);

@@ -48,7 +48,7 @@ impl RedisBackend {
     pub async fn preflight(&self) -> Result<Preflight> {
         let seen = look(self).await.map_err(|error| error.with_operation("preflight"))?;
         let mut findings = together(&seen);
-        findings.extend(fitness::cluster_clocks(seen.iter().filter_map(|it| it.clock)));
+        findings.extend(fitness::cluster_clocks(seen.iter().filter_map(|server| server.clock)));
         Ok(Preflight::new(findings))
     }
 }
@@ -57,7 +57,8 @@ impl RedisBackend {
 pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
     Box::pin(async move {
         let looking = backend.run(|core| async move {
-            let (all, runtime) = (core.nodes.all().into_iter(), &core.runtime);
+            let all = core.nodes.all().into_iter();
+            let runtime = &core.runtime;
             let each = all.map(|node| async move { check(node.connector(), runtime).await });
             join_all(each).await.into_iter().collect()
         });
@@ -69,21 +70,25 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).boxed().await?;
+
     facts.ignores_knocks = !connector.answers_knock(DIAL_INTERVAL + facts.round_trip * 2).await;
-    facts.quarantine = link.registration().map(|it| it.grace());
-    (facts.stores, facts.stored_epoch_id) = (connector.stores(), link.dialect().stored_epoch_id);
+    facts.quarantine = link.registration().map(|registration| registration.grace());
+    facts.stores = connector.stores();
+    facts.stored_epoch_id = link.dialect().stored_epoch_id;
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());
     facts.watched = connector.resolver().setup() == Setup::Sentinels
         && of_the_majority.is_none()
-        && link.registration().is_some_and(|it| it.publishes_manifest());
+        && link.registration().is_some_and(|registration| registration.publishes_manifest());
     facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
     if connector.resolver().setup() == Setup::Sentinels {
         facts.listed_replicas = connector.resolver().replicas();
     }
+
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));
     findings.extend(of_the_majority);
     findings.extend(permissions::check(&link, &link.keyspace(), connector.user()).await?);
+
     Ok(Seen {
         server: connector.address().to_string(),
         process: facts.process,

@@ -71,6 +71,7 @@ pub(super) async fn check(
         let reason = format!("could not check what this user may do, for want of `multi`: {error}");
         return Ok(vec![unclear(reason, "allow `+multi` to the user of the preflight")]);
     }
+
     let needed = ask(connection, keyspace, NEEDED).await?;
     let counting = ask(connection, keyspace, COUNTING).await?;
     let (listing, needs) = match connection.dialect().pinned {
@@ -78,6 +79,7 @@ pub(super) async fn check(
         false => (ADMINISTRATION, "listing needs"),
     };
     let administration = ask(connection, keyspace, listing).await?;
+
     let mut findings = Vec::new();
     for (answers, severity, what) in [
         (needed, Severity::Refuse, "locks need"),
@@ -120,6 +122,7 @@ async fn ask(
         let Err(error) = connection.command(&command).await else {
             continue;
         };
+
         let name = words.first().copied().unwrap_or_default();
         match lack_of(&error) {
             Some(lack) => answers.lacks.push((name, lack)),

@@ -9,13 +9,15 @@ use crate::fitness::{Check, Finding, Preflight, Severity};
 /// `needed` of the nodes.
 pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflight {
     let count = nodes.len();
-    let (mut away, mut seen) = (Vec::new(), Vec::<(usize, Vec<Seen>)>::new());
+    let mut away = Vec::new();
+    let mut seen = Vec::<(usize, Vec<Seen>)>::new();
     for (number, node) in (1..).zip(nodes) {
         match node {
             Ok(servers) => seen.push((number, servers)),
             Err(error) => away.push(format!("node {number} can't be checked: {error}")),
         }
     }
+
     let votes = |least| if least < needed { Severity::Refuse } else { Severity::Warn };
     let severity = votes(seen.len());
     let mut findings: Vec<_> = away
@@ -38,7 +40,7 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflig
 
     let servers = seen.into_iter().flat_map(|(number, servers)| {
         let named =
-            move |it: Seen| Seen { server: format!("node {number} at {}", it.server), ..it };
+            move |seen: Seen| Seen { server: format!("node {number} at {}", seen.server), ..seen };
         servers.into_iter().map(named)
     });
     findings.extend(together(&servers.collect::<Vec<_>>()));
@@ -51,7 +53,8 @@ fn same_servers(seen: &[(usize, Vec<Seen>)]) -> Vec<(usize, usize)> {
         server.process.is_some() && node.iter().any(|other| other.process == server.process)
     };
     let twice = seen.iter().enumerate().filter_map(|(at, (number, servers))| {
-        let same = |(_, before): &&(usize, Vec<Seen>)| servers.iter().any(|it| is_of(it, before));
+        let same =
+            |(_, before): &&(usize, Vec<Seen>)| servers.iter().any(|server| is_of(server, before));
         seen[..at].iter().find(same).map(|(before, _)| (*before, *number))
     });
     twice.collect()
@@ -64,7 +67,8 @@ mod tests {
     use super::*;
 
     fn node(process: &str) -> Result<Vec<Seen>> {
-        let (server, process) = (format!("at-{process}"), Some(process.to_owned()));
+        let server = format!("at-{process}");
+        let process = Some(process.to_owned());
         Ok(vec![Seen { server, process, clock: None, findings: Vec::new() }])
     }
 

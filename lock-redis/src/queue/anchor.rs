@@ -30,6 +30,7 @@ impl Anchor {
         if grant.epoch_id != self.epoch_id || grant.at < self.server {
             return None;
         }
+
         let passed = u128::from(grant.at - self.server) * 1_000;
         let slow = passed * u128::from(1_000_000 - ServerClock::DRIFT_PPM) / 1_000_000;
         let slow = Duration::from_nanos(u64::try_from(slow).unwrap_or(u64::MAX));

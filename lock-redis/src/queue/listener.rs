@@ -48,10 +48,11 @@ pub(super) struct Listener {
 impl Subscription {
     /// Starts the listening task.
     pub(super) fn start(listener: Listener) -> Self {
-        let (tell, listening) = watch::channel(false);
+        let (is_subscribed, listening) = watch::channel(false);
         let runtime = listener.core.runtime.clone();
         runtime.spawn(Box::pin(async move {
-            let _unwanted = select(pin!(listener.run(&tell)), pin!(tell.closed())).await;
+            let _unwanted =
+                select(pin!(listener.run(&is_subscribed)), pin!(is_subscribed.closed())).await;
         }));
         Self(listening)
     }
@@ -68,10 +69,14 @@ impl Subscription {
 }
 
 impl Listener {
-    async fn run(&self, tell: &watch::Sender<bool>) {
-        let (mut failures, mut again, mut told) = (0_u32, false, false);
+    /// Keeps a subscription at the server, until that server is no longer used.
+    async fn run(&self, is_subscribed: &watch::Sender<bool>) {
+        let mut failures = 0_u32;
+        let mut is_reconnect = false;
+        let mut has_warned = false;
+
         while let Some(node) = self.node.upgrade() {
-            match self.listen(node, tell, again).boxed().await {
+            match self.listen(node, is_subscribed, is_reconnect).boxed().await {
                 Ok(()) => failures = 0,
                 Err(error) => {
                     observe::backend::reconnected(observe::backend::Link::Subscription, false);
@@ -80,8 +85,9 @@ impl Listener {
                     {
                         node.subscribed(Some(&error));
                     }
+
                     // A refused login or certificate is `Denied` too.
-                    if error.code() == Some("NOPERM") && !std::mem::replace(&mut told, true) {
+                    if error.code() == Some("NOPERM") && !std::mem::replace(&mut has_warned, true) {
                         observe::warn!(
                             %error,
                             "this user may not subscribe: waiters can't stand in a queue, and those of other processes go first"
@@ -91,16 +97,22 @@ impl Listener {
                     failures = failures.saturating_add(1);
                 }
             }
-            again = true;
-            tell.send_replace(false);
+
+            is_reconnect = true;
+            is_subscribed.send_replace(false);
             self.core.runtime.sleep(PAUSES.delay(failures, self.core.runtime.entropy())).await;
         }
+
         (self.on_server_gone)();
     }
 
-    /// Connects, and delivers messages until the connection ends. `again`: this is not the first
-    /// connection.
-    async fn listen(&self, node: Arc<Node>, tell: &watch::Sender<bool>, again: bool) -> Result<()> {
+    /// Connects, and delivers messages until the connection ends.
+    async fn listen(
+        &self,
+        node: Arc<Node>,
+        is_subscribed: &watch::Sender<bool>,
+        is_reconnect: bool,
+    ) -> Result<()> {
         let Core { keyspace, nodes, process, .. } = &*self.core;
         let mut channels =
             vec![process.channel.to_string(), keyspace.epochs(), keyspace.revocations_with_keys()];
@@ -109,26 +121,31 @@ impl Listener {
             // support a Cluster, where each subscription would receive every message.
             channels.push(keyspace.revocations());
         }
+
         let (connection, mut messages, moved) = node.connector().listen(&channels).boxed().await?;
-        tell.send_replace(true);
+        is_subscribed.send_replace(true);
         node.subscribed(None);
         drop(node);
-        if again {
+        if is_reconnect {
             observe::backend::reconnected(observe::backend::Link::Subscription, true);
         }
+
         // Messages that were published before this are lost.
         self.waiters.ask_all_again();
         self.core.process.listens();
-        // These run beside the delivery of messages: a waiter must learn of its grant even while
-        // they wait for the server.
-        let (fails, moves) = (pin!(self.fails(connection)), pin!(moved.wait()));
+
+        // The checks of the connection run beside the delivery of messages: a waiter must learn of
+        // its grant even while a check waits for the server.
+        let fails = pin!(self.fails(connection));
+        let moves = pin!(moved.wait());
         let mut failing = select(fails, moves);
         while let Either::Left((Some(message), _)) =
             select(pin!(messages.recv()), &mut failing).await
         {
             self.deliver(&message);
         }
-        // Messages that had already arrived.
+
+        // Deliver the messages that had already arrived.
         while let Some(Some(message)) = messages.recv().now_or_never() {
             self.deliver(&message);
         }
@@ -143,22 +160,27 @@ impl Listener {
             if connection.commands.ask(&redis::cmd("PING")).await.is_err() {
                 return;
             }
+
             match self.node.upgrade() {
-                Some(node) if node.is_idle() || !self.is_elsewhere(&node).await => {}
+                Some(node) if node.is_idle() || !self.repair_if_elsewhere(&node).await => {}
                 _ => return,
             }
         }
     }
 
-    /// Whether to replace the subscription, because a message published on a command connection
-    /// reaches no subscriber. After a failover, the two can lead to different servers. The command
-    /// connections are then replaced too, since they may be the ones that lead to the old server.
-    async fn is_elsewhere(&self, node: &Node) -> bool {
+    /// Publishes a message to this process on each command connection, and returns whether the
+    /// subscription must be replaced.
+    ///
+    /// After a failover, commands and subscription can lead to different servers, and the message
+    /// then reaches no subscriber. Such a command connection is abandoned, since it may be the one
+    /// that leads to the old server.
+    async fn repair_if_elsewhere(&self, node: &Node) -> bool {
         // This makes connections that lead to a replica reconnect to its primary.
         let _healthy = node.probe().await.is_ok();
-        let said = (0..node.count()).map(|lane| self.publish(node, lane));
-        let unheard: Vec<Link> = join_all(said).await.into_iter().flatten().collect();
-        let due = self.repairs.due(!unheard.is_empty());
+        let publishing = (0..node.count()).map(|lane| self.publish(node, lane));
+        let unheard: Vec<Link> = join_all(publishing).await.into_iter().flatten().collect();
+
+        let due = self.repairs.record_check(!unheard.is_empty());
         if due {
             unheard.iter().for_each(|link| link.abandon());
         }
@@ -173,10 +195,13 @@ impl Listener {
         matches!(link.command(&publish).await, Ok(Value::Int(0))).then_some(link)
     }
 
-    /// Whether a grant at that time is so old that its waiter may have been forgotten. A message
-    /// can lie unread for long while the executor hangs. The waiter may then have found the grant
-    /// by asking, and hold the key. In a Cluster the message also comes through servers whose clock
-    /// is unknown. That of the key has answered the waiter, so its listener decides.
+    /// Whether a grant at that time is so old that its waiter may have been forgotten.
+    ///
+    /// A message can lie unread for long while the executor hangs. The waiter may then have found
+    /// the grant by asking, and hold the key.
+    ///
+    /// In a Cluster the message also comes through servers whose clock is unknown, and there this
+    /// is true. The key's own server has answered the waiter, so its listener decides.
     fn is_long_ago(&self, at: u64) -> bool {
         let node = self.node.upgrade();
         let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));
@@ -188,7 +213,8 @@ impl Listener {
         let text = String::from_utf8_lossy(message.get_payload_bytes());
         match Push::read(&text, &self.core.keyspace) {
             Some(Push::Granted { id, key, grant }) => {
-                let (ttl, at) = (grant.ttl, grant.at);
+                let ttl = grant.ttl;
+                let at = grant.at;
                 let message = Message::Granted(Box::new((grant, self.core.runtime.now())));
                 if !self.waiters.deliver(id, message) && !self.is_long_ago(at) {
                     // The waiter is gone. Unless its lease is ended here, the key stays taken for
@@ -222,9 +248,9 @@ impl Listener {
 pub(super) struct Repairs(Mutex<(u32, u32)>);
 
 impl Repairs {
-    /// Returns whether to connect again after a check. `unheard`: no subscriber received the
+    /// Records a check, and returns whether to connect again. `unheard`: no subscriber received the
     /// message.
-    fn due(&self, unheard: bool) -> bool {
+    fn record_check(&self, unheard: bool) -> bool {
         let mut state = self.0.lock();
         let (tried, left) = *state;
         *state = match (unheard, left) {
@@ -244,10 +270,10 @@ mod tests {
     fn repairs_that_do_not_help_come_ever_less_often() {
         let repairs = Repairs::default();
         let acted = |beats: std::ops::Range<usize>| -> Vec<usize> {
-            beats.filter(|_| repairs.due(true)).collect()
+            beats.filter(|_| repairs.record_check(true)).collect()
         };
         assert_eq!(acted(0..20), [0, 2, 5, 10, 19]);
-        assert!(!repairs.due(false));
-        assert!(repairs.due(true), "once received, it starts again");
+        assert!(!repairs.record_check(false));
+        assert!(repairs.record_check(true), "once received, it starts again");
     }
 }

@@ -78,10 +78,13 @@ impl Place {
     /// permission to subscribe gets locks only in this way. A request whose deadline has passed
     /// only tries too.
     fn ticket(&mut self, line_until: Option<Timestamp>) -> Option<Ticket> {
-        let (core, channel) = (&self.queue.core, &self.queue.core.process.channel);
+        let core = &self.queue.core;
+        let channel = &self.queue.core.process.channel;
         let listens = |node| self.queue.is_listening(node) && core.runtime.now() < self.deadline;
         self.may_join = self.may_join || self.node.as_ref().is_some_and(listens);
-        let (ttl, until) = (core.ticket_ttl, self.deadline);
+
+        let ttl = core.ticket_ttl;
+        let until = self.deadline;
         self.may_join.then(|| Ticket { ttl, until, channel: Arc::clone(channel), line_until })
     }
 
@@ -92,12 +95,15 @@ impl Place {
         line_until: Option<Timestamp>,
     ) -> Result<Answer> {
         self.needs_release = true;
-        let (ticket, resend) = (self.ticket(line_until), Resend::AsWaiterUntil(self.deadline));
+        let ticket = self.ticket(line_until);
+        let resend = Resend::AsWaiterUntil(self.deadline);
         let called = self.queue.core.acquire(&self.args, ticket.as_ref(), class, resend).await;
         let called = called.map_err(|error| self.failed(error))?;
+
         self.answered = true;
         // A copy of the request that had no answer may have joined the queue.
         self.maybe_queued |= called.repeated;
+
         let Answered { sent, epoch, acquired } = called.answer;
         let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
             AcquireReply::Granted { token, ttl, .. } => {
@@ -115,12 +121,14 @@ impl Place {
             // queue.
             AcquireReply::Held { held, .. } => (held, 0, Standing::NoPlace),
         };
+
         // If the key has moved, the waiter's place has moved too.
         self.node = self.queue.core.nodes.of(self.args.record());
         let ask_again = self.queue.core.runtime.now() + self.pause(&held, ahead);
         Ok(Answer::NotYet(standing(*held), ask_again))
     }
 
+    /// Records whether a failed call leaves an id to release, and returns the error for the caller.
     fn failed(&mut self, error: Error) -> Error {
         // An unknown effect stays with its request, whatever later calls say.
         self.maybe_queued |= error.effect() == Effect::Unknown;
@@ -139,6 +147,7 @@ impl Place {
         let third = self.queue.core.ticket_ttl / 3;
         let jitter = self.queue.core.runtime.entropy().unit() * 0.2;
         let longest = third.mul_f64(0.9 + jitter);
+
         let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
         let ends =
             held.retry_after.map(|end| end.saturating_add(BETWEEN_WAITERS.saturating_mul(ahead)));
@@ -152,13 +161,17 @@ impl Place {
         let now = self.queue.core.runtime.now();
         let since = self.anchor.as_ref()?.since(message, received)?;
         let grant = Grant { token: message.token, ttl: message.ttl, since };
+
         let end = DriftAllowance::default().valid_until(since, grant.ttl);
         if end.since(now) < grant.ttl.get() / 2 || now.since(received) > UNREAD {
             return None;
         }
+
         let registration = self.node.as_ref()?.registration();
         registration
-            .is_none_or(|it| it.accepts_pushed(&message.epoch_id, (&self.args, &grant)))
+            .is_none_or(|registration| {
+                registration.accepts_pushed(&message.epoch_id, (&self.args, &grant))
+            })
             .then_some(grant)
     }
 
@@ -178,7 +191,9 @@ impl Place {
         if !self.needs_release {
             return last;
         }
-        let (request, core) = (&self.args.request, &self.queue.core);
+
+        let request = &self.args.request;
+        let core = &self.queue.core;
         // The deadline is over, so this waits for an answer, but not for a new connection.
         let resend = Resend::Until(core.runtime.now());
         if let Err(error) =
@@ -190,6 +205,7 @@ impl Place {
                 Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_source(cause)
             );
         }
+
         self.needs_release = false;
         last.map_err(|error| error.with_effect(Effect::None))
     }
@@ -197,11 +213,13 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let (request, Queue { core, waiters, .. }) = (&self.args.request, &*self.queue);
-        // After a fork, all that is the parent's.
+        let request = &self.args.request;
+        let Queue { core, waiters, .. } = &*self.queue;
+        // After a fork, the place and the id belong to the parent process.
         if core.runtime.ready().is_err() {
             return;
         }
+
         waiters.leave(request.id());
         if self.needs_release {
             // The caller's own release must also end a minimum hold, since nobody has received the

@@ -34,9 +34,11 @@ impl Push {
         if text == "epoch" {
             return Some(Self::NewEpoch);
         }
+
         let mut words = text.split(' ');
         let kind = words.next()?;
         let id = LeaseId::from_hex(words.next()?)?;
+
         let push = match kind {
             "look" => Self::AskAgain(id),
             "revoked" => match words.next() {

@@ -35,12 +35,14 @@ impl Queue {
     /// servers, since keys may move. A subscription that ended with its executor is started again.
     pub(crate) fn ensure_subscribed(&self, node: &Arc<Node>) {
         let mut subscriptions = self.subscriptions.lock();
-        if of(&subscriptions, node).is_some() {
+        if subscription_at(&subscriptions, node).is_some() {
             return;
         }
-        subscriptions.retain(|(node, it)| node.strong_count() > 0 && !it.is_over());
+
+        subscriptions
+            .retain(|(node, subscription)| node.strong_count() > 0 && !subscription.is_over());
         for other in self.core.nodes.all() {
-            if !Arc::ptr_eq(&other, node) && of(&subscriptions, &other).is_none() {
+            if !Arc::ptr_eq(&other, node) && subscription_at(&subscriptions, &other).is_none() {
                 subscriptions.push((Arc::downgrade(&other), self.listen(&other)));
             }
         }
@@ -71,14 +73,17 @@ impl Queue {
     }
 
     pub(super) fn is_listening(&self, node: &Arc<Node>) -> bool {
-        of(&self.subscriptions.lock(), node).is_some_and(|(_, it)| it.is_confirmed())
+        subscription_at(&self.subscriptions.lock(), node)
+            .is_some_and(|(_, subscription)| subscription.is_confirmed())
     }
 }
 
 /// The subscription at this server, if it has not ended.
-fn of<'a>(
+fn subscription_at<'a>(
     subscriptions: &'a [(Weak<Node>, Subscription)],
     node: &Arc<Node>,
 ) -> Option<&'a (Weak<Node>, Subscription)> {
-    subscriptions.iter().find(|(at, it)| at.as_ptr() == Arc::as_ptr(node) && !it.is_over())
+    subscriptions
+        .iter()
+        .find(|(at, subscription)| at.as_ptr() == Arc::as_ptr(node) && !subscription.is_over())
 }

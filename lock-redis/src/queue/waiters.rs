@@ -48,6 +48,7 @@ pub(crate) enum Message {
 }
 
 impl Mailbox {
+    /// Stores a message unless a more important one is unread, and returns whom to wake.
     fn put(&mut self, message: Message) -> Option<Waker> {
         let keeps = matches!(
             (&self.message, &message),
@@ -82,6 +83,7 @@ impl Waiters {
             state.granted.retain(|_, until| *until > now);
             state.forget_next = now + REMEMBERED / 4;
         }
+
         state.granted.insert(id, now + REMEMBERED);
     }
 
@@ -91,6 +93,7 @@ impl Waiters {
         let Some(mailbox) = state.waiting.get_mut(&id) else {
             return state.granted.contains_key(&id);
         };
+
         let waker = mailbox.put(message);
         drop(state);
         waker.into_iter().for_each(Waker::wake);
@@ -101,7 +104,8 @@ impl Waiters {
     pub(crate) fn ask_all_again(&self) {
         let mut state = self.0.lock();
         let all = state.waiting.values_mut();
-        let wakers: BTreeMap<_, _> = all.map(|it| (it.arrival, it.put(Message::Missed))).collect();
+        let wakers: BTreeMap<_, _> =
+            all.map(|mailbox| (mailbox.arrival, mailbox.put(Message::Missed))).collect();
         drop(state);
         wakers.into_values().flatten().for_each(Waker::wake);
     }

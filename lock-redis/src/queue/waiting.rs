@@ -28,7 +28,7 @@ const IN_QUARANTINE: Duration = Duration::from_secs(1);
 /// What a waiter has waited for.
 enum Event {
     Message(Message),
-    /// It polls for its line.
+    /// The waiter must poll for its line.
     Turn,
     /// The deadline has come, or the quarantine will outlast it.
     Over,
@@ -46,13 +46,15 @@ impl Queue {
             Ok(Answer::Granted(grant)) => (place, Acquire::Granted(grant)),
             first => self.wait_in_background(place, first).await?,
         };
+
         if matches!(acquired, Acquire::Granted(_)) {
             place.delivered();
         }
         Ok(acquired)
     }
 
-    /// There the waiter keeps its place while its caller is blocked, and polls for its line.
+    /// Continues the wait on the backend's thread. There the waiter keeps its place and polls for
+    /// its line, also while its caller is blocked.
     fn wait_in_background(
         &self,
         mut place: Place,
@@ -65,17 +67,22 @@ impl Queue {
     }
 }
 
+/// Waits for the key, given the first `answer`. Each pass reports the last answer to the waiter's
+/// line, waits for an event, and gets the next answer.
 async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> {
-    let (queue, args) = (Arc::clone(&place.queue), Arc::clone(&place.args));
+    let queue = Arc::clone(&place.queue);
+    let args = Arc::clone(&place.args);
     let runtime = &queue.core.runtime;
+
     // Keeps this process registered, since the waiter may be granted the key at any moment.
     let _waiting = queue.core.process.wait(args.request.ttl());
     let mut line = queue.lines.join(args.request.key(), place.deadline);
+
     loop {
         let (standing, ask_again) = match answer {
             Ok(Answer::Granted(grant)) => return Ok(Acquire::Granted(grant)),
             Ok(Answer::NotYet(standing, ask_again)) => (standing, ask_again),
-            // Its time is nearly over, and asking again would put it behind all others.
+            // The waiter's time is nearly over, and asking again would put it behind all others.
             Err(error) if Again::Overloaded.is_cause_of(&error) => {
                 (Standing::Failed(error), place.deadline)
             }
@@ -87,6 +94,7 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
             }
             Err(error) => return Err(error),
         };
+
         let quarantine = match &standing {
             Standing::NoPlace(held) if held.reason == ContentionReason::Quarantine => {
                 Some(held.clone())
@@ -94,6 +102,7 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
             _ => None,
         };
         line.answered(standing, ask_again);
+
         // No message cancels a request. A cancelled one could reach the server after the lease has
         // ended, and join the queue again.
         answer = match next_event(place, &mut line, quarantine.is_some()).await {
@@ -106,7 +115,7 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
                 return place.leave(last).await.map(Acquire::TimedOut);
             }
             Event::Turn => match line.polls_until() {
-                // The places of many depend on it, so it does not wait behind those that join.
+                // This poll keeps the places of the whole line, so it goes before new waiters.
                 Some(until) => place.ask(Class::Holder, Some(until)).await,
                 None => place.ask(Class::Waiter, None).await,
             },
@@ -130,22 +139,29 @@ async fn take_up(
         Message::Granted(granted) => place.accept(&granted.0, granted.1),
         Message::Called | Message::Missed => None,
     };
+
     let answer = match accepted {
         Some(grant) => Answer::Granted(grant),
         None => place.ask(Class::Holder, line_until).await?,
     };
+
     if let Answer::Granted(grant) = &answer {
         observe::backend::handed_over(place.queue.core.runtime.now().since(grant.since));
     }
     Ok(answer)
 }
 
+/// Waits for whichever comes first: a message, the end of the quarantine, the waiter's turn to
+/// poll, or its deadline.
 async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> Event {
-    let (queue, id) = (&place.queue, place.args.request.id());
+    let queue = &place.queue;
+    let id = place.args.request.id();
     let runtime = &queue.core.runtime;
+
     if runtime.now() < place.deadline {
         place.node.iter().for_each(|node| queue.ensure_subscribed(node));
     }
+
     let quarantine = pin!(async {
         let registration = place.node.as_ref().and_then(|node| node.registration());
         let Some(registration) = registration.filter(|_| in_quarantine) else {
@@ -158,7 +174,9 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
         }
         Event::Over
     });
-    let (message, turn) = (pin!(queue.waiters.next(id)), pin!(line.turn(runtime)));
+
+    let message = pin!(queue.waiters.next(id));
+    let turn = pin!(line.turn(runtime));
     let next = async {
         match select(message, select(quarantine, turn)).await {
             Either::Left((message, _)) => Event::Message(message),
@@ -166,6 +184,8 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
             Either::Right((Either::Right(_), _)) => Event::Turn,
         }
     };
+
+    // Only a grant still counts after the deadline.
     match timeout_at(runtime.clock(), place.deadline, next).await {
         Some(Event::Message(granted @ Message::Granted(_))) => Event::Message(granted),
         Some(event) if runtime.now() < place.deadline => event,

@@ -75,7 +75,8 @@ impl ProcessState {
     /// number of its registration.
     pub(super) fn add(&mut self, settings: &Arc<Enrolment>) -> u64 {
         let number = self.servers.last().map_or(0, |last| last.number + 1);
-        self.servers.retain(|it| it.is_used() || it.server.settings.shard != settings.shard);
+        self.servers.retain(|slot| slot.is_used() || slot.server.settings.shard != settings.shard);
+
         let server = Server::new(Arc::clone(settings));
         let epoch = Arc::new(Epoch::new(server.epoch.number, &server.epoch.id));
         self.servers.push(ServerSlot { number, server, epoch });
@@ -126,6 +127,7 @@ impl Process {
         let result = work(&mut state);
         let wakes = state.leases.take_change() && mem::take(&mut state.awaits_change);
         drop(state);
+
         if wakes {
             self.changed.send_replace(());
         }
@@ -225,7 +227,7 @@ impl Process {
         self.with(|ProcessState { leases, servers, .. }| {
             let counted = |shard| counted(servers, shard).unwrap_or_default();
             let moved = leases.move_to(owner, counted, self.runtime.now());
-            // No further grant of these can come to count.
+            // No further grant of an unused server can come to count, so it can be forgotten.
             servers.retain(ServerSlot::is_used);
             moved
         })

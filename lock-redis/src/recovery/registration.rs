@@ -44,10 +44,11 @@ pub(crate) struct Registration {
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
-    /// Held by the round that has the turn.
+    /// The round lock. Only the round that holds it sends heartbeats.
     pub(super) turn: sync::Mutex<()>,
+    /// Interrupts a round that holds the round lock only for the reads of an idle process.
     pub(super) turn_is_wanted: Notify,
-    /// How long to wait for the turn. The executor of the round that has it may hang.
+    /// How long to wait for the round lock. The executor of the round that has it may hang.
     pub(super) patience: Duration,
     /// When the majority has last answered. Locked while it is asked.
     pub(super) majority_answered: sync::Mutex<Timestamp>,
@@ -57,7 +58,7 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// `None` without quarantine.
+    /// Adds a server to the process's state. `None` without quarantine.
     pub(crate) fn new(
         config: &RedisConfig,
         process: &Arc<Process>,
@@ -68,7 +69,8 @@ impl Registration {
     ) -> Option<Self> {
         let whole = config.quarantine()?;
         let id = config.runtime.lease_id().expose_hex();
-        let holder = config.machine.as_ref().map_or_else(Holder::this_process, |it| it.process());
+        let holder =
+            config.machine.as_ref().map_or_else(Holder::this_process, |machine| machine.process());
         let settings = Arc::new(Enrolment {
             shard,
             setup: majority.setup(),
@@ -80,6 +82,7 @@ impl Registration {
             stores: config.stores,
             has_retention: config.retention.is_some(),
         });
+
         Some(Self {
             process: Arc::clone(process),
             number: process.with(|state| state.add(&settings)),
@@ -113,10 +116,12 @@ impl Registration {
         if self.settings.setup == Setup::Address {
             return;
         }
+
         let began = self.now();
         let mut answered = self.majority_answered.lock().await;
         let primary = self.with(|server, _| Some(server.trust.as_ref()?.primary.clone()));
         let Some(primary) = primary.filter(|_| *answered <= began) else { return };
+
         if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await {
             let is_short = self.majority.has_short_window();
             self.with(|server, _| server.confirm(&primary, confirmation, is_short));
@@ -175,6 +180,7 @@ impl Registration {
             let (known, leases) = state.at(self.number);
             (timers::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
         });
+
         if notifies_holders && !alarm.unconfirmed.is_empty() {
             log::giving_up(alarm.unconfirmed.len());
         }
@@ -263,7 +269,7 @@ impl Registration {
         self.settings.grace
     }
 
-    /// How much longer the current one lasts at most.
+    /// How much longer the current quarantine lasts at most.
     pub(crate) fn remaining_grace(&self) -> Duration {
         self.with(|server, _| server.epoch.remaining_grace(self.now()))
     }
@@ -302,7 +308,9 @@ impl Registration {
     async fn wait_for(&self, until: Timestamp, is_wanted: fn(&Grants) -> bool) -> bool {
         let mut grants = self.grants.subscribe();
         let clock = self.process.runtime.clock();
-        timeout_at(clock, until, grants.wait_for(is_wanted)).await.is_some_and(|it| it.is_ok())
+        timeout_at(clock, until, grants.wait_for(is_wanted))
+            .await
+            .is_some_and(|waited| waited.is_ok())
     }
 
     /// Waits until leases may be extended. False if that is not before `until`.

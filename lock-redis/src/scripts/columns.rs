@@ -19,14 +19,16 @@ const COLUMNS: [(&str, i32, i32); 8] = [
 /// What these words between double braces stand for, if they name a column.
 pub(super) fn places(words: &str) -> Option<String> {
     let column = |name| {
-        let (_, first, length) = COLUMNS.iter().find(|it| it.0 == name)?;
+        let (_, first, length) = COLUMNS.iter().find(|(column, ..)| *column == name)?;
         Some((*first, first + length - 1))
     };
     let Some((end, rest)) = words.split_once(' ') else {
         return column(words).map(|(first, last)| format!("{first}, {last}"));
     };
+
     let (name, offset) = rest.split_once(' ').unwrap_or((rest, "0"));
-    let ((first, last), offset) = (column(name)?, offset.replace(' ', "").parse::<i32>().ok()?);
+    let (first, last) = column(name)?;
+    let offset = offset.replace(' ', "").parse::<i32>().ok()?;
     match end {
         "first" => Some((first + offset).to_string()),
         "last" => Some((last + offset).to_string()),

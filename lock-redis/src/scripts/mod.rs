@@ -157,6 +157,7 @@ impl Scripts {
 
         let clock = settings.clock.as_deref().unwrap_or(part::CLOCK);
         let names = if settings.cluster { NAMES_IN_CLUSTER } else { NAMES };
+
         let script = |flags: Flags, parts: &[&str]| {
             let first_line = if dialect.flags {
                 flags.header().to_owned()
@@ -168,6 +169,7 @@ impl Scripts {
         let on_records = |flags: Flags, shared: &[&str], own: &str| {
             script(flags, &[&[names, clock, RECORD, LEASE], shared, &[own]].concat())
         };
+
         // The shared parts of scripts that can grant a key to its waiters.
         let to_grant = [QUEUE, SERVER, EPOCH];
         // For the scripts that read the epoch, whose name has another slot than their key.
@@ -176,6 +178,7 @@ impl Scripts {
             false => script(flags, &[&[names], parts].concat()),
         };
         let granting = |parts: &[&str]| with_epoch(DenyOom, parts);
+
         let scripts = Self {
             dialect,
             sweep: script(AllowOomAndCrossSlot, &[names, clock, RECORD, LEASE, part::SWEEP]),
@@ -211,8 +214,9 @@ impl Scripts {
         } else {
             scripts
         };
-        // These are the longest, and the first lock would make them within its deadline. A quorum
-        // would do so for one server after the other.
+
+        // Assemble the two longest scripts now. Otherwise the first lock would do so within its
+        // deadline, and a quorum for one server after the other.
         for op in [Op::Acquire, Op::Group] {
             scripts.get(op).sha();
         }

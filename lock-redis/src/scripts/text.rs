@@ -30,7 +30,8 @@ pub(crate) struct Script(LazyLock<Text, Box<dyn FnOnce() -> Text + Send + Unwind
 
 impl Script {
     pub(super) fn assemble(parts: &[&str], settings: &Settings, dialect: Dialect) -> Self {
-        let (template, settings) = (parts.concat(), settings.clone());
+        let template = parts.concat();
+        let settings = settings.clone();
         Self(LazyLock::new(Box::new(move || Text::new(&template, &settings, dialect))))
     }
 
@@ -56,6 +57,7 @@ impl Text {
     fn new(template: &str, settings: &Settings, dialect: Dialect) -> Self {
         let keep = settings.retention + EXTRA_RETENTION;
         let linger = if settings.keeps_idle_records { keep } else { settings.tombstone_ttl };
+
         let value = |name: &str| {
             let either = |is_so, yes: &str, no: &str| if is_so { yes } else { no }.to_owned();
             Some(match name {
@@ -81,6 +83,7 @@ impl Text {
                 _ => return super::columns::places(name),
             })
         };
+
         let mut parts = template.split("{{");
         let mut source = parts.next().unwrap_or_default().to_owned();
         for part in parts {
@@ -90,6 +93,7 @@ impl Text {
                 None => source.extend(["{{", part]),
             }
         }
+
         let sha = Hashed::new(&source).get_hash().to_owned();
         Self { source, sha }
     }

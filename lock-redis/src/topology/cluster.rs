@@ -85,6 +85,7 @@ impl Cluster {
             me: Weak::clone(me),
         });
         cluster.discover(seed).boxed().await?;
+
         let nodes = cluster.nodes();
         let mut connecting: FuturesUnordered<_> =
             nodes.iter().map(|node| node.connected()).collect();
@@ -92,6 +93,7 @@ impl Cluster {
         let began = runtime.now();
         let mut until = Timestamp::MAX;
         let mut connected = Vec::new();
+
         while let Some(Some(result)) = timeout_at(runtime.clock(), until, connecting.next()).await {
             // A silent primary gets as long again as the first has taken, and the time of an
             // answer.
@@ -101,13 +103,14 @@ impl Cluster {
             }
             connected.push(result);
         }
-        let some = connected.iter().any(Result::is_ok);
+
+        let has_one = connected.iter().any(Result::is_ok);
         let mut failed = connected.into_iter().filter_map(Result::err);
         // A server that can't be reached may be back soon. One that is not fit for locks stays
         // unfit.
-        match failed.find(|error| !some || error.kind() == ErrorKind::Unsupported) {
+        match failed.find(|error| !has_one || error.kind() == ErrorKind::Unsupported) {
             Some(error) => Err(error),
-            None if some => Ok(cluster),
+            None if has_one => Ok(cluster),
             None => Err(cluster.unserved(0)),
         }
     }
@@ -131,7 +134,7 @@ impl Cluster {
     pub(super) fn unserved_slot(&self) -> Option<usize> {
         let state = self.state.lock();
         let is_served =
-            |slot| state.map.owner(slot).is_some_and(|it| state.primaries.contains_key(&it));
+            |slot| state.map.owner(slot).is_some_and(|shard| state.primaries.contains_key(&shard));
         (0..SLOTS).find(|slot| !is_served(*slot))
     }
 

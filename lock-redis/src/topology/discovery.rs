@@ -44,6 +44,7 @@ impl Cluster {
                 best = better(best, other);
             }
         }
+
         best.ensure_up()?;
         self.install(&mut self.state.lock(), &best)
     }
@@ -55,8 +56,9 @@ impl Cluster {
         if self.state.lock().reads != reads {
             return;
         }
+
         let address = moved.get();
-        if let Err(error) = self.ask_once(&address).await.and_then(|it| self.learn(&it)) {
+        if let Err(error) = self.ask_once(&address).await.and_then(|report| self.learn(&report)) {
             observe::debug!(%error, "a server of the Cluster does not say who has a key");
             self.search(&mut searched, &address).boxed().await;
         }
@@ -75,6 +77,7 @@ impl Cluster {
             state.refreshed = now;
             state.reads
         };
+
         let asking =
             async { Report::ask_on(connection).await?.translated(&self.config.address_map).await };
         let learned = asking.await.and_then(|report| {
@@ -82,12 +85,13 @@ impl Cluster {
                 // The node was reset. Connecting again begins a search.
                 connection.abandon();
             }
-            // Otherwise a later answer has overtaken it.
+            // If the map was read meanwhile, a later answer has overtaken this report.
             if self.state.lock().reads == reads { self.learn(&report) } else { Ok(()) }
         });
         if let Err(error) = learned {
             observe::debug!(%error, "a server of the Cluster does not say who has which keys");
         }
+
         if self.unserved_slot().is_some()
             && let Ok(_one) = self.searched.try_lock()
         {
@@ -105,6 +109,7 @@ impl Cluster {
         if searched.is_some_and(|ended| self.runtime().now().since(ended) < SEARCH_PAUSE) {
             return;
         }
+
         let (first, rest) = self.candidates(suspect);
         let mut answers = 0;
         let mut of_suspect = None;
@@ -118,13 +123,16 @@ impl Cluster {
                     }
                     continue;
                 }
+
                 reports.note_answer();
                 answers += 1;
                 // The suspect may be silent, and a holder must soon ask the others again.
                 if answers * 2 > addresses.len() {
                     reports.note_enough();
                 }
-                // It may be an old primary that does not know yet that it was replaced.
+
+                // The suspect may be an old primary that does not know yet that it was replaced, so
+                // its report counts last.
                 if report.from == *suspect {
                     of_suspect = Some(report);
                 } else if self.learn(&report).is_ok() && report.is_complete() {
@@ -136,6 +144,7 @@ impl Cluster {
                 break;
             }
         }
+
         let learned = match (of_suspect, foreign) {
             (Some(report), _) => self.learn(&report),
             (None, Some(report)) if answers == 0 => {
@@ -186,6 +195,7 @@ impl Cluster {
         if !state.map.shares_a_node(&report.ranges) {
             return Err(foreign_node());
         }
+
         state.reads += 1;
         if report.epoch < state.epoch && self.runtime().now().since(state.updated) < MAP_MEMORY {
             return Err(unavailable("this server does not know the latest change of its Cluster"));
@@ -195,15 +205,19 @@ impl Cluster {
 
     /// Updates the map, and the connections with it.
     fn install(&self, state: &mut State, report: &Report) -> Result<()> {
-        (state.epoch, state.updated) = (report.epoch, self.runtime().now());
+        state.epoch = report.epoch;
+        state.updated = self.runtime().now();
         state.has_spare_node = report.has_spare_node;
         state.map.learn(&report.ranges, state.updated);
+
         let mut before = std::mem::take(&mut state.primaries);
         for shard in &state.map.shards {
             let address = shard.primary.address(&report.from);
             let node = match (before.remove(&shard.number), address) {
                 (Some(node), address) => {
-                    address.into_iter().for_each(|it| node.connector().address().set(it));
+                    if let Some(address) = address {
+                        node.connector().address().set(address);
+                    }
                     node.connector().set_hash_tag(shard.tag);
                     node
                 }
@@ -223,6 +237,7 @@ impl Cluster {
             };
             state.primaries.insert(shard.number, node);
         }
+
         for number in self.process.move_to(|record| state.map.owner(slot(record))) {
             if let Some(node) = state.primaries.get(&number) {
                 self.reclaim_at(Arc::clone(node));
@@ -242,6 +257,7 @@ impl Cluster {
     }
 }
 
+/// The report that knows more slots, or the first of two equal ones.
 fn better(one: Report, other: Report) -> Report {
     if other.served() > one.served() { other } else { one }
 }

@@ -41,11 +41,13 @@ impl Nodes {
             let connector = Connector::new(config, dialer, process, first, sentinels)?;
             return connect(config, dialer, process, &connector).await;
         }
+
         let several = hosts.len() > 1;
         if several {
             let first = first_to_answer(dialer, &hosts).await?;
             hosts.rotate_left(first);
         }
+
         let mut failed = None;
         for host in &hosts {
             let connector = Connector::new(config, dialer, process, host.clone(), Fixed)?;
@@ -96,7 +98,9 @@ impl Nodes {
     pub(crate) fn ensure_all_slots_are_served(&self) -> Result<()> {
         match self {
             Self::One(_) => Ok(()),
-            Self::Cluster(it) => it.unserved_slot().map_or(Ok(()), |slot| Err(it.unserved(slot))),
+            Self::Cluster(cluster) => {
+                cluster.unserved_slot().map_or(Ok(()), |slot| Err(cluster.unserved(slot)))
+            }
         }
     }
 

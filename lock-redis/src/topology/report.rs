@@ -37,10 +37,12 @@ impl Report {
         Self::read(&answers.map_err(error::command)?, at)?.translated(map).await
     }
 
-    /// Its addresses are as the server has announced them.
+    /// Asks on a connection for locks. The report has the addresses as the server has announced
+    /// them.
     pub(super) async fn ask_on(connection: &Connection) -> Result<Self> {
         let questions = [command("INFO"), command("SLOTS")];
-        let answers = try_join_all(questions.iter().map(|it| connection.command(it))).await?;
+        let answers =
+            try_join_all(questions.iter().map(|question| connection.command(question))).await?;
         Self::read(&answers, connection.address())
     }
 
@@ -54,6 +56,7 @@ impl Report {
         let [info, ranges] = answers else { return Err(unexpected_reply(&Value::Nil)) };
         let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
         let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
+
         let is_up = !ranges.is_empty() && field(info, "cluster_state") == Some("ok");
         let nodes = field(info, "cluster_known_nodes");
         let has_spare_node = nodes.is_none() || nodes != field(info, "cluster_size");

@@ -19,7 +19,7 @@ pub(super) struct Round<'a, S> {
 }
 
 impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
-    /// It lasts `at_most` so long, and usually two `response_timeout`s.
+    /// A round that lasts `at_most` so long, and usually two `response_timeout`s.
     pub(super) fn new(
         answers: S,
         runtime: &'a Runtime,
@@ -27,7 +27,8 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
         at_most: Duration,
     ) -> Self {
         let now = runtime.now();
-        let (until, usual_end) = (now + at_most, now + response_timeout * 2);
+        let until = now + at_most;
+        let usual_end = now + response_timeout * 2;
         Self { answers, runtime, until, usual_end }
     }
 

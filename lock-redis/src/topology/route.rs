@@ -51,8 +51,10 @@ impl Nodes {
         async move {
             let mut route = Route::to(self, record)?;
             let mut tries = Tries::begin(route.node(), resend);
+
             loop {
-                let (node, lane) = (route.node(), route.node().lane_of(key));
+                let node = route.node();
+                let lane = route.node().lane_of(key);
                 let failed = 'sent: {
                     let link = match node.try_nth(lane) {
                         Some(link) => link,
@@ -61,6 +63,7 @@ impl Nodes {
                             Err(error) => break 'sent Err(error),
                         },
                     };
+
                     let error =
                         match select(pin!(send(link.clone())), pin!(tries.give_up(node, &link)))
                             .await
@@ -75,6 +78,9 @@ impl Nodes {
                         };
                     tries.failed(node, error)
                 };
+
+                // An error here means that this server gets no further copy. In a Cluster, another
+                // one may have the key.
                 if let Err(error) = failed {
                     let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
                     in_cluster.follow(error, resend).await?;
@@ -91,29 +97,29 @@ impl<'a> Route<'a> {
             Nodes::One(node) => return Ok(Self::One(node)),
             Nodes::Cluster(cluster) => cluster,
         };
+
         let slot = slot(record);
         let (reads, node) = locate(cluster, slot)?;
-        let (moves, until, repeated) = (0, None, false);
         Ok(Self::Cluster(Box::new(InCluster {
             cluster,
             slot,
             node,
             reads,
-            moves,
-            until,
-            repeated,
+            moves: 0,
+            until: None,
+            repeated: false,
         })))
     }
 
     fn node(&self) -> &Node {
         match self {
             Self::One(node) => node,
-            Self::Cluster(it) => &it.node,
+            Self::Cluster(route) => &route.node,
         }
     }
 
     fn repeated(&self) -> bool {
-        matches!(self, Self::Cluster(it) if it.repeated)
+        matches!(self, Self::Cluster(route) if route.repeated)
     }
 }
 
@@ -121,20 +127,24 @@ impl InCluster<'_> {
     /// Chooses the server again after this error, or returns the error if that can't help.
     fn follow(&mut self, error: Error, resend: Resend) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (cluster, runtime) = (self.cluster, self.cluster.runtime());
-            let (maybe_done, now) = (error.effect() != Effect::None, runtime.now());
+            let cluster = self.cluster;
+            let runtime = self.cluster.runtime();
+            let maybe_done = error.effect() != Effect::None;
+            let now = runtime.now();
             let until = *self.until.get_or_insert(now + cluster.config.response_timeout.get());
             let is_late = now >= until || (maybe_done && resend == Resend::Never);
             if is_late || !may_have_another_server(&error) {
                 return Err(unsure(error, self.repeated));
             }
+
             // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
             // and parts of the key are on both servers, or no server has the slot yet.
             let has_moved = error.code() == Some("MOVED");
             if has_moved {
-                let (cluster, node, reads) =
-                    (Arc::clone(cluster), Arc::clone(&self.node), self.reads);
-                // It takes a mutex, which a caller that is blocked must not keep.
+                let cluster = Arc::clone(cluster);
+                let node = Arc::clone(&self.node);
+                let reads = self.reads;
+                // Reading the map takes a mutex, which a caller that is blocked must not keep.
                 runtime
                     .run(async move { cluster.follow(node.connector().address(), reads).await })
                     .await;
@@ -142,6 +152,7 @@ impl InCluster<'_> {
             if !has_moved || self.moves > 0 {
                 runtime.sleep(PAUSES.delay(self.moves, runtime.entropy())).await;
             }
+
             self.moves = self.moves.saturating_add(1);
             self.repeated |= maybe_done;
             let located = locate(cluster, self.slot);

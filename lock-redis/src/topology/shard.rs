@@ -58,14 +58,16 @@ impl State {
     /// Records each shard whose primary is named in the reports of most primaries.
     fn count(&mut self, reports: &[Report], asked: Timestamp) {
         self.named.retain(|number, _| self.map.shard(*number).is_some());
-        let epoch = reports.iter().map(|it| it.epoch).max().unwrap_or_default();
+        let epoch = reports.iter().map(|report| report.epoch).max().unwrap_or_default();
+
         for shard in &self.map.shards {
             let primary = &shard.primary.id;
-            let counts: Vec<_> = reports.iter().filter_map(|it| it.replicas_of(primary)).collect();
+            let counts: Vec<_> =
+                reports.iter().filter_map(|report| report.replicas_of(primary)).collect();
             if counts.len() >= self.majority() {
                 let replicas = counts.into_iter().max().unwrap_or_default();
-                let before = self.named(shard.number).filter(|it| it.epoch == epoch);
-                let epoch_since = before.map_or(asked, |it| it.epoch_since);
+                let before = self.named(shard.number).filter(|named| named.epoch == epoch);
+                let epoch_since = before.map_or(asked, |named| named.epoch_since);
                 let primary = primary.clone();
                 let named = Named { primary, replicas, asked, read: asked, epoch, epoch_since };
                 self.named.insert(shard.number, named);
@@ -85,24 +87,27 @@ impl Cluster {
         Round::new(questions.collect(), self.runtime(), response_timeout, CONFIRMED_FOR)
     }
 
-    /// Whether a primary has left this epoch. If most have not, they have voted in no failover, and
-    /// what they have said in it counts again.
-    async fn has_left(&self, epoch: u64, asked: Timestamp) -> bool {
+    /// Asks the primaries for their epochs, and returns whether one has left this epoch. If most
+    /// have not, they have voted in no failover, and their confirmations from this epoch are
+    /// renewed.
+    async fn poll_for_new_epoch(&self, epoch: u64, asked: Timestamp) -> bool {
         let nodes = self.nodes();
         let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { report::ask_epoch(&*node.first_link().await?).await });
         let mut asking = self.round_of(each);
+
         while missing > 0 {
             match asking.next().await {
-                Some(Ok(its)) if its == epoch => missing -= 1,
+                Some(Ok(answered)) if answered == epoch => missing -= 1,
                 Some(Ok(_)) => return true,
                 Some(Err(_)) => {}
                 None => return false,
             }
         }
+
         let all = &mut self.state.lock().named;
-        for named in all.values_mut().filter(|it| it.settled_epoch(asked) == Some(epoch)) {
+        for named in all.values_mut().filter(|named| named.settled_epoch(asked) == Some(epoch)) {
             named.asked = named.asked.max(asked);
         }
         false
@@ -111,12 +116,14 @@ impl Cluster {
     /// Asks all primaries on the connections that exist, until most of them have named this one, or
     /// one has named its successor. The count is by node ids, and does not wait for `address_map`.
     async fn ask_primaries(&self, primary: &str) {
-        let (asked, nodes) = (self.runtime().now(), self.nodes());
+        let asked = self.runtime().now();
+        let nodes = self.nodes();
         let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
         let mut asking = self.round_of(each);
         let mut reports = Vec::new();
+
         while missing > 0 {
             let Some(answer) = asking.next().await else { return };
             let Ok(report) = answer else { continue };
@@ -130,6 +137,7 @@ impl Cluster {
                 }
             }
         }
+
         self.state.lock().count(&reports, asked);
     }
 }
@@ -147,17 +155,20 @@ impl Majority for Shard {
             let shard = state.map.shard(self.number).filter(|_| address.get() == *primary)?;
             shard.primary.id.clone()
         };
+
         let last_asked = || {
             let state = cluster.state.lock();
-            state.named(self.number).filter(|it| it.primary == id).map(|it| it.asked)
+            state.named(self.number).filter(|named| named.primary == id).map(|named| named.asked)
         };
+
         let now = cluster.runtime().now();
         if last_asked().is_none_or(|asked| now.since(asked) >= MAX_ANSWER_AGE) {
             let epoch =
-                cluster.state.lock().named(self.number).and_then(|it| it.settled_epoch(now));
+                cluster.state.lock().named(self.number).and_then(|named| named.settled_epoch(now));
             match epoch {
                 // A new connection may have discarded the earlier answer meanwhile.
-                Some(epoch) if !cluster.has_left(epoch, now).await && last_asked().is_some() => {}
+                Some(epoch)
+                    if !cluster.poll_for_new_epoch(epoch, now).await && last_asked().is_some() => {}
                 _ => cluster.ask_primaries(&id).await,
             }
         }
@@ -187,13 +198,14 @@ impl Majority for Shard {
 
 #[async_trait]
 impl Resolver for Shard {
-    /// An error if the shard no longer exists.
+    /// Searches for the slot map, unless it is fresh. Fails if the shard no longer exists.
     async fn resolve(&self, address: &Address) -> Result<()> {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let mut searched = cluster.searched.lock().await;
         if cluster.runtime().now().since(cluster.state.lock().updated) >= MAX_ANSWER_AGE {
             cluster.search(&mut searched, &address.get()).boxed().await;
         }
+
         if cluster.state.lock().primaries.contains_key(&self.number) {
             return Ok(());
         }
@@ -204,8 +216,10 @@ impl Resolver for Shard {
         if !info.is_of_a_cluster() {
             return Err(foreign_node());
         }
+
         let answer = socket.ask(&report::command("SLOTS")).await;
         let ranges = slots::read(&answer.map_err(error::connecting)?).unwrap_or_default();
+
         let cluster = self.cluster.upgrade().ok_or_else(foreign_node)?;
         let mut state = cluster.state.lock();
         // The server may have restarted, and then it does not know how many replicas it had.

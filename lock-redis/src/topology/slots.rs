@@ -70,7 +70,9 @@ pub(super) async fn translate(
     if map.is_empty() {
         return Ok(());
     }
-    let (mut members, mut named) = (Vec::new(), Vec::new());
+
+    let mut members = Vec::new();
+    let mut named = Vec::new();
     for SlotRange { primary, replicas, .. } in ranges {
         for member in iter::once(primary).chain(replicas) {
             if let Some(address) = member.named(by) {
@@ -79,8 +81,10 @@ pub(super) async fn translate(
             }
         }
     }
+
     for (member, (host, port)) in members.into_iter().zip(map.translate(named).await?) {
-        (member.host, member.port) = (Host::Named(host), port);
+        member.host = Host::Named(host);
+        member.port = port;
     }
     Ok(())
 }
@@ -104,14 +108,17 @@ pub(super) fn read(answer: &Value) -> Option<Vec<SlotRange>> {
     let Value::Array(ranges) = answer else {
         return None;
     };
+
     let number = |value: &Value| usize::try_from(reply::number(value)?).ok();
     let range = |value: &Value| {
         let Value::Array(parts) = value else {
             return None;
         };
-        let (first, last) = (number(parts.first()?)?, number(parts.get(1)?)?);
+        let first = number(parts.first()?)?;
+        let last = number(parts.get(1)?)?;
         let mut members = parts.get(2..)?.iter().map(member);
-        let (primary, replicas) = (members.next()??, members.collect::<Option<_>>()?);
+        let primary = members.next()??;
+        let replicas = members.collect::<Option<_>>()?;
         let fits = first <= last && last < SLOTS;
         fits.then_some(SlotRange { slots: first..=last, primary, replicas })
     };
@@ -131,6 +138,7 @@ fn member(value: &Value) -> Option<Member> {
             host => Host::Named(host.to_owned()),
         },
     };
+
     let port = u16::try_from(reply::number(parts.get(1)?)?).ok()?;
     Some(Member { id: reply::text(parts.get(2)?)?.to_owned(), host, port })
 }
@@ -188,7 +196,8 @@ impl Map {
     /// Whether these ranges name a node of this map. Only then are they of the same Cluster.
     pub(super) fn shares_a_node(&self, ranges: &[SlotRange]) -> bool {
         let known: BTreeSet<_> = self.members().map(|member| &member.id).collect();
-        let mut named = ranges.iter().flat_map(|it| iter::once(&it.primary).chain(&it.replicas));
+        let mut named =
+            ranges.iter().flat_map(|range| iter::once(&range.primary).chain(&range.replicas));
         named.any(|member| known.contains(&member.id))
     }
 
@@ -201,6 +210,7 @@ impl Map {
                 *owner = Some(number);
             }
         }
+
         let owners: BTreeSet<_> = self.owners.iter().flatten().copied().collect();
         self.shards.retain(|shard| owners.contains(&shard.number));
         self.passed_over.retain(|_, until| *until > now);
@@ -218,23 +228,28 @@ impl Map {
     fn shard_of(&mut self, range: &SlotRange, ranges: &[SlotRange]) -> usize {
         let SlotRange { primary, replicas, .. } = range;
         let has_taken_over = |shard: &Shard| {
-            let mut its = ranges.iter().filter(|it| it.primary.id == primary.id);
-            ranges.iter().all(|it| it.primary.id != shard.primary.id)
-                && its.any(|it| self.owner(*it.slots.start()) == Some(shard.number))
+            let mut own = ranges.iter().filter(|range| range.primary.id == primary.id);
+            ranges.iter().all(|range| range.primary.id != shard.primary.id)
+                && own.any(|range| self.owner(*range.slots.start()) == Some(shard.number))
         };
+
         let same = self.shards.iter().position(|shard| shard.primary.id == primary.id);
         let place = same.or_else(|| self.shards.iter().position(has_taken_over));
         if let Some(shard) = place.and_then(|place| self.shards.get_mut(place)) {
-            (shard.primary, shard.replicas) = (primary.clone(), replicas.clone());
+            shard.primary = primary.clone();
+            shard.replicas = replicas.clone();
             return shard.number;
         }
+
         let number = self.next;
         self.next += 1;
-        let (primary, replicas) = (primary.clone(), replicas.clone());
+        let primary = primary.clone();
+        let replicas = replicas.clone();
         self.shards.push(Shard { number, primary, replicas, tag: 0 });
         number
     }
 
+    /// Gives each shard the least number whose slot it has, and that is not passed over.
     fn choose_tags(&mut self) {
         let mut missing: BTreeSet<_> = self.shards.iter().map(|shard| shard.number).collect();
         for tag in 0..MOST_TAGS {
@@ -244,6 +259,7 @@ impl Map {
             if self.passed_over.contains_key(&tag) {
                 continue;
             }
+
             let owner = self.owner(slot(&tag.to_string()));
             if let Some(number) = owner.filter(|number| missing.remove(number))
                 && let Some(shard) = self.shards.iter_mut().find(|shard| shard.number == number)
@@ -360,7 +376,7 @@ mod tests {
             let node =
                 super::member(&Value::Array(vec![host, Value::Int(port), text("id"), names]));
             let by = ConnectionAddr::Tcp("asked".to_owned(), 1);
-            node.unwrap().address(&by).map(|it| it.to_string())
+            node.unwrap().address(&by).map(|address| address.to_string())
         };
         assert_eq!(address(text("named"), 2, &[]).as_deref(), Some("named:2"));
         assert_eq!(address(Value::Nil, 2, &[]).as_deref(), Some("asked:2"));

@@ -45,7 +45,8 @@ async fn a_release_frees_what_was_granted_later_than_now() {
 #[tokio::test]
 async fn a_writer_that_ran_out_does_not_come_back_beside_readers() {
     let mut machine = Scripted::start(ScriptPath::Usual).await;
-    let (writer, reader) = (request(&machine, Mode::Exclusive), request(&machine, Mode::READ));
+    let writer = request(&machine, Mode::Exclusive);
+    let reader = request(&machine, Mode::READ);
     assert!(granted(&machine, &writer).await);
     machine.now += 11_000_000;
     machine.set_clock();
@@ -53,7 +54,9 @@ async fn a_writer_that_ran_out_does_not_come_back_beside_readers() {
     machine.now -= 2_000_000;
     machine.set_clock();
     let extend = |request: &AcquireRequest| {
-        let (key, id, ttl) = (request.key().clone(), request.id(), request.ttl());
+        let key = request.key().clone();
+        let id = request.id();
+        let ttl = request.ttl();
         let backend = machine.backend.clone();
         async move { backend.extend(&key, id, ttl).await.unwrap() }
     };

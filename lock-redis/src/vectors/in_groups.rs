@@ -56,7 +56,8 @@ impl Asked {
 
     /// Its answer. A token is compared with the state of its key.
     async fn answer(&self, machine: &Scripted) -> String {
-        let (core, request) = (machine.backend.core(), self.request());
+        let core = machine.backend.core();
+        let request = self.request();
         if matches!(self.what, What::Release) {
             let released =
                 core.release(request.key(), request.id(), ReleaseKind::Plain, Resend::UntilTimeout);
@@ -96,7 +97,8 @@ fn messages(machine: &mut Scripted) -> Vec<Vec<String>> {
 
 /// The states of the keys, and apart from them their tokens.
 async fn states(machine: &Scripted) -> (Vec<KeyState>, Vec<u64>) {
-    let (mut states, mut tokens) = (Vec::new(), Vec::new());
+    let mut states = Vec::new();
+    let mut tokens = Vec::new();
     for key in KEYS {
         let mut state = machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap();
         for lease in &mut state.leases {

@@ -91,7 +91,8 @@ impl Scripted {
 
     /// The grants that these messages bring. A waiter that is called asks, and so takes its offer.
     async fn pushed(&mut self) -> Vec<Event> {
-        let (mut events, mut messages) = (Vec::new(), VecDeque::from(self.messages()));
+        let mut events = Vec::new();
+        let mut messages = VecDeque::from(self.messages());
         while let Some(text) = messages.pop_front() {
             let words: Vec<_> = text.split(' ').collect();
             let id = LeaseId::from_hex(words[1]).unwrap();

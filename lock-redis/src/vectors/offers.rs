@@ -10,7 +10,8 @@ async fn received(machine: &mut Scripted, channel: &str, reads: bool) -> (String
     machine.server.command(&["FLUSHDB"]);
     machine.set_clock();
     let runtime = machine.backend.runtime().clone();
-    let (key, ttl) = (LockKey::new("k").unwrap(), Ttl::new(Duration::from_secs(30)).unwrap());
+    let key = LockKey::new("k").unwrap();
+    let ttl = Ttl::new(Duration::from_secs(30)).unwrap();
     let [holder, waiter] =
         [(); 2].map(|()| AcquireRequest::new(key.clone(), runtime.lease_id(), ttl));
     let mode = if reads { Mode::Shared { limit: Limit::UNLIMITED } } else { Mode::Exclusive };

@@ -102,9 +102,11 @@ impl Step {
 /// The answer to each step, and the states of the keys after it.
 async fn answers(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<KeyState>)> {
     machine.server.command(&["FLUSHDB"]);
-    (machine.now, machine.waiting) = (0, Vec::new());
+    machine.now = 0;
+    machine.waiting = Vec::new();
     machine.set_clock();
-    let (mut now, mut answers) = (0, Vec::new());
+    let mut now = 0;
+    let mut answers = Vec::new();
     for step in steps {
         now += step.after;
         let answer = machine.apply(Duration::from_micros(now), &step.operation(now)).await;

@@ -117,7 +117,8 @@ impl Backlog {
         Self { state: Mutex::new(state), timeout, tolerance: timeout / 3, group }
     }
 
-    /// Without a sender, the operation is dropped, which its caller notices.
+    /// Adds an operation, and wakes the sender if it is time to send. If the sender is gone, the
+    /// operation is dropped, which its caller notices.
     pub(super) fn add(&self, class: Class, operation: Operation, grouped: bool) {
         let mut state = self.state.lock();
         if state.is_over {
@@ -127,11 +128,13 @@ impl Backlog {
             drop(state);
             return operation.fail(Again::Overloaded.error());
         }
+
         state.is_urgent |= !grouped || self.group == 1;
         state.classes[class as usize].push_back(Entry { operation, grouped });
         if state.executor.is_none() && state.waiting() + state.in_flight >= WORTH_A_TASK {
             state.executor = Handle::try_current().ok();
         }
+
         let sender = if state.is_due() { state.sender.take() } else { None };
         drop(state);
         sender.into_iter().for_each(Waker::wake);
@@ -146,14 +149,15 @@ impl Backlog {
         }
     }
 
-    /// Takes what is to be sent now, in that order. If that is nothing, `sender` is woken when it
-    /// is something. `None` when there will be nothing more to do.
+    /// Takes the operations that are to be sent now, in their order. If there are none, `sender` is
+    /// woken when some are due. `None` once the backlog is closed and all are answered.
     pub(super) fn take(&self, sender: &Waker) -> Option<Vec<Entry>> {
         let state = &mut *self.state.lock();
         let mut taken = Vec::new();
         if state.is_due() {
             let room = state.window - state.in_flight;
             let [renewals, holders, waiters] = &mut state.classes;
+
             // Waiters get a quarter in any case, and never fill more than half of the window.
             let for_waiters = waiters.len().min(room / 4);
             let urgent = renewals.len() + holders.len();
@@ -162,6 +166,7 @@ impl Backlog {
             let for_waiters =
                 waiters.len().min(spare.max(if urgent > 0 { for_waiters } else { 0 }));
             let for_renewals = renewals.len().min(others);
+
             taken.reserve_exact(others + for_waiters);
             taken.extend(renewals.drain(..for_renewals));
             taken.extend(holders.drain(..others - for_renewals));
@@ -169,6 +174,7 @@ impl Backlog {
             state.in_flight += taken.len();
             state.is_urgent &= state.waiting() > 0;
         }
+
         if taken.is_empty() {
             state.sender = Some(sender.clone());
         }
@@ -197,17 +203,22 @@ impl Backlog {
         state.in_flight -= count;
         state.fastest = state.fastest.min(took);
         state.unloaded = if was_light { took } else { state.unloaded.min(took) };
-        let window = match took.saturating_sub(state.unloaded) < self.tolerance.max(state.unloaded)
-        {
-            true => state.window + count,
-            false => state.window.saturating_sub(count),
+
+        // The window grows while the load delays the answers little, and shrinks otherwise.
+        let delay = took.saturating_sub(state.unloaded);
+        let window = if delay < self.tolerance.max(state.unloaded) {
+            state.window + count
+        } else {
+            state.window.saturating_sub(count)
         };
         state.window = window.clamp(*WINDOW.start(), *WINDOW.end());
+
         if state.is_overloaded(Class::Waiter, self.timeout) {
             // A grant may need a heartbeat too.
             let answer = now + took * 2;
             let waiters = &mut state.classes[Class::Waiter as usize];
-            let late = waiters.iter().take_while(|it| it.operation.expires_before(answer)).count();
+            let late =
+                waiters.iter().take_while(|entry| entry.operation.expires_before(answer)).count();
             let late: Vec<_> = waiters.drain(..late).collect();
             drop(state);
             late.into_iter().for_each(|entry| entry.operation.fail(Again::Overloaded.error()));

@@ -19,15 +19,17 @@ pub(super) const WORTH_A_TASK: usize = 4;
 pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
 
 impl Outbox {
-    /// Passes all of them, with the help of `executor` if there is one.
+    /// Passes all answers to their callers, with the help of `executor` if there is one.
     pub(super) fn pass(&self, answers: impl Iterator<Item = Delivery>, executor: Option<Handle>) {
         // One task at a time: they would pile up on an executor that stands still.
         let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {
             return answers.for_each(Delivery::pass);
         };
+
         let mut all = Vec::with_capacity(answers.size_hint().1.unwrap_or_default());
         all.extend(answers);
         *self.0.lock() = all.into_iter();
+
         let outbox = self.clone();
         executor.spawn(async move { outbox.pass_rest() });
         self.pass_rest();
@@ -58,12 +60,13 @@ mod tests {
     }
 
     fn have_arrived(answers: &mut [Receiver<Result<Value>>]) -> bool {
-        answers.iter_mut().all(|it| matches!(it.try_recv(), Ok(Some(Ok(Value::Okay)))))
+        answers.iter_mut().all(|answer| matches!(answer.try_recv(), Ok(Some(Ok(Value::Okay)))))
     }
 
     #[test]
     fn an_executor_that_stands_still_holds_up_no_answer_and_gets_one_task() {
-        let (outbox, still) = (Outbox::default(), Builder::new_current_thread().build().unwrap());
+        let outbox = Outbox::default();
+        let still = Builder::new_current_thread().build().unwrap();
         for _ in 0..3 {
             let (deliveries, mut answers) = group();
             outbox.pass(deliveries.into_iter(), Some(still.handle().clone()));
@@ -84,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_worker_that_takes_the_senders_core_gets_all_answers_of_the_group() {
-        let (outbox, executor) = (Outbox::default(), Builder::new_current_thread().build());
+        let outbox = Outbox::default();
+        let executor = Builder::new_current_thread().build();
         let worker = Arc::new(Worker(executor.unwrap(), Mutex::default()));
         let waker = Waker::from(Arc::clone(&worker));
         for _ in 0..2 {

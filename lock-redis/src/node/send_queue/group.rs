@@ -28,6 +28,7 @@ pub(super) fn send<'a>(
     let mut keys = Vec::with_capacity(operations.len());
     let mut parts = Vec::with_capacity(operations.len());
     let mut last_terms = None;
+
     for operation in operations {
         let begin = text.len();
         match operation {
@@ -41,12 +42,15 @@ pub(super) fn send<'a>(
             Operation::Acquire(Acquiring { args, ticket, .. }, _) => {
                 keys.push(args.record());
                 let ttl = args.request.ttl();
-                // Mostly it is that of the request before. All tickets have the same channel.
-                let terms = (ttl, ticket.as_ref().map(|it| it.left(it.until, now)));
+
+                // Most requests have the ttl and ticket of the one before, and share its text. All
+                // tickets have the same channel.
+                let terms = (ttl, ticket.as_ref().map(|ticket| ticket.left(ticket.until, now)));
                 if last_terms.replace(terms) == Some(terms) {
                     parts.extend_from_within(parts.len() - 1..);
                     continue;
                 }
+
                 push_number(&mut text, micros(ttl.get()));
                 if let Some(ticket) = ticket {
                     text.push(' ');
@@ -57,6 +61,7 @@ pub(super) fn send<'a>(
         }
         parts.push(begin..text.len());
     }
+
     let mut args = Vec::with_capacity(1 + 2 * operations.len());
     args.push(&text.as_bytes()[..head.len() + channel.len()]);
     for (operation, part) in operations.iter().zip(parts) {
@@ -65,6 +70,7 @@ pub(super) fn send<'a>(
             args.push(acquiring.args.claim().as_bytes());
         }
     }
+
     connection.start(op, &keys, &args)
 }
 
@@ -72,7 +78,7 @@ pub(super) fn send<'a>(
 pub(super) struct Answers<'a> {
     /// The usual answer: the server's time.
     now: Value,
-    /// By turns the number of an operation, and its other answer.
+    /// Pairs of an operation's number and its answer, for those without the usual answer.
     others: &'a [Value],
 }
 
@@ -92,7 +98,7 @@ impl<'a> Answers<'a> {
     /// `None` if the script did nothing, and the operation needs one of its own.
     pub(super) fn of(&mut self, number: u64) -> Option<&Value> {
         match self.others {
-            [its, answer, rest @ ..] if reply::number(its) == Some(number) => {
+            [answered, answer, rest @ ..] if reply::number(answered) == Some(number) => {
                 self.others = rest;
                 (*answer != Value::Nil).then_some(answer)
             }

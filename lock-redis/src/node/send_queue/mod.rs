@@ -60,6 +60,7 @@ impl SendQueue {
             outbox: Outbox::default(),
         };
         connection.host(Box::pin(sender.run()));
+
         let real_time = dialer.real_time.clone();
         Self { backlog, connection: connection.clone(), script_path, real_time }
     }
@@ -103,6 +104,7 @@ impl SendQueue {
         let (caller, mut answer) = oneshot::channel();
         let grouped = grouped && self.script_path != ScriptPath::General;
         self.backlog.add(class, operation(caller), grouped);
+
         async move {
             if self.connection.runtime().is_background() {
                 return answer.await.unwrap_or_else(|_ended| Err(silent()));
@@ -111,8 +113,9 @@ impl SendQueue {
         }
     }
 
-    /// Awaits an answer where the sender is on an executor of the program, which may stand still.
-    /// It shows a sign of life in each `response_timeout`, so this gives it two.
+    /// Awaits an answer from a sender that runs on an executor of the program, which may stand
+    /// still. A running sender shows a sign of life in each `response_timeout`, so the connection
+    /// is abandoned after two without one.
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {
@@ -122,6 +125,7 @@ impl SendQueue {
                 return Err(silent());
             }
             seen = [seen[1], answered];
+
             if let Some(answer) =
                 timeout(self.real_time.clock(), self.backlog.timeout, &mut *answer).await
             {

@@ -89,24 +89,38 @@ impl Acquiring {
     }
 
     fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> Answer<'a> {
-        let (request, resumes) = (&self.args.request, self.args.resumes);
-        let mut ticket = resumes.map(|id| id.expose_hex()).unwrap_or_default();
-        self.ticket.iter().for_each(|it| it.push(&mut ticket, now));
-        let line =
-            self.ticket.as_ref().and_then(|it| Some(it.left(it.line_until?, now).to_string()));
-        let (ttl, mode) =
-            (micros(request.ttl().get()).to_string(), mode(request.mode(), request.permits()));
-        let args =
-            [self.args.claim(), &ttl, self.epoch.record_head(), &ticket, &mode, &self.quarantine];
+        let request = &self.args.request;
+        let resumes = self.args.resumes;
+        let mut ticket_arg = resumes.map(|id| id.expose_hex()).unwrap_or_default();
+        if let Some(ticket) = &self.ticket {
+            ticket.push(&mut ticket_arg, now);
+        }
+        let line = self
+            .ticket
+            .as_ref()
+            .and_then(|ticket| Some(ticket.left(ticket.line_until?, now).to_string()));
+        let ttl = micros(request.ttl().get()).to_string();
+        let mode = mode(request.mode(), request.permits());
+
+        let args = [
+            self.args.claim(),
+            &ttl,
+            self.epoch.record_head(),
+            &ticket_arg,
+            &mode,
+            &self.quarantine,
+        ];
         let args: Vec<_> = args.into_iter().chain(line.as_deref()).map(str::as_bytes).collect();
         let op = if resumes.is_some() { Op::Resume } else { Op::Acquire };
         connection.start(op, &self.args.records().collect::<Vec<_>>(), &args)
     }
 
+    /// Reads the answer, and puts a granted lease into the table.
     fn record(&self, answer: &Value, sent: Timestamp, server: &ServerState) -> Result<Decided> {
         let reply = reply::acquired(answer, self.args.request.ttl())?;
         let reply = reply.ok_or_else(|| Again::Outdated.error())?;
         server.compare_clocks(sent, reply.now());
+
         if let AcquireReply::Granted { token, ttl, .. } = reply
             && let Some(registration) = &server.registration
         {
@@ -124,8 +138,10 @@ fn send_release<'a>(
     connection: &'a Connection,
     channel: &str,
 ) -> Answer<'a> {
-    let (epoch, mut id) = (connection.epoch().release_arg(), String::new());
+    let epoch = connection.epoch().release_arg();
+    let mut id = String::new();
     release.push_id(&mut id);
+
     let args = [&id, &epoch, channel, "delete"].map(str::as_bytes);
     let args = if matches!(release.record, Record::AsGranted(_)) { &args } else { &args[..3] };
     connection.start(Op::Release, &[release.record.name()], args)
@@ -142,13 +158,15 @@ impl Operation {
 
     /// Whether it is an acquire whose caller stops waiting before this instant.
     pub(super) fn expires_before(&self, instant: Timestamp) -> bool {
-        matches!(self, Self::Acquire(Acquiring { deadline: Some(it), .. }, _) if *it < instant)
+        matches!(self, Self::Acquire(Acquiring { deadline: Some(deadline), .. }, _) if *deadline < instant)
     }
 
-    /// Called just before it is sent. False if its caller is gone, and it is not sent.
+    /// Marks the operation as sent. Returns false if its caller is gone, and it must not be sent.
     pub(super) fn dispatch(&self) -> bool {
         match self {
-            Self::Acquire(it, caller) => !caller.is_canceled() && it.args.dispatch.send(),
+            Self::Acquire(acquiring, caller) => {
+                !caller.is_canceled() && acquiring.args.dispatch.send()
+            }
             Self::Release(..) => true,
             Self::Script(_, caller) => !caller.is_canceled(),
         }
@@ -171,7 +189,8 @@ impl Operation {
         }
     }
 
-    /// Records its answer. So a lease is published and reclaimed even while its caller is blocked.
+    /// Records the answer in the table of leases. The sender does this, so that a lease is
+    /// published and reclaimed even while its caller is blocked.
     pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
             // Nobody reads this answer: its caller gives the id up.

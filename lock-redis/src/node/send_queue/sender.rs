@@ -59,7 +59,7 @@ struct InFlight<'a> {
 struct Progress<'a> {
     /// The earliest first.
     in_flight: VecDeque<InFlight<'a>>,
-    /// What was taken, and is sent after the socket has had its turn.
+    /// Operations that were taken from the backlog, and are sent after the socket was polled.
     rest: Option<Vec<Entry>>,
     /// What was refused because the server lacked its script. It is sent again if its caller still
     /// waits. So no acquire can follow the release with which its caller has given it up.
@@ -75,7 +75,12 @@ impl Sender {
 
     fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
         let Progress { in_flight, rest, refused } = progress;
-        while in_flight.front_mut().is_some_and(|it| it.answer.poll_unpin(context).is_ready()) {
+
+        // Record the answers that have come, in the order in which their scripts were sent.
+        while in_flight
+            .front_mut()
+            .is_some_and(|script| script.answer.poll_unpin(context).is_ready())
+        {
             if let Some(InFlight {
                 operations,
                 grouped,
@@ -96,10 +101,13 @@ impl Sender {
                 }
             }
         }
-        if in_flight.back().is_some_and(|it| it.goes_alone) {
+
+        if in_flight.back().is_some_and(|script| script.goes_alone) {
             return Poll::Pending;
         }
-        // Those in flight may be refused too, and a new one must not get ahead of any of them.
+
+        // Refused operations are sent again only when nothing is in flight. The scripts in flight
+        // may be refused too, and no new operation may overtake any of them.
         let taken = match (refused.is_empty(), in_flight.is_empty()) {
             (true, _) => rest.take().or_else(|| self.backlog.take(context.waker())),
             (false, true) => Some(
@@ -111,27 +119,30 @@ impl Sender {
         if entries.is_empty() {
             return Poll::Pending;
         }
-        // A crowd that is answered at once comes back at once, and then it and the server only
-        // take turns. Two halves that are written apart keep both at work.
+
+        // Callers that are answered together come back together, and then either they work or the
+        // server does. Two halves that are written apart keep both at work.
         if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
+
         let unsent = self.send_all(entries, |mut script| {
             let _sent_by_its_first_poll = script.answer.poll_unpin(context);
             let ahead: usize =
-                in_flight.iter().take(LIGHT_LOAD).map(|it| it.operations.len()).sum();
+                in_flight.iter().take(LIGHT_LOAD).map(|earlier| earlier.operations.len()).sum();
             script.is_light = ahead + script.operations.len() <= LIGHT_LOAD;
             in_flight.push_back(script);
         });
         if !unsent.is_empty() {
             rest.get_or_insert_default().splice(..0, unsent);
         }
-        // The socket has its turn before anything else is done.
+
+        // Yield, so that the socket is written before anything else is done.
         context.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// On any other runtime, this task runs among its callers.
+    /// Whether this task runs on the backend's thread, and not among its callers.
     fn has_own_thread(&self) -> bool {
         self.connection.runtime().is_background()
     }
@@ -143,21 +154,28 @@ impl Sender {
         mut entries: Vec<Entry>,
         mut start: impl FnMut(InFlight<'a>),
     ) -> Vec<Entry> {
-        let (now, epoch) = (self.connection.runtime().now(), self.connection.epoch());
-        let (is_open, head) = (epoch.is_open(), epoch.record_head());
+        let now = self.connection.runtime().now();
+        let epoch = self.connection.epoch();
+        let is_open = epoch.is_open();
+        let head = epoch.record_head();
+
         if self.connection.is_broken() {
             self.backlog.skipped(entries.len());
             let error = self.connection.why_unsent();
             entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
             return Vec::new();
         }
-        // What only has to come after the earlier operations splits no group.
+
+        // Other scripts than renewals only have to follow the earlier operations. At the end, they
+        // split no group.
         move_to_end(
             &mut entries,
-            |it| matches!(&it.operation, Operation::Script(script, _) if script.op != Op::Extend),
+            |entry| matches!(&entry.operation, Operation::Script(script, _) if script.op != Op::Extend),
         );
+
         let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
-        let (mut group, mut entries) = (Vec::new(), entries.into_iter());
+        let mut group = Vec::new();
+        let mut entries = entries.into_iter();
         loop {
             let grouped = entries.as_slice().first().is_some_and(|next| next.grouped && is_open);
             let script = if !group.is_empty() && (!grouped || group.len() == size) {
@@ -177,6 +195,7 @@ impl Sender {
                     Some(entry) => self.send_one(entry.operation, now),
                 }
             };
+
             let goes_alone = script.goes_alone;
             start(script);
             if goes_alone {
@@ -204,15 +223,19 @@ impl Sender {
         head: &str,
         sent: Timestamp,
     ) -> InFlight<'_> {
-        // An acquire in the same group then finds a released key free.
-        move_to_end(&mut operations, |it| !it.is_release());
+        // Releases go first, so that an acquire in the same group finds a released key free.
+        move_to_end(&mut operations, |operation| !operation.is_release());
+
         // Records that stay after their release would make a script in bulk cost more, not less.
         let mostly_leaves_nothing = || {
-            let deletes =
-                self.server.registration.as_ref().is_some_and(|it| it.deletes_records(sent));
+            let deletes = self
+                .server
+                .registration
+                .as_ref()
+                .is_some_and(|registration| registration.deletes_records(sent));
             let leaves_nothing = |operation: &&Operation| match operation {
-                Operation::Acquire(it, _) => deletes && it.args.needs_no_record(),
-                Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
+                Operation::Acquire(acquiring, _) => deletes && acquiring.args.needs_no_record(),
+                Operation::Release(release, _) => matches!(release.record, Record::AsGranted(_)),
                 Operation::Script(..) => false,
             };
             operations.iter().filter(leaves_nothing).count() * 2 > operations.len()
@@ -220,6 +243,7 @@ impl Sender {
         let in_bulk = self.allows_bulk && operations.len() > 1 && mostly_leaves_nothing();
         self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
+
         let first = [head, &self.server.process.channel];
         let answer = maybe_done(group::send(&operations, op, &self.connection, first, sent));
         let goes_alone =
@@ -227,6 +251,7 @@ impl Sender {
         InFlight { operations, grouped: true, sent, answer, goes_alone, is_light: false }
     }
 
+    /// Records the answer to one script, and passes it to the callers of its operations.
     fn record(
         &self,
         operations: Vec<Operation>,
@@ -238,7 +263,7 @@ impl Sender {
             Ok(answer) if !grouped => {
                 return operations
                     .into_iter()
-                    .for_each(|it| it.record(&answer, sent, &self.server).pass());
+                    .for_each(|operation| operation.record(&answer, sent, &self.server).pass());
             }
             Ok(answer) => match Answers::read(&answer) {
                 Ok(answers) => return self.record_group(operations, answers, sent),
@@ -250,6 +275,7 @@ impl Sender {
             }
             Err(error) => error,
         };
+
         // If the connection does not answer, those that still wait learn of it now.
         if is_no_answer(&error) {
             self.backlog.take_all().for_each(|entry| entry.operation.fail(Again::Unsent.error()));
@@ -257,10 +283,13 @@ impl Sender {
         operations.into_iter().for_each(|operation| operation.fail(error.clone()));
     }
 
+    /// Records each answer of a group. The operations that it has left undecided are sent again
+    /// alone.
     fn record_group(&self, operations: Vec<Operation>, mut answers: Answers<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
         let wants_help = operations.len() >= WORTH_A_TASK && self.has_own_thread();
         let executor = wants_help.then(|| self.backlog.take_executor()).flatten();
+
         let recorded = (1..).zip(operations).filter_map(|(number, operation)| {
             let Some(answer) = answers.of(number) else {
                 undecided.push(operation);
@@ -269,20 +298,23 @@ impl Sender {
             Some(operation.record(answer, sent, &self.server))
         });
         self.outbox.pass(recorded, executor);
+
         if !undecided.is_empty() {
             self.backlog.add_alone(undecided);
         }
     }
 }
 
-/// Keeps the order otherwise. Mostly nothing moves, but a sort would allocate to find that out.
+/// Moves the late items to the end, and keeps the order otherwise. Mostly nothing moves, but a sort
+/// would allocate to find that out.
 fn move_to_end<T>(all: &mut [T], is_late: impl Fn(&T) -> bool) {
     if !all.is_sorted_by_key(&is_late) {
         all.sort_by_key(is_late);
     }
 }
 
-/// Also when its executor ends. The next operation then makes another connection.
+/// Abandons the connection, also if the task ends with its executor. The next operation then makes
+/// another.
 impl Drop for Sender {
     fn drop(&mut self) {
         self.connection.abandon();

@@ -44,11 +44,12 @@ pub(crate) enum RescuePart {
 }
 
 impl Rescue {
-    /// `None` if another round makes an attempt.
+    /// Begins an attempt. `None` if another round makes one.
     pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
         Some(Self { _exclusion: cx.server.absent.begin()?, refusals: Vec::new(), failure: None })
     }
 
+    /// Reads the manifests that are still unread, or else takes the next slice of leases.
     pub(crate) fn go_on(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
         let names = cx.server.absent.unread();
         if cx.is_current() && !names.is_empty() {
@@ -73,6 +74,7 @@ impl Rescue {
         if !cx.is_current() {
             return self.end(cx);
         }
+
         let Server { absent, copies, revoked, epoch, .. } = &mut *cx.server;
         let slice = absent.next_slice(SLICE, copies, revoked, epoch.answer.at);
         if slice.is_empty() {
@@ -97,7 +99,8 @@ impl Rescue {
         Ok(())
     }
 
-    /// If a script of the slice has failed as a whole, the next attempt goes on from there.
+    /// Records that a slice is done. If one of its scripts has failed as a whole, this attempt
+    /// ends, and the next one goes on from there.
     pub(crate) fn record_slice(
         &mut self,
         cx: &mut Context<'_>,
@@ -113,14 +116,17 @@ impl Rescue {
         }
     }
 
+    /// Prepares a heartbeat that reports the progress, if there is any.
     fn progress(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
         for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.refusals)) {
             cx.log(Log::ReclaimedForAbsent { process: who(&name), leases });
         }
+
         let has_news = cx.server.absent.has_news();
         has_news.then(|| RescuePart::Progress(heartbeat::prepare(cx, Reason::Update)))
     }
 
+    /// Ends the attempt, and logs its failure if it had one.
     fn end(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
         let absent = &mut cx.server.absent;
         absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };

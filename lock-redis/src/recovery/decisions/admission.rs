@@ -97,12 +97,14 @@ pub(crate) fn record(
     match *outcome {
         Outcome::Other => true,
         Outcome::Granted(_, Grant { ttl, since: sent, .. }) => {
+            // Contact is recorded also if the answer's epoch is over, so keep this order.
             server.covers(sent, ttl.get(), now) && server.epoch.counts(epoch)
         }
-        // A grant can be pushed to it only if it could rely on that at once.
+        // A waiter can take a pushed grant only if it could rely on that lease at once.
         Outcome::Queued { sent, ttl, is_slow } => {
             let ttl = ttl.get() + GRANT_DELAY;
-            // On a slow server it would miss its offer meanwhile, or lose its place.
+            // On a slow server, a round would make the waiter miss its offer or lose its place.
+            // That test comes last, so that contact is recorded there too.
             (server.is_registered(sent + ttl) && server.accepts(sent, now)) || is_slow
         }
         Outcome::Closed | Outcome::Extended { .. } | Outcome::Downgraded { .. } => false,
@@ -127,6 +129,7 @@ pub(crate) fn granted(
     if !server.epoch.counts(epoch) {
         return Err(epoch_over());
     }
+
     let may_delete = by_fast_path && args.needs_no_record() && server.deletes_records(grant.since);
     // A request that was sent in time may have been executed long after the last confirmation.
     let recorded = (server.settings.setup != Setup::Address).then(now);
@@ -134,8 +137,8 @@ pub(crate) fn granted(
     Ok(())
 }
 
-/// Whether a waiter may have the lease that a message from the epoch with this id has announced.
-/// If not, it asks for that lease.
+/// Records a lease that a message from the epoch with this id has announced. Returns whether its
+/// waiter may have it at once. If not, the waiter asks the server for that lease.
 pub(crate) fn accepts_pushed(
     server: &mut Server,
     leases: &mut Leases,
@@ -150,6 +153,7 @@ pub(crate) fn accepts_pushed(
     {
         return false;
     }
+
     let is_covered = server.covers(grant.since, grant.ttl.get(), now);
     if !is_covered {
         leases.set_aside(args.request.id());

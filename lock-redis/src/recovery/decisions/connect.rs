@@ -30,6 +30,8 @@ pub(crate) struct Joined {
     pub(crate) report: Option<ReportPart>,
 }
 
+/// Puts a new connection into the epoch with this id, unless that is an old primary's.
+///
 /// An epoch that began before the last one of this process is that of an old primary. With
 /// Sentinels and in a Cluster the numbers of their failovers say so, since an old primary that
 /// restarts has the later epoch. Behind one address, the server is asked when its epoch began.
@@ -40,6 +42,7 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
     if cx.surroundings.has_ended {
         return Err(unavailable("the connection ended while it was made"));
     }
+
     let last = &cx.server.last;
     let is_earlier = match cx.surroundings.failover {
         Some(failover) => failover < last.failover,
@@ -61,10 +64,12 @@ pub(crate) fn decide(
     let is_recorded = words.next().is_some_and(|recorded| recorded.starts_with(stem));
     let began = words.next().and_then(|since| since.parse::<u64>().ok());
     let is_earlier = is_recorded && began.is_some_and(|began| began < cx.server.last.since);
+
     turn_to(cx, id, met, is_earlier)
 }
 
-/// Leaves the last epoch. Its answers no longer count, and the new one knows no lease yet.
+/// Switches to the epoch with this id. The answers of the last one no longer count, and the new one
+/// knows no lease yet. An epoch that `is_earlier` is refused until the margin has passed.
 fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
     let shard = cx.shard();
     let server = &mut *cx.server;
@@ -79,6 +84,9 @@ fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> 
     } else {
         Origin::New
     };
+
+    // Unconfirmed grants must be forgotten before anything is reclaimed: their tokens could end
+    // leases of the new primary (invariant 4).
     if let Some(counted) = server.counted_until() {
         cx.leases.forget_unconfirmed(shard, counted);
     }
@@ -91,8 +99,9 @@ fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> 
 fn join(cx: &mut Context<'_>) -> Result<Joined> {
     cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
+
     // Only a heartbeat shows a flush. A holder must not miss one, and a repeated release would take
-    // it for its own work.
+    // the missing lease for the work of its first copy.
     let must_report = !cx.server.epoch.is_settled() || cx.has_leases();
     let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })

@@ -11,6 +11,7 @@ use crate::{
     scripts::Op,
 };
 
+/// The state of one server and of all leases, under one hold of the process's mutex.
 pub(crate) struct Context<'a> {
     pub(crate) now: Timestamp,
     pub(crate) server: &'a mut Server,
@@ -62,7 +63,7 @@ impl Context<'_> {
         self.server.epoch.counts(self.epoch)
     }
 
-    /// Fails unless they do.
+    /// Fails if the epoch of this round's connection is over.
     pub(crate) fn ensure_current(&self) -> Result<()> {
         if self.is_current() { Ok(()) } else { Err(epoch_over()) }
     }

@@ -23,6 +23,7 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
     for name in names {
         args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);
     }
+
     Request::Script {
         op: Op::ReadPieces,
         keys: vec![keyspace.manifests(), keyspace.lasting()],
@@ -30,17 +31,18 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
     }
 }
 
-/// Records the answer to that call. Returns whether any piece came.
+/// Records the answer to a [`request`]. Returns whether any piece came.
 pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
     let read = reply::pieces(answer)?;
     let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
     for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
         cx.server.copies.add(name, manifest, first, pieces);
     }
+
     for (id, ends) in read.revoked {
         let lease = LeaseId::from_hex(&id);
         let until = cx.server.last.local(ends);
-        // Its holder has missed the message.
+        // If this process still holds a newly revoked lease, it has missed the message.
         if cx.server.revoked.add(id, until)
             && let Some(lease) = lease.filter(|id| cx.leases.held(*id).is_some())
         {
@@ -48,6 +50,7 @@ pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -
             cx.notify(Notice::Lost(lease));
         }
     }
+
     cx.server.revoked.last_there.clone_from(&read.last_revocation);
     cx.server.revoked.last_read = read.last_revocation;
     Ok(any)

@@ -28,16 +28,17 @@ use crate::{
 /// If the migration of a slot takes longer than this, it was interrupted.
 const MAX_MIGRATION: Duration = Duration::from_secs(2);
 
+/// Prepares a heartbeat, with the next entry in the registry and the next manifest.
 pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbeat>> {
     let [term, term_beside_replicas] = next_entry(cx, reason);
     let (head, covers, names_leases) = next_manifest(cx, reason, term_beside_replicas);
+
     let writer = &cx.server.writer;
     let stored = writer.stored.max(writer.pieces.first() - 1);
     let uploads = Vec::from_iter(names_leases.then(|| (cx.server.settings.name.clone(), stored)));
-    let is_sequel = false;
     let statement = Statement {
         reason,
-        is_sequel,
+        is_sequel: false,
         term,
         term_beside_replicas,
         head,
@@ -52,19 +53,22 @@ pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbea
 fn next_entry(cx: &mut Context<'_>, reason: Reason) -> [Duration; 2] {
     let longer = |ttl: Duration, by| if ttl.is_zero() { ttl } else { ttl + by };
     let term = match reason {
-        // It can't shorten the entry, so it need not look at the other leases.
+        // A heartbeat for a grant can't shorten the entry, so it need not look at the other leases.
         Reason::Grant(ttl) if !ttl.is_zero() => ttl + REGISTERED_LONGER,
         _ => {
             cx.leases.expire(cx.now);
             longer(cx.leases.longest(cx.shard(), cx.now), REGISTERED_LONGER)
         }
     };
+
     let entry = &mut cx.server.entry;
     entry.is_removed = false;
     if reason == Reason::Beat {
-        // A lease that is granted while this is on its way must not count on the longer entry.
+        // A lease that is granted while this heartbeat is on its way must not count on the longer
+        // entry (invariant 2).
         entry.until = entry.until.min(cx.now + term);
     }
+
     [term, longer(cx.leases.longest_ever(), cx.server.settings.margin).max(term)]
 }
 
@@ -82,6 +86,7 @@ fn next_manifest(
     if !settings.publishes_manifest {
         return Default::default();
     }
+
     let drafting =
         Drafting { shard: settings.shard, now: cx.now, margin: settings.margin, counted };
     let covers = match reason {
@@ -89,16 +94,19 @@ fn next_manifest(
             let mut wanted = mem::take(&mut writer.wanted);
             let covers = writer.add(cx.leases, &wanted, drafting);
             // Grants that still lack their confirmation go into the next one, all together.
-            let covered: BTreeSet<_> = covers.iter().map(|it| it.id).collect();
+            let covered: BTreeSet<_> = covers.iter().map(|lease| lease.id).collect();
             wanted.retain(|id| !covered.contains(id) && !cx.leases.are_published(&[*id]));
             writer.wanted = wanted;
             covers
         }
-        // The others have no later piece, in case this process does not get to the end.
+        // An announcement adds no piece. The others would lack it if this process died before the
+        // end of its report.
         Reason::Announce => writer.add(cx.leases, &[], drafting),
         Reason::Beat | Reason::Update => writer.update(cx.leases, drafting),
     };
+
     let (number, rest, pieces) = writer.head(drafting);
+
     // A holder that is not notified goes on with a lease that no manifest names. So the next
     // primary must wait for all that this process may hold.
     if has_replicas && !cx.surroundings.notifies_holders {
@@ -120,6 +128,7 @@ fn call(cx: &mut Context<'_>, statement: Statement) -> Call<Box<Heartbeat>> {
         name: cx.surroundings.keyspace.epoch(),
         failover: cx.surroundings.failover,
     };
+
     let keys = cx.surroundings.keyspace.heartbeat_keys(&cx.server.epoch.id);
     let request = Request::Script { op: Op::Heartbeat, keys, args: args(cx, &heartbeat) };
     (request, Box::new(heartbeat))
@@ -133,6 +142,7 @@ pub(crate) fn answered(
     answer: Result<Value>,
 ) -> Result<Option<Call<Box<Heartbeat>>>> {
     watch_migration(cx, heartbeat.sent, answer.as_ref().is_err_and(is_migrating));
+
     let reply = reply::heartbeat(&answer?)?;
     if matches!(reply, HeartbeatReply::Unconfirmed) {
         let error = unavailable("this server has taken over, but most Sentinels don't name it yet");
@@ -143,6 +153,7 @@ pub(crate) fn answered(
         cx.server.epoch.advance(Phase::Over);
         return Err(unavailable("the server restarted or was flushed a moment ago"));
     };
+
     if !cx.server.epoch.has_answer() {
         meet_epoch(cx, &reply, heartbeat.sent);
     }
@@ -152,7 +163,8 @@ pub(crate) fn answered(
     conclude(cx, heartbeat, *reply)
 }
 
-/// The registry can't be used while its slot is being migrated. If that does not end, it moves.
+/// Notes for how long the registry's slot has been migrating. The registry can't be used meanwhile,
+/// so it moves to another slot if that does not end.
 fn watch_migration(cx: &mut Context<'_>, sent: Timestamp, is_migrating: bool) {
     let since = cx.server.migrating_since.take().unwrap_or(sent);
     if is_migrating && sent.since(since) >= MAX_MIGRATION {
@@ -168,9 +180,11 @@ fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     cx.server.absent = Absent::default();
     // The server may have refused to begin the epoch until now.
     cx.server.epoch.met = sent;
-    // This epoch has not waited for this process. Behind one address, nothing has told it when its
-    // old primary was replaced. What that one granted after the first second may follow a lease
-    // that is over there, but was extended here. A release must not end that lease.
+
+    // The epoch may have opened without this process. Behind one address, the process has then gone
+    // on using the old primary. What that one granted after the renewal pause may follow a lease
+    // that is over there, but was extended here. Reclaiming the release of such a grant would end
+    // that lease, so those releases are forgotten.
     let is_late = reply.was_open && reply.since != cx.server.settled_since;
     if is_late && cx.server.settings.setup == Setup::Address {
         let age = Duration::from_micros(reply.now.saturating_sub(reply.since));
@@ -178,17 +192,21 @@ fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     }
 }
 
+/// Records what an answer says of this process's entry, of the epoch, and of the absent.
 fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     let server = &mut *cx.server;
     let sent = heartbeat.sent;
+
     server.entry.until = sent + Duration::from_micros(reply.until.saturating_sub(reply.now));
     server.entry.stored_end = reply.until.to_string();
     server.entry.is_removed = reply.until == 0 && reply.alone;
     server.epoch.answer = EpochStatus::of(reply, heartbeat.name.clone(), sent, cx.now);
     server.last_epoch_check = sent;
+
     let grants = server.epoch.answer.grants();
     let flushes = field(&reply.replication, "flushes");
-    // The server may lose this too before its clock has caught up. Any epoch waits for a moment.
+    // Remember the time that the server's clock must reach, since the server may lose its data
+    // again before that. The shortest quarantine covers a small difference anyway.
     let awaited_time = server.last.latest_time(sent).min(reply.closed);
     server.last = LastHeartbeat {
         sent,
@@ -204,21 +222,24 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
         name: heartbeat.name.clone(),
         grants,
         failover: heartbeat.failover.unwrap_or_default(),
-        flushes: flushes.and_then(|it| it.parse().ok()).unwrap_or_default(),
+        flushes: flushes.and_then(|count| count.parse().ok()).unwrap_or_default(),
     };
+
     // The connection to an old primary ends when this process learns of the next.
     if server.epoch.is_open() && !cx.surroundings.has_ended {
         server.settled_failover = server.last.failover;
     }
+
     server.absent.answered(reply);
     server.revoked.answered(reply.last_revocation.clone());
     if !reply.absent.is_empty() && reply.closed == 0 {
-        // Their keys are free until the next beat has reclaimed their leases.
+        // The keys of the absent are free until the next beat has reclaimed their leases.
         cx.notify(Notice::BeatIsDue);
     }
     cx.notify(Notice::Answered(grants));
 }
 
+/// Keeps the registry that an answer has brought, or its summary.
 fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Registered) {
     let server = &mut *cx.server;
     if let Some(RegistrySummary { ends, needs }) = reply.summary {
@@ -230,7 +251,7 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
     }
 }
 
-/// The beginning and the end of a grace period are logged once.
+/// Logs the beginning and the end of a quarantine, once each.
 fn log_grace(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
     let is_closed = !epoch.is_open();
@@ -244,7 +265,8 @@ fn log_grace(cx: &mut Context<'_>) {
     cx.log(log);
 }
 
-/// Brings the pieces that the server still wants. When it wants none, it has the manifest.
+/// Returns a sequel with the pieces that the server still wants. When it wants none, the manifest
+/// counts as published.
 fn conclude(
     cx: &mut Context<'_>,
     heartbeat: Heartbeat,
@@ -254,11 +276,13 @@ fn conclude(
     let server = &mut *cx.server;
     let reason = statement.reason;
     let shard = server.settings.shard;
+
     let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
     let last_stored = own.map_or_else(|| server.writer.pieces.last(), |(_, last)| *last);
     if statement.names_leases {
         server.writer.stored = last_stored;
     }
+
     reply.wanted.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
     if reason == Reason::Announce || reply.wanted.is_empty() {
         let is_whole =
@@ -267,6 +291,7 @@ fn conclude(
         judge_primary(cx, &reply, is_whole.then_some(statement.covers), sent);
         return Ok(None);
     }
+
     // Renewals wait for a new connection, so a long manifest follows when that is in use.
     let lacking = server.writer.pieces.from(last_stored + 1).map(|(_, text)| text.len());
     if lacking.sum::<usize>() > ROOM
@@ -299,11 +324,13 @@ fn judge_primary(
     let trust = known.get_or_insert_with(|| {
         Trust::new(&epoch.id, cx.surroundings.address, settings.setup, sent, before)
     });
+
     let seen = Replication::read(&reply.replication);
     let replicated =
         trust.called(&seen, covers, cx.surroundings.replicas, [sent, cx.now], settings.margin);
     if trust.is_followed && settings.setup == Setup::Sentinels {
         cx.server.epoch.followed_from.get_or_insert(reply.now);
     }
+
     cx.leases.replicated(&replicated.unwrap_or_default());
 }

@@ -15,8 +15,8 @@ use crate::{
 /// About how many bytes of pieces one heartbeat brings at most.
 pub(super) const ROOM: usize = 512 * 1024;
 
-/// For how many round trips, and a second more, a process that reclaims for the absent keeps its
-/// turn without a report of progress.
+/// For how many round trips, and a second more, a process keeps its assignment to reclaim for the
+/// absent without a report of progress.
 const TURN_ROUND_TRIPS: u32 = 4;
 
 pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
@@ -26,6 +26,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     let has_failed_over = cx.server.settings.setup == Setup::Sentinels
         && heartbeat.failover > Some(cx.server.settled_failover);
     let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
+
     // If the registry had a name in another slot until now, or the epoch is new, all that this
     // process remembers is sent along.
     let has_moved = last.had_another_name(name);
@@ -39,6 +40,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         true => format!("new after {}", last.flushes),
         false => epoch.knows(),
     };
+
     let stored_end = mem::take(&mut entry.stored_end);
     let (reclaimed_for, has_progressed) = absent.take_args();
     let mut args = vec![
@@ -66,6 +68,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if has_failed_over { "1" } else { "" }.to_owned(),
     ];
     args.insert(LEAST_GRACE_INDEX, micros(settings.grace.max(epoch.least_grace())).to_string());
+
     let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());
     args.append(&mut pieces);
@@ -83,6 +86,7 @@ fn setups(server: &Server) -> [String; 2] {
         Setup::Cluster => ["cluster"; 2].map(str::to_owned),
         Setup::Address => ["alone".to_owned(), micros(settings.margin).to_string()],
     };
+
     [if server.has_replicas() { with_replicas.clone() } else { alone }, with_replicas]
 }
 
@@ -109,5 +113,7 @@ pub(super) fn pieces_after<'a>(
     last: u64,
 ) -> impl Iterator<Item = (u64, &'a str)> + use<'a> {
     let own = (name == server.settings.name).then_some(&server.writer.pieces);
-    own.or_else(|| server.copies.pieces(name)).into_iter().flat_map(move |it| it.from(last + 1))
+    own.or_else(|| server.copies.pieces(name))
+        .into_iter()
+        .flat_map(move |pieces| pieces.from(last + 1))
 }

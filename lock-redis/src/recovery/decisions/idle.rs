@@ -52,11 +52,13 @@ pub(crate) struct IdleRead {
     others: Option<Vec<(String, u64)>>,
 }
 
+/// Begins the regular check: with a read if this process is idle, and otherwise with a heartbeat.
 pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
     let server = &*cx.server;
     let now = cx.now;
     let read = IdleRead { start: now, others: None };
     let is_due = server.copies.are_due(now);
+
     if !is_idle(server, cx.leases, now)
         || now.since(server.last.sent) >= IDLE_BEAT
         || server.last.had_another_name(&cx.surroundings.keyspace.epoch())
@@ -86,9 +88,12 @@ impl IdleRead {
         }
     }
 
+    /// Reads the epoch if that is due, or if something hints at a flush. Otherwise goes on to the
+    /// manifests.
     fn check_epoch(self, cx: &mut Context<'_>) -> IdlePart {
         let server = &*cx.server;
         let now = self.start;
+
         // A process that is gone before its time has signed off, or the server was flushed.
         let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
         let has_news = server.last_epoch_check <= server.last_announcement;
@@ -99,9 +104,11 @@ impl IdleRead {
     }
 
     pub(crate) fn record_epoch(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
-        if !answer.is_ok_and(|it| cx.server.last.was_in(reply::text(&it).unwrap_or_default())) {
+        if !answer.is_ok_and(|value| cx.server.last.was_in(reply::text(&value).unwrap_or_default()))
+        {
             return beat(cx);
         }
+
         cx.server.last_epoch_check = self.start;
         self.read_manifests(cx)
     }

@@ -13,9 +13,11 @@ pub(crate) fn broken_invariant(
     leases: &Leases,
     counted: impl Fn(usize) -> Option<Timestamp>,
 ) -> Option<&'static str> {
-    let is_forgotten = |it: &Lease| it.storage != Storage::Stored && !leases.is_unaware(it.shard);
-    let is_published_too_soon = |it: &Lease| {
-        it.coverage.sent && counted(it.shard).is_some_and(|end| it.began_after(it.shard, end))
+    let is_forgotten =
+        |lease: &Lease| lease.storage != Storage::Stored && !leases.is_unaware(lease.shard);
+    let is_published_too_soon = |lease: &Lease| {
+        lease.coverage.sent
+            && counted(lease.shard).is_some_and(|end| lease.began_after(lease.shard, end))
     };
     if !leases.are_consistent() {
         Some("1: a key of a lease is either held or released")

@@ -31,6 +31,8 @@ pub(crate) struct Reclaims<T> {
     pub(crate) window: usize,
 }
 
+/// The scripts that reclaim the held leases of this process. In a new epoch they also bring its
+/// minimum holds and unanswered releases.
 pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let shard = cx.shard();
     let epoch = &cx.server.epoch;
@@ -40,9 +42,10 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
         let lost_at = (epoch.answer.since != cx.server.settled_since).then(|| epoch.began());
         claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
     }
-    let scripts = whole_leases(&claims, per_script(cx)).map(|some| {
-        let request = request(cx, some.iter().map(|own| (&own.claim, own.claimed)));
-        (request, some.to_vec())
+
+    let scripts = whole_leases(&claims, per_script(cx)).map(|chunk| {
+        let request = request(cx, chunk.iter().map(|own| (&own.claim, own.claimed)));
+        (request, chunk.to_vec())
     });
     Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }
@@ -52,11 +55,12 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
 fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[OwnClaim]> {
     iter::from_fn(move || {
         let last = rest.get(size - 1).or(rest.last())?.id;
-        let more = rest.iter().skip(size).take_while(|it| it.id == last).count();
+        let more = rest.iter().skip(size).take_while(|claim| claim.id == last).count();
         rest.split_off(..rest.len().min(size + more))
     })
 }
 
+/// Records the answer to one script of [`own`].
 pub(crate) fn own_answered(
     cx: &mut Context<'_>,
     claims: &[OwnClaim],
@@ -66,10 +70,12 @@ pub(crate) fn own_answered(
     if answers.is_empty() {
         return Ok(());
     }
+
     for (own, answer) in claims.iter().zip(answers).filter(|(own, _)| own.claimed.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
         judge(cx, own, answer.unwrap_or(Restored::No));
     }
+
     if cx.is_current() {
         cx.leases.reclaimed(cx.shard(), claims);
     }
@@ -86,12 +92,15 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
         cx.notify(Notice::Lost(own.id));
         return;
     }
-    // It stays until it is released, since its holder may still work.
+
+    // A missed lease stays in the table until it is released, since its holder may still work.
     if matches!(restored, Restored::No | Restored::Late) && cx.leases.missed(own.id) {
         cx.log(Log::Missed);
         cx.notify(Notice::Lost(own.id));
     }
-    // One that has run out ends by itself, and its id may be granted again.
+
+    // The lease may have been released while it was reclaimed, and is then released again. One that
+    // has run out ends by itself, and its id may be granted again.
     if is_held && own.until > cx.now && cx.leases.takes_back(own.id, cx.now) {
         cx.notify(Notice::TakeBack(own.id, own.claim.key.clone()));
     }
@@ -102,6 +111,7 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
         return None;
     }
+
     let mut claims = cx.leases.claim_released(cx.shard(), cx.now);
     // This epoch can't have lost the release of a lease that it has granted.
     let age = cx.now.since(cx.server.epoch.settlement?);
@@ -110,10 +120,11 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
         complete(cx);
         return None;
     }
+
     let size = per_script(cx);
-    let scripts = claims
-        .chunks(size)
-        .map(|some| (request(cx, some.iter().map(|claim| (claim, Claimed::Released))), some.len()));
+    let scripts = claims.chunks(size).map(|chunk| {
+        (request(cx, chunk.iter().map(|claim| (claim, Claimed::Released))), chunk.len())
+    });
     Some(Reclaims {
         calls: scripts.collect(),
         window: (CLAIMS_PER_SCRIPT / size).min(SCRIPT_WINDOW),
@@ -144,6 +155,7 @@ pub(super) fn request<'a>(
         keys.push(claim.key.clone());
         args.extend(claim.args(claimed));
     }
+
     let is_open = if epoch.is_open() { "1" } else { "" };
     args.extend([epoch.answer.since.to_string(), is_open.to_owned(), epoch.id.clone()]);
     Request::Script { op: Op::ReclaimLeases, keys, args }

@@ -27,10 +27,12 @@ pub(crate) enum Need {
     Downgrade(LeaseId),
 }
 
+/// What an operation with this intent needs first.
 pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     if cx.server.epoch.is_settled() { need_once_settled(cx, intent) } else { Ok(Need::Settlement) }
 }
 
+/// What an operation still needs once the server knows all leases of this process.
 pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     let purpose = Purpose::Admission(intent);
     match intent {
@@ -49,12 +51,14 @@ pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<
     }
 }
 
+/// Has the next manifest name this lease in its new mode. Returns the reason for that heartbeat.
 pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
     cx.server.writer.wanted.push(id);
     Reason::Grant(Duration::ZERO)
 }
 
-/// The manifests of dead holders name revoked leases for some time, and would bring them back.
+/// Has the next heartbeat publish these revocations. The manifests of dead holders name revoked
+/// leases for some time, and would otherwise bring them back.
 pub(crate) fn publish_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) -> Reason {
     let until = cx.now + left + PUBLISHED_AHEAD + cx.server.settings.margin;
     ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
@@ -79,10 +83,12 @@ pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
     Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.answer.some_awaited.clone())
 }
 
+/// What must be done before a caller gets this grant. `None` if it may have it at once.
 pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result<Option<Reliance>> {
     Reliance::if_needed(cx, Purpose::Grant(id), grant.since, grant.ttl.get(), vec![id])
 }
 
+/// What must be done before a waiter can take a pushed grant. `None` if nothing.
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
     Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
@@ -97,6 +103,7 @@ pub(crate) fn renewed(
     let mut kept = Vec::new();
     let mut lost = Vec::new();
     let mut longest = Duration::ZERO;
+
     for &(id, ttl) in extended {
         cx.leases.extended(id, sent, ttl);
         if cx.leases.was_missed(id) {
@@ -106,11 +113,14 @@ pub(crate) fn renewed(
             longest = longest.max(ttl.get());
         }
     }
-    // The next epoch may have reclaimed them since.
+
+    // A missing lease counts as lost only in the current epoch. The next one may have reclaimed it
+    // since.
     if !missing.is_empty() {
         cx.ensure_current()?;
     }
     missing.iter().for_each(|id| cx.leases.not_extended(*id));
+
     if kept.is_empty() {
         return cx.ensure_current().map(|()| (Verdict::Lost(lost), None));
     }
@@ -128,7 +138,8 @@ enum Purpose {
 }
 
 impl Purpose {
-    /// What must hold at the moment at which it is.
+    /// The last check before the operation goes on. It fails if it is too early to extend leases,
+    /// or if the grant or the renewal has not survived a change of epoch.
     fn check(self, cx: &Context<'_>) -> Result<()> {
         match self {
             // An old primary that goes on would miss the extension.
@@ -165,6 +176,7 @@ pub(crate) struct Reliance {
 }
 
 impl Reliance {
+    /// `None` if holders may rely on the leases at once. Their write then counts as contact.
     fn if_needed(
         cx: &mut Context<'_>,
         purpose: Purpose,
@@ -188,31 +200,40 @@ impl Reliance {
         if !cx.server.settings.publishes_manifest {
             ids.clear();
         }
-        // The heartbeat of an earlier round can take them along.
+
+        // The heartbeat of an earlier round can already publish these leases.
         cx.server.writer.wanted.extend(&ids);
         let needs_manifest = cx.server.needs_manifest_first(cx.now, ttl);
         Self { purpose, write_time, ttl, ids, start: cx.now, needs_manifest, is_last_try: false }
     }
 
-    /// `None` if the rounds that had the turn before have done what is needed.
+    /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
+    /// is needed.
     pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
         // The answer to a renewal may be read after the release, and must not undo a sign-off.
         let has_signed_off = matches!(self.purpose, Purpose::Renewal)
             && cx.leases.longest_ever().is_zero()
             && !cx.has_leases();
+
+        // The third condition records contact, but only if it is reached. Contact decides when a
+        // lease is given up (invariant 4), so the order of the conditions matters.
         let is_needed = !(has_signed_off || cx.server.is_registered(self.start + self.ttl))
             || self.lacks_manifest(cx)
             || (cx.server.settings.setup.lets_replicas_confirm()
-                && !self.is_confirmed(cx)
+                && !self.record_contact_if_confirmed(cx)
                 && cx.server.last.sent < self.start);
+
         is_needed.then(|| {
-            // Again, since a heartbeat that failed may have taken them.
+            // Ask for the leases again, since a heartbeat that failed may have taken them off the
+            // list.
             cx.server.writer.wanted.extend(&self.ids);
             Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl })
         })
     }
 
-    pub(crate) fn is_confirmed(&self, cx: &mut Context<'_>) -> bool {
+    /// Returns whether the primary is confirmed for these leases. If so, their write is recorded as
+    /// contact with it.
+    pub(crate) fn record_contact_if_confirmed(&self, cx: &mut Context<'_>) -> bool {
         cx.server.is_in_window(self.start) && cx.server.accepts(self.write_time, cx.now)
     }
 
@@ -220,7 +241,7 @@ impl Reliance {
     /// servers, that happens to a round that has shared the question of another.
     pub(crate) fn has_missed_window(&self, cx: &Context<'_>) -> bool {
         let trust = cx.server.trust.as_ref();
-        trust.is_some_and(|it| it.is_confirmed(cx.now) && !it.is_in_window(self.start))
+        trust.is_some_and(|trust| trust.is_confirmed(cx.now) && !trust.is_in_window(self.start))
     }
 
     fn lacks_manifest(&self, cx: &Context<'_>) -> bool {
@@ -229,17 +250,19 @@ impl Reliance {
 
     /// Returns whether holders may rely on the leases now. If not, it takes another try.
     pub(crate) fn end_try(&mut self, cx: &mut Context<'_>) -> Result<bool> {
-        cx.server.is_unconfirmed = !self.is_confirmed(cx);
+        cx.server.is_unconfirmed = !self.record_contact_if_confirmed(cx);
         if cx.server.is_unconfirmed {
             self.fail(cx);
             return Err(unconfirmed(cx.server.settings.setup));
         }
+
         // A grant is published only once it has a confirmation, which this try may have brought.
         if !self.is_last_try && self.lacks_manifest(cx) {
             self.is_last_try = true;
             cx.server.writer.wanted.extend(&self.ids);
             return Ok(false);
         }
+
         self.purpose.check(cx).inspect_err(|_| self.fail(cx)).map(|()| true)
     }
 

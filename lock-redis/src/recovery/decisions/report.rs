@@ -32,6 +32,7 @@ pub(crate) enum ReportPart {
     Heartbeat(Call<Box<Heartbeat>>),
 }
 
+/// The first part of a report. Fails if the connection's epoch is over.
 pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> {
     cx.ensure_current()?;
     // A server knows a lease that has moved there with its slot only once it is reclaimed.
@@ -44,6 +45,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> 
     })
 }
 
+/// The part after the announcement: the revocations, if some are unread.
 pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
     if cx.server.revoked.has_unread() {
         return ReportPart::Revocations(copying::request(cx, &[]), reason);
@@ -51,6 +53,7 @@ pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
     leases(cx, reason)
 }
 
+/// The part after the revocations: the leases, if there are any to reclaim.
 pub(crate) fn leases(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
     let reclaims = reclaim::own(cx);
     if reclaims.calls.is_empty() {
@@ -70,17 +73,19 @@ pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
     cx.server.epoch.settlement.get_or_insert(cx.now);
     cx.server.settled_since = cx.server.epoch.answer.since;
+
     warn_of_awaited(cx);
     copying::what_is_missing(cx)
 }
 
-/// Warns once in an epoch. A grace period that ends by the manifests of the absent needs no
-/// operator, and ending it early would drop their leases.
+/// Warns of a quarantine that needs an operator, once in an epoch. One that ends by the manifests
+/// of the absent needs none, and ending it early would drop their leases.
 pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
     let margin = cx.server.settings.margin;
     let answer = &epoch.answer;
     let left = epoch.answer.left();
+
     let needs_operator =
         answer.grants() == Grants::Awaits && is_unusual(answer.age(), left, margin);
     if needs_operator && !epoch.has_logged_awaited {

@@ -21,7 +21,8 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// when it learns of the next primary.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// They are two, since the second must be on time while the first waits for the server.
+/// The timers of a server. `Contact` is separate, since it must be on time while `Manifest` waits
+/// for the server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Timer {
     Manifest,
@@ -63,10 +64,12 @@ pub(crate) fn ring(
     }
 }
 
+/// Decides whether the manifest must be written now, and when to look again.
 fn keep_manifest(server: &mut Server, leases: &mut Leases, now: Timestamp) -> Alarm {
     let due = leases.plan_manifest(server.settings.shard, now).unwrap_or(Timestamp::MAX);
     let lack = leases.lack(server.settings.shard, now, server.has_replicas());
-    // If it has lacked nothing so far, a change has woken this timer.
+
+    // If the manifest has lacked nothing so far, a change has woken this timer a tick ago.
     let mut changed = server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TICK));
     let publishes = match lack {
         ManifestGap::Nothing => return Alarm::default(),
@@ -80,16 +83,20 @@ fn keep_manifest(server: &mut Server, leases: &mut Leases, now: Timestamp) -> Al
             true
         }
     };
+
     server.writer.changed = Some(changed);
     let duty = publishes.then_some(Duty::Publish);
     let next = Some(due.min(now + Timer::TICK));
     Alarm { duty, next, ..Alarm::default() }
 }
 
+/// Gives up the leases that can't be relied on without contact (invariant 4). Before it comes to
+/// that, the majority is asked.
 fn keep_contact(server: &Server, leases: &mut Leases, now: Timestamp) -> Alarm {
     let Some(trusted) = server.trust.as_ref().and_then(Trust::until) else {
         return Alarm::default();
     };
+
     let (unconfirmed, next) = leases.doubt(server.settings.shard, now, trusted);
     let duty = next.filter(|next| next.since(now) + CONTACT_TIMEOUT < DOUBT).map(Duty::AskMajority);
     Alarm { unconfirmed, duty, next }

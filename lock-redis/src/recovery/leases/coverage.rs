@@ -39,15 +39,18 @@ impl Leases {
     /// Returns when the oldest lease that no manifest names must be looked at again. If it is due,
     /// the younger ones go along with it, so that they need no heartbeat of their own.
     pub(crate) fn plan_manifest(&mut self, shard: usize, now: Timestamp) -> Option<Timestamp> {
-        let new = self.all.values().filter(|it| it.is_live(shard, now) && !it.coverage.sent);
-        let due = new.map(|it| it.since).min()? + SHORT_HOLD;
+        let new =
+            self.all.values().filter(|lease| lease.is_live(shard, now) && !lease.coverage.sent);
+        let due = new.map(|lease| lease.since).min()? + SHORT_HOLD;
         if due <= now {
             self.taken_along = now.before(LEEWAY);
         }
+
         // The rest of the leeway is for a timer that is late.
         (due > now).then(|| due + LEEWAY * 4 / 5)
     }
 
+    /// The leases that began by this instant belong in the manifest.
     fn due(&self, now: Timestamp) -> Timestamp {
         self.taken_along.max(now.before(SHORT_HOLD))
     }
@@ -61,6 +64,7 @@ impl Leases {
         if self.outdated.remove(&shard) {
             self.correcting.insert(shard);
         }
+
         let due = self.due(now);
         self.all.iter_mut().filter(move |(_, lease)| lease.needs_manifest(shard, now, due))
     }
@@ -84,10 +88,13 @@ impl Leases {
         self.cover(covers, |coverage, until| coverage.replicated = until);
     }
 
+    /// Applies `set` to each covered lease that has not changed since its manifest was drafted.
     fn cover(&mut self, covers: &[Covered], set: impl Fn(&mut Coverage, Timestamp)) {
         self.has_changed = true;
         for Covered { id, revision, until } in covers {
-            if let Some(lease) = self.change(*id).filter(|it| it.coverage.revision == *revision) {
+            if let Some(lease) =
+                self.change(*id).filter(|lease| lease.coverage.revision == *revision)
+            {
                 set(&mut lease.coverage, *until);
             }
         }
@@ -95,7 +102,9 @@ impl Leases {
 
     /// Whether a stored manifest covers each of these leases to its end.
     pub(crate) fn are_published(&self, ids: &[LeaseId]) -> bool {
-        ids.iter().filter_map(|id| self.held(*id)).all(|it| it.until <= it.coverage.published)
+        ids.iter()
+            .filter_map(|id| self.held(*id))
+            .all(|lease| lease.until <= lease.coverage.published)
     }
 
     /// Whether a manifest has named this lease, which was granted as exclusive, and may lack a
@@ -112,6 +121,7 @@ impl Leases {
         if self.outdated.contains(&shard) || self.correcting.contains(&shard) {
             return ManifestGap::Change;
         }
+
         let each = self.all.values().filter(|lease| lease.is_live(shard, now)).map(|lease| {
             let Coverage { published, replicated, .. } = lease.coverage;
             match (lease.until > published, lease.until > replicated) {
@@ -124,9 +134,10 @@ impl Leases {
         each.max().unwrap_or(ManifestGap::Nothing)
     }
 
-    /// A lease can be relied on until `trusted`, or as long as a replicated manifest covers it.
-    /// Returns those that have now passed both, once each, and when the next one will before its
-    /// end.
+    /// Marks as unconfirmed the leases that can't be relied on any more: `trusted` has passed, and
+    /// no replicated manifest covers them.
+    ///
+    /// Returns those leases, once each, and when that will happen to the next one.
     pub(crate) fn doubt(
         &mut self,
         shard: usize,
@@ -136,6 +147,7 @@ impl Leases {
         let mut doubted = Vec::new();
         let mut next = None::<Timestamp>;
         let is_relied_on = |lease: &Lease| lease.is_live(shard, now) && lease.loss.is_none();
+
         for (id, lease) in self.all.iter_mut().filter(|(_, lease)| is_relied_on(lease)) {
             let limit = lease.coverage.replicated.max(trusted);
             if limit <= now {

@@ -66,7 +66,7 @@ pub(crate) enum Storage {
     Moved,
 }
 
-/// Why the holder of a lease was told to stop. The lease stays until it is released.
+/// Why the holder of a lease must stop. The lease stays until it is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// The primary is out of reach, and no replicated manifest covers the lease.
@@ -149,7 +149,7 @@ impl Lease {
             storage: Storage::Stored,
             loss: None,
             may_delete,
-            // No caller gets it unless its grant counts as contact.
+            // No caller gets the lease unless its grant counts as contact.
             coverage: Coverage { replicated: grant.since + DOUBT, ..Coverage::default() },
         }
     }
@@ -215,7 +215,7 @@ impl Lease {
 
     /// The bit of this key. Zero if the lease has no such key.
     pub(super) fn bit(&self, key: &LockKey) -> Keys {
-        self.args.request.keys().iter().position(|it| it == key).map_or(0, |place| 1 << place)
+        self.args.request.keys().iter().position(|own| own == key).map_or(0, |place| 1 << place)
     }
 
     /// The names of the records of these keys.

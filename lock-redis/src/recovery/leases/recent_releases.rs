@@ -14,9 +14,8 @@ use crate::args::mode;
 /// How many are reclaimed at most.
 const MAX_RELEASES: usize = 4096;
 
-/// Releases to repeat after a loss of data. They are copies, so
-/// what a lease has allocated is freed by its holder, whose next lease gets the
-/// same memory from the allocator's cache.
+/// Releases to repeat after a loss of data. They are copies, so what a lease has allocated is freed
+/// by its holder, whose next lease gets the same memory from the allocator's cache.
 #[derive(Debug, Default)]
 pub(super) struct RecentReleases {
     /// The latest last.
@@ -46,6 +45,7 @@ impl RecentReleases {
             // No clock is read on this path: the time of the grant is recent enough.
             self.compact(lease.since);
         }
+
         let claim = append(&mut self.text, lease.args.claim());
         for record in lease.records(keys) {
             self.releases.push(KeyRelease {
@@ -65,7 +65,10 @@ impl RecentReleases {
     /// What to reclaim on this server, except for minimum holds that go on.
     pub(super) fn claims(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
         self.compact(now);
-        let over = self.releases.iter().filter(|it| it.shard == shard && it.hold_ends <= now);
+        let over = self
+            .releases
+            .iter()
+            .filter(|release| release.shard == shard && release.hold_ends <= now);
         over.map(|release| Claim {
             key: self.text[release.record.clone()].to_owned(),
             holder: self.text[release.claim.clone()].to_owned(),
@@ -77,25 +80,26 @@ impl RecentReleases {
         .collect()
     }
 
-    /// Forgets those of leases that this server has first granted after `counted`.
+    /// Forgets the releases of leases that this server has first granted after `counted`.
     pub(super) fn forget(&mut self, shard: usize, counted: Timestamp) {
-        self.releases.retain(|it| !(it.shard == shard && it.recorded > Some(counted)));
+        self.releases
+            .retain(|release| !(release.shard == shard && release.recorded > Some(counted)));
     }
 
-    /// Forgets those of leases that were requested from this server after `instant`.
+    /// Forgets the releases of leases that were requested from this server after `instant`.
     pub(super) fn forget_since(&mut self, shard: usize, instant: Timestamp) {
-        self.releases.retain(|it| !(it.shard == shard && it.since > instant));
+        self.releases.retain(|release| !(release.shard == shard && release.since > instant));
     }
 
-    /// Forgets all of them once none matters.
+    /// Forgets all releases once their leases would have ended anyway.
     pub(super) fn expire(&mut self, now: Timestamp) {
         if self.releases.iter().rev().all(|release| release.until <= now) {
             *self = Self::default();
         }
     }
 
-    /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
-    /// exclusive one covers the earlier ones of its key that would have ended no later.
+    /// Keeps the releases that still matter: the latest ones of leases that would not have ended
+    /// yet. An exclusive one covers the earlier ones of its key that would have ended no later.
     fn compact(&mut self, now: Timestamp) {
         let mut covered = HashMap::with_capacity_and_hasher(MAX_RELEASES, RandomState::default());
         let is_uncovered = |release: &&KeyRelease| {
@@ -106,8 +110,10 @@ impl RecentReleases {
             }
             is_uncovered
         };
+
         let live = self.releases.iter().rev().filter(|release| release.until > now);
         let kept: Vec<_> = live.filter(is_uncovered).take(MAX_RELEASES).collect();
+
         let mut text = String::with_capacity(self.text.capacity());
         let mut releases = Vec::with_capacity(self.releases.capacity());
         releases.extend(kept.into_iter().rev().map(|release| KeyRelease {
@@ -168,7 +174,8 @@ mod tests {
 
     #[test]
     fn of_too_many_keys_the_latest_are_kept() {
-        let all: Vec<_> = (1..3 * MAX_RELEASES).map(|it| lease(&[&it.to_string()], it)).collect();
+        let all: Vec<_> =
+            (1..3 * MAX_RELEASES).map(|number| lease(&[&number.to_string()], number)).collect();
         let mut answered = RecentReleases::default();
         all.iter().for_each(|lease| push(&mut answered, lease));
         assert!(answered.releases.len() <= 2 * MAX_RELEASES);

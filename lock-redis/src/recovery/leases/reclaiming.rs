@@ -35,8 +35,9 @@ impl Leases {
     /// No caller has received them, and their tokens would end leases that the next primary has
     /// extended.
     pub(crate) fn forget_unconfirmed(&mut self, shard: usize, counted: Timestamp) {
-        let gone =
-            self.all.extract_if(|_, it| !it.is_set_aside() && it.began_after(shard, counted));
+        let gone = self
+            .all
+            .extract_if(|_, lease| !lease.is_set_aside() && lease.began_after(shard, counted));
         let published = gone.filter(|(_, lease)| lease.is_held() && lease.coverage.sent);
         self.outdated.extend(published.map(|_| shard));
         self.recent_releases.forget(shard, counted);
@@ -59,26 +60,34 @@ impl Leases {
         now: Timestamp,
     ) -> BTreeSet<usize> {
         self.has_changed = true;
-        let moved = self.all.values_mut().filter(|it| !it.is_set_aside()).filter_map(|lease| {
-            let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
-            if lease.began_after(lease.shard, counted(lease.shard)) {
-                return None;
-            }
-            (lease.shard, lease.storage, lease.recorded) = (next, Storage::Moved, None);
-            lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
-            lease.revise(now);
-            Some(next)
-        });
+
+        let moved =
+            self.all.values_mut().filter(|lease| !lease.is_set_aside()).filter_map(|lease| {
+                let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
+                if lease.began_after(lease.shard, counted(lease.shard)) {
+                    return None;
+                }
+
+                lease.shard = next;
+                lease.storage = Storage::Moved;
+                lease.recorded = None;
+                lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
+                lease.revise(now);
+                Some(next)
+            });
+
         let moved: BTreeSet<_> = moved.collect();
         self.unaware.extend(&moved);
         moved
     }
 
-    /// Whether this server must still learn of a lease. A released one does not count, since its
-    /// release is sent anyway.
+    /// Returns whether this server must still learn of a lease, and otherwise takes it off the list
+    /// of those that may. A released lease does not count, since its release is sent anyway.
     pub(crate) fn has_unreclaimed(&mut self, shard: usize) -> bool {
         let has_any = self.is_unaware(shard)
-            && self.all_held().any(|it| it.shard == shard && it.storage != Storage::Stored);
+            && self
+                .all_held()
+                .any(|lease| lease.shard == shard && lease.storage != Storage::Stored);
         if !has_any {
             self.unaware.remove(&shard);
         }
@@ -99,6 +108,7 @@ impl Leases {
                 Storage::Unknown => Claimed::Held,
                 Storage::Moved => Claimed::Moved,
             };
+
             let id = *id;
             let until = lease.until;
             let each = lease.claims(lease.keys, now, until);
@@ -120,13 +130,16 @@ impl Leases {
             let hold_ends = lease.hold_ends(now);
             let lasts = lease.lasts_until() > now;
             let Some(release) = lease.state.release_mut() else { continue };
+
             let is_unanswered = release.unanswered != 0;
             let was_used = is_unanswered && lost_at.is_some_and(|lost| release.began >= lost);
             let matters = lasts && (is_unanswered || hold_ends.is_some());
             let is_claimed = matters && lease.shard == shard && !release.is_stored;
+
             // No answer comes from this server if the slot has moved, be that known or not.
             let has_moved = release.began_at == shard && lease.shard != shard;
             release.may_be_lost |= was_used && (is_claimed || has_moved);
+
             if is_claimed {
                 release.was_reclaimed = true;
                 let keys = release.keys;
@@ -163,8 +176,8 @@ impl Leases {
         }
     }
 
-    /// Whether a lease that was just reclaimed must be released again: its release may have
-    /// arrived first. If that release comes later, it is told that its work was done.
+    /// Returns whether a lease that was just reclaimed must be released again, because its release
+    /// may have arrived first. If that release is still in flight, it is marked as possibly done.
     pub(crate) fn takes_back(&mut self, id: LeaseId, now: Timestamp) -> bool {
         let Some(lease) = self.all.get_mut(&id) else { return true };
         let hold_is_over = lease.hold_ends(now).is_none();

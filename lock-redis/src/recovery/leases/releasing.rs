@@ -46,15 +46,18 @@ impl Leases {
         if lease.keys & key != 0 {
             lease.begin_release(key, now);
         }
-        let deletes =
+
+        let may_delete =
             key != 0 && lease.may_delete && matches!(lease.state, LeaseState::Releasing(_));
         let deletes =
-            deletes.then(|| AsGranted { args: Arc::clone(&lease.args), token: lease.token });
+            may_delete.then(|| AsGranted { args: Arc::clone(&lease.args), token: lease.token });
+
         if is_published {
             self.outdated.insert(shard);
         }
-        let empties_manifest =
-            is_published && !self.all_held().any(|it| it.shard == shard && it.coverage.sent);
+
+        let empties_manifest = is_published
+            && !self.all_held().any(|lease| lease.shard == shard && lease.coverage.sent);
         Releasing { empties_manifest, deletes }
     }
 
@@ -71,12 +74,14 @@ impl Leases {
         let key = lease.bit(key);
         let is_early = matches!(freed, Freed::Unknown { at } if lease.would_last(now(), at));
         let Some(release) = lease.state.release_mut() else { return Ending::default() };
+
         let is_first_answer = release.unanswered & key != 0;
         let ending = Ending {
             was_reclaimed: is_first_answer && release.was_reclaimed,
             was_missed: lease.loss == Some(Loss::Missed),
             is_early: is_first_answer && is_early && !release.may_be_lost,
         };
+
         release.unanswered &= !key;
         if is_first_answer && release.unanswered == 0 {
             let keys = release.keys;
@@ -103,6 +108,7 @@ impl Leases {
 }
 
 impl Lease {
+    /// Moves a key from the held keys to those that are being released.
     fn begin_release(&mut self, key: Keys, now: Timestamp) {
         let mut release = self.state.release().copied().unwrap_or(Release {
             keys: 0,
@@ -113,14 +119,17 @@ impl Lease {
             was_reclaimed: false,
             may_be_lost: false,
         });
+
         release.keys |= key;
         release.unanswered |= key;
         release.began = now;
+
         self.keys &= !key;
         self.state = match self.keys {
             0 => LeaseState::Releasing(release),
             _ => LeaseState::PartlyReleased(release),
         };
+
         // Others could reclaim a published lease after its release, if nothing remembered that.
         self.may_delete &= !self.coverage.sent && now < self.until;
     }

@@ -78,7 +78,9 @@ impl Leases {
     pub(crate) fn granted(&mut self, lease: Lease) {
         let id = lease.args.request.id();
         let shard = lease.shard;
-        (self.longest_ever, self.has_changed) = (self.longest_ever.max(lease.ttl), true);
+        self.longest_ever = self.longest_ever.max(lease.ttl);
+        self.has_changed = true;
+
         if let Some(first) = self.all.insert(id, lease).filter(Lease::is_held) {
             // A caller may have the first grant only if that has counted.
             let recorded = first.recorded.filter(|_| first.shard == shard);
@@ -177,7 +179,12 @@ impl Leases {
     /// The longest ttl of the leases on this server, and of what this process may be waiting for
     /// on any server. Zero if there is neither.
     pub(crate) fn longest(&self, shard: usize, now: Timestamp) -> Duration {
-        let held = self.all.values().filter(|it| it.is_live(shard, now)).map(|it| it.ttl).max();
+        let held = self
+            .all
+            .values()
+            .filter(|lease| lease.is_live(shard, now))
+            .map(|lease| lease.ttl)
+            .max();
         held.max(self.has_waiters().then_some(self.longest_ever)).unwrap_or_default()
     }
 

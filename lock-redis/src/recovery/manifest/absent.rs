@@ -56,8 +56,10 @@ impl Absent {
     /// Records the answer to a heartbeat. Nothing more is reclaimed for a process that is back, or
     /// for which another has finished.
     pub(crate) fn answered(&mut self, reply: &Registered) {
-        self.all
-            .retain(|name, work| !work.is_awaited || reply.awaited.iter().any(|it| it.0 == *name));
+        let is_still_awaited =
+            |name: &String| reply.awaited.iter().any(|(awaited, _)| awaited == name);
+        self.all.retain(|name, work| !work.is_awaited || is_still_awaited(name));
+
         for (name, manifest) in &reply.absent {
             if self.all.get(name).is_none_or(|work| work.manifest != *manifest) {
                 let work =
@@ -73,7 +75,7 @@ impl Absent {
         (mem::take(&mut self.done), mem::take(&mut self.has_progressed))
     }
 
-    /// Whether the server must be told of progress.
+    /// Whether the next heartbeat has progress to report.
     pub(crate) const fn has_news(&self) -> bool {
         self.has_progressed
     }
@@ -83,7 +85,10 @@ impl Absent {
     pub(crate) fn begin(&mut self) -> Option<Arc<()>> {
         let attempt = (self.attempt.strong_count() == 0).then(Arc::default)?;
         self.attempt = Arc::downgrade(&attempt);
-        self.all.values_mut().filter_map(|it| it.left.as_mut()).for_each(|left| left.refused = 0);
+        self.all
+            .values_mut()
+            .filter_map(|work| work.left.as_mut())
+            .for_each(|left| left.refused = 0);
         Some(attempt)
     }
 
@@ -109,6 +114,7 @@ impl Absent {
         self.all.retain(|name, work| {
             work.left = work.left.take().or_else(|| read(copies, name, &work.manifest, now));
             let Some(left) = &mut work.left else { return false };
+
             left.age_to(now, revoked);
             left.in_slice = (left.claims.len() - left.refused).min(most - slice.len());
             slice.extend_from_slice(&left.claims[left.claims.len() - left.in_slice..]);
@@ -128,11 +134,14 @@ impl Absent {
             self.has_progressed |= slice.len() < mem::take(&mut left.in_slice);
             left.refused += slice.len();
             left.claims.splice(..0, slice);
+
             if left.claims.is_empty() {
                 let _infallible = writeln!(self.done, "{} {name}", left.number);
                 self.has_progressed = true;
                 completed.push((name.clone(), left.all));
             }
+
+            // Refused leases are tried again only while the server awaits their process.
             left.claims.len() > if work.is_awaited { 0 } else { left.refused }
         });
         completed
@@ -145,13 +154,16 @@ impl Left {
         let passed = Duration::from_micros(now.saturating_sub(self.at));
         let mut place = 0;
         let refused = mem::take(&mut self.refused);
+
         self.claims.retain_mut(|claim| {
-            (claim.left, claim.age) = (claim.left.saturating_sub(passed), claim.age + passed);
+            claim.left = claim.left.saturating_sub(passed);
+            claim.age = claim.age + passed;
             let lasts = !claim.left.is_zero() && !revoked.contains(claim.id());
             self.refused += usize::from(lasts && place < refused);
             place += 1;
             lasts
         });
+
         self.at = self.at.max(now);
     }
 }
@@ -163,7 +175,8 @@ fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
     let copy = copies.pieces(name)?;
     let claims = match manifest.pieces.clone() {
         Some(numbers) if copy.has_all(&numbers) => {
-            let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));
+            let pieces =
+                copy.from(*numbers.start()).take_while(|(number, _)| numbers.contains(number));
             manifest.claims(pieces.map(|(_, text)| text), now)?
         }
         Some(_) => manifest.is_over(now).then(Vec::new)?,

@@ -59,10 +59,11 @@ struct Copy {
 }
 
 impl Copy {
+    /// Whether this copy has all pieces that the manifest names.
     fn is_whole(&self, manifest: &str) -> bool {
         Manifest::read(manifest)
             .and_then(|manifest| manifest.pieces)
-            .is_none_or(|it| self.pieces.has_all(&it))
+            .is_none_or(|numbers| self.pieces.has_all(&numbers))
     }
 
     /// Drops what a whole manifest no longer needs.
@@ -99,7 +100,8 @@ impl Copies {
     /// Records a summary: others may hold leases `until` then, and are in each registry that is
     /// read from `read_from` on.
     pub(crate) fn summarize(&mut self, read_from: u64, until: Timestamp, now: Timestamp) {
-        (self.unnamed, self.read) = (Unnamed { read_from, until }, Some(now));
+        self.unnamed = Unnamed { read_from, until };
+        self.read = Some(now);
     }
 
     /// How recent this copy is, and what it lacks, as an argument of the heartbeat script.
@@ -118,9 +120,10 @@ impl Copies {
     ) {
         let mut known = mem::take(&mut self.all);
         for (name, until, manifest) in entries {
-            if Manifest::read(&manifest).is_none_or(|it| it.pieces.is_none()) {
+            if Manifest::read(&manifest).is_none_or(|head| head.pieces.is_none()) {
                 self.older_versions_until = now + OLDER_VERSIONS_MEMORY;
             }
+
             let mut copy = known.remove(&name).unwrap_or_default();
             copy.until = until;
             if copy.manifest != manifest {
@@ -129,13 +132,17 @@ impl Copies {
             copy.tidy();
             self.all.insert(name, copy);
         }
-        (self.read, self.read_at, self.unnamed) = (Some(now), read_at, Unnamed::default());
+
+        self.read = Some(now);
+        self.read_at = read_at;
+        self.unnamed = Unnamed::default();
     }
 
     /// Adds a manifest, and pieces of it from the number `first` on.
     pub(crate) fn add(&mut self, name: &str, manifest: String, first: u64, pieces: Vec<String>) {
         let copy = self.all.entry(name.to_owned()).or_default();
         (first..).zip(pieces).for_each(|(number, text)| copy.pieces.push(number, text));
+
         let number = |text| Manifest::read(text).map(|manifest| manifest.number);
         if number(&manifest) > number(&copy.manifest) {
             copy.before = mem::replace(&mut copy.manifest, manifest);
@@ -158,7 +165,11 @@ impl Copies {
     pub(crate) fn last_piece(&self, name: &str) -> u64 {
         let Some(Copy { manifest, pieces, .. }) = self.all.get(name) else { return 0 };
         let numbers = Manifest::read(manifest).and_then(|manifest| manifest.pieces);
-        if numbers.is_some_and(|it| *it.start() < pieces.first()) { 0 } else { pieces.last() }
+        if numbers.is_some_and(|numbers| *numbers.start() < pieces.first()) {
+            0
+        } else {
+            pieces.last()
+        }
     }
 
     pub(crate) fn pieces(&self, name: &str) -> Option<&Pieces> {
@@ -168,8 +179,8 @@ impl Copies {
     /// Each process, followed by the time for which it may hold leases, and its manifest.
     pub(crate) fn args(&self, now: Timestamp) -> impl Iterator<Item = String> {
         self.live(now).flat_map(move |(name, copy)| {
-            let stands_in = !copy.before.is_empty() && copy.is_whole(&copy.before);
-            let manifest = if stands_in { &copy.before } else { &copy.manifest };
+            let uses_previous = !copy.before.is_empty() && copy.is_whole(&copy.before);
+            let manifest = if uses_previous { &copy.before } else { &copy.manifest };
             [name.clone(), micros(copy.until.since(now)).to_string(), manifest.clone()]
         })
     }

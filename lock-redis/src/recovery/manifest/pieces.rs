@@ -26,7 +26,8 @@ impl Pieces {
 
     /// The pieces from this number on, each with its number. None if that one is missing.
     pub(crate) fn from(&self, number: u64) -> impl Iterator<Item = (u64, &str)> {
-        let skipped = number.checked_sub(self.first()).and_then(|it| usize::try_from(it).ok());
+        let skipped =
+            number.checked_sub(self.first()).and_then(|count| usize::try_from(count).ok());
         let skipped = skipped.unwrap_or(usize::MAX).min(self.texts.len());
         (number..).zip(self.texts.range(skipped..).map(String::as_str))
     }

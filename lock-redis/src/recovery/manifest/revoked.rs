@@ -25,7 +25,7 @@ impl Revoked {
         self.add(id, until);
     }
 
-    /// Returns whether that is news.
+    /// Remembers a revocation, and returns whether it is new.
     pub(crate) fn add(&mut self, id: String, until: Timestamp) -> bool {
         self.ids.insert(id, until).is_none()
     }

@@ -67,10 +67,12 @@ impl<'a> Manifest<'a> {
         let [written, _setup, number, rest, kind] = head.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
+
         let pieces = match kind.trim_start_matches(char::is_alphabetic).split_once('x') {
             Some((first, last)) => Some(first.parse().ok()?..=last.parse().ok()?),
             None => None,
         };
+
         let written = written.parse().ok()?;
         let number = number.parse().ok()?;
         let rest = rest.parse().ok()?;
@@ -90,20 +92,26 @@ impl<'a> Manifest<'a> {
         now: u64,
     ) -> Option<Vec<Claim>> {
         let passed = now.saturating_sub(self.written);
+
+        // An older version has its leases right after the head.
         let mut claims = Vec::new();
         let mut lines = self.lines.lines();
         while let Some(line) = lines.next() {
             let ([token, left, age], rest) = numbers(line)?;
             claims.push(claim(token, [left, age], passed, rest, lines.next()?)?);
         }
+
+        // The last piece that names an id says all about its lease.
         let mut latest = BTreeMap::new();
         for piece in pieces {
-            let (mut lines, mut named) = (piece.lines(), BTreeMap::<_, Vec<_>>::new());
+            let mut lines = piece.lines();
+            let mut named = BTreeMap::<_, Vec<_>>::new();
             while let Some(line) = lines.next() {
                 if let Some(id) = line.strip_prefix('-') {
                     named.entry(id.to_owned()).or_default();
                     continue;
                 }
+
                 let ([token, until, ahead, since], rest) = numbers(line)?;
                 let times = [
                     until.saturating_sub(self.number).max(ahead),
@@ -114,6 +122,7 @@ impl<'a> Manifest<'a> {
             }
             latest.extend(named);
         }
+
         claims.extend(latest.into_values().flatten());
         claims.retain(|claim| !claim.left.is_zero());
         Some(claims)
@@ -125,7 +134,8 @@ fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     let mut numbers = [0; N];
     for number in &mut numbers {
         let (word, rest) = line.split_once(' ')?;
-        (*number, line) = (word.parse().ok()?, rest);
+        *number = word.parse().ok()?;
+        line = rest;
     }
     Some((numbers, line))
 }

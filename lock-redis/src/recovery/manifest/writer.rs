@@ -70,17 +70,18 @@ impl Drafting {
 }
 
 impl Writer {
-    /// Adds these leases, however young they are. That takes no time for the others.
+    /// Adds these leases, however young they are. The cost does not depend on the other leases.
     pub(crate) fn add(
         &mut self,
         leases: &mut Leases,
         ids: &[LeaseId],
-        it: Drafting,
+        drafting: Drafting,
     ) -> Vec<Covered> {
-        self.number = text::number(it.now).max(self.number + 1);
+        self.number = text::number(drafting.now).max(self.number + 1);
         let covers = ids.iter().filter_map(|id| {
-            let held = leases.change(*id).filter(|held| held.is_live(it.shard, it.now))?;
-            it.may_name(held).then(|| self.enter(*id, held, it))
+            let held =
+                leases.change(*id).filter(|held| held.is_live(drafting.shard, drafting.now))?;
+            drafting.may_name(held).then(|| self.enter(*id, held, drafting))
         });
         let covers = covers.collect();
         self.cut();
@@ -88,57 +89,67 @@ impl Writer {
     }
 
     /// Brings the whole manifest up to date.
-    pub(crate) fn update(&mut self, leases: &mut Leases, it: Drafting) -> Vec<Covered> {
-        self.number = text::number(it.now).max(self.number + 1);
-        // The leases in these pieces are written again below.
+    pub(crate) fn update(&mut self, leases: &mut Leases, drafting: Drafting) -> Vec<Covered> {
+        self.number = text::number(drafting.now).max(self.number + 1);
+
+        // Drop the oldest pieces while the manifest is mostly outdated. Their live leases are
+        // written again below.
         while self.bytes > 2 * self.live_bytes + SLACK && self.drop_first() {}
         self.longest = Default::default();
-        let published =
-            leases.begin_manifest(it.shard, it.now).filter(|(_, held)| it.may_name(held));
-        let covers: Vec<_> = published.map(|(id, held)| self.enter(*id, held, it)).collect();
+
+        let published = leases
+            .begin_manifest(drafting.shard, drafting.now)
+            .filter(|(_, held)| drafting.may_name(held));
+        let covers: Vec<_> = published.map(|(id, held)| self.enter(*id, held, drafting)).collect();
+
+        // The leases that were not entered just now are over.
         let number = self.number;
-        for (id, over) in
-            self.entries.extract_if(|_, entry| entry.seen != number).collect::<Vec<_>>()
-        {
+        let ended: Vec<_> = self.entries.extract_if(|_, entry| entry.seen != number).collect();
+        for (id, over) in ended {
             self.live_bytes -= over.bytes;
             self.write(&text::removal(id));
         }
         self.cut();
+
         let first_live = self.entries.values().map(|entry| entry.piece).min();
         while self.pieces.first() < first_live.unwrap_or(u64::MAX) && self.drop_first() {}
         covers
     }
 
     /// The number of the head, for how long its leases may last, and its pieces.
-    pub(crate) fn head(&self, it: Drafting) -> (u64, Duration, RangeInclusive<u64>) {
+    pub(crate) fn head(&self, drafting: Drafting) -> (u64, Duration, RangeInclusive<u64>) {
         let (until, ahead) = self.longest;
         let rest = match self.entries.is_empty() {
             true => Duration::ZERO,
-            false => until.since(it.now).max(ahead) + it.margin,
+            false => until.since(drafting.now).max(ahead) + drafting.margin,
         };
         (self.number, rest, self.pieces.first()..=self.pieces.last())
     }
 
     /// Writes the lines of a lease, unless the manifest has them. A renewal changes them only if
     /// the ttl is longer than what is published ahead.
-    fn enter(&mut self, id: LeaseId, held: &mut Lease, it: Drafting) -> Covered {
+    fn enter(&mut self, id: LeaseId, held: &mut Lease, drafting: Drafting) -> Covered {
         let first = self.pieces.first();
         let ahead = held.ttl.min(PUBLISHED_AHEAD);
         let was_sent = held.enter_manifest();
+
         let is_current = |entry: &WrittenLease| {
             (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
                 && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
                 && entry.piece >= first
         };
+
         let entry = match self.entries.get_mut(&id).filter(|entry| was_sent && is_current(entry)) {
             Some(entry) => {
                 entry.seen = self.number;
                 *entry
             }
             None => {
-                let claims = held.claims(held.keys, it.now, held.until + it.margin);
-                let lines: String =
-                    claims.map(|claim| text::lines(&claim, it.now, ahead + it.margin)).collect();
+                let claims = held.claims(held.keys, drafting.now, held.until + drafting.margin);
+                let lines: String = claims
+                    .map(|claim| text::lines(&claim, drafting.now, ahead + drafting.margin))
+                    .collect();
+
                 let bytes = lines.len();
                 let revision = held.coverage.revision;
                 let keys = held.keys;
@@ -146,16 +157,22 @@ impl Writer {
                 let until = held.until;
                 let seen = self.number;
                 let entry = WrittenLease { piece, bytes, revision, keys, until, ahead, seen };
+
                 self.live_bytes += bytes;
                 self.live_bytes -= self.entries.insert(id, entry).map_or(0, |before| before.bytes);
                 entry
             }
         };
+
         self.longest = (self.longest.0.max(entry.until), self.longest.1.max(ahead));
-        Covered { id, revision: entry.revision, until: entry.until.max(it.now + ahead) + it.margin }
+        Covered {
+            id,
+            revision: entry.revision,
+            until: entry.until.max(drafting.now + ahead) + drafting.margin,
+        }
     }
 
-    /// Returns the number of the piece that has these lines.
+    /// Appends lines to the open piece, and returns the number of that piece.
     fn write(&mut self, lines: &str) -> u64 {
         if self.open.len() >= PIECE {
             self.cut();
@@ -164,6 +181,7 @@ impl Writer {
         self.pieces.last() + 1
     }
 
+    /// Closes the open piece, unless it is empty.
     fn cut(&mut self) {
         if !self.open.is_empty() {
             self.bytes += self.open.len();

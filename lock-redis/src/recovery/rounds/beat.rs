@@ -14,11 +14,13 @@ use crate::recovery::decisions::{
 };
 
 impl Session<'_> {
-    /// A report to a new epoch after `due` replaces the heartbeat. Without `due`, nothing does.
+    /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is left out
+    /// if this process has reported to a new epoch after `due`.
     pub(crate) async fn beat(self, due: Option<Timestamp>) -> Result<()> {
         if !due.is_some_and(|due| self.with(|cx| cx.server.epoch.has_just_settled(due))) {
             self.renew_entry().await?;
         }
+
         self.reclaim_for_absent().await?;
         self.reclaim_releases().await?;
         self.copy_manifests().await
@@ -28,10 +30,12 @@ impl Session<'_> {
     pub(crate) async fn glance(self) {
         let is_well = match self.send(self.with(glance::request)).await {
             Ok(length) if self.with(|cx| glance::is_as_known(cx, &length)) => true,
-            // The regular check would ask the Sentinels first, which may be silent.
+            // The epoch has changed, so send a heartbeat at once. The regular check would ask the
+            // Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
             Err(_) => false,
         };
+
         if !is_well {
             self.registration.beat_is_due.notify_one();
         }
@@ -41,18 +45,21 @@ impl Session<'_> {
     /// rounds.
     async fn renew_entry(self) -> Result<()> {
         loop {
-            // Two idle reads would interrupt each other for ever.
+            // Wait for the lock without interrupting: two idle reads would interrupt each other for
+            // ever.
             let turn = self.turn_at_leisure().await?;
             let interruption = self.registration.turn_is_wanted.notified();
             let last = match select(pin!(self.read_while_idle(&turn)), pin!(interruption)).await {
                 Either::Left((last, _)) => last,
                 Either::Right(_) => continue,
             };
+
             let IdlePart::Report(report) = last else { return Ok(()) };
             return self.report(&turn, report?).await;
         }
     }
 
+    /// Makes the reads of an idle process. Returns a report if a heartbeat is needed after all.
     async fn read_while_idle(self, _turn: &Turn<'_>) -> IdlePart {
         let mut next = self.with(idle::begin);
         if let IdlePart::Registry(request, read) = next {
@@ -75,6 +82,7 @@ impl Session<'_> {
         let Some(mut rescue) = self.with(Rescue::begin) else { return Ok(()) };
         let mut turn = self.turn().await?;
         let mut next = self.with(|cx| rescue.go_on(cx));
+
         while let Some(part) = next {
             next = match part {
                 RescuePart::Manifests((request, names)) => {
@@ -82,6 +90,7 @@ impl Session<'_> {
                     self.with(|cx| rescue.record_manifests(cx, names, &answer))?
                 }
                 RescuePart::Slice(slice) => {
+                    // A slice may take long, so other rounds get the lock meanwhile.
                     drop(turn);
                     let scripts = self.with(|cx| absent::scripts(cx, &slice));
                     let sending = self.reclaim(
@@ -98,13 +107,15 @@ impl Session<'_> {
                 }
             };
         }
-        // The round that gets the turn next may learn of further absent processes.
+
+        // End the attempt before the round lock is free. The round that gets the lock next may
+        // learn of further absent processes, and must be able to begin its own attempt.
         drop(rescue);
         Ok(())
     }
 
-    /// Exclusion does not depend on releases, so they come after the heartbeat, and leave the
-    /// server time for those of other processes.
+    /// Reclaims the latest releases. Exclusion does not depend on them, so they come after the
+    /// heartbeat, and leave the server time for the work of other processes.
     async fn reclaim_releases(self) -> Result<()> {
         let Some(scripts) = self.with(reclaim::releases) else { return Ok(()) };
         // A release that fails on its key leaves only that key taken.

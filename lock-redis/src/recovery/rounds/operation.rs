@@ -22,6 +22,7 @@ impl Session<'_> {
             drop(turn);
             need = self.with(|cx| reliance::need_once_settled(cx, intent))?;
         }
+
         match need {
             Need::Confirmation(reliance) => self.make_reliable(Some(reliance)).await,
             Need::Downgrade(id) => {
@@ -70,26 +71,33 @@ impl Session<'_> {
         Ok(Verdict::Counts)
     }
 
-    /// Sends a heartbeat, and then has the primary confirmed, each only if it is needed.
+    /// Brings about what a holder needs to rely on its leases: the registration of this process
+    /// (invariant 2), and a confirmation of the primary (invariant 4).
     async fn make_reliable(self, reliance: Option<Reliance>) -> Result<()> {
         let Some(mut reliance) = reliance else { return Ok(()) };
+
         loop {
+            // Send a heartbeat, unless an earlier round has made it needless. On a failure the
+            // lease is set aside before the round lock is free, so that no other round reclaims it.
             let fail = |_: &_| self.with(|cx| reliance.fail(cx));
             let turn = self.turn().await.inspect_err(fail)?;
-            // The turn is kept until it has failed, so that no other round reclaims its lease.
             self.report_if(&turn, |cx| reliance.heartbeat(cx)).await.inspect_err(fail)?;
             drop(turn);
-            let is_reliable =
-                match self.with(|cx| reliance.is_confirmed(cx).then(|| reliance.end_try(cx))) {
-                    Some(result) => result?,
-                    None => {
+
+            // Ask the majority, unless the primary is confirmed already.
+            let ended = self.with(|cx| {
+                reliance.record_contact_if_confirmed(cx).then(|| reliance.end_try(cx)).transpose()
+            })?;
+            let is_reliable = match ended {
+                Some(is_reliable) => is_reliable,
+                None => {
+                    self.registration.ask_majority().await;
+                    if self.with(|cx| reliance.has_missed_window(cx)) {
                         self.registration.ask_majority().await;
-                        if self.with(|cx| reliance.has_missed_window(cx)) {
-                            self.registration.ask_majority().await;
-                        }
-                        self.with(|cx| reliance.end_try(cx))?
                     }
-                };
+                    self.with(|cx| reliance.end_try(cx))?
+                }
+            };
             if is_reliable {
                 return Ok(());
             }
@@ -102,6 +110,7 @@ impl Session<'_> {
         if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::refused(cx))) {
             return verdict;
         }
+
         let asking = async {
             let turn = self.turn().await?;
             self.report_if(&turn, |cx| (!is_known(cx)).then_some(Reason::Update)).await
@@ -109,6 +118,7 @@ impl Session<'_> {
         if let Err(error) = asking.await {
             observe::debug!(%error, "the server does not say whether it grants by now");
         }
+
         self.with(reliance::refused)
     }
 
@@ -124,6 +134,7 @@ impl Session<'_> {
         if let Some(recorded) = recorded {
             return Ok(recorded);
         }
+
         self.notice_flush(now).await?;
         Ok(self.with(record))
     }

@@ -25,13 +25,15 @@ impl<'a> Session<'a> {
             }
         };
         self.epoch = epoch;
+
         let Some(report) = report else { return Ok(()) };
         let reporting = async {
             self.report(&turn, report).await?;
             drop(turn);
-            // This process may not live until its next heartbeat.
+            // Reclaim for the absent at once: this process may not live until its next heartbeat.
             self.reclaim_for_absent().await
         };
+
         match reporting.await {
             Err(error) if self.with(|cx| connect::outlives(cx, &error)) => Ok(()),
             result => result,
@@ -64,6 +66,9 @@ impl<'a> Session<'a> {
     }
 
     /// Sends a report from this part on. Each answer decides which parts can be left out.
+    ///
+    /// The order keeps invariant 3: the server awaits this process from its announcement to its
+    /// settlement, and the leases are reclaimed in between.
     pub(super) fn report<'t>(
         self,
         turn: &'t Turn<'_>,
@@ -76,15 +81,18 @@ impl<'a> Session<'a> {
             if let ReportPart::Heartbeat(call) = next {
                 return self.heartbeat(turn, call, report::warn_of_awaited).await;
             }
+
             if let ReportPart::Announcement(call, reason) = next {
                 next = self.heartbeat(turn, call, |cx| report::revocations(cx, reason)).await?;
             }
+
             if let ReportPart::Revocations(request, reason) = next {
                 let answer = self.send(request).await?;
                 next = self.with(|cx| {
                     copying::answered(cx, &[], &answer).map(|_| report::leases(cx, reason))
                 })?;
             }
+
             if let ReportPart::Leases(reclaims, reason) = next {
                 let reclaiming = self.reclaim(
                     reclaims,
@@ -93,6 +101,7 @@ impl<'a> Session<'a> {
                 );
                 next = reclaiming.await?;
             }
+
             if let ReportPart::Settlement(call) = next
                 && let Some(missing) = self.heartbeat(turn, call, report::settle).await?
                 && let Err(error) = self.copy(turn, missing).await

@@ -39,8 +39,8 @@ pub(crate) struct Session<'a> {
     pub(super) epoch: u64,
 }
 
-/// It lets one heartbeat be on its way at a time, and keeps the epoch from changing. Work that may
-/// take long, and needs neither, leaves the turn to others.
+/// The guard of the round lock, which lets one heartbeat be on its way at a time, and keeps the
+/// epoch from changing. Work that may take long, and needs neither, leaves the lock to others.
 pub(super) type Turn<'a> = MutexGuard<'a, ()>;
 
 impl<'a> Session<'a> {
@@ -60,6 +60,7 @@ impl<'a> Session<'a> {
         let failover = majority.failover();
         let replicas = majority.replicas();
         let is_named = majority.has_named(self.connection.address());
+
         let mut notices = Vec::new();
         let (decision, epoch) = process.with(|state| {
             let surroundings = &Surroundings {
@@ -72,6 +73,7 @@ impl<'a> Session<'a> {
                 notifies_holders: state.notifies_holders(),
                 entropy: process.runtime.entropy(),
             };
+
             let (known, leases) = state.at(*number);
             let decision = decide(&mut Context {
                 // Read under the lock, the time is later than that of every grant in the table.
@@ -84,6 +86,7 @@ impl<'a> Session<'a> {
             });
             (decision, show_epoch(known))
         });
+
         self.carry_out(notices, &epoch, &keyspace);
         decision
     }
@@ -102,9 +105,9 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Takes the turn. A round that only reads, since its process is idle, gives the turn up.
+    /// Takes the round lock, and interrupts a round that only reads because its process is idle.
     pub(super) async fn turn(self) -> Result<Turn<'a>> {
-        self.turn_or(|it| it.turn_is_wanted.notify_one()).await
+        self.turn_or(|registration| registration.turn_is_wanted.notify_one()).await
     }
 
     /// Takes the turn, and interrupts nobody.
@@ -112,11 +115,13 @@ impl<'a> Session<'a> {
         self.turn_or(|_| {}).await
     }
 
+    /// Takes the round lock, and calls `if_taken` first if it has to wait.
     async fn turn_or(self, if_taken: fn(&Registration)) -> Result<Turn<'a>> {
         let registration = self.registration;
         if let Ok(turn) = registration.turn.try_lock() {
             return Ok(turn);
         }
+
         if_taken(registration);
         let until = registration.now() + registration.patience;
         let turn =
@@ -139,7 +144,7 @@ impl<'a> Session<'a> {
             let answer = self.send(request).await;
             let next = self.with(|cx| {
                 let sequel = heartbeat::answered(cx, *sent, answer);
-                sequel.map(|it| it.map_or_else(|| Break(then(cx)), Continue))
+                sequel.map(|sequel| sequel.map_or_else(|| Break(then(cx)), Continue))
             });
             match next? {
                 Continue(sequel) => (request, sent) = sequel,
@@ -159,6 +164,7 @@ impl<'a> Session<'a> {
         let (requests, subjects): (Vec<_>, Vec<_>) = reclaims.calls.into_iter().unzip();
         let each = stream::iter(requests).map(move |request| self.send(request));
         let mut answers = each.buffered(reclaims.window).boxed();
+
         let mut subjects = subjects.into_iter();
         while let Some((answer, subject)) = answers.next().await.zip(subjects.next()) {
             if subjects.len() == 0 {
@@ -177,6 +183,7 @@ fn show_epoch(ServerSlot { server, epoch: shown, .. }: &mut ServerSlot) -> Arc<E
         shown.end();
         *shown = Arc::new(Epoch::new(epoch.number, &epoch.id));
     }
+
     if epoch.has_answer() {
         shown.update(epoch.answer.closed, &epoch.answer.name);
     }

@@ -100,9 +100,11 @@ impl EpochStatus {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
         let some_awaited = reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| who(name));
+
         // The clock of this process may be the faster one.
         let wait = from_now(reply.extends_from);
         let extends_from = now + wait + wait / (1_000_000 / ServerClock::DRIFT_PPM);
+
         Self {
             name,
             since: reply.since,
@@ -203,8 +205,8 @@ impl KnownEpoch {
         }
     }
 
-    /// How long it must stay closed if it is new to the server too. A flush ends no connection, so
-    /// a holder that does not listen notices it only with its next heartbeat.
+    /// How long this epoch must stay closed if it is new to the server too. A flush ends no
+    /// connection, so a holder that does not listen notices it only with its next heartbeat.
     pub(crate) fn least_grace(&self) -> Duration {
         if self.origin == Origin::Again { BEAT + GRACE } else { Duration::ZERO }
     }

@@ -37,6 +37,7 @@ impl Server {
         if self.epoch.is_open() {
             return Timestamp::ORIGIN;
         }
+
         let latest = self.epoch.met + self.settings.margin;
         self.epoch.answer.extends_from.map_or(latest, |from| from.min(latest))
     }
@@ -52,11 +53,12 @@ impl Server {
     /// Until when a process that has just connected waits for the end of a grace period in which
     /// nobody is awaited. On a quick server that has merely restarted, this is `usual`.
     pub(crate) fn short_grace_ends(&self, mut usual: Timestamp, now: Timestamp) -> Timestamp {
-        // After a failover by Sentinels it is longer.
+        // After a failover by Sentinels, the quarantine is longer than usual.
         let left = self.epoch.remaining_grace(now);
         if self.settings.publishes_manifest && left <= GRACE + CONFIRMED_FOR {
             usual = usual.max(now + left + GRACE);
         }
+
         // The last answer has just come. A slow server takes as long for each further one.
         usual + now.since(self.epoch.answer.sent) * ROUND_TRIPS_TO_OPEN
     }
@@ -71,6 +73,7 @@ impl Server {
                 (left + Duration::from_millis(5)).mul_f64(1.25).min(CLOSED_BEAT)
             }
         };
+
         let answer = &self.epoch.answer;
         let age = Duration::from_micros(answer.at.saturating_sub(answer.since));
         // With many absent processes, renewals wait for an answer from after the first second.

@@ -36,12 +36,14 @@ pub(crate) struct Replication {
 impl Replication {
     pub(crate) fn read(info: &str) -> Self {
         let number = |name| field(info, name).and_then(|text| text.parse::<u64>().ok());
-        let connected = number("connected_slaves").and_then(|it| it.try_into().ok()).unwrap_or(0);
+        let connected =
+            number("connected_slaves").and_then(|count| count.try_into().ok()).unwrap_or(0);
         let mut replication = Self {
             connected,
             offset: number("master_repl_offset").unwrap_or(0),
             ..Self::default()
         };
+
         for replica in 0..connected {
             let line = field(info, &format!("slave{replica}")).unwrap_or_default();
             let part = |name: &str| line.split(',').find_map(|part| part.strip_prefix(name));
@@ -49,6 +51,7 @@ impl Replication {
             if state.is_some_and(|state| state != "online") {
                 continue;
             }
+
             let address = ["ip=", "port="].map(|name| part(name).unwrap_or_default()).join(" ");
             let before = replication.expected.iter().filter(|name| name.0 == address).count();
             let name = (address, before);
@@ -117,6 +120,7 @@ impl<Manifest> Replicas<Manifest> {
         are_all.then(|| self.heartbeats.take_received(seen))?
     }
 
+    /// Whether all replicas that were seen within the margin follow the primary now.
     fn are_all(&self, seen: &Replication) -> bool {
         self.last_seen.keys().all(|name| seen.online.contains_key(name))
     }

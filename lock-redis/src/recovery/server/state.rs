@@ -108,6 +108,7 @@ impl Server {
             true => format!("{}{} {time}", last.epoch_id, last.since),
             false => String::new(),
         };
+
         let local = |(name, ends, manifest)| (name, last.local(ends), manifest);
         self.copies.replace(entries.into_iter().map(local), time, now);
     }
@@ -134,7 +135,8 @@ impl Server {
         self.trust.as_ref().and_then(Trust::grants_until)
     }
 
-    /// Whether the answer to a write counts that was sent at `sent`. If so, it counts as contact.
+    /// Records a write that was sent at `sent` as contact with the primary, if its answer counts.
+    /// Returns whether it does.
     pub(crate) fn accepts(&mut self, sent: Timestamp, now: Timestamp) -> bool {
         self.trust.as_mut().is_none_or(|trust| trust.accepted(sent, now))
     }
@@ -156,7 +158,8 @@ impl Server {
             || (self.settings.publishes_manifest && ttl > PUBLISHED_AHEAD)
     }
 
-    /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
+    /// Returns whether a holder may rely on a lease with this ttl at once. Only then is its call,
+    /// which was sent at `sent`, recorded as contact with the primary.
     pub(crate) fn covers(&mut self, sent: Timestamp, ttl: Duration, now: Timestamp) -> bool {
         !self.needs_manifest_first(now, ttl) && self.is_in_window(now) && self.accepts(sent, now)
     }

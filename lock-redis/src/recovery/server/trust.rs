@@ -25,8 +25,8 @@ pub(crate) enum Setup {
 }
 
 impl Setup {
-    /// Whether their confirmation is enough for a grant or a renewal. A Cluster does not list a
-    /// replica that has failed, which may come back and take over.
+    /// Whether a confirmation by the replicas is enough for a grant or a renewal. A Cluster does
+    /// not list a replica that has failed, which may come back and take over.
     pub(crate) fn lets_replicas_confirm(self) -> bool {
         self != Self::Cluster
     }
@@ -97,12 +97,12 @@ impl Trust {
             is_followed: false,
             named_until: Timestamp::ORIGIN,
             met: sent,
-            contact: before.filter(|it| it.has_replicas).map_or(sent, |it| it.contact),
+            contact: before.filter(|trust| trust.has_replicas).map_or(sent, |trust| trust.contact),
         }
     }
 
-    /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
-    /// primary may accept writes for long, without knowing that it was replaced.
+    /// Records an accepted write that was sent at `sent` as contact, if it counts. Returns whether
+    /// it does: an old primary may accept writes for long, without knowing that it was replaced.
     pub(crate) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
         let counts = !self.needs_confirmation() || self.is_confirmed(now);
         if counts {
@@ -120,7 +120,8 @@ impl Trust {
         !self.needs_confirmation() || arrival < self.window_ends
     }
 
-    /// `is_short`: whether its window is only [`CLUSTER_WINDOW`].
+    /// Records that a majority has named this primary. `is_short`: whether the window of that
+    /// confirmation is only [`CLUSTER_WINDOW`].
     pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation, is_short: bool) {
         self.named_until = self.named_until.max(confirmation.ends());
         let ends = if is_short { confirmation.asked + CLUSTER_WINDOW } else { confirmation.ends() };
@@ -173,20 +174,24 @@ impl Trust {
                 self.window_ends = self.window_ends.max(confirmation.ends());
             }
         }
+
+        // The confirmation above comes first, since it can make this very heartbeat count.
         let counts = self.accepted(sent, now);
         if !self.has_replicas {
-            // If it has one from now on, the time without contact begins here.
+            // If the primary has a replica from now on, the time without contact begins here.
             self.contact = self.contact.max(sent);
         }
+
         if seen.connected > 0 {
             self.replica_seen = Some(now);
         }
         self.has_replicas = match self.setup {
             Setup::Address => self.replica_seen.is_some_and(|seen| now.since(seen) <= margin),
-            // They can still say whether a replica that is gone has taken over.
+            // The Sentinels can still say whether a replica that is gone has taken over.
             Setup::Sentinels => true,
             Setup::Cluster => self.replica_seen.is_some() || known > 0,
         };
+
         // Without a replica left to receive it, a manifest is as good as the primary that has it.
         // But a Cluster counts only living replicas, so one that this primary lacks may take over.
         let lacks_one = self.setup == Setup::Cluster && seen.connected < known;

@@ -63,12 +63,14 @@ mod tests {
             clock: None,
         };
         let dialect = Dialect { flags: false, pinned: false, stored_epoch_id: false };
-        let (scripts, server) = (Scripts::new(&settings, dialect), RedisServer::start());
+        let scripts = Scripts::new(&settings, dialect);
+        let server = RedisServer::start();
         let call = ["EVAL", scripts.get(Op::ReclaimLeases).source(), "2", "ending", "lasting"];
         let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];
         let lasting = ["0b 0 - holder", "2 60000000 5 - 1", "x"];
         let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "mark"]].concat());
-        let reclaimed: Vec<_> = answer.list().into_iter().skip(1).map(|it| it.int()).collect();
+        let reclaimed: Vec<_> =
+            answer.list().into_iter().skip(1).map(|answer| answer.int()).collect();
         assert_eq!(reclaimed, [1, 1]);
         assert!(server.command(&["PTTL", "lasting"]).int() > 0);
     }

@@ -72,7 +72,9 @@ impl Answer {
             ask_address(),
         )
         .await;
-        let (master, id) = (master.map_err(error::command)?, unless_refused(id)?);
+
+        let master = master.map_err(error::command)?;
+        let id = unless_refused(id)?;
         let fields: Fields = from_redis_value_ref(&master).unwrap_or_default();
         let watched_for = millis(&fields, "role-reported-time").unwrap_or_default();
         let peers = if let Some(list) = unless_refused(list)? {
@@ -82,11 +84,13 @@ impl Answer {
             (reached, address) = join(ask(question(&["CKQUORUM", name])), ask_address()).await;
             Peers::reached(reached)?
         };
+
         let address = from_redis_value_ref::<(String, u16)>(&address.map_err(error::command)?).ok();
         let (failover, (host, port)) = number(&fields, "config-epoch")
             .zip(address)
             .ok_or_else(|| unexpected_reply(&master))?;
         let others: usize = number(&fields, "num-other-sentinels").unwrap_or_default();
+
         Ok(Self {
             id: id.as_ref().and_then(reply::text).map(str::to_owned),
             failover,
@@ -133,7 +137,8 @@ impl Peers {
 /// How long ago a peer was certainly in contact. A hello alone does not show that: a Sentinel that
 /// has stood still reads old hellos as new ones. So the peer must also have answered a ping.
 fn last_heard(peer: &Fields) -> Option<Duration> {
-    let (pong, open_ping) = (millis(peer, "last-ok-ping-reply")?, millis(peer, "last-ping-sent")?);
+    let pong = millis(peer, "last-ok-ping-reply")?;
+    let open_ping = millis(peer, "last-ping-sent")?;
     // For a peer that has never answered, both count from when the Sentinel has learned of it.
     let has_answered = open_ping.is_zero() || open_ping + BETWEEN_PINGS < pong;
     has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
@@ -144,7 +149,8 @@ fn last_heard(peer: &Fields) -> Option<Duration> {
 /// the last 30 s.
 fn awake_for(info: Option<&Value>) -> Duration {
     let info = info.and_then(reply::text).unwrap_or_default();
-    let seconds = field(info, "sentinel_tilt_since_seconds").and_then(|it| it.parse().ok());
+    let seconds =
+        field(info, "sentinel_tilt_since_seconds").and_then(|seconds| seconds.parse().ok());
     match field(info, "sentinel_tilt") {
         Some("1") => Duration::from_secs(seconds.unwrap_or_default()),
         _ => Duration::MAX,

@@ -36,17 +36,23 @@ impl Contact {
         name: &str,
         address_map: &AddressMap,
     ) -> Arc<Self> {
-        let (dialer, name, address_map) =
-            (Arc::clone(dialer), name.to_owned(), address_map.clone());
+        let dialer = Arc::clone(dialer);
+        let name = name.to_owned();
+        let address_map = address_map.clone();
         Arc::new(Self { dialer, at, name, address_map, connection: Mutex::default() })
     }
 
     /// Asks in a task of its own. So the slowest Sentinel is not cut off when the others have
     /// answered, and a silent one is noticed.
     pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<Answer>> + use<> {
-        let ((sender, answer), contact) = (oneshot::channel(), Arc::clone(self));
+        let (sender, answer) = oneshot::channel();
+        let contact = Arc::clone(self);
         self.dialer.runtime.spawn(Box::pin(async move {
-            let is_kept = contact.connection.lock().as_ref().is_some_and(|it| it.peek().is_some());
+            let is_kept = contact
+                .connection
+                .lock()
+                .as_ref()
+                .is_some_and(|connecting| connecting.peek().is_some());
             let mut answer = contact.ask_once().await;
             // The connection may have ended long ago.
             if is_kept && answer.is_err() && !sender.is_canceled() {
@@ -59,7 +65,7 @@ impl Contact {
 
     /// Has the next question asked on a new connection.
     pub(super) fn disconnect(&self) {
-        self.connection.lock().take_if(|it| it.peek().is_some());
+        self.connection.lock().take_if(|connecting| connecting.peek().is_some());
     }
 
     async fn ask_once(&self) -> Result<Answer> {
@@ -77,7 +83,8 @@ impl Contact {
     }
 
     fn connect(&self) -> Connecting {
-        let (dialer, at) = (Arc::clone(&self.dialer), self.at.clone());
+        let dialer = Arc::clone(&self.dialer);
+        let at = self.at.clone();
         let question = about_the_primary(&self.name);
         async move { dialer.open_sentinel(&at, &question).await }.boxed().shared()
     }

@@ -62,17 +62,20 @@ struct Known {
 
 #[async_trait]
 impl Resolver for Sentinels {
-    /// If no Sentinel answers, the last address may still be right. `verify` checks that.
+    /// Asks the Sentinels for the address, unless a search has just done so. If none answers, the
+    /// last address may still be right. `verify` checks that.
     async fn resolve(&self, address: &Address) -> Result<()> {
         let runtime = &self.dialer.runtime;
         // The executor of another search may hang.
         let until = runtime.now() + self.longest_search() + SHARED_FOR;
-        let _turn = timeout_at(runtime.clock(), until, self.searching.lock()).await;
+        let _searching = timeout_at(runtime.clock(), until, self.searching.lock()).await;
+
         let ended = self.known.lock().search.as_ref().map(|(ended, _)| *ended);
         if ended.is_none_or(|ended| runtime.now().since(ended) >= SHARED_FOR) {
             let found = self.search().await.map(|primary| address.set(primary));
             self.known.lock().search = Some((runtime.now(), found));
         }
+
         let known = self.known.lock();
         match &known.search {
             Some((_, Err(error))) if known.primary.is_none() => Err(error.clone()),
@@ -81,7 +84,8 @@ impl Resolver for Sentinels {
     }
 
     async fn verify(&self, _socket: &Commands, info: &ServerInfo, is_holder: bool) -> Result<()> {
-        let (mut known, epoch_id) = (self.known.lock(), Some(info.epoch_id().unwrap_or_default()));
+        let mut known = self.known.lock();
+        let epoch_id = Some(info.epoch_id().unwrap_or_default());
         if let Some((_, Err(error))) = &known.search
             && known.primary != epoch_id
             && !is_holder
@@ -93,11 +97,13 @@ impl Resolver for Sentinels {
                 "the Sentinels name a server that is still a replica: it is about to take over",
             ));
         }
+
         known.primary = epoch_id;
         Ok(())
     }
 
-    /// After a planned failover, the old primary accepts writes for some seconds more.
+    /// Asks the Sentinels again, since after a planned failover the old primary accepts writes for
+    /// some seconds more.
     async fn watch(&self, address: &Address, _connection: &Connection) {
         // If no Sentinel answers, the current primary stays in use.
         let _unchanged = self.resolve(address).await;
@@ -131,7 +137,10 @@ impl Majority for Sentinels {
     fn has_named(&self, primary: &ConnectionAddr) -> bool {
         let now = self.dialer.runtime.now();
         let known = self.known.lock();
-        known.confirmed.as_ref().is_some_and(|(named, it)| named == primary && now < it.ends())
+        known
+            .confirmed
+            .as_ref()
+            .is_some_and(|(named, confirmation)| named == primary && now < confirmation.ends())
     }
 
     fn replicas(&self) -> usize {
@@ -151,12 +160,20 @@ impl Sentinels {
         name: String,
     ) -> Self {
         let contact = |at| Contact::new(dialer, at, &name, &config.address_map);
-        let (contacts, dialer) = (at.into_iter().map(contact).collect(), Arc::clone(dialer));
-        let (known, searching) = Default::default();
-        Self { dialer, contacts, name, margin: config.quarantine_margin, known, searching }
+        let contacts = at.into_iter().map(contact).collect();
+        let dialer = Arc::clone(dialer);
+        Self {
+            dialer,
+            contacts,
+            name,
+            margin: config.quarantine_margin,
+            known: Mutex::default(),
+            searching: tokio::sync::Mutex::default(),
+        }
     }
 
-    /// The first search must make the connections. Later ones can fall back on the last address.
+    /// How long a search may take. The first one must make the connections. Later ones can fall
+    /// back on the last address.
     fn longest_search(&self) -> Duration {
         let Dialer { connection_timeout, response_timeout, .. } = &*self.dialer;
         match self.known.lock().latest {
@@ -173,9 +190,11 @@ impl Sentinels {
         if tally.others_may_know_better() {
             self.contacts.iter().for_each(|contact| contact.disconnect());
         }
+
         if let Some(primary) = self.learn(&tally, asked) {
             return Ok(primary);
         }
+
         let error = failed.unwrap_or_else(|| match tally.answers.is_empty() {
             true => unavailable("none answers in time"),
             false => unavailable("none knows of the latest failover"),
@@ -191,8 +210,9 @@ impl Sentinels {
         let Dialer { runtime, response_timeout, .. } = &*self.dialer;
         let asking: FuturesUnordered<_> = self.contacts.iter().map(Contact::ask).collect();
         let mut round = Round::new(asking, runtime, response_timeout.get(), self.longest_search());
-        let (mut tally, mut failed) =
-            (Tally { answers: Vec::new(), asked: self.contacts.len() }, None);
+        let mut tally = Tally { answers: Vec::new(), asked: self.contacts.len() };
+        let mut failed = None;
+
         while let Some(answer) = round.next().await {
             match answer {
                 Ok(answer) => {
@@ -205,8 +225,9 @@ impl Sentinels {
                 }
                 Err(_) => {}
             }
+
             if tally.is_most_of_the_url(tally.answers.len()) {
-                let age = tally.newest().and_then(|it| tally.age_of_majority(&it.primary));
+                let age = tally.newest().and_then(|newest| tally.age_of_majority(&newest.primary));
                 if age == Some(Duration::ZERO) {
                     break;
                 }
@@ -220,7 +241,9 @@ impl Sentinels {
     fn report(&self, tally: &Tally) {
         let Some(last) = tally.answers.last() else { return };
         let known = &mut *self.known.lock();
-        (known.down_after, known.finding) = (last.down_after, tally.finding(&self.name));
+        known.down_after = last.down_after;
+        known.finding = tally.finding(&self.name);
+
         if let Some(Finding { reason, remedy, .. }) = &known.finding
             && tally.is_url_unsafe()
             && !std::mem::replace(&mut known.has_warned, true)
@@ -233,10 +256,12 @@ impl Sentinels {
     /// only an earlier one may be cut off with the old primary. They count if they are a majority,
     /// and nobody has known the later one for the margin: the Sentinels were set up again.
     fn learn(&self, tally: &Tally, asked: Timestamp) -> Option<ConnectionAddr> {
-        let (newest, mut known) = (tally.newest()?, self.known.lock());
+        let newest = tally.newest()?;
+        let mut known = self.known.lock();
         let age = tally.age_of_majority(&newest.primary);
         let replicas = tally.answers.iter().map(|answer| answer.replicas).max()?;
         known.replicas = if age.is_some() { replicas } else { replicas.max(known.replicas) };
+
         match &known.latest {
             Some((latest, given))
                 if newest.failover < latest.failover
@@ -248,6 +273,7 @@ impl Sentinels {
             }
             _ => known.latest = Some((newest.clone(), asked)),
         }
+
         if let Some(age) = age {
             known.confirmed = Some((newest.primary.clone(), Confirmation { asked, age }));
         }

@@ -42,6 +42,7 @@ impl Tally {
         {
             return Some(Duration::ZERO);
         }
+
         let ages = naming().filter_map(|answer| match &answer.peers {
             // The one that answers is a voice too.
             Peers::Heard(ages) => ages.get(needed.checked_sub(2)?).copied(),
@@ -94,7 +95,9 @@ impl Tally {
 
     /// What an operator must know if these Sentinels can't confirm the primary with this name.
     pub(super) fn finding(&self, name: &str) -> Option<Finding> {
-        let (asked, existing, needed) = (self.asked, self.existing(), self.needed());
+        let asked = self.asked;
+        let existing = self.existing();
+        let needed = self.needed();
         let (reason, remedy) = if self.age_of_majority(&self.newest()?.primary).is_none() {
             (
                 format!(
