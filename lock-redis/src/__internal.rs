@@ -19,10 +19,10 @@ pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
 }
 
 /// The shortest quarantine that a heartbeat asks for.
-pub const SHORTEST_GRACE: Duration = crate::timing::SHORTEST_GRACE;
+pub const SHORTEST_QUARANTINE: Duration = crate::timing::SHORTEST_QUARANTINE;
 
 /// Which argument of a heartbeat is the quarantine that it asks for, in µs.
-pub const LEAST_GRACE_INDEX: usize = crate::args::LEAST_GRACE_INDEX;
+pub const LEAST_QUARANTINE_INDEX: usize = crate::args::LEAST_QUARANTINE_INDEX;
 
 /// The same settings for a process on a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {

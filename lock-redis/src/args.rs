@@ -16,8 +16,8 @@ use leasehold::{
 
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
-/// The index of `least_grace` among the arguments of a heartbeat. The simulator reads it too.
-pub(crate) const LEAST_GRACE_INDEX: usize = 6;
+/// The index of `least_quarantine` among the arguments of a heartbeat. The simulator reads it too.
+pub(crate) const LEAST_QUARANTINE_INDEX: usize = 6;
 
 /// A waiter's place in the queue. Unless it is renewed, it ends after `ttl`, and in any case at
 /// `until`. The waiter's process listens on `channel` for the grant.

@@ -52,7 +52,7 @@ fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
         for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await)
         {
             health.round_trip = health.round_trip.max(took?);
-            let left = node.registration().map(|registration| registration.remaining_grace());
+            let left = node.registration().map(|registration| registration.remaining_quarantine());
             health.quarantine = health.quarantine.max(left.unwrap_or_default());
         }
         Ok(health)

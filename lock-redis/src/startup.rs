@@ -31,7 +31,7 @@ const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::
 /// For how long calls wait for the first attempt to connect, unless a `connection_timeout` is set.
 const ALLOWANCE: Duration = Duration::from_secs(1);
 /// How much longer they wait while the server answers promptly. That covers the other steps of
-/// connecting, and a grace period in which nobody is awaited.
+/// connecting, and a quarantine in which nobody is awaited.
 const PROMPT_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// `connect()` waits for a quarantine that ends within this time, as one does after a flush, or
@@ -144,7 +144,7 @@ impl Startup {
                 for registration in
                     core.nodes.reached().await.iter().filter_map(|node| node.registration())
                 {
-                    registration.wait_for_short_grace(connected + SHORT_QUARANTINE).await;
+                    registration.wait_for_short_quarantine(connected + SHORT_QUARANTINE).await;
                     if outlasts_quarantine {
                         registration.outlast_quarantine(connected + OUTLASTED).await;
                     }

@@ -16,11 +16,11 @@ pub(crate) const REGISTERED_LONGER: Duration = Duration::from_secs(5);
 
 /// The renewal pause: the first second of an epoch, in which no lease is extended. The waits for
 /// absent processes and for old primaries count from its end.
-pub(crate) const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a new epoch stays closed at least. A holder that reaches its server is back by then,
 /// even if nobody knows of it.
-pub(crate) const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const SHORTEST_QUARANTINE: Duration = Duration::from_secs(2);
 
 /// How often a process that holds a lease glances at its server between the heartbeats.
 pub(crate) const GLANCE: Duration = Duration::from_millis(500);
@@ -55,14 +55,26 @@ const _: () = {
     let round_trips = 1 + (2 + 1) + (4 + 1) + 1 + 9;
     let returning = round_trips * PROMPT_ROUND_TRIP.as_millis();
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
-    assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");
-    assert!(GRACE.as_millis() + returning < SHORTEST_GRACE.as_millis(), "also from a closed epoch");
+    assert!(
+        noticing + returning < SHORTEST_QUARANTINE.as_millis(),
+        "a holder must be back in time"
+    );
+    assert!(
+        RENEWAL_PAUSE.as_millis() + returning < SHORTEST_QUARANTINE.as_millis(),
+        "also from a closed epoch"
+    );
 
     let window = CLUSTER_WINDOW.as_millis();
     // The epochs of the other primaries, their slot maps, and a new connection.
     let following = GLANCE.as_millis() + (1 + 1 + 9) * PROMPT_ROUND_TRIP.as_millis();
-    assert!(window <= GRACE.as_millis(), "an old primary must be done before a lease is extended");
-    assert!(window + following < SHORTEST_GRACE.as_millis(), "its last holder must follow in time");
+    assert!(
+        window <= RENEWAL_PAUSE.as_millis(),
+        "an old primary must be done before a lease is extended"
+    );
+    assert!(
+        window + following < SHORTEST_QUARANTINE.as_millis(),
+        "its last holder must follow in time"
+    );
 
     let beat = BEAT.as_millis();
     assert!(

@@ -28,7 +28,7 @@ use crate::config::{Machine, RedisConfig, Socket};
 /// For how long sent data may by default stay unacknowledged, beyond the round trip of connecting.
 ///
 /// A host that is back resets the connection when a repeated packet reaches it. The kernel repeats
-/// after 0.2, 0.4, 0.9 and 1.7 s, and then not for longer than a grace period. A server that is
+/// after 0.2, 0.4, 0.9 and 1.7 s, and then not for longer than a quarantine. A server that is
 /// only slow still acknowledges what it gets.
 const UNACKNOWLEDGED: Duration = Duration::from_millis(2_500);
 

@@ -13,11 +13,11 @@ const NO_ID: &str = "------------------------";
 /// The time between two restarts, failovers or flushes of a server.
 #[derive(Debug)]
 pub(crate) struct Epoch {
-    /// Counts the epochs that this process has turned to.
+    /// Counts the epochs that this process has switched to.
     number: u64,
     /// [`HEAD`], and its id.
     head: String,
-    /// The latest end of its grace period, in µs of the server's clock. Zero once it is open.
+    /// The latest end of its quarantine, in µs of the server's clock. Zero once it is open.
     closed: AtomicU64,
     /// Whether this process has left it. Then its connections are replaced.
     is_over: AtomicBool,
@@ -78,7 +78,7 @@ impl Epoch {
         self.is_over.store(true, Ordering::Release);
     }
 
-    /// The grace period as an argument for scripts that grant locks, which call it `trust`: its
+    /// The quarantine as an argument for scripts that grant locks, which call it `trust`: its
     /// latest end in µs, or empty if it is over.
     pub(crate) fn quarantine_arg(&self) -> String {
         match self.closed.load(Ordering::Acquire) {
@@ -87,7 +87,7 @@ impl Epoch {
         }
     }
 
-    /// Its id and its grace period, as one argument of `release.lua`.
+    /// Its id and its quarantine, as one argument of `release.lua`.
     pub(crate) fn release_arg(&self) -> String {
         [self.id(), " ", &self.quarantine_arg()].concat()
     }

@@ -23,7 +23,7 @@ pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
 pub(crate) enum Again {
     /// It was still waiting to be sent when its connection failed.
     Unsent,
-    /// The server has begun another epoch, or has just ended its grace period.
+    /// The server has begun another epoch, or has just ended its quarantine.
     Outdated,
     /// It is too soon after a restart or a failover to extend leases. The operation is repeated at
     /// the instant that the server has named for that.

@@ -5,14 +5,14 @@ use super::{
     facts::Facts,
     finding::{Check, Finding, Severity, finding},
 };
-use crate::{config::Stores, timing::SHORTEST_GRACE};
+use crate::{config::Stores, timing::SHORTEST_QUARANTINE};
 
 const KEEP_ALL: &str = "set `appendonly yes` and `appendfsync always`";
 
 /// Whether new locks wait until every lost lease has ended. Any other quarantine can end after
-/// `SHORTEST_GRACE`.
+/// `SHORTEST_QUARANTINE`.
 fn has_full_quarantine(facts: &Facts) -> bool {
-    facts.quarantine > Some(SHORTEST_GRACE)
+    facts.quarantine > Some(SHORTEST_QUARANTINE)
 }
 
 /// What a restart loses, and what follows from that.
@@ -106,10 +106,10 @@ mod tests {
                 ..Facts::default()
             }))
         };
-        assert_eq!(of("everysec", Some(SHORTEST_GRACE), Stores::Records), Some((true, true)));
+        assert_eq!(of("everysec", Some(SHORTEST_QUARANTINE), Stores::Records), Some((true, true)));
         assert_eq!(of("everysec", FULL, Stores::Records), Some((false, false)));
         assert_eq!(of("everysec", FULL, Stores::PlainKeys), Some((true, false)));
-        assert_eq!(of("always", Some(SHORTEST_GRACE), Stores::PlainKeys), None);
+        assert_eq!(of("always", Some(SHORTEST_QUARANTINE), Stores::PlainKeys), None);
     }
 
     #[test]
@@ -117,10 +117,10 @@ mod tests {
         let of = |replicas, quarantine, stores| {
             says(failover(&Facts { replicas, quarantine, stores, ..Facts::default() }))
         };
-        assert_eq!(of(1, Some(SHORTEST_GRACE), Stores::Records), Some((true, true)));
+        assert_eq!(of(1, Some(SHORTEST_QUARANTINE), Stores::Records), Some((true, true)));
         assert_eq!(of(1, None, Stores::Records), Some((true, true)));
         assert_eq!(of(1, FULL, Stores::Records), None);
         assert_eq!(of(1, FULL, Stores::PlainKeys), Some((true, false)));
-        assert_eq!(of(0, Some(SHORTEST_GRACE), Stores::Records), None);
+        assert_eq!(of(0, Some(SHORTEST_QUARANTINE), Stores::Records), None);
     }
 }

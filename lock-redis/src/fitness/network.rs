@@ -5,11 +5,11 @@ use super::{
     facts::Facts,
     finding::{Check, Finding, Severity, finding},
 };
-use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_GRACE};
+use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_QUARANTINE};
 
 /// Warns of a round trip that is too long, unless a full quarantine makes up for it.
 pub(super) fn distance(facts: &Facts) -> Option<Finding> {
-    let must_be_back_soon = facts.quarantine? <= SHORTEST_GRACE;
+    let must_be_back_soon = facts.quarantine? <= SHORTEST_QUARANTINE;
     (must_be_back_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
         let reason = format!(
             "a round trip takes {} ms, and the first promise needs at most {} ms: if the server is replaced, a holder on this host can be back too late, so two processes can hold one key",

@@ -11,7 +11,7 @@ use super::{link::Link, server::Node};
 use crate::error::{Again, is_no_answer};
 
 /// How often an operation is sent again because this process was not up to date. The first copy may
-/// find that the server has restarted, and the second that its grace period has just ended.
+/// find that the server has restarted, and the second that its quarantine has just ended.
 const OUTDATED: u8 = 2;
 
 /// For how long an operation without an answer is sent again, and its caller waits. It is sent

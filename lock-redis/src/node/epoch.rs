@@ -28,7 +28,7 @@ impl Link {
         session.publish().boxed().await
     }
 
-    /// Turns to the epoch that the server is in, and reclaims the leases of this process there.
+    /// Switches to the epoch that the server is in, and reclaims the leases of this process there.
     pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
         let Some(session) = self.session() else { return Ok(()) };
         let id = match info.epoch_id().filter(|_| !self.dialect().stored_epoch_id) {

@@ -256,7 +256,7 @@ impl Drop for Running {
     }
 }
 
-/// Repeats a check well within the shortest grace period, while this process holds something on the
+/// Repeats a check well within the shortest quarantine, while this process holds something on the
 /// node. Ends when nothing else uses the node.
 async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();

@@ -78,7 +78,7 @@ impl Core {
 
         let called = asking.await?;
 
-        // An earlier copy may have been granted. During a grace period that can't be known.
+        // An earlier copy may have been granted. During a quarantine that can't be known.
         if called.repeated && is_closed(&called.answer.acquired) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
@@ -129,7 +129,7 @@ impl Core {
 
         let (mut answered, verdict) = asking.await?;
 
-        // The end of the grace period in the answer may be outdated.
+        // The end of the quarantine in the answer may be outdated.
         if let Verdict::Closed(left, awaited) = verdict
             && let AcquireReply::Held { held, .. } = &mut answered.acquired
         {
@@ -140,7 +140,7 @@ impl Core {
     }
 }
 
-/// Whether the grace period has refused an acquire.
+/// Whether the quarantine has refused an acquire.
 fn is_closed(reply: &AcquireReply) -> bool {
     matches!(reply, AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine)
 }

@@ -34,7 +34,7 @@ impl Core {
 
         let until = match resend {
             Resend::Until(until) => until,
-            // Long enough for the usual grace period after a restart.
+            // Long enough for the usual quarantine after a restart.
             _ => self.runtime.now() + self.response_timeout.max(SHORT_QUARANTINE),
         };
 

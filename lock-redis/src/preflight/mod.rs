@@ -72,7 +72,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let mut facts = gather::facts(&link, runtime).boxed().await?;
 
     facts.ignores_knocks = !connector.answers_knock(DIAL_INTERVAL + facts.round_trip * 2).await;
-    facts.quarantine = link.registration().map(|registration| registration.grace());
+    facts.quarantine = link.registration().map(|registration| registration.quarantine());
     facts.stores = connector.stores();
     facts.stored_epoch_id = link.dialect().stored_epoch_id;
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());

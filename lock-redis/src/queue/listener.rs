@@ -232,7 +232,7 @@ impl Listener {
                 if let Some(node) = self.node.upgrade()
                     && let Some(registration) = node.registration()
                 {
-                    registration.hears_of_new_epoch();
+                    registration.note_new_epoch();
                 }
             }
             None if text == BEAT => {}

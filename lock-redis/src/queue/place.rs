@@ -170,7 +170,7 @@ impl Place {
         let registration = self.node.as_ref()?.registration();
         registration
             .is_none_or(|registration| {
-                registration.accepts_pushed(&message.epoch_id, (&self.args, &grant))
+                registration.try_record_pushed(&message.epoch_id, (&self.args, &grant))
             })
             .then_some(grant)
     }

@@ -167,7 +167,7 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
         let Some(registration) = registration.filter(|_| in_quarantine) else {
             return pending().await;
         };
-        while !registration.grace_outlasts(place.deadline) {
+        while !registration.quarantine_outlasts(place.deadline) {
             if registration.wait_until_open(runtime.now() + IN_QUARANTINE).await {
                 return Event::Message(Message::Missed);
             }

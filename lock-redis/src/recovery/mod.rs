@@ -2,7 +2,7 @@
 //! grants new locks.
 //!
 //! A server has a registry of the processes that may hold leases, each with a manifest of what it
-//! holds. A restart or a failover begins a new epoch of the server, with a grace period in which it
+//! holds. A restart or a failover begins a new epoch of the server, with a quarantine in which it
 //! waits for the registered processes. For one that stays absent, the others reclaim what its
 //! manifest names. `docs/internals/invariants.md` says why this keeps two from holding one key.
 //!

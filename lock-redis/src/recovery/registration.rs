@@ -1,5 +1,5 @@
 //! The handle for the registration at one server. It makes the decisions that need no round,
-//! and lets callers wait for the end of a grace period.
+//! and lets callers wait for the end of a quarantine.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -23,13 +23,13 @@ use crate::{
     config::RedisConfig,
     connection::{Address, Epoch},
     key::Keyspace,
-    timing::{GRACE, PROMPT_ROUND_TRIP, REGISTERED_LONGER, SHORTEST_GRACE},
+    timing::{PROMPT_ROUND_TRIP, REGISTERED_LONGER, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
     watch,
 };
 
-/// The grace period after a restart is usually shorter than this, so connecting and extending wait
+/// The quarantine after a restart is usually shorter than this, so connecting and extending wait
 /// for its end.
-pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_GRACE.saturating_add(GRACE);
+pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_QUARANTINE.saturating_add(RENEWAL_PAUSE);
 
 /// How long it may take to reclaim for the absent processes when they are due, and to learn that
 /// the server has opened.
@@ -45,9 +45,9 @@ pub(crate) struct Registration {
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
     /// The round lock. Only the round that holds it sends heartbeats.
-    pub(super) turn: sync::Mutex<()>,
+    pub(super) round_lock: sync::Mutex<()>,
     /// Interrupts a round that holds the round lock only for the reads of an idle process.
-    pub(super) turn_is_wanted: Notify,
+    pub(super) round_lock_is_wanted: Notify,
     /// How long to wait for the round lock. The executor of the round that has it may hang.
     pub(super) patience: Duration,
     /// When the majority has last answered. Locked while it is asked.
@@ -75,7 +75,11 @@ impl Registration {
             shard,
             setup: majority.setup(),
             name: format!("{} {}", &id[..16], holder.encode()),
-            grace: if config.full_quarantine { whole.max(SHORTEST_GRACE) } else { SHORTEST_GRACE },
+            quarantine: if config.full_quarantine {
+                whole.max(SHORTEST_QUARANTINE)
+            } else {
+                SHORTEST_QUARANTINE
+            },
             margin: config.quarantine_margin.max(REGISTERED_LONGER),
             older: whole,
             publishes_manifest: !config.full_quarantine,
@@ -90,8 +94,8 @@ impl Registration {
             keyspace: Arc::clone(keyspace),
             majority,
             address: Arc::clone(address),
-            turn: sync::Mutex::default(),
-            turn_is_wanted: Notify::new(),
+            round_lock: sync::Mutex::default(),
+            round_lock_is_wanted: Notify::new(),
             patience: config.response_timeout.silence() * 4,
             majority_answered: sync::Mutex::default(),
             grants: watch::Sender::default(),
@@ -157,14 +161,14 @@ impl Registration {
         })
     }
 
-    /// See [`admission::accepts_pushed`].
-    pub(crate) fn accepts_pushed(
+    /// See [`admission::try_record_pushed`].
+    pub(crate) fn try_record_pushed(
         &self,
         epoch_id: &str,
         lease: (&Arc<AcquireArgs>, &Grant),
     ) -> bool {
         self.with(|server, leases| {
-            admission::accepts_pushed(server, leases, epoch_id, lease, self.now())
+            admission::try_record_pushed(server, leases, epoch_id, lease, self.now())
         })
     }
 
@@ -205,7 +209,7 @@ impl Registration {
     }
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
-    pub(crate) fn hears_of_new_epoch(&self) {
+    pub(crate) fn note_new_epoch(&self) {
         self.with(|server, _| server.last_announcement = self.now());
         self.beat_is_due.notify_one();
     }
@@ -264,42 +268,42 @@ impl Registration {
         self.settings.publishes_manifest
     }
 
-    /// How long the grace period of a new epoch lasts at least.
-    pub(crate) fn grace(&self) -> Duration {
-        self.settings.grace
+    /// How long the quarantine of a new epoch lasts at least.
+    pub(crate) fn quarantine(&self) -> Duration {
+        self.settings.quarantine
     }
 
     /// How much longer the current quarantine lasts at most.
-    pub(crate) fn remaining_grace(&self) -> Duration {
-        self.with(|server, _| server.epoch.remaining_grace(self.now()))
+    pub(crate) fn remaining_quarantine(&self) -> Duration {
+        self.with(|server, _| server.epoch.remaining_quarantine(self.now()))
     }
 
-    /// See [`Server::grace_outlasts`].
-    pub(crate) fn grace_outlasts(&self, deadline: Timestamp) -> bool {
-        self.with(|server, _| server.grace_outlasts(deadline, self.now()))
+    /// See [`Server::quarantine_outlasts`].
+    pub(crate) fn quarantine_outlasts(&self, deadline: Timestamp) -> bool {
+        self.with(|server, _| server.quarantine_outlasts(deadline, self.now()))
     }
 
-    /// Waits until the grace period is over. False if that is not before `until`.
+    /// Waits until the quarantine is over. False if that is not before `until`.
     pub(crate) async fn wait_until_open(&self, until: Timestamp) -> bool {
         self.wait_for(until, |grants| *grants == Grants::All).await
     }
 
-    /// Waits until the grace period is over, unless the server waits for other processes. So the
+    /// Waits until the quarantine is over, unless the server waits for other processes. So the
     /// first lock on a new server is granted, not refused. `until`: the usual end of this wait.
-    pub(crate) async fn wait_for_short_grace(&self, until: Timestamp) {
-        let until = self.with(|server, _| server.short_grace_ends(until, self.now()));
+    pub(crate) async fn wait_for_short_quarantine(&self, until: Timestamp) {
+        let until = self.with(|server, _| server.short_quarantine_ends(until, self.now()));
         self.wait_for(until, |grants| *grants != Grants::Soon).await;
     }
 
     /// Waits until the quarantine is over, provided that it is going to end by `latest`.
     pub(crate) async fn outlast_quarantine(&self, latest: Timestamp) {
         // Its end is known only when the other processes have brought the manifests of the absent.
-        let all_are_back = self.with(|server, _| server.epoch.began()) + SHORTEST_GRACE;
+        let all_are_back = self.with(|server, _| server.epoch.began()) + SHORTEST_QUARANTINE;
         if self.wait_until_open(all_are_back).await {
             return;
         }
 
-        let end = self.now() + self.remaining_grace();
+        let end = self.now() + self.remaining_quarantine();
         if end <= latest + PROMPT_ROUND_TRIP {
             self.wait_until_open(end + TO_OPEN).await;
         }

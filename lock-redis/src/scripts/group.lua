@@ -4,7 +4,7 @@
 -- KEYS: a lock key for each. ARGV: 1 `lh1 - `, the epoch id, and the channel of the calling process; for each release the id and
 -- ` 0 `, or, if the id need not be remembered, the record as this script grants it on a key without one; for each request its ttl,
 -- with a space and its ticket if it may wait (see `acquire.lua`), and then its claim.
--- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
+-- Answers now if all were done, each token being now; else now, and pairs of each other one's number and its own answer:
 -- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
 local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
 local count = #KEYS

@@ -1,5 +1,5 @@
 -- Reads what a process lacks of the manifests of others. KEYS: the manifests, and the sorted set of what lasts; see `heartbeat/manifests.lua`.
--- ARGV: when the last revocation came that the caller knows of; then by turns a process, and the last piece of it that the caller has.
+-- ARGV: when the last revocation came that the caller knows of; then pairs of a process and the last piece of it that the caller has.
 -- Answers {when the last revocation came, all revocations with their ends if that is news, {manifest, the number of the first piece that
 -- follows, pieces} for each process}, with about 512 KB of pieces in all.
 local manifests, revoked, copies, room = KEYS[1], {}, {}, 512 * 1024

@@ -4,7 +4,7 @@ use std::{panic::UnwindSafe, sync::LazyLock, time::Duration};
 
 use redis::Script as Hashed;
 
-use crate::timing::{CONFIRMED_FOR, DOUBT, GRACE, PUBLISHED_AHEAD, SHORTEST_GRACE};
+use crate::timing::{CONFIRMED_FOR, DOUBT, PUBLISHED_AHEAD, RENEWAL_PAUSE, SHORTEST_QUARANTINE};
 
 /// How many waiters one script grants a key to at most, so that it does not block the server for
 /// long.
@@ -72,8 +72,8 @@ impl Text {
                 "keep" => keep.as_millis().to_string(),
                 "tombstone" => settings.tombstone_ttl.as_micros().to_string(),
                 "ordinary" => MAX_FAST_TTL.as_micros().to_string(),
-                "grace" => GRACE.as_micros().to_string(),
-                "shortest_grace" => SHORTEST_GRACE.as_micros().to_string(),
+                "renewal_pause" => RENEWAL_PAUSE.as_micros().to_string(),
+                "shortest_quarantine" => SHORTEST_QUARANTINE.as_micros().to_string(),
                 "confirmed" => CONFIRMED_FOR.as_micros().to_string(),
                 "doubt" => DOUBT.as_micros().to_string(),
                 "ahead" => PUBLISHED_AHEAD.as_micros().to_string(),

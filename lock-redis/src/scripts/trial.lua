@@ -1,6 +1,6 @@
 -- Does once what the scripts of locks do, with names under which nothing stands, and stores nothing.
 -- KEYS: as a record's. ARGV: 1 the epoch id, empty if no script is to look for it.
--- Answers what the server refuses: by turns a command, and why. `BULK` means the commands that only groups in bulk need.
+-- Answers what the server refuses: pairs of a command and why. `BULK` means the commands that only groups in bulk need.
 local refused = {}
 local function try(...)
   local answer = redis.pcall(...)

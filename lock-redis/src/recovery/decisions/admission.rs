@@ -43,7 +43,7 @@ pub(crate) enum Outcome {
         ttl: Ttl,
         is_slow: bool,
     },
-    /// The grace period has refused an acquire.
+    /// The quarantine has refused an acquire.
     Closed,
     /// A renewal that was sent at `sent` has extended some leases, and has not found others.
     Extended {
@@ -67,9 +67,9 @@ pub(crate) enum Verdict {
     Counts,
     /// These leases are lost, though the server has them: it has missed them for a time.
     Lost(Vec<LeaseId>),
-    /// The grace period goes on for so long at most, and waits for these processes among others.
+    /// The quarantine goes on for so long at most, and waits for these processes among others.
     Closed(Duration, Vec<Holder>),
-    /// The grace period that has refused the operation is over.
+    /// The quarantine that has refused the operation is over.
     Outdated,
 }
 
@@ -98,14 +98,14 @@ pub(crate) fn record(
         Outcome::Other => true,
         Outcome::Granted(_, Grant { ttl, since: sent, .. }) => {
             // Contact is recorded also if the answer's epoch is over, so keep this order.
-            server.covers(sent, ttl.get(), now) && server.epoch.counts(epoch)
+            server.record_contact_if_covered(sent, ttl.get(), now) && server.epoch.counts(epoch)
         }
         // A waiter can take a pushed grant only if it could rely on that lease at once.
         Outcome::Queued { sent, ttl, is_slow } => {
             let ttl = ttl.get() + GRANT_DELAY;
             // On a slow server, a round would make the waiter miss its offer or lose its place.
             // That test comes last, so that contact is recorded there too.
-            (server.is_registered(sent + ttl) && server.accepts(sent, now)) || is_slow
+            (server.is_registered(sent + ttl) && server.try_record_contact(sent, now)) || is_slow
         }
         Outcome::Closed | Outcome::Extended { .. } | Outcome::Downgraded { .. } => false,
         Outcome::Raised(id, token) => {
@@ -139,7 +139,7 @@ pub(crate) fn granted(
 
 /// Records a lease that a message from the epoch with this id has announced. Returns whether its
 /// waiter may have it at once. If not, the waiter asks the server for that lease.
-pub(crate) fn accepts_pushed(
+pub(crate) fn try_record_pushed(
     server: &mut Server,
     leases: &mut Leases,
     epoch_id: &str,
@@ -154,7 +154,7 @@ pub(crate) fn accepts_pushed(
         return false;
     }
 
-    let is_covered = server.covers(grant.since, grant.ttl.get(), now);
+    let is_covered = server.record_contact_if_covered(grant.since, grant.ttl.get(), now);
     if !is_covered {
         leases.set_aside(args.request.id());
     }

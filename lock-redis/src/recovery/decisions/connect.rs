@@ -1,5 +1,5 @@
-//! Turns to the epoch that a new connection has found, and for a while refuses an old primary that
-//! another server took over from.
+//! Switches to the epoch that a new connection has found, and for a while refuses an old primary
+//! that another server took over from.
 
 use leasehold::{Effect, Error, Result, Timestamp};
 use redis::Value;
@@ -49,7 +49,7 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
         None if last.epoch_id.is_empty() || last.epoch_id == id => false,
         None => return Ok(Meeting::Undecided(get(cx.surroundings.keyspace.epoch()), cx.now)),
     };
-    turn_to(cx, id, cx.now, is_earlier).map(Meeting::Joined)
+    switch_to(cx, id, cx.now, is_earlier).map(Meeting::Joined)
 }
 
 /// Decides by the answer to the request of [`Meeting::Undecided`].
@@ -65,12 +65,12 @@ pub(crate) fn decide(
     let began = words.next().and_then(|since| since.parse::<u64>().ok());
     let is_earlier = is_recorded && began.is_some_and(|began| began < cx.server.last.since);
 
-    turn_to(cx, id, met, is_earlier)
+    switch_to(cx, id, met, is_earlier)
 }
 
 /// Switches to the epoch with this id. The answers of the last one no longer count, and the new one
 /// knows no lease yet. An epoch that `is_earlier` is refused until the margin has passed.
-fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
+fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
     let shard = cx.shard();
     let server = &mut *cx.server;
     let origin = if is_earlier {

@@ -22,7 +22,7 @@ use crate::{
     },
     reply::{self, HeartbeatReply, Registered, RegistrySummary},
     scripts::Op,
-    timing::{BEAT, GRACE, REGISTERED_LONGER, SHORTEST_GRACE},
+    timing::{BEAT, REGISTERED_LONGER, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
@@ -159,7 +159,7 @@ pub(crate) fn answered(
     }
     record(cx, &heartbeat, &reply);
     copy_registry(cx, &heartbeat, &mut reply);
-    log_grace(cx);
+    log_quarantine(cx);
     conclude(cx, heartbeat, *reply)
 }
 
@@ -188,7 +188,7 @@ fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     let is_late = reply.was_open && reply.since != cx.server.settled_since;
     if is_late && cx.server.settings.setup == Setup::Address {
         let age = Duration::from_micros(reply.now.saturating_sub(reply.since));
-        cx.leases.forget_releases(cx.shard(), (sent + GRACE).before(age));
+        cx.leases.forget_releases(cx.shard(), (sent + RENEWAL_PAUSE).before(age));
     }
 }
 
@@ -212,7 +212,7 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
         sent,
         round_trip: cx.now.since(sent),
         at: reply.now,
-        awaited_time: if awaited_time > reply.now + micros(SHORTEST_GRACE) {
+        awaited_time: if awaited_time > reply.now + micros(SHORTEST_QUARANTINE) {
             awaited_time
         } else {
             0
@@ -252,10 +252,10 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
 }
 
 /// Logs the beginning and the end of a quarantine, once each.
-fn log_grace(cx: &mut Context<'_>) {
+fn log_quarantine(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
     let is_closed = !epoch.is_open();
-    let left = epoch.remaining_grace(cx.now);
+    let left = epoch.remaining_quarantine(cx.now);
     let log = match (mem::replace(&mut epoch.is_logged_as_closed, is_closed), is_closed) {
         (false, false) => return,
         (false, true) => Log::Closed(left),

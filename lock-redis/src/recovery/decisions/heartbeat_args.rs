@@ -7,9 +7,9 @@ use super::{
     statement::{Heartbeat, Reason},
 };
 use crate::{
-    args::{LEAST_GRACE_INDEX, micros},
+    args::{LEAST_QUARANTINE_INDEX, micros},
     recovery::server::{Grants, Server, Setup},
-    timing::GRACE,
+    timing::RENEWAL_PAUSE,
 };
 
 /// About how many bytes of pieces one heartbeat brings at most.
@@ -17,7 +17,7 @@ pub(super) const ROOM: usize = 512 * 1024;
 
 /// For how many round trips, and a second more, a process keeps its assignment to reclaim for the
 /// absent without a report of progress.
-const TURN_ROUND_TRIPS: u32 = 4;
+const ASSIGNMENT_ROUND_TRIPS: u32 = 4;
 
 pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     let Heartbeat { statement, name, reads_registry, .. } = heartbeat;
@@ -61,13 +61,16 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         revoked.arg(brings_all, now),
         copies.origin.clone(),
         if brings_all { copies.fleet_arg(now) } else { String::new() },
-        micros(GRACE + last.round_trip * TURN_ROUND_TRIPS).to_string(),
+        micros(RENEWAL_PAUSE + last.round_trip * ASSIGNMENT_ROUND_TRIPS).to_string(),
         if has_progressed { "1" } else { "" }.to_owned(),
         if cx.surroundings.is_named { 0 } else { cx.surroundings.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
         if has_failed_over { "1" } else { "" }.to_owned(),
     ];
-    args.insert(LEAST_GRACE_INDEX, micros(settings.grace.max(epoch.least_grace())).to_string());
+    args.insert(
+        LEAST_QUARANTINE_INDEX,
+        micros(settings.quarantine.max(epoch.least_quarantine())).to_string(),
+    );
 
     let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());

@@ -10,7 +10,7 @@ use crate::recovery::server::Grants;
 pub(crate) enum Notice {
     /// The connection is in the current epoch from now on.
     Entered,
-    /// A heartbeat was answered. Those who wait for the end of a grace period look again.
+    /// A heartbeat was answered. Those who wait for the end of a quarantine look again.
     Answered(Grants),
     /// The next heartbeat can't wait.
     BeatIsDue,
@@ -24,14 +24,14 @@ pub(crate) enum Notice {
 /// What the log and the metrics say.
 #[derive(Debug)]
 pub(crate) enum Log {
-    /// A grace period has begun, and lasts this long at most.
+    /// A quarantine has begun, and lasts this long at most.
     Closed(Duration),
     StillClosed(Duration),
     Opened {
         reclaimed: usize,
         took: Duration,
     },
-    /// The grace period may need an operator.
+    /// The quarantine may need an operator.
     Awaits {
         awaited: usize,
         some: Vec<Holder>,

@@ -101,7 +101,7 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
 
     // The lease may have been released while it was reclaimed, and is then released again. One that
     // has run out ends by itself, and its id may be granted again.
-    if is_held && own.until > cx.now && cx.leases.takes_back(own.id, cx.now) {
+    if is_held && own.until > cx.now && cx.leases.decide_take_back(own.id, cx.now) {
         cx.notify(Notice::TakeBack(own.id, own.claim.key.clone()));
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn lacks_heartbeat_since(cx: &Context<'_>, instant: Timestamp) -> boo
     cx.server.last.sent <= instant || !cx.is_current()
 }
 
-/// The verdict on an acquire that the grace period has refused.
+/// The verdict on an acquire that the quarantine has refused.
 pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
     if cx.server.epoch.is_open() {
         return Verdict::Outdated;
@@ -184,7 +184,7 @@ impl Reliance {
         ttl: Duration,
         ids: Vec<LeaseId>,
     ) -> Result<Option<Self>> {
-        if !cx.server.covers(sent, ttl, cx.now) {
+        if !cx.server.record_contact_if_covered(sent, ttl, cx.now) {
             return Ok(Some(Self::begin(cx, purpose, sent, ttl, ids)));
         }
         purpose.check(cx).inspect_err(|_| purpose.fail(cx)).map(|()| None)
@@ -234,7 +234,7 @@ impl Reliance {
     /// Returns whether the primary is confirmed for these leases. If so, their write is recorded as
     /// contact with it.
     pub(crate) fn record_contact_if_confirmed(&self, cx: &mut Context<'_>) -> bool {
-        cx.server.is_in_window(self.start) && cx.server.accepts(self.write_time, cx.now)
+        cx.server.is_in_window(self.start) && cx.server.try_record_contact(self.write_time, cx.now)
     }
 
     /// Whether the primary has a confirmation, but from too long before the leases came. On slow

@@ -16,7 +16,7 @@ use crate::{
         leases::OwnClaim,
         server::{Grants, Phase, USUAL_RETURN},
     },
-    timing::{DOUBT, GRACE},
+    timing::{DOUBT, RENEWAL_PAUSE},
 };
 
 /// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
@@ -36,7 +36,7 @@ pub(crate) enum ReportPart {
 pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> {
     cx.ensure_current()?;
     // A server knows a lease that has moved there with its slot only once it is reclaimed.
-    Ok(if cx.server.epoch.is_settled() && !cx.leases.has_unreclaimed(cx.shard()) {
+    Ok(if cx.server.epoch.is_settled() && !cx.leases.recheck_unreclaimed(cx.shard()) {
         ReportPart::Heartbeat(heartbeat::prepare(cx, reason))
     } else if !cx.server.epoch.has_answer() && cx.has_leases() {
         ReportPart::Announcement(heartbeat::prepare(cx, Reason::Announce), reason)
@@ -96,9 +96,9 @@ pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     }
 }
 
-/// Whether a grace period that has lasted for `age` outlasts every one that ends by manifests.
+/// Whether a quarantine that has lasted for `age` outlasts every one that ends by manifests.
 fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
-    age > USUAL_RETURN && left > GRACE && age + left > margin + DOUBT + GRACE
+    age > USUAL_RETURN && left > RENEWAL_PAUSE && age + left > margin + DOUBT + RENEWAL_PAUSE
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_grace_periods_need_no_operator() {
+    fn the_usual_quarantines_need_no_operator() {
         let unusual = |age, left| {
             let [age, left, margin] = [age, left, 12].map(Duration::from_secs);
             is_unusual(age, left, margin)

@@ -11,7 +11,7 @@ use crate::recovery::leases::Covered;
 pub(crate) enum Reason {
     /// Its time has come. Only this may shorten the entry, and reads the whole registry.
     Beat,
-    /// For news: of this process's leases, or of the grace period.
+    /// For news: of this process's leases, or of the quarantine.
     Update,
     /// A caller is about to receive a lease with this ttl.
     Grant(Duration),

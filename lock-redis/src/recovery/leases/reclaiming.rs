@@ -20,7 +20,7 @@ pub(crate) struct OwnClaim {
 }
 
 impl Leases {
-    /// Called when this process turns to another epoch of a server, which knows no lease yet.
+    /// Called when this process switches to another epoch of a server, which knows no lease yet.
     pub(crate) fn begin_epoch(&mut self, shard: usize) {
         self.unaware.insert(shard);
         for lease in self.all.values_mut().filter(|lease| lease.shard == shard) {
@@ -83,7 +83,7 @@ impl Leases {
 
     /// Returns whether this server must still learn of a lease, and otherwise takes it off the list
     /// of those that may. A released lease does not count, since its release is sent anyway.
-    pub(crate) fn has_unreclaimed(&mut self, shard: usize) -> bool {
+    pub(crate) fn recheck_unreclaimed(&mut self, shard: usize) -> bool {
         let has_any = self.is_unaware(shard)
             && self
                 .all_held()
@@ -94,7 +94,8 @@ impl Leases {
         has_any
     }
 
-    /// Whether [`has_unreclaimed`](Self::has_unreclaimed) will look at the leases of this server.
+    /// Whether [`recheck_unreclaimed`](Self::recheck_unreclaimed) will look at the leases of this
+    /// server.
     pub(crate) fn is_unaware(&self, shard: usize) -> bool {
         self.unaware.contains(&shard)
     }
@@ -178,7 +179,7 @@ impl Leases {
 
     /// Returns whether a lease that was just reclaimed must be released again, because its release
     /// may have arrived first. If that release is still in flight, it is marked as possibly done.
-    pub(crate) fn takes_back(&mut self, id: LeaseId, now: Timestamp) -> bool {
+    pub(crate) fn decide_take_back(&mut self, id: LeaseId, now: Timestamp) -> bool {
         let Some(lease) = self.all.get_mut(&id) else { return true };
         let hold_is_over = lease.hold_ends(now).is_none();
         match &mut lease.state {
@@ -205,8 +206,8 @@ mod tests {
         assert_eq!(claims.len(), 1);
         leases.move_to(|_| Some(1), |_| Timestamp::MAX, now);
         leases.reclaimed(0, &claims);
-        assert!(leases.has_unreclaimed(1));
+        assert!(leases.recheck_unreclaimed(1));
         leases.reclaimed(1, &leases.claim_held(1, now));
-        assert!(!leases.has_unreclaimed(1));
+        assert!(!leases.recheck_unreclaimed(1));
     }
 }

@@ -15,7 +15,7 @@ use crate::args::micros;
 /// About how many processes read the whole registry in each heartbeat.
 const READERS: u32 = 32;
 
-/// How old the remembered registry is at least before it is read again. In a grace period,
+/// How old the remembered registry is at least before it is read again. In a quarantine,
 /// heartbeats come much faster.
 const MAX_ANSWER_AGE: Duration = Duration::from_secs(2);
 

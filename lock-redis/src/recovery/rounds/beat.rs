@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures::future::{Either, select};
 use leasehold::{Result, Timestamp};
 
-use super::session::{Session, Turn};
+use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
     absent::{self, Rescue, RescuePart},
     copying, glance,
@@ -47,20 +47,20 @@ impl Session<'_> {
         loop {
             // Wait for the lock without interrupting: two idle reads would interrupt each other for
             // ever.
-            let turn = self.turn_at_leisure().await?;
-            let interruption = self.registration.turn_is_wanted.notified();
-            let last = match select(pin!(self.read_while_idle(&turn)), pin!(interruption)).await {
+            let guard = self.lock_round_at_leisure().await?;
+            let interruption = self.registration.round_lock_is_wanted.notified();
+            let last = match select(pin!(self.read_while_idle(&guard)), pin!(interruption)).await {
                 Either::Left((last, _)) => last,
                 Either::Right(_) => continue,
             };
 
             let IdlePart::Report(report) = last else { return Ok(()) };
-            return self.report(&turn, report?).await;
+            return self.report(&guard, report?).await;
         }
     }
 
     /// Makes the reads of an idle process. Returns a report if a heartbeat is needed after all.
-    async fn read_while_idle(self, _turn: &Turn<'_>) -> IdlePart {
+    async fn read_while_idle(self, _guard: &RoundGuard<'_>) -> IdlePart {
         let mut next = self.with(idle::begin);
         if let IdlePart::Registry(request, read) = next {
             let answer = self.send(request).await;
@@ -80,7 +80,7 @@ impl Session<'_> {
     /// Reclaims the leases of the absent processes that the server has named, in slices.
     pub(super) async fn reclaim_for_absent(self) -> Result<()> {
         let Some(mut rescue) = self.with(Rescue::begin) else { return Ok(()) };
-        let mut turn = self.turn().await?;
+        let mut guard = self.lock_round().await?;
         let mut next = self.with(|cx| rescue.go_on(cx));
 
         while let Some(part) = next {
@@ -91,7 +91,7 @@ impl Session<'_> {
                 }
                 RescuePart::Slice(slice) => {
                     // A slice may take long, so other rounds get the lock meanwhile.
-                    drop(turn);
+                    drop(guard);
                     let scripts = self.with(|cx| absent::scripts(cx, &slice));
                     let sending = self.reclaim(
                         scripts,
@@ -99,11 +99,11 @@ impl Session<'_> {
                         |_| {},
                     );
                     let sent = sending.await;
-                    turn = self.turn().await?;
+                    guard = self.lock_round().await?;
                     self.with(|cx| rescue.record_slice(cx, sent))
                 }
                 RescuePart::Progress(call) => {
-                    self.heartbeat(&turn, call, |cx| rescue.go_on(cx)).await?
+                    self.heartbeat(&guard, call, |cx| rescue.go_on(cx)).await?
                 }
             };
         }
@@ -127,12 +127,12 @@ impl Session<'_> {
         .await
     }
 
-    /// Completes the copies of the others' manifests. Other rounds get the turn in between.
+    /// Completes the copies of the others' manifests. Other rounds get the round lock in between.
     async fn copy_manifests(self) -> Result<()> {
         loop {
-            let turn = self.turn().await?;
+            let guard = self.lock_round().await?;
             let Some(missing) = self.with(|cx| copying::what_is_missing(cx)) else { return Ok(()) };
-            if !self.copy(&turn, missing).await? {
+            if !self.copy(&guard, missing).await? {
                 return Ok(());
             }
         }

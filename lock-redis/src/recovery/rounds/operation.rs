@@ -16,18 +16,18 @@ impl Session<'_> {
     pub(crate) async fn admit(self, intent: Intent) -> Result<()> {
         let mut need = self.with(|cx| reliance::need(cx, intent))?;
         if let Need::Settlement = need {
-            let turn = self.turn().await?;
-            self.report_if(&turn, |cx| (!cx.server.epoch.is_settled()).then_some(Reason::Beat))
+            let guard = self.lock_round().await?;
+            self.report_if(&guard, |cx| (!cx.server.epoch.is_settled()).then_some(Reason::Beat))
                 .await?;
-            drop(turn);
+            drop(guard);
             need = self.with(|cx| reliance::need_once_settled(cx, intent))?;
         }
 
         match need {
             Need::Confirmation(reliance) => self.make_reliable(Some(reliance)).await,
             Need::Downgrade(id) => {
-                let turn = self.turn().await?;
-                self.report_if(&turn, |cx| Some(reliance::publish_downgrade(cx, id))).await
+                let guard = self.lock_round().await?;
+                self.report_if(&guard, |cx| Some(reliance::publish_downgrade(cx, id))).await
             }
             Need::Nothing | Need::Settlement => Ok(()),
         }
@@ -80,9 +80,9 @@ impl Session<'_> {
             // Send a heartbeat, unless an earlier round has made it needless. On a failure the
             // lease is set aside before the round lock is free, so that no other round reclaims it.
             let fail = |_: &_| self.with(|cx| reliance.fail(cx));
-            let turn = self.turn().await.inspect_err(fail)?;
-            self.report_if(&turn, |cx| reliance.heartbeat(cx)).await.inspect_err(fail)?;
-            drop(turn);
+            let guard = self.lock_round().await.inspect_err(fail)?;
+            self.report_if(&guard, |cx| reliance.heartbeat(cx)).await.inspect_err(fail)?;
+            drop(guard);
 
             // Ask the majority, unless the primary is confirmed already.
             let ended = self.with(|cx| {
@@ -104,7 +104,7 @@ impl Session<'_> {
         }
     }
 
-    /// Finds out whether the grace period that has refused an acquire goes on.
+    /// Finds out whether the quarantine that has refused an acquire goes on.
     async fn judge_refusal(self) -> Verdict {
         let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
         if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::refused(cx))) {
@@ -112,8 +112,8 @@ impl Session<'_> {
         }
 
         let asking = async {
-            let turn = self.turn().await?;
-            self.report_if(&turn, |cx| (!is_known(cx)).then_some(Reason::Update)).await
+            let guard = self.lock_round().await?;
+            self.report_if(&guard, |cx| (!is_known(cx)).then_some(Reason::Update)).await
         };
         if let Err(error) = asking.await {
             observe::debug!(%error, "the server does not say whether it grants by now");
@@ -140,7 +140,7 @@ impl Session<'_> {
     }
 
     async fn publish_revoked(self, ids: &[LeaseId], left: Duration) -> Result<()> {
-        let turn = self.turn().await?;
-        self.report_if(&turn, |cx| Some(reliance::publish_revoked(cx, ids, left))).await
+        let guard = self.lock_round().await?;
+        self.report_if(&guard, |cx| Some(reliance::publish_revoked(cx, ids, left))).await
     }
 }

@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use leasehold::{Result, Timestamp, observe};
 
-use super::session::{Session, Turn};
+use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
     Call, Context, Reason,
     connect::{self, Joined, Meeting},
@@ -16,7 +16,7 @@ impl<'a> Session<'a> {
     /// Prepares a connection to a server in the epoch with this id. It is not used before the
     /// server knows all leases of this process. Earlier ids of that epoch begin with `stem`.
     pub(crate) async fn connect(mut self, id: &str, stem: &str) -> Result<()> {
-        let turn = self.turn().await?;
+        let guard = self.lock_round().await?;
         let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id))? {
             Meeting::Joined(joined) => joined,
             Meeting::Undecided(question, met) => {
@@ -28,8 +28,8 @@ impl<'a> Session<'a> {
 
         let Some(report) = report else { return Ok(()) };
         let reporting = async {
-            self.report(&turn, report).await?;
-            drop(turn);
+            self.report(&guard, report).await?;
+            drop(guard);
             // Reclaim for the absent at once: this process may not live until its next heartbeat.
             self.reclaim_for_absent().await
         };
@@ -42,27 +42,28 @@ impl<'a> Session<'a> {
 
     /// Writes the manifest.
     pub(crate) async fn publish(self) -> Result<()> {
-        self.report_if(&self.turn().await?, |_| Some(Reason::Update)).await
+        self.report_if(&self.lock_round().await?, |_| Some(Reason::Update)).await
     }
 
     /// Ends the epoch if the server was flushed before this instant.
     pub(crate) async fn notice_flush(self, before: Timestamp) -> Result<()> {
-        let turn = self.turn().await?;
-        self.report_if(&turn, |cx| {
+        let guard = self.lock_round().await?;
+        self.report_if(&guard, |cx| {
             reliance::lacks_heartbeat_since(cx, before).then_some(Reason::Update)
         })
         .await
     }
 
-    /// Reports if there is still a reason. The rounds that had the turn before may have done so.
+    /// Reports if there is still a reason. The rounds that had the round lock before may have done
+    /// so.
     pub(super) async fn report_if(
         self,
-        turn: &Turn<'_>,
+        guard: &RoundGuard<'_>,
         reason: impl FnOnce(&mut Context<'_>) -> Option<Reason> + Send,
     ) -> Result<()> {
         let first = self.with(|cx| reason(cx).map(|reason| report::begin(cx, reason)));
         let Some(first) = first.transpose()? else { return Ok(()) };
-        self.report(turn, first).await
+        self.report(guard, first).await
     }
 
     /// Sends a report from this part on. Each answer decides which parts can be left out.
@@ -71,7 +72,7 @@ impl<'a> Session<'a> {
     /// settlement, and the leases are reclaimed in between.
     pub(super) fn report<'t>(
         self,
-        turn: &'t Turn<'_>,
+        guard: &'t RoundGuard<'_>,
         mut next: ReportPart,
     ) -> BoxFuture<'t, Result<()>>
     where
@@ -79,11 +80,11 @@ impl<'a> Session<'a> {
     {
         Box::pin(async move {
             if let ReportPart::Heartbeat(call) = next {
-                return self.heartbeat(turn, call, report::warn_of_awaited).await;
+                return self.heartbeat(guard, call, report::warn_of_awaited).await;
             }
 
             if let ReportPart::Announcement(call, reason) = next {
-                next = self.heartbeat(turn, call, |cx| report::revocations(cx, reason)).await?;
+                next = self.heartbeat(guard, call, |cx| report::revocations(cx, reason)).await?;
             }
 
             if let ReportPart::Revocations(request, reason) = next {
@@ -103,8 +104,8 @@ impl<'a> Session<'a> {
             }
 
             if let ReportPart::Settlement(call) = next
-                && let Some(missing) = self.heartbeat(turn, call, report::settle).await?
-                && let Err(error) = self.copy(turn, missing).await
+                && let Some(missing) = self.heartbeat(guard, call, report::settle).await?
+                && let Err(error) = self.copy(guard, missing).await
             {
                 observe::debug!(%error, "the manifests of others are read with the next heartbeat");
             }
@@ -115,7 +116,7 @@ impl<'a> Session<'a> {
     /// Reads pieces of the others' manifests. Returns whether there may be more.
     pub(super) async fn copy(
         self,
-        _turn: &Turn<'_>,
+        _guard: &RoundGuard<'_>,
         (request, names): Call<Vec<String>>,
     ) -> Result<bool> {
         let answer = self.send(request).await?;

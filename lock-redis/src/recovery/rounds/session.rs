@@ -1,4 +1,4 @@
-//! What a round can do: decide under the mutex, take the turn, and send.
+//! What a round can do: decide under the mutex, take the round lock, and send.
 
 use std::{
     ops::ControlFlow::{Break, Continue},
@@ -41,7 +41,7 @@ pub(crate) struct Session<'a> {
 
 /// The guard of the round lock, which lets one heartbeat be on its way at a time, and keeps the
 /// epoch from changing. Work that may take long, and needs neither, leaves the lock to others.
-pub(super) type Turn<'a> = MutexGuard<'a, ()>;
+pub(super) type RoundGuard<'a> = MutexGuard<'a, ()>;
 
 impl<'a> Session<'a> {
     pub(crate) const fn new(
@@ -106,27 +106,28 @@ impl<'a> Session<'a> {
     }
 
     /// Takes the round lock, and interrupts a round that only reads because its process is idle.
-    pub(super) async fn turn(self) -> Result<Turn<'a>> {
-        self.turn_or(|registration| registration.turn_is_wanted.notify_one()).await
+    pub(super) async fn lock_round(self) -> Result<RoundGuard<'a>> {
+        self.lock_round_or(|registration| registration.round_lock_is_wanted.notify_one()).await
     }
 
-    /// Takes the turn, and interrupts nobody.
-    pub(super) async fn turn_at_leisure(self) -> Result<Turn<'a>> {
-        self.turn_or(|_| {}).await
+    /// Takes the round lock, and interrupts nobody.
+    pub(super) async fn lock_round_at_leisure(self) -> Result<RoundGuard<'a>> {
+        self.lock_round_or(|_| {}).await
     }
 
     /// Takes the round lock, and calls `if_taken` first if it has to wait.
-    async fn turn_or(self, if_taken: fn(&Registration)) -> Result<Turn<'a>> {
+    async fn lock_round_or(self, if_taken: fn(&Registration)) -> Result<RoundGuard<'a>> {
         let registration = self.registration;
-        if let Ok(turn) = registration.turn.try_lock() {
-            return Ok(turn);
+        if let Ok(guard) = registration.round_lock.try_lock() {
+            return Ok(guard);
         }
 
         if_taken(registration);
         let until = registration.now() + registration.patience;
-        let turn =
-            timeout_at(registration.process.runtime.clock(), until, registration.turn.lock()).await;
-        turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
+        let guard =
+            timeout_at(registration.process.runtime.clock(), until, registration.round_lock.lock())
+                .await;
+        guard.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
     }
 
     pub(super) fn send(self, request: Request) -> BoxFuture<'a, Result<Value>> {
@@ -136,7 +137,7 @@ impl<'a> Session<'a> {
     /// Sends a heartbeat and its sequels. `then` runs in the hold that records the last answer.
     pub(super) async fn heartbeat<T: Send>(
         self,
-        _turn: &Turn<'_>,
+        _guard: &RoundGuard<'_>,
         (mut request, mut sent): Call<Box<Heartbeat>>,
         mut then: impl FnMut(&mut Context<'_>) -> T + Send,
     ) -> Result<T> {

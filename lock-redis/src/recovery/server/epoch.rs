@@ -6,7 +6,7 @@ use leasehold::{Holder, Timestamp, backend::ServerClock};
 
 use crate::{
     reply::Registered,
-    timing::{BEAT, GRACE},
+    timing::{BEAT, RENEWAL_PAUSE},
 };
 
 /// How many of the awaited processes are named.
@@ -16,7 +16,7 @@ const MAX_NAMES: usize = 5;
 /// restart, a failover or a flush begins the next one, perhaps without some of the data.
 #[derive(Debug)]
 pub(crate) struct KnownEpoch {
-    /// Counts the epochs that this process has turned to. After a flush, the id is the same.
+    /// Counts the epochs that this process has switched to. After a flush, the id is the same.
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
@@ -83,7 +83,7 @@ pub(crate) struct EpochStatus {
     /// When the server answered. Zero before the first answer.
     pub(crate) at: u64,
     pub(crate) sent: Timestamp,
-    /// The latest end of the grace period. Zero if that is over.
+    /// The latest end of the quarantine. Zero if that is over.
     pub(crate) closed: u64,
     /// Its earliest end, unless an operator ends it.
     pub(crate) earliest_end: Timestamp,
@@ -131,7 +131,7 @@ impl EpochStatus {
         Duration::from_micros(self.at.saturating_sub(self.since))
     }
 
-    /// How much longer its grace period could last then.
+    /// How much longer its quarantine could last then.
     pub(crate) const fn left(&self) -> Duration {
         Duration::from_micros(self.closed.saturating_sub(self.at))
     }
@@ -207,8 +207,8 @@ impl KnownEpoch {
 
     /// How long this epoch must stay closed if it is new to the server too. A flush ends no
     /// connection, so a holder that does not listen notices it only with its next heartbeat.
-    pub(crate) fn least_grace(&self) -> Duration {
-        if self.origin == Origin::Again { BEAT + GRACE } else { Duration::ZERO }
+    pub(crate) fn least_quarantine(&self) -> Duration {
+        if self.origin == Origin::Again { BEAT + RENEWAL_PAUSE } else { Duration::ZERO }
     }
 
     /// When it was first recorded, on our clock. That may have been a round trip later.
@@ -216,8 +216,8 @@ impl KnownEpoch {
         self.answer.sent.before(self.answer.age())
     }
 
-    /// How much longer its grace period lasts at most.
-    pub(crate) fn remaining_grace(&self, now: Timestamp) -> Duration {
+    /// How much longer its quarantine lasts at most.
+    pub(crate) fn remaining_quarantine(&self, now: Timestamp) -> Duration {
         self.answer.left().saturating_sub(now.since(self.answer.sent))
     }
 }
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_fast_clock_does_not_shorten_the_wait_for_an_old_primary() {
         let reply = Registered { now: 5_000_000, extends_from: 6_000_000, ..Registered::default() };
-        let now = Timestamp::ORIGIN + GRACE;
+        let now = Timestamp::ORIGIN + RENEWAL_PAUSE;
         let status = EpochStatus::of(&reply, String::new(), Timestamp::ORIGIN, now);
         assert_eq!(status.extends_from, Some(now + Duration::from_millis(1_010)));
     }

@@ -25,8 +25,8 @@ pub(crate) struct Enrolment {
     pub(crate) setup: Setup,
     /// The name of this process in the registry: a random id, and its description as a holder.
     pub(crate) name: String,
-    /// How long the grace period of a new epoch lasts at least.
-    pub(crate) grace: Duration,
+    /// How long the quarantine of a new epoch lasts at least.
+    pub(crate) quarantine: Duration,
     /// How long an old primary may go on after a failover.
     pub(crate) margin: Duration,
     /// How long a process with an older version of this library, which does not register, may hold
@@ -137,8 +137,8 @@ impl Server {
 
     /// Records a write that was sent at `sent` as contact with the primary, if its answer counts.
     /// Returns whether it does.
-    pub(crate) fn accepts(&mut self, sent: Timestamp, now: Timestamp) -> bool {
-        self.trust.as_mut().is_none_or(|trust| trust.accepted(sent, now))
+    pub(crate) fn try_record_contact(&mut self, sent: Timestamp, now: Timestamp) -> bool {
+        self.trust.as_mut().is_none_or(|trust| trust.try_record_contact(sent, now))
     }
 
     /// See [`Trust::is_in_window`].
@@ -160,8 +160,15 @@ impl Server {
 
     /// Returns whether a holder may rely on a lease with this ttl at once. Only then is its call,
     /// which was sent at `sent`, recorded as contact with the primary.
-    pub(crate) fn covers(&mut self, sent: Timestamp, ttl: Duration, now: Timestamp) -> bool {
-        !self.needs_manifest_first(now, ttl) && self.is_in_window(now) && self.accepts(sent, now)
+    pub(crate) fn record_contact_if_covered(
+        &mut self,
+        sent: Timestamp,
+        ttl: Duration,
+        now: Timestamp,
+    ) -> bool {
+        !self.needs_manifest_first(now, ttl)
+            && self.is_in_window(now)
+            && self.try_record_contact(sent, now)
     }
 
     /// Whether a release may delete its record. Older versions need the record: for its token, or

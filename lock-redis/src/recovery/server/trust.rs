@@ -103,7 +103,7 @@ impl Trust {
 
     /// Records an accepted write that was sent at `sent` as contact, if it counts. Returns whether
     /// it does: an old primary may accept writes for long, without knowing that it was replaced.
-    pub(crate) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
+    pub(crate) fn try_record_contact(&mut self, sent: Timestamp, now: Timestamp) -> bool {
         let counts = !self.needs_confirmation() || self.is_confirmed(now);
         if counts {
             self.contact = self.contact.max(sent);
@@ -176,7 +176,7 @@ impl Trust {
         }
 
         // The confirmation above comes first, since it can make this very heartbeat count.
-        let counts = self.accepted(sent, now);
+        let counts = self.try_record_contact(sent, now);
         if !self.has_replicas {
             // If the primary has a replica from now on, the time without contact begins here.
             self.contact = self.contact.max(sent);

@@ -24,7 +24,7 @@ local caller = {
   -- For how long it may hold leases: on an open server without replicas, and where an old primary may go on.
   holds_for = ARGV[5],
   holds_for_elsewhere = ARGV[6],
-  least_grace = ARGV[7],
+  least_quarantine = ARGV[7],
   -- The latest time that it has seen on any server's clock.
   latest_time = ARGV[8],
   older_versions_hold_for = ARGV[9],
@@ -45,8 +45,8 @@ local caller = {
   copy_from = ARGV[17],
   -- What it remembers of a large fleet; see `fleet.lua`.
   fleet = ARGV[18],
-  -- For how long its turn to reclaim for the absent would last, and whether that work has gone on since its last call.
-  turn_lasts = ARGV[19],
+  -- For how long its assignment to reclaim for the absent would last, and whether that work has gone on since its last call.
+  assignment_lasts = ARGV[19],
   has_progressed = ARGV[20] == '1',
   -- How many replicas a promoted server needs for this call to begin its epoch. None if a majority names it.
   needed_replicas = tonumber(ARGV[21]),
@@ -72,7 +72,7 @@ end
 -- What the steps find out. `since` and `closed` are the text in `life`.
 local server, since, closed = {}
 
--- What the steps collect for the answer, by turns: an absent process and the head of its manifest, which the caller is to reclaim; a process
+-- What the steps collect for the answer, in pairs: an absent process and the head of its manifest, which the caller is to reclaim; a process
 -- whose pieces are wanted and the last one that the server has. `room`: how many more bytes of manifests may go into the answer.
 local absent, wanted, room = {}, {}, 512 * 1024
 

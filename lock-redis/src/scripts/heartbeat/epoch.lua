@@ -64,10 +64,10 @@ local function find_epoch()
   return true, not is_current or (caller.knows == 'back' and closed == '0')
 end
 
--- Makes the grace period as long as the caller needs it, even if no process is awaited.
-local function prolong_grace()
+-- Makes the quarantine as long as the caller needs it, even if no process is awaited.
+local function prolong_quarantine()
   -- Tokens go on growing where the clock of the last server was ahead, by a minute at the most.
-  local least = math.max(since + caller.least_grace, math.min(tonumber(caller.latest_time), since + 60000000))
+  local least = math.max(since + caller.least_quarantine, math.min(tonumber(caller.latest_time), since + 60000000))
   closed = string.format('%d', math.max(tonumber(closed), least))
 end
 
@@ -75,7 +75,7 @@ end
 -- next asks them, or until that server follows this one. This wait can get shorter, so it is not stored.
 local function opens_at()
   if not (caller.setup == 'sentinels' and server.may_be_successor) then return tonumber(closed) end
-  return math.max(closed, math.min(since + {{grace}} + {{confirmed}}, (caller.followed or math.huge) + {{shortest_grace}}))
+  return math.max(closed, math.min(since + {{renewal_pause}} + {{confirmed}}, (caller.followed or math.huge) + {{shortest_quarantine}}))
 end
 
 local function store_epoch()

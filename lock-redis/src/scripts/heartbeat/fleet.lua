@@ -16,7 +16,7 @@ local function awaits_unnamed()
   return redis.call('ZSCORE', awaited, UNNAMED)
 end
 
--- The registry that the server has kept itself is as recent as its latest manifest. `registered`: by turns a process and its end.
+-- The registry that the server has kept itself is as recent as its latest manifest. `registered`: pairs of a process and its end.
 local function keep_registry(registered)
   local written = 0
   for i = 1, #registered, 2 do
@@ -46,7 +46,7 @@ end
 local function is_left_to_others(most)
   if most == 'all' then return false end
   local is_long = redis.call('ZRANGE', here, most, most)[1] or redis.call('ZRANGE', awaited, most, most)[1]
-  if is_long and math.abs(now - time_in('read')) < {{grace}} then return true end
+  if is_long and math.abs(now - time_in('read')) < {{renewal_pause}} then return true end
   redis.call('HSET', manifests, 'read', now)
 end
 

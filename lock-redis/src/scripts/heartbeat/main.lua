@@ -17,7 +17,7 @@ if {{cluster}} then
 end
 local is_known, is_over = find_epoch()
 if not is_known then return {BEGAN_AGAIN} end
--- The grace period must not run while most Sentinels still confirm the old primary.
+-- The quarantine must not run while most Sentinels still confirm the old primary.
 if is_over and server.may_be_successor and server.replicas < caller.needed_replicas then return {UNCONFIRMED} end
 if is_over then begin_epoch() end
 
@@ -30,13 +30,13 @@ merge_remembered(own)
 note_reclaimed()
 if not was_open then
   await_unnamed(caller.fleet)
-  prolong_grace()
+  prolong_quarantine()
 end
 local registered_until = register(own, is_alone)
 register_older_versions()
 remove_ended_entries()
 
--- The epoch opens when nobody is awaited, and its least grace period is over.
+-- The epoch opens when nobody is awaited, and its least quarantine is over.
 local extends = known_extension()
 local is_sample = is_first_second() or extends
 local missing = entries(awaited, is_sample and -FEW or 0)
@@ -47,7 +47,7 @@ keep_in_use(awaited, '{{keep}}')
 tidy_manifests()
 
 if closed == '0' then
-  extends = own and (extends or since + {{grace}})
+  extends = own and (extends or since + {{renewal_pause}})
 else
   extends = judge_awaited(missing, is_sample, extends, own)
 end
@@ -57,7 +57,7 @@ local in_short = caller.reads ~= '' and summary(caller.name, caller.reads, close
 local others = caller.reads ~= '' and not in_short and read_registry(own) or {}
 return {
   REGISTERED, now, since, closed == '0' and 0 or opens_at(), registered_until,
-  -- By turns an awaited process, and until when it is awaited at most.
+  -- Pairs of an awaited process and until when it is awaited at most.
   missing,
   others,
   is_alone and 1 or 0,

@@ -96,10 +96,10 @@ end
 -- The last moment at which an old primary may serve the writer of this manifest.
 local function served_until(manifest)
   if manifest.setup == 'sentinels' then
-    return math.max(since + {{grace}}, math.min(since + {{grace}} + {{confirmed}}, caller.followed or math.huge))
+    return math.max(since + {{renewal_pause}}, math.min(since + {{renewal_pause}} + {{confirmed}}, caller.followed or math.huge))
   end
   local margin = tonumber(manifest.setup) or 0
-  return math.max(since + {{grace}}, math.min(manifest.written, tonumber(since)) + margin)
+  return math.max(since + {{renewal_pause}}, math.min(manifest.written, tonumber(since)) + margin)
 end
 
 local function tidy_manifests()

@@ -1,6 +1,6 @@
 -- The registry: who may hold leases.
 
--- By turns a process and its end, from the place `first` on.
+-- Pairs of a process and its end, from the place `first` on.
 local function entries(key, first)
   local all = redis.call('ZRANGE', key, first, '-1', 'WITHSCORES')
   if all[#all - 1] == '-' then all[#all], all[#all - 1] = nil, nil end

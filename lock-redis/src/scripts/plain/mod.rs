@@ -68,7 +68,7 @@ mod tests {
         let call = ["EVAL", scripts.get(Op::ReclaimLeases).source(), "2", "ending", "lasting"];
         let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];
         let lasting = ["0b 0 - holder", "2 60000000 5 - 1", "x"];
-        let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "mark"]].concat());
+        let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "epoch"]].concat());
         let reclaimed: Vec<_> =
             answer.list().into_iter().skip(1).map(|answer| answer.int()).collect();
         assert_eq!(reclaimed, [1, 1]);

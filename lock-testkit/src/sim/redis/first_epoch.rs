@@ -1,7 +1,7 @@
 //! New servers grant a second after their first use, whatever the backend's shortest quarantine is.
 //! The times in stored plans count on that. It is safe, since no lease is older than these servers.
 
-use leasehold_redis::__internal::{LEAST_GRACE_INDEX, SHORTEST_GRACE};
+use leasehold_redis::__internal::{LEAST_QUARANTINE_INDEX, SHORTEST_QUARANTINE};
 
 use super::{
     process::{Bytes, text},
@@ -16,9 +16,9 @@ pub(super) fn shorten_quarantine(command: &mut [Bytes]) {
     if let [_eval, _script, keys, words @ ..] = command
         && words.first().is_some_and(|name| stored::is_life(name))
         && let Ok(keys) = text(keys).parse::<usize>()
-        && let Some(grace) = words.get_mut(keys + LEAST_GRACE_INDEX)
-        && text(grace).parse() == Ok(SHORTEST_GRACE.as_micros())
+        && let Some(quarantine) = words.get_mut(keys + LEAST_QUARANTINE_INDEX)
+        && text(quarantine).parse() == Ok(SHORTEST_QUARANTINE.as_micros())
     {
-        *grace = FIRST_GRACE.into();
+        *quarantine = FIRST_GRACE.into();
     }
 }

@@ -1,11 +1,11 @@
-//! For how long this process waits for the end of a grace period, and how often it asks.
+//! For how long this process waits for the end of a quarantine, and how often it asks.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 
 use super::{epoch::Grants, state::Server};
-use crate::timing::{BEAT, CONFIRMED_FOR, GRACE};
+use crate::timing::{BEAT, CONFIRMED_FOR, RENEWAL_PAUSE};
 
 /// Processes that come back after a restart usually do so within this time.
 pub(crate) const USUAL_RETURN: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ impl Server {
     pub(crate) fn closed_for(&self, now: Timestamp) -> Duration {
         let least =
             if self.last.grants == Grants::Awaits { MAX_ANSWER_AGE } else { Duration::ZERO };
-        self.epoch.remaining_grace(now).max(least)
+        self.epoch.remaining_quarantine(now).max(least)
     }
 
     /// From when leases may be extended. After a failover, the old primary may go on for a while.
@@ -42,30 +42,30 @@ impl Server {
         self.epoch.answer.extends_from.map_or(latest, |from| from.min(latest))
     }
 
-    /// Whether the grace period certainly lasts beyond `deadline`, unless an operator ends it. In
+    /// Whether the quarantine certainly lasts beyond `deadline`, unless an operator ends it. In
     /// its first seconds this is false, since the wait for an old primary can still get shorter.
-    pub(crate) fn grace_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
+    pub(crate) fn quarantine_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
         !self.epoch.is_open()
             && now.since(self.epoch.met) > USUAL_RETURN
             && self.epoch.answer.earliest_end > deadline
     }
 
-    /// Until when a process that has just connected waits for the end of a grace period in which
+    /// Until when a process that has just connected waits for the end of a quarantine in which
     /// nobody is awaited. On a quick server that has merely restarted, this is `usual`.
-    pub(crate) fn short_grace_ends(&self, mut usual: Timestamp, now: Timestamp) -> Timestamp {
+    pub(crate) fn short_quarantine_ends(&self, mut usual: Timestamp, now: Timestamp) -> Timestamp {
         // After a failover by Sentinels, the quarantine is longer than usual.
-        let left = self.epoch.remaining_grace(now);
-        if self.settings.publishes_manifest && left <= GRACE + CONFIRMED_FOR {
-            usual = usual.max(now + left + GRACE);
+        let left = self.epoch.remaining_quarantine(now);
+        if self.settings.publishes_manifest && left <= RENEWAL_PAUSE + CONFIRMED_FOR {
+            usual = usual.max(now + left + RENEWAL_PAUSE);
         }
 
         // The last answer has just come. A slow server takes as long for each further one.
         usual + now.since(self.epoch.answer.sent) * ROUND_TRIPS_TO_OPEN
     }
 
-    /// The time until the next heartbeat. During a grace period they come faster.
+    /// The time until the next heartbeat. During a quarantine they come faster.
     pub(crate) fn pause(&self, now: Timestamp) -> Duration {
-        let left = self.epoch.remaining_grace(now);
+        let left = self.epoch.remaining_quarantine(now);
         let usual = match self.last.grants {
             Grants::All => return BEAT,
             Grants::Awaits if left.is_zero() => CLOSED_BEAT,
@@ -77,10 +77,10 @@ impl Server {
         let answer = &self.epoch.answer;
         let age = Duration::from_micros(answer.at.saturating_sub(answer.since));
         // With many absent processes, renewals wait for an answer from after the first second.
-        let news = match GRACE.checked_sub(age).filter(|_| answer.extends_from.is_none()) {
+        let news = match RENEWAL_PAUSE.checked_sub(age).filter(|_| answer.extends_from.is_none()) {
             Some(rest) => answer.sent + rest,
             None => answer.earliest_end,
         };
-        usual.max(news.since(now).min(GRACE))
+        usual.max(news.since(now).min(RENEWAL_PAUSE))
     }
 }
