@@ -30,9 +30,12 @@ use crate::{
 /// let locker = Locker::new(RedisBackend::connect("redis://locks/").await?);
 /// let stock = FencedRedis::connect(RedisConfig::new("redis://data/").prefix("shop")).await?;
 ///
-/// let guard = locker.acquire("apples").await?;
+/// let guard = locker.lock("apples").keep_alive().await?;
 /// let left = stock.read("apples", guard.fence()).await?.or_lost()?;
 /// stock.write("apples", guard.fence(), b"41").await?.or_lost()?;
+///
+/// // Fails if the lease was lost meanwhile.
+/// guard.finish().await?;
 /// # let _ = left;
 /// # Ok(()) }
 /// ```
@@ -46,7 +49,7 @@ impl FencedRedis {
     /// hash at `<prefix>:{<name>}:fenced`.
     ///
     /// # Errors
-    /// As [`RedisBackend::connect_with`].
+    /// As [`RedisBackend::connect`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         Ok(Self { redis: server.into().for_fenced_values().connect().await? })
     }

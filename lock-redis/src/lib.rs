@@ -4,8 +4,8 @@
 //!
 //! | You want | Look at |
 //! |---|---|
-//! | to connect | [`RedisBackend::connect`]; with settings of your own, [`RedisBackend::builder`] |
-//! | to take locks | `leasehold::Locker`, over the backend |
+//! | to connect | [`RedisBackend::connect`]; with settings of your own, [`RedisConfig`] |
+//! | to take locks | [`leasehold::Locker::lock`], on a locker over the backend |
 //! | to know whether a server is fit for locks | [`RedisBackend::preflight`] |
 //! | a readiness probe | [`RedisBackend::health`] |
 //! | to do both for a quorum of servers | [`RedisQuorum`] |
@@ -13,6 +13,10 @@
 //! | to lock together with other libraries | [`PlainRedis`] |
 //! | a resource that refuses stale holders | [`FencedRedis`] |
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
+
+// First, so that its methods come first in the API docs. It belongs to the highest layer.
+mod backend;
 
 // The modules form layers, with a group for each, lowest first (see ARCHITECTURE.md).
 mod args;
@@ -38,7 +42,6 @@ mod ops;
 
 #[doc(hidden)]
 pub mod __internal;
-mod backend;
 mod fenced;
 #[cfg(feature = "__fuzzing")]
 #[doc(hidden)]

@@ -13,6 +13,19 @@ use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
 /// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
 ///
+/// ```no_run
+/// # async fn example() -> leasehold::Result<()> {
+/// use leasehold::Locker;
+/// use leasehold_redis::RedisBackend;
+///
+/// let locker = Locker::new(RedisBackend::connect("redis://127.0.0.1:6379").await?);
+///
+/// // Renews the lease while the work runs, and stops the work if the lease is lost.
+/// let lock = locker.lock("order:7").keep_alive();
+/// lock.with(async |lease| println!("order 7 is ours, with token {}", lease.token())).await?;
+/// # Ok(()) }
+/// ```
+///
 /// Every operation is one script, and as a rule one round trip. The scripts use the server's clock.
 /// The script that releases a key grants it to the next waiter. Cloning is cheap; clones share
 /// their connections. Dropping the last one tells the servers that this process is gone.
@@ -57,12 +70,13 @@ impl RedisBackend {
     ///   `rediss://` without the feature `tls`.
     ///
     /// The error and its [`source`](std::error::Error::source) say why.
+    #[doc(alias = "connect_with")]
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         Self::connect_with(server.into()).await
     }
 
-    /// Returns the default settings for the server at `url`, which can be changed before
-    /// connecting.
+    /// Returns the default settings for the server at `url`, as [`RedisConfig::new`] does. Nothing
+    /// is connected before [`RedisConfig::connect`].
     pub fn builder(url: impl Into<String>) -> RedisConfig {
         RedisConfig::new(url)
     }
@@ -71,6 +85,7 @@ impl RedisBackend {
     ///
     /// # Errors
     /// As [`connect`](Self::connect) and [`RedisConfig::validate`].
+    #[cfg_attr(not(semver), doc(hidden))]
     pub async fn connect_with(config: RedisConfig) -> Result<Self> {
         Self::connecting(config).await
     }

@@ -42,7 +42,7 @@ impl RedisConfig {
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
-    /// let backend = leasehold_redis::RedisBackend::builder("rediss://locks.internal")
+    /// let backend = leasehold_redis::RedisConfig::new("rediss://locks.internal")
     ///     .root_certificate("/run/secrets/ca.crt")
     ///     .client_certificate("/run/secrets/tls.crt", "/run/secrets/tls.key")
     ///     .connect()

@@ -56,10 +56,10 @@ impl RedisConfig {
     /// blocking work, within the tokio runtime that has the connections.
     ///
     /// ```no_run
-    /// use leasehold_redis::{Credentials, RedisBackend};
+    /// use leasehold_redis::{Credentials, RedisConfig};
     ///
     /// # async fn f() -> leasehold::Result<()> {
-    /// let backend = RedisBackend::builder("rediss://locks.example.com")
+    /// let backend = RedisConfig::new("rediss://locks.example.com")
     ///     .credentials(async || {
     ///         let token = std::fs::read_to_string("/run/secrets/redis")?;
     ///         Ok::<_, std::io::Error>(Credentials::new("locks", token.trim()))
@@ -78,9 +78,7 @@ impl RedisConfig {
         self.credentials = Some(Provider::new(provide));
         self
     }
-}
 
-impl RedisConfig {
     /// User and password for the Sentinels. Without them, Sentinels that ask for a login get that
     /// of the server. In a file and in variables, they are `sentinel_user` and `sentinel_password`.
     pub fn sentinel_login(mut self, login: Credentials) -> Self {

@@ -55,8 +55,10 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 ///
 /// let plain = PlainRedis::connect("redis://locks/0").await?;
 /// let locker = Locker::new(Prefix::new(plain, "mutex:")?);
-/// let guard = locker.lock("order:7").keep_alive().await?; // the key `mutex:order:7`
-/// # guard.release().await?;
+///
+/// // Holds the key `mutex:order:7` while the work runs, and stops the work if it is lost.
+/// let lock = locker.lock("order:7").keep_alive();
+/// lock.with(async |lease| println!("order 7 is ours, with token {}", lease.token())).await?;
 /// # Ok(()) }
 /// ```
 ///
