@@ -81,7 +81,7 @@ static TAGS: LazyLock<Vec<usize>> = LazyLock::new(|| {
         let tag = &mut tags[usize::from(crc) % SLOTS];
         if *tag == usize::MAX {
             *tag = number;
-            missing = missing - 1;
+            missing -= 1;
         }
     }
     tags

@@ -82,8 +82,7 @@ impl Endpoints {
         let (hosts, path) = rest.split_once('/').ok_or_else(refused)?;
         let (path, options) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
         let (name, database) = path.split_once('/').unwrap_or((path, ""));
-        let (login, hosts) =
-            hosts.rsplit_once('@').map_or(("", hosts), |(login, rest)| (login, rest));
+        let (login, hosts) = hosts.rsplit_once('@').unwrap_or(("", hosts));
 
         let with_port = |host: &str| {
             let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));

@@ -70,8 +70,12 @@ impl Link {
         intent: Intent,
         outcome: Outcome,
     ) -> Option<BoxFuture<'_, Result<Verdict>>> {
-        let registration =
-            self.registration().filter(|registration| !registration.record(epoch, &outcome))?;
+        let registration = self.registration()?;
+        let counts_at_once = registration.record(epoch, &outcome);
+        if counts_at_once {
+            return None;
+        }
+
         Some(
             self.run_round(registration, epoch, intent, |session| Box::pin(session.judge(outcome))),
         )

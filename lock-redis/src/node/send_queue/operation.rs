@@ -158,7 +158,8 @@ impl Operation {
 
     /// Whether it is an acquire whose caller stops waiting before this instant.
     pub(super) fn expires_before(&self, instant: Timestamp) -> bool {
-        matches!(self, Self::Acquire(Acquiring { deadline: Some(deadline), .. }, _) if *deadline < instant)
+        let Self::Acquire(acquiring, _) = self else { return false };
+        acquiring.deadline.is_some_and(|deadline| deadline < instant)
     }
 
     /// Marks the operation as sent. Returns false if its caller is gone, and it must not be sent.

@@ -168,10 +168,10 @@ impl Sender {
 
         // Other scripts than renewals only have to follow the earlier operations. At the end, they
         // split no group.
-        move_to_end(
-            &mut entries,
-            |entry| matches!(&entry.operation, Operation::Script(script, _) if script.op != Op::Extend),
-        );
+        move_to_end(&mut entries, |entry| match &entry.operation {
+            Operation::Script(script, _) => script.op != Op::Extend,
+            Operation::Acquire(..) | Operation::Release(..) => false,
+        });
 
         let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
         let mut group = Vec::new();

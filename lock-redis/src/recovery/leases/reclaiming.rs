@@ -61,20 +61,20 @@ impl Leases {
     ) -> BTreeSet<usize> {
         self.has_changed = true;
 
-        let moved =
-            self.all.values_mut().filter(|lease| !lease.is_set_aside()).filter_map(|lease| {
-                let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
-                if lease.began_after(lease.shard, counted(lease.shard)) {
-                    return None;
-                }
+        let own = self.all.values_mut().filter(|lease| !lease.is_set_aside());
+        let moved = own.filter_map(|lease| {
+            let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
+            if lease.began_after(lease.shard, counted(lease.shard)) {
+                return None;
+            }
 
-                lease.shard = next;
-                lease.storage = Storage::Moved;
-                lease.recorded = None;
-                lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
-                lease.revise(now);
-                Some(next)
-            });
+            lease.shard = next;
+            lease.storage = Storage::Moved;
+            lease.recorded = None;
+            lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
+            lease.revise(now);
+            Some(next)
+        });
 
         let moved: BTreeSet<_> = moved.collect();
         self.unaware.extend(&moved);

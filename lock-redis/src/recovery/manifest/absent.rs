@@ -157,7 +157,7 @@ impl Left {
 
         self.claims.retain_mut(|claim| {
             claim.left = claim.left.saturating_sub(passed);
-            claim.age = claim.age + passed;
+            claim.age += passed;
             let lasts = !claim.left.is_zero() && !revoked.contains(claim.id());
             self.refused += usize::from(lasts && place < refused);
             place += 1;

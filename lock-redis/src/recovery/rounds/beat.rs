@@ -30,7 +30,7 @@ impl Session<'_> {
     pub(crate) async fn glance(self) {
         let is_well = match self.send(self.with(glance::request)).await {
             Ok(length) if self.with(|cx| glance::is_as_known(cx, &length)) => true,
-            // The epoch has changed, so send a heartbeat at once. The regular check would ask the
+            // The epoch looks different: send a heartbeat now. The regular check would ask the
             // Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
             Err(_) => false,
