@@ -9,7 +9,7 @@ use super::{
 };
 
 /// The quarantine of a new server, in µs.
-const FIRST_GRACE: &[u8] = b"1000000";
+const FIRST_QUARANTINE: &[u8] = b"1000000";
 
 /// If this command is a heartbeat that asks for the shortest quarantine, lets it ask for a second.
 pub(super) fn shorten_quarantine(command: &mut [Bytes]) {
@@ -19,6 +19,6 @@ pub(super) fn shorten_quarantine(command: &mut [Bytes]) {
         && let Some(quarantine) = words.get_mut(keys + LEAST_QUARANTINE_INDEX)
         && text(quarantine).parse() == Ok(SHORTEST_QUARANTINE.as_micros())
     {
-        *quarantine = FIRST_GRACE.into();
+        *quarantine = FIRST_QUARANTINE.into();
     }
 }
