@@ -112,6 +112,8 @@ impl Admission {
                 // The flags may not have been the reason for an earlier refusal, so they are tried
                 // again.
                 Trial::NotNow => known.tried.no_flags = false,
+                // A Cluster can't be tried without them, so a passing refusal would count for good.
+                Trial::NoFlags if self.scripts.cluster => {}
                 Trial::NoFlags => {
                     known.tried.no_flags = true;
                     continue;
