@@ -14,6 +14,7 @@ use leasehold_redis::RedisConfig;
 use crate::{
     expectation::{Access, Surprise},
     habits::Habits,
+    jobs::{Skip, Work},
     share::Share,
     site::Site,
 };
@@ -48,6 +49,10 @@ pub(crate) struct Pages {
     pub(crate) revocations: Vec<Revocation>,
     pub(crate) surprises: Vec<Surprise>,
     pub(crate) accesses: Vec<Access>,
+    pub(crate) works: Vec<Work>,
+    pub(crate) skips: Vec<Skip>,
+    /// When the hosts stop their jobs, if the run has any.
+    pub(crate) end_of_jobs: Option<Time>,
     /// How each new process reaches the fenced store, until its program has taken that.
     pub(crate) stores: BTreeMap<u32, RedisConfig>,
     /// The leases that wait for their next holder.

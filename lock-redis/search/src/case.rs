@@ -44,7 +44,12 @@ impl Case {
             | Theme::Contract
             | Theme::Repeats
             | Theme::Restarts
-            | Theme::Revocations => 0,
+            | Theme::Revocations
+            | Theme::FullQuarantine
+            | Theme::WornConnections
+            | Theme::Refusals
+            | Theme::Jobs
+            | Theme::Overload => 0,
             Theme::Rewind => 10,
             _ => Dice::new(seed, 4).pick(&[1, 10]),
         });
@@ -118,7 +123,7 @@ impl Case {
                 tuning.failover_step = site.failover_step;
                 tuning.handshake = site.handshake;
                 tuning.has_real_elections = true;
-                tuning.catches_up = site.theme == Theme::Slowness;
+                tuning.catches_up = matches!(site.theme, Theme::Slowness | Theme::Overload);
                 let mut dice = Dice::new(self.seed, 5);
                 tuning.clock_leads = (0..3 * (1 + site.replicas))
                     .map(|_| dice.number(0..site.skew + 1).into())

@@ -1,6 +1,6 @@
 //! Which keys the programs of a run lock, how often, and for how long.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use crate::{dice::Dice, mix::Mix, request::Request, site::Site, theme::Theme};
 
@@ -10,6 +10,15 @@ pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
 pub(crate) const PROBED: usize = 3;
 /// The last key, on which read locks are kept until the end.
 const READ: &str = "read";
+
+/// How long a full quarantine lasts with the ttls of the search, in ms.
+pub(crate) const FULL_QUARANTINE: u32 = 23_000;
+/// For how long a [`Role::Collector`] takes keys, in ms.
+pub(crate) const COLLECTING: u32 = 14_000;
+/// When a [`Role::Flood`] asks for too much, in ms.
+pub(crate) const FLOOD: Range<u32> = 9_000..33_000;
+/// The longest time that an answer takes then, in ms.
+pub(crate) const ANSWER_IN_A_FLOOD: u32 = 2_000;
 
 /// What the programs of a run have in common. Times are in ms.
 #[derive(Clone, Debug)]
@@ -61,6 +70,12 @@ pub(crate) enum Role {
     Crowd,
     /// It asks for free keys at a steady rate, and must get each.
     Steady,
+    /// It takes one key after the other from this time on, and keeps them. Then it is quiet.
+    Collector { from: u32 },
+    /// It asks for more free keys than its server answers, by tries or by requests that wait.
+    Flood { waits: bool },
+    /// It takes part in each kind of job.
+    Host,
     /// It takes one lock at most, when it starts. Only then does it listen to its servers.
     Idle,
     /// It makes the requests of a fixed plan.
@@ -74,8 +89,8 @@ impl Role {
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
         use Role::{
-            Bulk, Busy, Crowd, Direct, Hasty, Hoarder, Idle, Leader, Probe, Reader, Sporadic,
-            Steady,
+            Bulk, Busy, Collector, Crowd, Direct, Flood, Hasty, Hoarder, Host, Idle, Leader, Probe,
+            Reader, Sporadic, Steady,
         };
         const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
         // Little happens, so a fault goes unnoticed for a while.
@@ -83,6 +98,15 @@ impl Role {
         let is_heavy = dice.percent(6) && !site.is_simple() && !site.full_quarantine;
         let choices = |client| -> &[Self] {
             match (site.theme, client) {
+                (Theme::Jobs, _) => &[Host],
+                (Theme::Overload, _) => &[Flood { waits: true }, Flood { waits: false }],
+                (Theme::FullQuarantine, 1) => &[Collector { from: FULL_QUARANTINE }],
+                (Theme::FullQuarantine, _) if client == site.clients => &[Busy(1), Probe],
+                (Theme::FullQuarantine, _) => &[Sporadic, Direct, Idle],
+                (Theme::WornConnections, 1) => &[Collector { from: 0 }],
+                (Theme::WornConnections, _) => &[Probe],
+                (Theme::Refusals, 1) => &[Busy(2), Busy(3)],
+                (Theme::Refusals, _) => &[Busy(1), Sporadic],
                 (Theme::Fleet, 1) => &[Busy(1)],
                 (Theme::Fleet, _) => &[Reader],
                 (Theme::Masses, 1) => &[Bulk],
@@ -127,7 +151,8 @@ impl Habits {
     pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
         let kinds: &[_] = match site.theme {
             _ if site.is_simple() => &["k"],
-            Theme::Rewind | Theme::SplitBrain => &["k", "rw", "sem"],
+            Theme::FullQuarantine | Theme::WornConnections => &["k"],
+            Theme::Rewind | Theme::SplitBrain | Theme::Refusals => &["k", "rw", "sem"],
             Theme::Contract => &["k", "k", "rw", "sem"],
             _ => &["k", "k", "k", "rw", "sem"],
         };
@@ -138,12 +163,15 @@ impl Habits {
             Theme::OldPrimary => &[6, 16],
             Theme::Contract => &[1, 2, 3, 6],
             Theme::Repeats | Theme::Revocations => &[4, 8],
-            Theme::Lag | Theme::Restarts => &[16],
+            Theme::Lag | Theme::Restarts | Theme::FullQuarantine => &[16],
+            Theme::WornConnections | Theme::Refusals => &[10],
+            Theme::Jobs | Theme::Overload => &[1],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
             _ if site.full_quarantine => &[3, 10],
-            Theme::Fleet | Theme::Masses => &[30],
+            Theme::Fleet | Theme::Masses | Theme::WornConnections => &[30],
+            Theme::Refusals => &[5, 10, 30, 70, 70],
             Theme::Contract | Theme::Repeats => &[2, 2, 3, 10, 10],
             Theme::Votes => &[3, 5, 5, 10, 10, 30],
             Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
@@ -152,7 +180,7 @@ impl Habits {
         let holds: &[&[_]] = match site.theme {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
             Theme::Repeats => &[&[30, 300], &[100, 600]],
-            Theme::Restarts => &[&[300, 2_000], &[300, 6_000], &[300, 25_000]],
+            Theme::Restarts | Theme::Refusals => &[&[300, 2_000], &[300, 6_000], &[300, 25_000]],
             Theme::Revocations => &[&[2_000, 20_000]],
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
@@ -177,9 +205,13 @@ impl Habits {
             // A shutdown also signs off, which a process beside replicas does only at its end.
             shuts_down: site.theme == Theme::Contract && site.replicas == 0,
             mixes_modes,
-            outlasts_storms: !matches!(site.theme, Theme::Repeats | Theme::Restarts),
+            outlasts_storms: !matches!(
+                site.theme,
+                Theme::Repeats | Theme::Restarts | Theme::Refusals
+            ),
             revokes: dice.percent(match site.theme {
                 Theme::Revocations => 100,
+                Theme::Jobs | Theme::Overload | Theme::WornConnections => 0,
                 Theme::Anything | Theme::Contract => 25,
                 _ => 10,
             }),

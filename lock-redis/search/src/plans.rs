@@ -85,9 +85,11 @@ impl Selection {
 /// The runs of one plan: each of its setups under each seed.
 fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
     let (mut setups, mut requests, mut faults) = (Vec::new(), Vec::<Request>::new(), Vec::new());
+    let mut first_seed = 0;
     for line in lines.lines() {
         match line.split_once(' ') {
             Some(("on", all)) => setups.extend(all.split(", ")),
+            Some(("seed", number)) => first_seed = number.parse::<u32>()?.into(),
             Some(("client" | "clients", _)) => {
                 let request: Request = line.parse().map_err(|it| format!("`{line}`: {it}"))?;
                 if requests.iter().any(|earlier| earlier.contradicts(&request)) {
@@ -103,7 +105,8 @@ fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
     let (faults, mut cases) = (faults.join("\n").parse::<FaultPlan>()?, Vec::new());
     for setup in setups {
         let site = site(setup, clients)?;
-        let each = (0..seeds).map(|seed| Case::planned(seed, site, &requests, faults.clone()));
+        let each = (first_seed..first_seed + seeds)
+            .map(|seed| Case::planned(seed, site, &requests, faults.clone()));
         cases.extend(each.map(|case| (format!("{name} on {setup}"), case)));
     }
     Ok(cases)

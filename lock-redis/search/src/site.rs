@@ -39,7 +39,7 @@ impl Site {
             (Setup::Cluster, Theme::OldPrimary | Theme::Lag) => &[1],
             (Setup::Cluster, _) => &[0, 1, 1, 1, 1],
         });
-        Self {
+        let site = Self {
             theme,
             setup,
             clients: dice.pick(if is_fleet {
@@ -72,6 +72,16 @@ impl Site {
             retention: dice.percent(8).then_some(Duration::from_secs(86_400)),
             // The servers must stay prompt while all processes connect at once.
             handshake: Duration::from_micros(dice.pick(&[0, if is_fleet { 100 } else { 1_000 }])),
+        };
+
+        match theme {
+            Theme::FullQuarantine => Self { full_quarantine: true, ..site },
+            Theme::WornConnections => Self { clients: 2, full_quarantine: false, ..site },
+            Theme::Refusals | Theme::Jobs => {
+                Self { clients: site.clients.min(3), full_quarantine: false, ..site }
+            }
+            Theme::Overload => Self { theme, latency: site.latency, ..Self::usual(setup, 1) },
+            _ => site,
         }
     }
 

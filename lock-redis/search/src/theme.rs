@@ -52,12 +52,34 @@ pub(crate) enum Theme {
     Masses,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
     Slowness,
+    /// Under a full quarantine, the servers lose their data while the holders are away.
+    FullQuarantine,
+    /// A quiet holder's connections are slow, stall or break. Later they die with their server.
+    WornConnections,
+    /// Single calls are refused within the rounds of an operation, and of a recovery.
+    Refusals,
+    /// All processes take part in periodic jobs.
+    Jobs,
+    /// One process asks for more locks than its slow server answers.
+    Overload,
 }
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..340) {
+        // A theme that is added here leaves all other seeds as they are.
+        match Dice::new(seed, 6).number(0..100) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
+            0..4 => Self::FullQuarantine,
+            4..12 => Self::WornConnections,
+            12..18 => Self::Refusals,
+            18..24 => Self::Jobs,
+            24 => Self::Overload,
+            _ => Self::draw_among_the_rest(seed),
+        }
+    }
+
+    fn draw_among_the_rest(seed: u64) -> Self {
+        match Dice::new(seed, 0).number(0..340) {
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
             29..51 => Self::Rewind,
@@ -89,7 +111,11 @@ impl Theme {
             Self::Absence | Self::Rewind | Self::Restarts => {
                 &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
             }
-            Self::Silence | Self::Replacement | Self::Stall => {
+            Self::WornConnections | Self::Refusals => {
+                &[One, One, One, Address, Sentinels, Sentinels, Cluster, Cluster, Quorum]
+            }
+            Self::Jobs => &[One, One, One, One, Address, Sentinels, Cluster],
+            Self::Silence | Self::Replacement | Self::Stall | Self::FullQuarantine => {
                 &[One, Address, Sentinels, Cluster, Quorum]
             }
             Self::Votes => &[Quorum],
@@ -100,7 +126,7 @@ impl Theme {
             Self::Contract | Self::Repeats => {
                 &[One, One, One, One, Address, Sentinels, Cluster, Quorum, Quorum]
             }
-            Self::Fleet | Self::Masses => &[One],
+            Self::Fleet | Self::Masses | Self::Overload => &[One],
         }
     }
 }

@@ -46,6 +46,8 @@ pub(super) struct Facts<'a> {
     pub(super) blocked: Vec<Spans>,
     /// When any fault was going on.
     pub(super) faults: Spans,
+    /// The same without the faults that only fail single calls.
+    pub(super) lasting_faults: Spans,
     /// When a server refused everything.
     pub(super) throttled: Spans,
     /// When the servers' clock was set, and whether forward.
@@ -55,12 +57,27 @@ pub(super) struct Facts<'a> {
 impl<'a> Facts<'a> {
     pub(super) fn new(run: &Run, site: &'a Site, pages: &'a Pages, seen: &'a Seen) -> Self {
         let frozen = vec![Spans::default(); site.clients as usize + 1];
-        let (blocked, faults, steps) = (frozen.clone(), Spans::default(), Vec::new());
-        let throttled = Spans::default();
-        let mut facts = Self { site, pages, seen, frozen, blocked, faults, throttled, steps };
+        let mut facts = Self {
+            site,
+            pages,
+            seen,
+            blocked: frozen.clone(),
+            frozen,
+            faults: Spans::default(),
+            lasting_faults: Spans::default(),
+            throttled: Spans::default(),
+            steps: Vec::new(),
+        };
+
         for note in &run.faults {
             let [from, to] = [note.from_ns, note.to_ns].map(Time::from_nanos);
             facts.faults.add(from, to);
+            let is_of_a_call =
+                ["lose", "delay", "throttle"].iter().any(|verb| note.words.starts_with(verb));
+            if !is_of_a_call || to > from + AROUND {
+                facts.lasting_faults.add(from, to);
+            }
+
             if let Some(client) = note.client.filter(|_| note.words.starts_with("pause")) {
                 facts.frozen[client as usize].add(from, to);
             } else if let Some(client) = note.client.filter(|_| note.words.starts_with("block")) {

@@ -9,6 +9,7 @@ use super::{assumption::Facts, claims, watcher::Look};
 use crate::{
     book::{Tenure, Time},
     setup::Setup,
+    theme::Theme,
 };
 
 /// How long after a grant its process sends the manifest at the latest.
@@ -84,6 +85,15 @@ pub(super) fn is_unpublished(facts: &Facts<'_>, number: usize) -> Option<Time> {
     (!facts.may_be_revoked(number, at)).then_some(at)
 }
 
+/// If the heartbeat that publishes it fails, so does the request.
+pub(super) fn is_published_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let terms = facts.pages.tenures[number].terms;
+    let at = *facts.seen.stored[number].unpublished.first()?;
+    let is_due = terms.renews && terms.ttl > PUBLISHED_AHEAD && facts.site.setup != Setup::Quorum;
+    let is_kept = facts.keeps_data(Time::ZERO, at) && facts.steps.is_empty();
+    (is_due && is_kept && !facts.may_be_revoked(number, at)).then_some(at)
+}
+
 /// Another process would reclaim it, and its key would stay taken.
 pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Option<Time> {
     undisturbed(facts, number, &facts.seen.stored[number].published_after_its_end)
@@ -93,5 +103,6 @@ pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Op
 pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { process, asked, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].published_as_exclusive?;
-    (facts.is_in_contact(process, asked, at) && facts.are_servers_calm(asked, at)).then_some(at)
+    let is_well = facts.is_in_contact(process, asked, at) || facts.site.theme == Theme::Refusals;
+    (is_well && facts.are_servers_calm(asked, at)).then_some(at)
 }

@@ -8,6 +8,7 @@ mod graces;
 mod guards;
 mod handshakes;
 mod holds;
+mod jobs;
 mod leases;
 mod manifests;
 mod old_primaries;
@@ -34,6 +35,7 @@ type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 const RULES: &[Rule] = &[
     ("a promise is broken", promises::is_broken),
     ("a valid lease is missing on an open server", safety::is_missing),
+    ("a refused call has cost a lease", safety::is_lost_to_a_refusal),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
     ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
     ("a lost lease was not brought back", safety::is_not_brought_back),
@@ -47,6 +49,7 @@ const RULES: &[Rule] = &[
         manifests::is_downgraded_before_its_manifest,
     ),
     ("no manifest names a lease", manifests::is_unpublished),
+    ("a long lease was relied on before it was published", manifests::is_published_late),
     ("a manifest names a lease that is over", manifests::is_published_after_its_end),
     ("a holder still has a place in the queue", safety::is_still_queued),
     ("a lease has more permits than it was granted", safety::has_grown),
@@ -137,6 +140,7 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
             .chain(surprise)
             .chain(graces)
             .chain(handshakes)
+            .chain(jobs::finding(&facts))
             .chain(failed)
             .map(Finding::Failed),
     );

@@ -5,9 +5,9 @@
 
 use std::{fmt, ops::AddAssign, time::Duration};
 
-use super::assumption::Facts;
+use super::{assumption::Facts, events::Outage};
 use crate::{
-    book::{Tenure, Time},
+    book::{Process, Tenure, Time},
     setup::Setup,
 };
 
@@ -21,8 +21,7 @@ impl Facts<'_> {
         let Tenure { process, asked, .. } = self.pages.tenures[number];
         let granted = self.grant(number).map_or(asked, |grant| grant.at);
         self.pages.has_locker(process)
-            && !self.frozen[process.0 as usize].touch(granted, until)
-            && !self.seen.out_of_reach[process.0 as usize].touch(granted, until)
+            && !self.is_absent(process, granted, until)
             && !self.is_excepted(number, until)
     }
 
@@ -31,16 +30,30 @@ impl Facts<'_> {
         self.site.full_quarantine && !self.is_excepted(number, until)
     }
 
+    /// Whether a process was frozen, or could not reach Redis, at any of this time.
+    fn is_absent(&self, (client, _): Process, from: Time, to: Time) -> bool {
+        self.frozen[client as usize].touch(from, to)
+            || self.seen.out_of_reach[client as usize].touch(from, to)
+    }
+
     /// The exceptions of the manual that a run can have. A revocation is no fault.
-    fn is_excepted(&self, number: usize, until: Time) -> bool {
+    pub(super) fn is_excepted(&self, number: usize, until: Time) -> bool {
         let asked = self.pages.tenures[number].asked;
         let clock_is_set = self.steps.iter().any(|(at, _)| *at <= until);
         let old_primary_serves =
             self.site.setup == Setup::Address && self.seen.old_primaries.touch(asked, until);
-        let slot_moves = self
-            .losses(number, until)
-            .any(|loss| self.seen.migrations.touch(loss.down.saturating_sub(SHORTLY), until));
+        let slot_moves = self.losses(number, until).any(|loss| {
+            let recovered = self.end_of_recovery(loss).min(until);
+            self.seen.migrations.touch(loss.down.saturating_sub(SHORTLY), recovered)
+        });
         clock_is_set || old_primary_serves || slot_moves || self.may_be_revoked(number, until)
+    }
+
+    /// When the shard has first opened an epoch after this loss.
+    fn end_of_recovery(&self, loss: &Outage) -> Time {
+        let mut graces = self.seen.graces.iter().filter(|grace| grace.shard == loss.shard);
+        let first = graces.find(|grace| grace.has_opened && grace.begins >= loss.back);
+        first.map_or(Time::MAX, |grace| grace.ends)
     }
 
     pub(super) fn is_promised(&self, number: usize, until: Time) -> bool {
@@ -67,6 +80,8 @@ pub(crate) struct Covered {
     leases: usize,
     first_promise: usize,
     second_promise: usize,
+    /// Those of the second promise whose holders were absent, with a valid guard at the loss.
+    absent: usize,
     assumptions: usize,
     none: usize,
 }
@@ -77,14 +92,18 @@ impl Covered {
         for (number, tenure) in facts.pages.tenures.iter().enumerate().take(facts.seen.stored.len())
         {
             let Some(end) = tenure.got.and(tenure.end) else { continue };
-            if facts.losses(number, end.at).next().is_some() {
+            if let Some(loss) = facts.losses(number, end.at).next() {
                 let first = facts.has_first_promise(number, end.at);
                 let second = facts.has_second_promise(number, end.at);
                 let assumed = facts.must_last(number, end.at);
+                let last_valid = facts.seen.stored[number].last_valid;
+                let was_absent = last_valid >= loss.down
+                    && facts.is_absent(tenure.process, loss.down, last_valid);
                 all += Self {
                     leases: 1,
                     first_promise: first.into(),
                     second_promise: second.into(),
+                    absent: (second && was_absent).into(),
                     assumptions: assumed.into(),
                     none: (!(first || second || assumed)).into(),
                 };
@@ -99,6 +118,7 @@ impl AddAssign for Covered {
         self.leases += other.leases;
         self.first_promise += other.first_promise;
         self.second_promise += other.second_promise;
+        self.absent += other.absent;
         self.assumptions += other.assumptions;
         self.none += other.none;
     }
@@ -106,11 +126,12 @@ impl AddAssign for Covered {
 
 impl fmt::Display for Covered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { leases, first_promise, second_promise, assumptions, none } = self;
+        let Self { leases, first_promise, second_promise, absent, assumptions, none } = self;
         write!(
             f,
             "{leases} leases met a loss of data; the first promise covered {first_promise}, the \
-             second {second_promise}, the finer assumptions {assumptions}, and nothing {none}"
+             second {second_promise} ({absent} with an absent holder), \
+             the finer assumptions {assumptions}, and nothing {none}"
         )
     }
 }

@@ -23,6 +23,17 @@ pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
     missing.filter(|at| facts.must_last(number, *at) && !facts.may_be_displaced(number, *at))
 }
 
+/// A grace period leaves a holder the time to repeat two calls.
+pub(super) fn is_lost_to_a_refusal(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = *facts.seen.stored[number].missing.first()?;
+    let tenth = Duration::from_millis(100);
+    let tenths = (1..=40).map(|number| at.saturating_sub(tenth * number));
+    let refusals = tenths.filter(|from| facts.throttled.touch(*from, *from + tenth)).count();
+
+    (facts.site.theme == Theme::Refusals && refusals <= 2 && !facts.is_excepted(number, at))
+        .then_some(at)
+}
+
 pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { process, asked, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].unregistered?;

@@ -33,7 +33,7 @@ impl Storm<'_> {
 
     /// A failover of which the old primary may learn nothing, although all clients reach it.
     /// Returns about when it happens.
-    fn replace_in_reach(&mut self, at: u32) -> u32 {
+    pub(super) fn replace_in_reach(&mut self, at: u32) -> u32 {
         let server = self.server();
         if self.site.setup.has_majority() && self.dice.percent(70) {
             let has_sentinel = self.site.setup == Setup::Sentinels && self.dice.percent(40);
@@ -51,10 +51,9 @@ impl Storm<'_> {
     }
 
     /// A restart or a flush, on all servers of a quorum. Returns when it is over.
-    fn lose_on_each(&mut self, at: u32) -> u32 {
-        let shards = if self.site.setup == Setup::Quorum { 1..=3 } else { self.shard..=self.shard };
+    pub(super) fn lose_on_each(&mut self, at: u32) -> u32 {
         let is_quick = self.dice.percent(50);
-        shards.fold(at, |back, shard| {
+        self.shards_of_a_lease().fold(at, |back, shard| {
             let (loss, down) = match is_quick {
                 true => (format!("stop server {shard} for 10ms keeping nothing"), 10),
                 false => self.loss(&format!("server {shard}"), FLUSHES * 2),

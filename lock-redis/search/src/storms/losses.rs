@@ -1,7 +1,10 @@
 //! The storms of the themes in which a server loses data.
 
 use super::{FLUSHES, Storm};
-use crate::{habits::Role, setup::Setup};
+use crate::{
+    habits::{COLLECTING, FULL_QUARANTINE, Role},
+    setup::Setup,
+};
 
 impl Storm<'_> {
     /// The last client restarts. Most others are away, from the loss on or from a step of their
@@ -62,6 +65,20 @@ impl Storm<'_> {
             self.add_for("isolate client 1", at + 5_000, again + down + 2_000);
             self.add(&loss, again, down);
         }
+    }
+
+    /// Only the second promise covers the leases of the first client.
+    pub(super) fn absence_under_a_full_quarantine(&mut self) {
+        self.from = FULL_QUARANTINE + COLLECTING;
+        let at = self.dice.pick(&[1, 300, 1_500]);
+        let fails_over = self.site.replicas > 0 && self.dice.percent(60);
+        let back = if fails_over { self.fail_over(at) } else { self.lose_on_each(at) };
+
+        let absence =
+            self.dice.pick(&["pause client 1", "isolate client 1", "cut from client 1 to servers"]);
+        let lasts = back + 2_000 + self.dice.below(&[4_000, 12_000]);
+        self.add_for(absence, 0, lasts);
+        self.add_for(&format!("crash client {}", self.site.clients), at, back - at + 1);
     }
 
     /// The first promise must cover every holder here.

@@ -8,20 +8,26 @@ mod cascade;
 mod clients;
 mod contract;
 mod failovers;
+mod jobs;
 mod losses;
+mod refusals;
 mod servers;
+mod wear;
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use leasehold_testkit::harness::FaultPlan;
 
-use crate::{dice::Dice, habits::Habits, setup::Setup, site::Site, theme::Theme};
+use crate::{
+    dice::Dice,
+    habits::{FULL_QUARANTINE, Habits},
+    setup::Setup,
+    site::Site,
+    theme::Theme,
+};
 
 /// How long a storm usually waits for its moment.
 const AIMING: u32 = 1_500;
-
-/// How long a full quarantine lasts with the ttls of the search.
-const FULL_QUARANTINE: u32 = 23_000;
 
 /// How many of a hundred losses of data are usually flushes.
 const FLUSHES: u32 = 22;
@@ -67,6 +73,11 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             | Theme::Repeats
             | Theme::Restarts
             | Theme::Revocations
+            | Theme::FullQuarantine
+            | Theme::WornConnections
+            | Theme::Refusals
+            | Theme::Jobs
+            | Theme::Overload
             | Theme::Masses => None,
             Theme::Replacement => dice.pick(&[None, Some("on heartbeat of client 1")]),
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
@@ -119,6 +130,11 @@ impl Storm<'_> {
             Theme::Masses => self.masses(),
             Theme::Resets => self.resets(),
             Theme::Slowness => self.slow_down(),
+            Theme::FullQuarantine => self.absence_under_a_full_quarantine(),
+            Theme::WornConnections => self.wear_and_replace(),
+            Theme::Refusals => self.refusals(),
+            Theme::Jobs => self.jobs(),
+            Theme::Overload => self.overload(),
         }
     }
 
@@ -205,6 +221,11 @@ impl Storm<'_> {
 
     fn server(&self) -> String {
         format!("server {}", self.shard)
+    }
+
+    /// The shards that must all lose a lease before it is lost.
+    fn shards_of_a_lease(&self) -> RangeInclusive<u32> {
+        if self.site.setup == Setup::Quorum { 1..=3 } else { self.shard..=self.shard }
     }
 
     /// Strikes at one step of the recovery.

@@ -3,7 +3,11 @@
 use leasehold_testkit::__internal::slot;
 
 use super::{FLUSHES, Storm};
-use crate::{book::name_of, setup::Setup};
+use crate::{
+    book::name_of,
+    habits::{ANSWER_IN_A_FLOOD, FLOOD},
+    setup::Setup,
+};
 
 /// For each shard of a new Cluster, the number in whose slot it keeps its registry.
 const REGISTRIES: [&str; 3] = ["3", "1", "0"];
@@ -183,6 +187,15 @@ impl Storm<'_> {
     pub(super) fn stall(&mut self) {
         let lasts = self.dice.below(&[3_000, 8_000, 20_000]);
         self.add_for(&format!("freeze {}", self.server()), 0, lasts);
+    }
+
+    /// The server is slow from before the flood until its end.
+    pub(super) fn overload(&mut self) {
+        self.from = FLOOD.start - 5_000;
+        // The latency of the run comes on top.
+        let by = ANSWER_IN_A_FLOOD / 2 - 20;
+        self.add_for(&format!("slow all clients by {by}ms"), 0, FLOOD.end - self.from);
+        self.end += 5_000;
     }
 
     /// A fault that takes no data. Returns when it is over.

@@ -3,8 +3,10 @@
 mod checks;
 mod direct;
 mod entry;
+mod flood;
 mod handovers;
 mod holding;
+mod jobs;
 mod masses;
 mod planned;
 mod round;
@@ -22,7 +24,8 @@ use self::entry::Entry;
 use crate::{
     book::{Book, DEFAULT_WAIT, How, LIMIT, Process, Revocation, Terms, Time},
     dice::Dice,
-    habits::{Habits, PROBED, Role},
+    habits::{COLLECTING, Habits, PROBED, Role},
+    jobs::JOBS,
     share::Share,
 };
 
@@ -87,6 +90,13 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
             tasks.push(program.wait_in_a_crowd().boxed());
             tasks.push(program.probe(dice.split()).boxed());
         }
+        Role::Collector { from } => {
+            tasks.extend(
+                (0..program.habits.keys.len()).map(|key| program.collect(key, from).boxed()),
+            );
+        }
+        Role::Flood { waits } => tasks.push(program.flood(waits).boxed()),
+        Role::Host => tasks.extend(JOBS.map(|job| program.host(job, dice.split()).boxed())),
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
@@ -117,6 +127,10 @@ impl Program {
     /// Sleeps, but not beyond the end of the work.
     async fn sleep(&self, time: Duration) {
         self.node.runtime().sleep(time.min(self.until.saturating_sub(self.now()))).await;
+    }
+
+    async fn sleep_until(&self, time: Time) {
+        self.sleep(time.saturating_sub(self.now())).await;
     }
 
     async fn within<T>(&self, time: Duration, future: impl Future<Output = T> + Send) -> Option<T> {
@@ -174,6 +188,14 @@ impl Program {
         self.sleep(after).await;
         self.keep(self.habits.keys.len() + PROBED, Share::Read, self.habits.longest_ttl() / 3)
             .await;
+    }
+
+    /// Takes a key when its turn has come, and keeps it.
+    async fn collect(&self, key: usize, from: u32) {
+        let after = u64::from(COLLECTING) * (key as u64 + 1) / self.habits.keys.len() as u64;
+        let at = Time::from_millis(u64::from(from) + after);
+        self.sleep_until(at).await;
+        self.keep(key, Share::All, Duration::from_secs(1)).await;
     }
 
     /// Takes a lease, and has it renewed until the end.

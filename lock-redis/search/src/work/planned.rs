@@ -31,10 +31,6 @@ impl Program {
         }
     }
 
-    async fn sleep_until(&self, time: Time) {
-        self.sleep(time.saturating_sub(self.now())).await;
-    }
-
     /// `None` if there is no handover to resume.
     async fn with_a_locker(&self, planned: &Request, key: usize, terms: Terms) -> Option<Outcome> {
         let request = if planned.action == Action::Resume {

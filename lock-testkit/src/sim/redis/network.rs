@@ -41,7 +41,7 @@ pub(super) struct Network {
     /// When two servers or Sentinels last exchanged a ping, the lesser one first.
     pinged: BTreeMap<(Host, Host), Timestamp>,
     /// The longest time that a message takes without faults.
-    latency: Duration,
+    pub(super) latency: Duration,
     seed: u64,
     /// How many numbers were drawn for each host. So a fault of one changes nothing for another.
     drawn: BTreeMap<Host, u64>,

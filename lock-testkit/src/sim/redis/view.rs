@@ -13,6 +13,9 @@ use super::{
     stored::{self, StoredLease},
 };
 
+/// The longest round trip that the first promise allows, as the manual gives it.
+const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
+
 /// Looks at the servers after each of their steps.
 pub trait Observer: Debug + Send + Sync {
     /// Called when this has just happened. No client's code runs meanwhile.
@@ -168,26 +171,39 @@ impl View<'_> {
     #[must_use]
     pub fn is_in_contact(&self, client: u32) -> bool {
         let sentinels = (0..self.0.sentinels.len()).map(Host::Sentinel);
-        self.answer(client, self.primaries().map(Host::Server).chain(sentinels))
+        let hosts = self.primaries().map(Host::Server).chain(sentinels);
+        self.answer_within(self.0.network.latency * 2, client, hosts)
     }
 
     /// Whether every running server and Sentinel would answer a new connection promptly.
     #[must_use]
     pub fn reaches_all(&self, client: u32) -> bool {
-        self.answer(client, self.0.hosts())
+        self.answer_within(PROMPT_ROUND_TRIP, client, self.0.hosts())
     }
 
-    /// A process that is down delays nobody, even if its host is silent.
-    fn answer(&self, client: u32, hosts: impl Iterator<Item = Host>) -> bool {
+    /// Whether no round trip to these hosts takes longer than `limit`. A process that is down
+    /// delays nobody, even if its host is silent.
+    fn answer_within(
+        &self,
+        limit: Duration,
+        client: u32,
+        hosts: impl Iterator<Item = Host>,
+    ) -> bool {
         let site = self.0;
+        let delays = site.network.delays.iter().filter(|(_, slowed, _)| *slowed == client);
+        let one_way = site.network.latency + delays.map(|(.., delay)| *delay).sum();
+        let holds = site.held.iter().filter(|((held, _), _)| *held == client);
+        let round_trip = one_way * 2 + holds.map(|(_, until)| until.since(site.now())).sum();
+
         let answers = |host| {
             let unit = site.unit(host);
+            // A command of each other connection may come first.
+            let others = site.connections.values().take_while(|_| !unit.cost.is_zero());
+            let queueing = others.filter(|other| other.host == host).map(|_| unit.cost).sum();
             site.network.connects(Host::Client(client), host)
                 && unit.freezes + unit.throttles == 0
-                && unit.cost == Duration::ZERO
+                && round_trip + unit.cost + queueing <= limit
         };
-        hosts.filter(|host| !site.network.dark.contains(host)).all(answers)
-            && site.network.delays.iter().all(|(_, slowed, _)| *slowed != client)
-            && site.held.iter().all(|((held, _), until)| *held != client || *until <= site.now())
+        round_trip <= limit && hosts.filter(|host| !site.network.dark.contains(host)).all(answers)
     }
 }

@@ -1,0 +1,66 @@
+//! The jobs of a run, and what their hosts have done and were answered.
+
+use std::time::Duration;
+
+use leasehold::Lease;
+
+use crate::book::{Process, Time};
+
+pub(crate) const PERIOD: Duration = Duration::from_secs(8);
+pub(crate) const TTL: Duration = Duration::from_secs(5);
+
+/// Each host takes part in all of these.
+pub(crate) const JOBS: [JobKind; 4] = [
+    JobKind { name: "run", has_loop: true, until_done: false },
+    JobKind { name: "run-until-done", has_loop: true, until_done: true },
+    JobKind { name: "once", has_loop: false, until_done: false },
+    JobKind { name: "once-until-done", has_loop: false, until_done: true },
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct JobKind {
+    pub(crate) name: &'static str,
+    /// Whether its hosts call `run`, and not `once`.
+    pub(crate) has_loop: bool,
+    pub(crate) until_done: bool,
+}
+
+/// One period of one job. The next period has the next number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Period {
+    pub(crate) job: JobKind,
+    pub(crate) number: u64,
+}
+
+/// One call of a job's work.
+#[derive(Debug)]
+pub(crate) struct Work {
+    pub(crate) period: Period,
+    pub(crate) host: Process,
+    pub(crate) began: Time,
+    /// How long it takes unless it is stopped.
+    pub(crate) length: Duration,
+    /// Its lease, while it goes on.
+    pub(crate) lease: Option<Lease>,
+    /// Whether other work of its job had a valid lease when it began.
+    pub(crate) overlaps: bool,
+    /// Whether it began over a second after its period, on the clock of its host.
+    pub(crate) is_late: bool,
+    pub(crate) succeeded: Option<Time>,
+}
+
+impl Work {
+    /// From when its period needs no other run because of this one.
+    pub(crate) const fn settled(&self) -> Option<Time> {
+        if self.period.job.until_done { self.succeeded } else { Some(self.began) }
+    }
+}
+
+/// A call of `once` that was answered with `DoneElsewhere`.
+#[derive(Debug)]
+pub(crate) struct Skip {
+    pub(crate) period: Period,
+    pub(crate) host: Process,
+    pub(crate) asked: Time,
+    pub(crate) answered: Time,
+}

@@ -1,0 +1,123 @@
+//! The rules for periodic jobs.
+
+use std::time::Duration;
+
+use super::assumption::Facts;
+use crate::{
+    book::Time,
+    jobs::{JOBS, JobKind, PERIOD, Skip, TTL, Work},
+};
+
+/// A rule that a call of the work can break: its name, and whether this call broke it.
+type Rule = (&'static str, fn(&Facts<'_>, &Work) -> bool);
+
+const RULES: &[Rule] = &[
+    ("two runs of a job overlap", overlaps),
+    ("a period has run again", is_repeated),
+    ("a run has begun after its period", is_late),
+    ("the period after this run was missed", is_followed_by_a_gap),
+];
+
+/// The first rule that the jobs of a run have broken.
+pub(super) fn finding(facts: &Facts<'_>) -> Option<String> {
+    let end = facts.pages.end_of_jobs?;
+
+    for work in &facts.pages.works {
+        if let Some((rule, _)) = RULES.iter().find(|(_, is_broken)| is_broken(facts, work)) {
+            return Some(format!("{rule}: {work:?}"));
+        }
+    }
+    if let Some(skip) = facts.pages.skips.iter().find(|skip| is_made_up(facts, skip)) {
+        return Some(format!("a period without a run is called done: {skip:?}"));
+    }
+    let idle = JOBS.iter().find(|job| has_stopped(facts, **job, end))?;
+    Some(format!("a job does not run any more: {}", idle.name))
+}
+
+fn works_of<'a>(facts: &'a Facts<'_>, job: JobKind) -> impl Iterator<Item = &'a Work> {
+    facts.pages.works.iter().filter(move |work| work.period.job == job)
+}
+
+/// Whether at most single calls have failed in this time, and no earlier fault has left a lease.
+fn are_hosts_well(facts: &Facts<'_>, from: Time, to: Time) -> bool {
+    !facts.lasting_faults.touch(from.saturating_sub(TTL * 2), to)
+}
+
+/// Whether nothing has kept a job from running in this time, not even its own long work.
+fn can_run(facts: &Facts<'_>, job: JobKind, from: Time, to: Time) -> bool {
+    let blocks =
+        |work: &Work| work.length > PERIOD && work.began <= to && work.began + work.length >= from;
+    are_hosts_well(facts, from, to) && !works_of(facts, job).any(blocks)
+}
+
+fn overlaps(facts: &Facts<'_>, work: &Work) -> bool {
+    let is_anybody_absent = facts
+        .frozen
+        .iter()
+        .chain(&facts.seen.out_of_reach)
+        .any(|absence| absence.touch(Time::ZERO, work.began));
+    work.overlaps && (facts.keeps_data(Time::ZERO, work.began) || !is_anybody_absent)
+}
+
+fn is_repeated(facts: &Facts<'_>, work: &Work) -> bool {
+    let mut earlier = facts
+        .pages
+        .works
+        .iter()
+        .filter(|other| other.period == work.period && other.began < work.began);
+    earlier.any(|first| must_have_a_mark(facts, first, work.began))
+}
+
+/// Whether the server must have the mark of this work at that time.
+fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
+    let Some(settled) = work.settled() else { return false };
+    // With `until_done`, the mark is set after the work.
+    let is_set = !work.period.job.until_done
+        || facts.is_in_contact(work.host, settled.saturating_sub(TTL), settled + TTL)
+        || are_hosts_well(facts, settled, settled + TTL);
+
+    // A host reclaims its mark, or its copy of the mark. A plain key has no room for copies.
+    let has_copy = |skip: &Skip| {
+        skip.period == work.period
+            && !facts.site.plain_keys
+            && skip.answered < at
+            && facts.keeps_data(skip.asked, skip.answered)
+            && facts.is_in_contact(skip.host, skip.asked, at)
+    };
+    let is_kept = facts.keeps_data(work.began, at)
+        || facts.is_in_contact(work.host, work.began, at)
+        || facts.pages.skips.iter().any(has_copy);
+    is_set && is_kept
+}
+
+/// A run that has its mark begins however late that is confirmed.
+fn is_late(facts: &Facts<'_>, work: &Work) -> bool {
+    let marking = work.began.saturating_sub(Duration::from_secs(1));
+    work.is_late
+        && (work.period.job.until_done || facts.is_in_contact(work.host, marking, work.began))
+}
+
+fn is_followed_by_a_gap(facts: &Facts<'_>, work: &Work) -> bool {
+    let job = work.period.job;
+    let settled = || works_of(facts, job).filter(|other| other.settled().is_some());
+    let later = settled().filter(|other| other.period.number > work.period.number);
+
+    later.min_by_key(|next| next.period.number).is_some_and(|next| {
+        let from = work.began.min(next.began.saturating_sub(PERIOD * 2));
+        next.period.number > work.period.number + 1
+            && can_run(facts, job, from, next.began + PERIOD)
+    })
+}
+
+fn has_stopped(facts: &Facts<'_>, job: JobKind, end: Time) -> bool {
+    let from = end.saturating_sub(PERIOD * 5 / 2);
+    can_run(facts, job, from, end) && works_of(facts, job).all(|work| work.settled() < Some(from))
+}
+
+/// Without `until_done`, the author of a mark may fail before it begins, or begin later.
+fn is_made_up(facts: &Facts<'_>, skip: &Skip) -> bool {
+    let job = skip.period.job;
+    let has_run =
+        works_of(facts, job).any(|work| work.period == skip.period && work.settled().is_some());
+    !has_run && (job.until_done || can_run(facts, job, Time::ZERO, skip.answered + PERIOD))
+}

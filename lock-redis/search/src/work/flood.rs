@@ -1,0 +1,96 @@
+//! Overload: more requests for free keys than a slow server answers.
+
+use std::time::Duration;
+
+use futures::{TryStreamExt as _, stream::FuturesUnordered};
+use leasehold::{Config, ErrorKind, Locker};
+
+use super::Program;
+use crate::{
+    book::{DEFAULT_WAIT, Time},
+    habits::{ANSWER_IN_A_FLOOD, FLOOD},
+};
+
+/// So many requests come at once, with so many ms between two bursts.
+const BURST: u32 = 100;
+const INTERVAL: usize = 250;
+
+/// How many locks a connection serves in the time of one answer, as the manual gives it.
+const CAPACITY: u32 = 120;
+/// For the time of how many answers the grants are counted: from when the first waits run out.
+const COUNTED_ANSWERS: u32 = 7;
+
+/// A lease with this ttl ends if its renewals wait behind the flood.
+const TTL: Duration = Duration::from_secs(12);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+impl Program {
+    /// Nobody else asks for these keys, so the book need not know them.
+    pub(super) async fn flood(&self, waits: bool) {
+        let wait = if waits { DEFAULT_WAIT } else { Duration::ZERO };
+        if let Err(failure) = self.check_overload(wait).await {
+            self.node.fail(format!("overload is not handled: {failure}"));
+        }
+    }
+
+    async fn check_overload(&self, wait: Duration) -> Result<(), Failure> {
+        // The manual asks for this timeout on a server that is always slow.
+        let config =
+            Config::builder().op_timeout(millis(ANSWER_IN_A_FLOOD * 3)).wait(wait).build()?;
+        let locker = &self.node.locker_with(config);
+        let kept = self.locker.lock("kept").ttl(TTL).keep_alive().await?;
+
+        let grants = self.ask_in_bursts(locker, FLOOD.step_by(INTERVAL).map(millis)).await?;
+        let counted = millis(FLOOD.end - ANSWER_IN_A_FLOOD * COUNTED_ANSWERS)..millis(FLOOD.end);
+        let served = grants.iter().filter(|at| counted.contains(*at)).count();
+        self.node.say(format!("the flood got {} locks, {served} of them at its end", grants.len()));
+        // The backend misses this rate for tries: the releases of those that time out go first.
+        if !wait.is_zero() && served < (CAPACITY * COUNTED_ANSWERS) as usize {
+            return Err(format!("only {served} locks were granted in {counted:?}").into());
+        }
+        if let Some(loss) = kept.loss() {
+            return Err(format!("a renewed lease was lost: {loss:?}").into());
+        }
+
+        let served = self.ask_in_bursts(locker, [self.until]).await?.len();
+        if served < BURST as usize {
+            return Err(format!("only {served} of {BURST} locks were granted afterwards").into());
+        }
+        Ok(())
+    }
+
+    /// Returns the times of the grants.
+    async fn ask_in_bursts(
+        &self,
+        locker: &Locker,
+        times: impl IntoIterator<Item = Time> + Send,
+    ) -> Result<Vec<Time>, Failure> {
+        let requests = FuturesUnordered::new();
+        for at in times {
+            for number in 0..BURST {
+                requests.push(self.ask_at(locker, at, number));
+            }
+        }
+        let grants: Vec<_> = requests.try_collect().await?;
+        Ok(grants.into_iter().flatten().collect())
+    }
+
+    async fn ask_at(
+        &self,
+        locker: &Locker,
+        at: Time,
+        number: u32,
+    ) -> Result<Option<Time>, Failure> {
+        self.sleep_until(at).await;
+        match locker.lock(format!("flood:{}:{number}", at.as_millis())).await {
+            Ok(_guard) => Ok(Some(self.now())),
+            Err(error) if error.kind() == ErrorKind::Unavailable => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn millis(count: u32) -> Duration {
+    Duration::from_millis(count.into())
+}
