@@ -78,7 +78,7 @@ impl Backend {
         let left = self.quarantine().await.unwrap_or_default();
         if !left.is_zero() {
             say(format_args!(
-                "the server is in quarantine after a start or a failover, for up to {} s more: it \
+                "the server is in quarantine after a start, a flush or a failover, for up to {} s more: it \
                  grants no new locks, and may not show all leases yet",
                 left.as_secs() + 1
             ));

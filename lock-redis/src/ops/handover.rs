@@ -36,8 +36,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
             Ok(Resume::Granted(Grant { token, ttl, since: sent }))
         }
         AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
-            let message =
-                "the server is in quarantine after a start or a failover, and resumes no locks yet";
+            let message = "the server is in quarantine after a start, a flush or a failover, and resumes no locks yet";
             Err(Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(*held))
         }
         AcquireReply::Held { .. } | AcquireReply::Waiting { .. } => Ok(Resume::Lost),
