@@ -54,6 +54,9 @@ async fn round(node: &Node, mut cursor: u64) -> Result<u64> {
         return Ok(cursor);
     }
 
+    // The pool would dial a stalled server. This waits for the end of a stall without a handshake.
+    node.first_link().await?.command(&redis::cmd("PING")).await?;
+
     let link = node.pooled_link().await?;
     let mut empty = 0;
     while empty < EMPTY_STEPS {
