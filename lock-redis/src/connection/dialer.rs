@@ -81,6 +81,7 @@ impl Dialer {
         // Only this version of the protocol lets a client notice that its connection was closed.
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
         let info = info.set_redis_settings(settings);
+        let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
         let transport = Transport::new(config)?;
         let sentinel_login = config.sentinel_credentials()?;
 
@@ -101,6 +102,7 @@ impl Dialer {
             },
             first_contact: FirstContact::new(
                 config.response_timeout.get().min(PROBE_DELAY),
+                is_tls,
                 &config.runtime,
             ),
             me: Weak::clone(me),

@@ -23,8 +23,10 @@ enum Progress {
 }
 
 impl FirstContact {
-    pub(super) fn new(step: Duration, runtime: &Runtime) -> Self {
-        let progress = Progress::OnTimeUntil(runtime.now() + step);
+    pub(super) fn new(step: Duration, is_tls: bool, runtime: &Runtime) -> Self {
+        // Through a tunnel, the handshakes of TCP and of TLS look like one step.
+        let first_steps = if is_tls { step * 2 } else { step };
+        let progress = Progress::OnTimeUntil(runtime.now() + first_steps);
         Self { progress: Mutex::new(progress), step, runtime: runtime.clone() }
     }
 
@@ -42,7 +44,7 @@ impl FirstContact {
         if let Progress::OnTimeUntil(due) = &mut *self.progress.lock()
             && now < *due
         {
-            *due = now + self.step;
+            *due = (now + self.step).max(*due);
         }
     }
 
