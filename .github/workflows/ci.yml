@@ -28,7 +28,7 @@ jobs:
           - name: style
             checks: formatting releases licences workflow
           - name: tests
-            checks: lints tests doctests browser
+            checks: lints tests doctests browser pauses
           - name: cargo test
             checks: cargo_test
           - name: servers
