@@ -10,11 +10,15 @@ use futures::{
 };
 use leasehold::{
     __internal::{DIAL_INTERVAL, PROMPT_REACTION},
-    Error, Result, Timestamp, observe,
+    Error, Result, observe,
 };
 use redis::ConnectionAddr;
 
-use super::{cluster::Cluster, report::Report, round::Round};
+use super::{
+    cluster::{Cluster, Informant},
+    report::Report,
+    round::Round,
+};
 use crate::{
     connection::{Commands, Socket},
     node::Link,
@@ -26,13 +30,6 @@ const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
 
 /// For how long an informant is kept. Its address may lead to another node by then.
 const INFORMANT_LIFETIME: Duration = Duration::from_secs(10);
-
-/// A connection that a search has made, and that the next searches use too.
-pub(super) struct Informant {
-    address: ConnectionAddr,
-    socket: Socket,
-    until: Timestamp,
-}
 
 impl Cluster {
     /// Asks one node, on a new connection that is not kept.

@@ -10,9 +10,13 @@ use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use leasehold::{__internal::Mutex, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use redis::ConnectionAddr;
 
-use super::{asking::Informant, slots::Map};
+use super::slots::Map;
 use crate::{
-    config::RedisConfig, connection::Dialer, error::unavailable, key::SLOTS, node::Node,
+    config::RedisConfig,
+    connection::{Dialer, Socket},
+    error::unavailable,
+    key::SLOTS,
+    node::Node,
     recovery::Process,
 };
 
@@ -49,6 +53,13 @@ pub(super) struct State {
     pub(super) named: BTreeMap<usize, Named>,
     /// At most one for each address.
     pub(super) informants: Vec<Informant>,
+}
+
+/// A connection that a search has made, and that the next searches use too.
+pub(super) struct Informant {
+    pub(super) address: ConnectionAddr,
+    pub(super) socket: Socket,
+    pub(super) until: Timestamp,
 }
 
 /// What a majority of the primaries has last said of a shard.
