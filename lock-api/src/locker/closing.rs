@@ -24,9 +24,9 @@ pub(super) struct Closing {
     begun: CancellationToken,
     requests_dropped: CancellationToken,
     /// The requests for one lease.
-    pub(super) acquisitions: Arc<Parking<Result<Decision<Guard>>>>,
+    pub(super) acquisitions: Parking<Result<Decision<Guard>>>,
     /// The requests for several keys, which keep some leases while they wait for others.
-    sets: Arc<Parking<Result<Vec<Guard>>>>,
+    sets: Parking<Result<Vec<Guard>>>,
 }
 
 impl Closing {

@@ -10,7 +10,6 @@ use std::{
     future::poll_fn,
     mem,
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -18,12 +17,12 @@ use std::{
 use foldhash::fast::RandomState;
 use futures::future::BoxFuture;
 
-use crate::{Runtime, Sleep, mutex::Mutex};
+use crate::{Runtime, Sleep, mutex::Mutex, opaque::Opaque};
 
 /// The pending futures with the output `T` that nobody polls at this moment.
 ///
 /// No future is polled or dropped under the mutex, since that calls the backend.
-pub(super) struct Parking<T>(Mutex<State<T>>);
+pub(super) struct Parking<T>(Opaque<Mutex<State<T>>>);
 
 struct State<T> {
     /// A future that was first parked later has a greater number.
@@ -37,8 +36,10 @@ struct State<T> {
 /// The caller's side of such a future. Its output is `None` if the future has to wait at or after
 /// [`Parking::close`].
 pub(super) struct Closable<T> {
-    parking: Arc<Parking<T>>,
+    parking: Parking<T>,
     stage: Stage<T>,
+    /// [`Parking::take`], for the drop. A direct call would be compiled in the user's crate.
+    take: fn(&Parking<T>, u64) -> Option<BoxFuture<'static, T>>,
 }
 
 enum Stage<T> {
@@ -49,8 +50,8 @@ enum Stage<T> {
 
 impl<T> Parking<T> {
     /// Makes `future` wait here whenever it is pending.
-    pub(super) fn wrap(self: &Arc<Self>, future: BoxFuture<'static, T>) -> Closable<T> {
-        Closable { parking: Arc::clone(self), stage: Stage::New(future) }
+    pub(super) fn wrap(&self, future: BoxFuture<'static, T>) -> Closable<T> {
+        Closable { parking: Self(self.0.clone()), stage: Stage::New(future), take: Self::take }
     }
 
     /// Wakes all callers, the oldest first. No parked future is polled again. A future that another
@@ -142,19 +143,19 @@ impl<T> Future for Closable<T> {
 impl<T> Drop for Closable<T> {
     fn drop(&mut self) {
         if let Stage::Parked(number) = self.stage {
-            drop(self.parking.take(number));
+            drop((self.take)(&self.parking, number));
         }
     }
 }
 
-impl<T> Default for Parking<T> {
+impl<T: 'static> Default for Parking<T> {
     fn default() -> Self {
-        Self(Mutex::new(State {
+        Self(Opaque::new(Mutex::new(State {
             parked: HashMap::default(),
             last_number: 0,
             is_closed: false,
             timer: None,
-        }))
+        })))
     }
 }
 
