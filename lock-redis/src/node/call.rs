@@ -4,7 +4,7 @@
 use std::future::pending;
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{Effect, Error, ErrorKind, Result, Timestamp};
+use leasehold::{__internal::SILENCE, Effect, Error, ErrorKind, Result, Timestamp};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
@@ -112,7 +112,10 @@ impl Tries {
             return Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
         }
 
-        if self.resend == Resend::InBackground {
+        // A locker ends a wait by its own timer. So the usual, long wait is spared the cost of
+        // watching for an overdue answer.
+        let is_long_wait = self.is_waiter && self.until.since(self.written) > SILENCE * 2;
+        if self.resend == Resend::InBackground || (is_long_wait && link.serves_a_locker()) {
             return pending().await;
         }
         if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {

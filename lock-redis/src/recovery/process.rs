@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeSet, HashSet},
     fmt, mem,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use leasehold::{
@@ -39,6 +42,8 @@ pub(crate) struct Process {
     /// Wakes the timers when a lease has changed.
     changed: watch::Sender<()>,
     simulator: Option<Arc<dyn Machine>>,
+    /// What [`is_watched`](Self::is_watched) says, for each operation to read without the mutex.
+    has_locker: AtomicBool,
 }
 
 #[derive(Default)]
@@ -114,6 +119,7 @@ impl Process {
         Ok(Self {
             channel: config.keyspace()?.process(&config.runtime.lease_id().expose_hex()).into(),
             revocations: RevocationListeners::default(),
+            has_locker: AtomicBool::new(false),
             runtime: config.runtime.clone(),
             state: Mutex::default(),
             changed: watch::Sender::default(),
@@ -153,6 +159,11 @@ impl Process {
     pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
         self.revocations.add(listener);
         self.with(|state| state.has_listener = true);
+        self.has_locker.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_locker(&self) -> bool {
+        self.has_locker.load(Ordering::Relaxed)
     }
 
     /// Whether it has ever had a listener.
