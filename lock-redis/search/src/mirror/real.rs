@@ -128,7 +128,7 @@ impl Real {
     pub(super) fn names(&mut self, pattern: &[u8]) -> Result<BTreeSet<Bytes>> {
         let (mut names, mut cursor) = (BTreeSet::new(), word("0"));
         loop {
-            let step = self.call(&[b"SCAN", &*cursor, b"MATCH", pattern, b"COUNT", b"1000"])?;
+            let step = self.call(&[&b"SCAN"[..], &cursor, b"MATCH", pattern, b"COUNT", b"1000"])?;
             let [next, found] = parts(&step) else { return Err("`SCAN` has no cursor".into()) };
             names.extend(parts(found).iter().map(bytes).map(word));
             cursor = word(bytes(next));

@@ -98,7 +98,7 @@ impl<'a> Twin<'a> {
         if command.effects.missed_a_slot {
             self.tally.left_out += 1;
             if name == "EVAL" {
-                self.real.call(&[b"SCRIPT", &b"LOAD"[..], &words[1]])?;
+                self.real.call(&[&b"SCRIPT"[..], b"LOAD", &words[1]])?;
             }
             return self.replace(&command.data);
         } else if is_about_other_servers(command) {
