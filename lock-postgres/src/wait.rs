@@ -58,10 +58,10 @@ async fn wait(
         let left = deadline.since(runtime.now());
         let (by, priority) = match cause {
             Cause::Message => (By::Waiting(left), Priority::Usual),
-            Cause::Turn if waiter.has_ticket == Some(true) => {
+            Cause::Poll if waiter.has_ticket == Some(true) => {
                 (By::Polling(left), Priority::Waiting)
             }
-            Cause::Turn | Cause::Other => (By::Waiting(left), Priority::Waiting),
+            Cause::Poll | Cause::Other => (By::Waiting(left), Priority::Waiting),
         };
         let op = Op { is_repeated: waiter.has_asked, ..Op::request(request, &inbox.client, by) };
         let answer = pipeline.call_as(priority, op).await;
@@ -122,7 +122,7 @@ async fn wait(
             tokio::select! {
                 biased;
                 () = messages.woken() => Cause::Message,
-                () = line.turn(runtime) => Cause::Turn,
+                () = line.turn(runtime) => Cause::Poll,
             }
         };
         // Under a `block_on` within a task, tokio's budget is never refilled.
@@ -182,7 +182,7 @@ fn standing_and_pause(held: Held, usual_pause: Duration) -> (Standing, Duration)
 enum Cause {
     Message,
     /// It polls for its line.
-    Turn,
+    Poll,
     /// It has just come, or its deadline has.
     Other,
 }

@@ -71,7 +71,7 @@ impl Progress {
         self.family.map(|_| Working(self))
     }
 
-    /// Only the host that has begun the run knows whether it has succeeded.
+    /// Records that another host has begun the run. Only that host learns whether it succeeds.
     pub(crate) fn begun_elsewhere(self) {
         self.set(&JOB_PENDING, self.next_start);
     }

@@ -112,7 +112,7 @@ pub(crate) struct Tenure {
     pub(crate) rival: Option<Time>,
     pub(crate) end: Option<End>,
     /// Whether the request may have failed because its server was closed.
-    pub(crate) met_grace: bool,
+    pub(crate) met_quarantine: bool,
     /// When its acquire or its release failed, other than by contention.
     pub(crate) failed: Option<Time>,
     /// Whether its acquire has failed with `Effect::None`.
@@ -265,7 +265,7 @@ impl Pages {
             narrowed: None,
             rival: None,
             end: None,
-            met_grace: false,
+            met_quarantine: false,
             failed: None,
             denies_effect: false,
         }));

@@ -233,7 +233,7 @@ impl Connection {
                 return Err(self.failed(error));
             }
             // A server that lacks one script may have forgotten all of them.
-            uploads.was_refused(upload);
+            uploads.record_refusal(upload);
             self.0.uploads.iter().for_each(|any| any.has_run.store(false, Ordering::Relaxed));
             Err(error::no_script())
         })

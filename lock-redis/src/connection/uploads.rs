@@ -31,7 +31,7 @@ impl Uploads {
     }
 
     /// Called when the server has lacked the script. That is news unless the text was sent since.
-    pub(super) fn was_refused(&self, Upload { number, .. }: Upload) {
+    pub(super) fn record_refusal(&self, Upload { number, .. }: Upload) {
         let _no_news = self.number.compare_exchange(number, number + 1, Relaxed, Relaxed);
     }
 }
@@ -46,11 +46,11 @@ mod tests {
         let first = [(); 3].map(|()| uploads.next_call());
         assert_eq!(first.map(|call| call.brings_text), [false; 3]);
         let again = first.map(|refused| {
-            uploads.was_refused(refused);
+            uploads.record_refusal(refused);
             uploads.next_call()
         });
         assert_eq!(again.map(|call| call.brings_text), [true, false, false]);
-        uploads.was_refused(again[2]);
+        uploads.record_refusal(again[2]);
         assert!(uploads.next_call().brings_text, "the server has forgotten it again");
     }
 }

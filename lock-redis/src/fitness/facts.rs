@@ -54,11 +54,11 @@ pub(crate) struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replica {
     Refuses,
-    /// It accepts them. So it grants locks that its primary grants too, and loses them at the next
-    /// synchronization.
+    /// The replica accepts writes. So it grants locks that its primary grants too, and loses them
+    /// at the next synchronization.
     Takes,
-    /// It accepts them, and so does its primary: the two servers replicate each other, and the last
-    /// write wins.
+    /// The replica accepts writes, and so does its primary: the two servers replicate each other,
+    /// and the last write wins.
     Mutual,
 }
 

@@ -265,8 +265,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_not_silent_while_other_answers_come() {
         let (patience, runtime) = (Patience::new(Timeout::Set(STEP)), Runtime::tokio());
-        let waits = [3, 6, 9, 20].map(|it| wait(&patience, &runtime, Duration::from_secs(it)));
-        let came: Vec<_> = join_all(waits).await.into_iter().map(|it| (it.0, it.2)).collect();
+        let waits =
+            [3, 6, 9, 20].map(|takes| wait(&patience, &runtime, Duration::from_secs(takes)));
+        let came: Vec<_> =
+            join_all(waits).await.into_iter().map(|(came, _, seconds)| (came, seconds)).collect();
         assert_eq!(came, [(true, 3), (true, 6), (true, 9), (false, 13)]);
     }
 

@@ -67,7 +67,7 @@ impl QuorumBackend {
         Self::connect_boxed(connects).await
     }
 
-    /// Not generic, and so compiled here and not in the caller's crate.
+    /// Connects to the nodes. It is not generic, so that the caller's crate does not compile it.
     fn connect_boxed(connects: Vec<Connect>) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let count = connects.len();

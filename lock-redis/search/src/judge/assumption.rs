@@ -318,7 +318,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether this loss is a power cut that a process may sleep through. Unless it holds a lease
-    /// on that server, it asks only every 3 s, which is longer than the shortest grace period.
+    /// on that server, it asks only every 3 s, which is longer than the shortest quarantine.
     fn may_sleep_through(&self, process: Process, loss: &Outage, until: Time) -> bool {
         let is_held_there = |(tenure, stored): (&Tenure, &Stored)| {
             tenure.process == process
@@ -388,8 +388,8 @@ impl<'a> Facts<'a> {
         self.seen.moves[self.pages.tenures[number].key].touch(Time::ZERO, until)
     }
 
-    /// Whether any shard was in a grace period at some point in this time.
-    pub(super) fn has_grace_period(&self, from: Time, to: Time) -> bool {
-        self.seen.graces.iter().any(|it| it.begins <= to && it.ends >= from)
+    /// Whether any shard was in a quarantine at some point in this time.
+    pub(super) fn has_quarantine(&self, from: Time, to: Time) -> bool {
+        self.seen.quarantines.iter().any(|it| it.begins <= to && it.ends >= from)
     }
 }

@@ -66,7 +66,7 @@ impl Outage {
 
 /// A time in which a rightful primary had a closed epoch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Grace {
+pub(super) struct Quarantine {
     pub(super) shard: usize,
     pub(super) begins: Time,
     pub(super) ends: Time,
@@ -159,7 +159,7 @@ pub(super) struct Stored {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) outages: Vec<Outage>,
-    pub(super) graces: Vec<Grace>,
+    pub(super) quarantines: Vec<Quarantine>,
     pub(super) heartbeats: Vec<Heartbeat>,
     /// When any rightful primary was up, and refused all writes.
     pub(super) refusals: Spans,

@@ -44,7 +44,7 @@ pub(super) fn is_undisturbed(facts: &Facts<'_>, number: usize, from: Time, to: T
     !facts.faults.touch(from, to)
         && facts.is_in_contact(facts.pages.tenures[number].process, from, to)
         && facts.are_servers_serving(from, to)
-        && !facts.has_grace_period(from, to)
+        && !facts.has_quarantine(from, to)
 }
 
 /// Only a pause of its whole process excuses that.

@@ -188,7 +188,7 @@ impl<'a> Look<'a> {
         }
         let seen = &mut self.state.seen;
         let since = seen
-            .graces
+            .quarantines
             .iter()
             .rfind(|it| it.shard == self.view.shard(server))
             .map_or(Time::MAX, |it| it.ends);

@@ -4,7 +4,6 @@ mod answers;
 mod assumption;
 mod claims;
 mod events;
-mod graces;
 mod guards;
 mod handshakes;
 mod holds;
@@ -15,6 +14,7 @@ mod old_primaries;
 mod progress;
 mod promises;
 mod promptness;
+mod quarantines;
 mod safety;
 mod slowness;
 mod terms;
@@ -96,14 +96,14 @@ const RULES: &[Rule] = &[
     ("a wait has ended before its deadline", slowness::ends_a_wait_early),
 ];
 
-/// A rule that a grace period can break: its name, and whether the one with a number broke it.
-type GraceRule = (&'static str, fn(&Facts<'_>, usize) -> bool);
+/// A rule that a quarantine can break: its name, and whether the one with a number broke it.
+type QuarantineRule = (&'static str, fn(&Facts<'_>, usize) -> bool);
 
-const GRACE_RULES: &[GraceRule] = &[
-    ("a grace period was too short", graces::is_too_short),
-    ("a grace period was too long", graces::is_too_long),
-    ("a grace period had no cause", graces::is_without_cause),
-    ("a process has sent heartbeats without a pause", graces::is_hammered),
+const QUARANTINE_RULES: &[QuarantineRule] = &[
+    ("a quarantine was too short", quarantines::is_too_short),
+    ("a quarantine was too long", quarantines::is_too_long),
+    ("a quarantine had no cause", quarantines::is_without_cause),
+    ("a process has sent heartbeats without a pause", quarantines::is_hammered),
 ];
 
 /// Adds to the findings of the run. Each rule gives one at most.
@@ -123,9 +123,9 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
         let each = (0..state.seen.stored.len()).filter_map(|it| Some((when(&facts, it)?, it)));
         each.min().map(|(at, number)| format!("{rule}: at {at:?}, {}", describe(&facts, number)))
     });
-    let graces = GRACE_RULES.iter().filter_map(|(rule, is_broken)| {
-        let number = (0..state.seen.graces.len()).find(|it| is_broken(&facts, *it))?;
-        Some(format!("{rule}: {:?}", state.seen.graces[number]))
+    let quarantines = QUARANTINE_RULES.iter().filter_map(|(rule, is_broken)| {
+        let number = (0..state.seen.quarantines.len()).find(|it| is_broken(&facts, *it))?;
+        Some(format!("{rule}: {:?}", state.seen.quarantines[number]))
     });
     let surprise = pages.surprises.iter().find(|it| !answers::is_excused(&facts, it));
     let surprise =
@@ -138,7 +138,7 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
             .into_iter()
             .chain(broken)
             .chain(surprise)
-            .chain(graces)
+            .chain(quarantines)
             .chain(handshakes)
             .chain(jobs::finding(&facts))
             .chain(failed)

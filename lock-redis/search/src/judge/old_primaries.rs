@@ -44,13 +44,18 @@ pub(super) fn is_released_again_too_late(facts: &Facts<'_>, number: usize) -> Op
     let Tenure { asked, end, .. } = facts.pages.tenures[number];
     let (_, released) = end?.answer?;
     let is_too_late = |mention: &&Mention| {
-        let Some(grace) = facts.seen.graces.iter().rfind(|it| it.begins <= mention.at) else {
+        let Some(quarantine) = facts.seen.quarantines.iter().rfind(|it| it.begins <= mention.at)
+        else {
             return false;
         };
         let mut its = facts.seen.heartbeats.iter().filter(|it| it.client == mention.client);
-        let came = its.find(|it| it.at >= grace.begins).filter(|it| it.server == mention.server);
-        let is_late = came.is_some_and(|it| it.at > grace.ends && it.at > released);
-        mention.is_release && grace.has_opened && is_late && asked > grace.begins + FIRST_SECOND
+        let came =
+            its.find(|it| it.at >= quarantine.begins).filter(|it| it.server == mention.server);
+        let is_late = came.is_some_and(|it| it.at > quarantine.ends && it.at > released);
+        mention.is_release
+            && quarantine.has_opened
+            && is_late
+            && asked > quarantine.begins + FIRST_SECOND
     };
     let at = facts.seen.stored[number].mentions.iter().find(is_too_late)?.at;
     (facts.site.setup == Setup::Address && facts.steps.is_empty()).then_some(at)

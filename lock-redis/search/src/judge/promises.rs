@@ -51,9 +51,11 @@ impl Facts<'_> {
 
     /// When the shard has first opened an epoch after this loss.
     fn end_of_recovery(&self, loss: &Outage) -> Time {
-        let mut graces = self.seen.graces.iter().filter(|grace| grace.shard == loss.shard);
-        let first = graces.find(|grace| grace.has_opened && grace.begins >= loss.back);
-        first.map_or(Time::MAX, |grace| grace.ends)
+        let mut quarantines =
+            self.seen.quarantines.iter().filter(|quarantine| quarantine.shard == loss.shard);
+        let first =
+            quarantines.find(|quarantine| quarantine.has_opened && quarantine.begins >= loss.back);
+        first.map_or(Time::MAX, |quarantine| quarantine.ends)
     }
 
     pub(super) fn is_promised(&self, number: usize, until: Time) -> bool {

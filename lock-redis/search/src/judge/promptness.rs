@@ -70,8 +70,8 @@ fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bo
 
 /// A call is sent again if its connection breaks, and there is time for that once.
 pub(super) fn fails_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, failed, met_grace, .. } = facts.pages.tenures[number];
-    failed.filter(|at| !met_grace && is_hardly_disturbed(facts, process, *at))
+    let Tenure { process, failed, met_quarantine, .. } = facts.pages.tenures[number];
+    failed.filter(|at| !met_quarantine && is_hardly_disturbed(facts, process, *at))
 }
 
 /// Whether the servers have been well for some time, and nothing worse than one reset has happened
@@ -88,5 +88,5 @@ fn is_hardly_disturbed(facts: &Facts<'_>, process: Process, at: Time) -> bool {
         && (has_only_resets || !facts.faults.touch(from, at))
         && facts.steps.is_empty()
         && facts.are_servers_serving(from, at)
-        && !facts.has_grace_period(from, at)
+        && !facts.has_quarantine(from, at)
 }

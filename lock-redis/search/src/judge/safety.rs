@@ -7,7 +7,7 @@ use leasehold::Loss;
 
 use super::{
     assumption::{Facts, TO_READ},
-    events::{Grace, Heartbeat, Kind, Outage},
+    events::{Heartbeat, Kind, Outage, Quarantine},
 };
 use crate::{
     book::{End, Process, Tenure, Time},
@@ -23,7 +23,7 @@ pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
     missing.filter(|at| facts.must_last(number, *at) && !facts.may_be_displaced(number, *at))
 }
 
-/// A grace period leaves a holder the time to repeat two calls.
+/// A quarantine leaves a holder the time to repeat two calls.
 pub(super) fn is_lost_to_a_refusal(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = *facts.seen.stored[number].missing.first()?;
     let tenth = Duration::from_millis(100);
@@ -152,7 +152,8 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
                 && grants.any(|it| (loss.down..=at).contains(&it.at))
         });
         // In an open epoch, that is left to the first process that comes.
-        let opened = facts.seen.graces.iter().rfind(|it| it.ends <= at).map_or(at, |it| it.ends);
+        let opened =
+            facts.seen.quarantines.iter().rfind(|it| it.ends <= at).map_or(at, |it| it.ends);
         let mut late = facts.seen.heartbeats.iter().filter(|it| (opened..at).contains(&it.at));
         late.all(|it| facts.stays_in_contact(it, at))
             && facts.site.setup == Setup::One
@@ -204,7 +205,7 @@ pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Optio
     let grant = facts.seen.stored[number].grants.first().filter(|it| it.replaced_for.is_none())?;
     let outage =
         facts.seen.outages.iter().rfind(|it| it.shard == grant.shard && it.back < grant.at)?;
-    let has_opened = |it: &Grace| {
+    let has_opened = |it: &Quarantine| {
         it.shard == grant.shard && it.has_opened && (outage.back..=grant.at).contains(&it.ends)
     };
     // A slot brings its floor along, and the registry if that had left with it before a flush.
@@ -213,7 +214,7 @@ pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Optio
             || facts.seen.registry_returns.iter().any(|at| (outage.back..=grant.at).contains(at)));
     (!came_with_a_slot
         && !serves_again_at_once(facts, outage)
-        && !facts.seen.graces.iter().any(has_opened))
+        && !facts.seen.quarantines.iter().any(has_opened))
     .then_some(grant.at)
 }
 

@@ -52,16 +52,16 @@ pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Tim
     closed.find(|(at, _)| held.contains(at)).map(|(at, _)| *at)
 }
 
-/// This one holds under all faults. Only a grace period that is going to outlast it ends a wait.
+/// This one holds under all faults. Only a quarantine that is going to outlast it ends a wait.
 pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, met_grace, .. } = facts.pages.tenures[number];
+    let Tenure { terms, asked, met_quarantine, .. } = facts.pages.tenures[number];
     // The clock of a client may be fast.
     let at = refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100)?;
     let deadline = asked + terms.wait;
-    let may_outlast = facts.has_grace_period(asked + terms.wait * 9 / 10, deadline)
+    let may_outlast = facts.has_quarantine(asked + terms.wait * 9 / 10, deadline)
         || !facts.keeps_data(asked, deadline)
         || !facts.steps.is_empty();
-    let is_hopeless = met_grace && may_outlast;
+    let is_hopeless = met_quarantine && may_outlast;
     // A lease can be revoked before its caller has it.
     (!is_hopeless && !facts.may_be_revoked(number, at)).then_some(at)
 }

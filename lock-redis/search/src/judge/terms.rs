@@ -21,14 +21,14 @@ const ALLOWANCE: Duration = Duration::from_secs(7);
 /// The shortest ttl whose renewal outlasts two silent connections in a row.
 const ROBUST_TTL: Duration = Duration::from_secs(5);
 
-/// Whether no fault and no grace period was going on in this time, or shortly before.
+/// Whether no fault and no quarantine was going on in this time, or shortly before.
 pub(super) fn is_calm(facts: &Facts<'_>, from: Time, to: Time) -> bool {
     let before = from.saturating_sub(TO_RECOVER);
     facts.steps.is_empty()
         && !facts.faults.touch(before, to)
         && facts.seen.troubles.iter().all(|it| !it.touch(from, to))
         && facts.are_servers_serving(before, to)
-        && !facts.has_grace_period(from.saturating_sub(LAST_CALLS), to)
+        && !facts.has_quarantine(from.saturating_sub(LAST_CALLS), to)
 }
 
 /// The other tenures on the key of the one with this number, each with the time of its grant.

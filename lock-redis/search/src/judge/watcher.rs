@@ -14,7 +14,7 @@ use leasehold_testkit::__internal::{Bytes, Event, Observer, Reply, View};
 
 use super::{
     assumption::MARGIN,
-    events::{Grace, Heartbeat, Kind, Outage, Seen, Spans, Stored},
+    events::{Heartbeat, Kind, Outage, Quarantine, Seen, Spans, Stored},
 };
 use crate::{
     book::{Book, Pages, Time},
@@ -162,15 +162,17 @@ impl Look<'_> {
             self.pages.last_storm.set(Some(self.now));
             let (back, serves) = (self.now, Time::MAX);
             self.state.seen.outages.push(Outage { shard, down, back, serves, kept_until, kind });
-            self.grace_of(shard).into_iter().for_each(|grace| grace.ends = down.max(grace.begins));
+            self.quarantine_of(shard)
+                .into_iter()
+                .for_each(|quarantine| quarantine.ends = down.max(quarantine.begins));
         } else {
             self.state.seen.other_starts.push(self.now);
         }
     }
 
-    /// The grace period that is going on in a shard.
-    fn grace_of(&mut self, shard: usize) -> Option<&mut Grace> {
-        self.state.seen.graces.iter_mut().rfind(|it| it.shard == shard && it.ends == Time::MAX)
+    /// The quarantine that is going on in a shard.
+    fn quarantine_of(&mut self, shard: usize) -> Option<&mut Quarantine> {
+        self.state.seen.quarantines.iter_mut().rfind(|it| it.shard == shard && it.ends == Time::MAX)
     }
 
     fn note_heartbeat(&mut self, server: usize, client: u32) {
@@ -183,11 +185,12 @@ impl Look<'_> {
         let is_registered = self.registers(server, (client, life), 0);
         let heartbeat = Heartbeat { at: now, client, server, shard, has_replicas, is_registered };
         self.state.seen.heartbeats.push(heartbeat);
-        match self.grace_of(shard) {
-            Some(grace) if is_open => (grace.ends, grace.has_opened) = (now, true),
+        match self.quarantine_of(shard) {
+            Some(quarantine) if is_open => (quarantine.ends, quarantine.has_opened) = (now, true),
             None if !is_open => {
-                let grace = Grace { shard, begins: now, ends: Time::MAX, has_opened: false };
-                self.state.seen.graces.push(grace);
+                let quarantine =
+                    Quarantine { shard, begins: now, ends: Time::MAX, has_opened: false };
+                self.state.seen.quarantines.push(quarantine);
             }
             _ => {}
         }

@@ -83,8 +83,9 @@ impl Entry<'_> {
         self.end(How::Refused);
         let tenure = &mut self.program.book.open().tenures[self.request];
         // The second is the error if the request then can't take its id back.
-        tenure.met_grace = error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
-            || error.to_string().starts_with("the wait is over");
+        tenure.met_quarantine =
+            error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
+                || error.to_string().starts_with("the wait is over");
         tenure.denies_effect = error.effect() == Effect::None;
         tenure.failed = (error.kind() == ErrorKind::Unavailable).then(|| self.program.now());
     }

@@ -43,7 +43,7 @@ pub(crate) struct KnownEpoch {
 pub(crate) enum Phase {
     /// The server may not know all leases of this process. No lease is asked for or extended.
     Reclaiming,
-    /// It knows them, and no longer awaits this process.
+    /// The server knows all leases of this process, and no longer awaits it.
     Settled,
     /// The latest releases were reclaimed too.
     Complete,

@@ -14,7 +14,7 @@ use tokio::task::block_in_place;
 use super::*;
 use crate::support::{cluster::Cluster, resp::Reply, sentinels};
 
-/// The shortest grace period, and a second.
+/// The shortest quarantine, and a second.
 const PAUSE: Duration = Duration::from_secs(3);
 
 /// Does `work` beside a quiet holder, an idle process and a busy one, which use these two keys.

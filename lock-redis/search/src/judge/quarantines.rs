@@ -1,10 +1,10 @@
-//! The rules for grace periods. Each says whether the one with a number broke it.
+//! The rules for quarantines. Each says whether the one with a number broke it.
 
 use std::time::Duration;
 
 use super::{
     assumption::{Facts, MARGIN, TO_READ},
-    events::{Grace, Heartbeat, Kind, Outage},
+    events::{Heartbeat, Kind, Outage, Quarantine},
 };
 use crate::{
     book::{Process, Time},
@@ -14,21 +14,27 @@ use crate::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-/// What the calls that end a grace period may take, beside a round trip for each absent process.
+/// What the calls that end a quarantine may take, beside a round trip for each absent process.
 const TO_OPEN: Duration = Duration::from_secs(2);
 /// How long a process may take to copy the pieces of the manifests that a heartbeat has named.
 const TO_COPY: Duration = Duration::from_millis(200);
 /// No process has a reason for so many heartbeats within a quarter of a second.
 const TOO_MANY: usize = 30;
 
-/// The outage that a grace period follows.
-fn cause<'a>(facts: &'a Facts<'_>, grace: &Grace) -> Option<&'a Outage> {
-    facts.seen.outages.iter().rfind(|it| it.shard == grace.shard && it.back <= grace.begins)
+/// The outage that a quarantine follows.
+fn cause<'a>(facts: &'a Facts<'_>, quarantine: &Quarantine) -> Option<&'a Outage> {
+    facts
+        .seen
+        .outages
+        .iter()
+        .rfind(|it| it.shard == quarantine.shard && it.back <= quarantine.begins)
 }
 
-/// The grace period of the same shard before the one with this number.
-fn before<'a>(facts: &'a Facts<'_>, number: usize) -> Option<&'a Grace> {
-    facts.seen.graces[..number].iter().rfind(|it| it.shard == facts.seen.graces[number].shard)
+/// The quarantine of the same shard before the one with this number.
+fn before<'a>(facts: &'a Facts<'_>, number: usize) -> Option<&'a Quarantine> {
+    facts.seen.quarantines[..number]
+        .iter()
+        .rfind(|it| it.shard == facts.seen.quarantines[number].shard)
 }
 
 /// Whether the servers' clock can be believed, and each registry has stayed where it was.
@@ -38,59 +44,62 @@ fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
 
 /// Processes that the server does not know get the time to come back.
 pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
-    let grace = &facts.seen.graces[number];
-    // A holder leaves an old primary within the shortest grace period once that is a replica.
-    // It has also left when an earlier grace period of the successor is over.
-    let opened = facts.seen.graces[..number].iter().rfind(|it| it.has_opened).map(|it| it.ends);
+    let quarantine = &facts.seen.quarantines[number];
+    // A holder leaves an old primary within the shortest quarantine once that is a replica.
+    // It has also left when an earlier quarantine of the successor is over.
+    let opened =
+        facts.seen.quarantines[..number].iter().rfind(|it| it.has_opened).map(|it| it.ends);
     let may_have_a_holder = |it: &Outage| match it.kind {
         Kind::Failover { demoted, .. } => {
-            (opened.unwrap_or_default()..=grace.begins).contains(&it.back)
-                && grace.ends.saturating_sub(demoted) < SECOND * 2
+            (opened.unwrap_or_default()..=quarantine.begins).contains(&it.back)
+                && quarantine.ends.saturating_sub(demoted) < SECOND * 2
         }
         Kind::Restart | Kind::Flush => false,
     };
     let needs_a_beat = (facts.site.setup == Setup::Sentinels
         && facts.seen.outages.iter().any(may_have_a_holder))
-        || cause(facts, grace)
+        || cause(facts, quarantine)
             .is_some_and(|it| it.kind == Kind::Flush && is_noticed(facts, number, it.down));
     let least = match needs_a_beat {
         _ if facts.site.full_quarantine => SHORT_TTLS + MARGIN,
         true => SECOND * 4,
         false => SECOND * 2,
     };
-    grace.has_opened
-        && grace.ends + Duration::from_millis(1) < grace.begins + least
-        && is_measurable(facts, grace.ends)
+    quarantine.has_opened
+        && quarantine.ends + Duration::from_millis(1) < quarantine.begins + least
+        && is_measurable(facts, quarantine.ends)
 }
 
-/// Whether a process that knew the server as open before a flush has come in this grace period.
+/// Whether a process that knew the server as open before a flush has come in this quarantine.
 fn is_noticed(facts: &Facts<'_>, number: usize, flushed: Time) -> bool {
-    let (grace, from) = (&facts.seen.graces[number], flushed.saturating_sub(TO_READ));
+    let (quarantine, from) = (&facts.seen.quarantines[number], flushed.saturating_sub(TO_READ));
     let has_known = |heartbeat: &Heartbeat| {
         let mut its =
             facts.pages.processes.iter().filter(|it| it.0.0 == heartbeat.client && it.1 <= from);
         its.any(|(process, ..)| facts.is_in_contact(*process, from, heartbeat.at))
     };
-    let mut heartbeats = facts.seen.heartbeats.iter().filter(|it| it.shard == grace.shard);
+    let mut heartbeats = facts.seen.heartbeats.iter().filter(|it| it.shard == quarantine.shard);
     before(facts, number).is_some_and(|it| it.has_opened && it.ends <= from)
         && facts.are_servers_settled(from, flushed.saturating_sub(Duration::from_nanos(1)))
-        && heartbeats.any(|it| (grace.begins..=grace.ends).contains(&it.at) && has_known(it))
+        && heartbeats
+            .any(|it| (quarantine.begins..=quarantine.ends).contains(&it.at) && has_known(it))
 }
 
 /// Only behind one address can a process doubt that an open epoch is the latest.
 pub(super) fn is_without_cause(facts: &Facts<'_>, number: usize) -> bool {
-    let grace = &facts.seen.graces[number];
+    let quarantine = &facts.seen.quarantines[number];
     let is_again = before(facts, number).is_some_and(|before| {
-        before.has_opened && cause(facts, grace).is_none_or(|it| it.back < before.ends)
+        before.has_opened && cause(facts, quarantine).is_none_or(|it| it.back < before.ends)
     });
-    is_again && facts.site.setup != Setup::Address && is_measurable(facts, grace.begins)
+    is_again && facts.site.setup != Setup::Address && is_measurable(facts, quarantine.begins)
 }
 
 /// A server that has just started has little time, so nobody asks it again and again.
 pub(super) fn is_hammered(facts: &Facts<'_>, number: usize) -> bool {
-    let grace = &facts.seen.graces[number];
-    let is_in_it =
-        |it: &&Heartbeat| it.shard == grace.shard && (grace.begins..grace.ends).contains(&it.at);
+    let quarantine = &facts.seen.quarantines[number];
+    let is_in_it = |it: &&Heartbeat| {
+        it.shard == quarantine.shard && (quarantine.begins..quarantine.ends).contains(&it.at)
+    };
     let mut times: Vec<_> =
         facts.seen.heartbeats.iter().filter(is_in_it).map(|it| (it.client, it.at)).collect();
     times.sort_unstable();
@@ -104,8 +113,8 @@ pub(super) fn is_hammered(facts: &Facts<'_>, number: usize) -> bool {
 /// rest.
 pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     let Facts { site, seen, pages, .. } = facts;
-    let grace = &seen.graces[number];
-    let Some((outage, before)) = cause(facts, grace).zip(before(facts, number)) else {
+    let quarantine = &seen.quarantines[number];
+    let Some((outage, before)) = cause(facts, quarantine).zip(before(facts, number)) else {
         return false;
     };
     let read_from = outage.down.saturating_sub(TO_READ);
@@ -116,9 +125,10 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         })
     };
     let outlasts = |seconds: u32| {
-        let until = grace.begins + SECOND * seconds + TO_OPEN + site.latency * 2 * site.clients;
-        (grace.ends > until
-            && !seen.refusals.touch(grace.begins, until)
+        let until =
+            quarantine.begins + SECOND * seconds + TO_OPEN + site.latency * 2 * site.clients;
+        (quarantine.ends > until
+            && !seen.refusals.touch(quarantine.begins, until)
             && is_measurable(facts, until))
         .then_some(until)
     };
@@ -136,14 +146,14 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     let mut readers =
         seen.heartbeats.iter().filter(|it| (read_from..=outage.down).contains(&it.at));
     let misses_a_reader = site.theme == Theme::Fleet
-        && readers.any(|it| seen.troubles[it.client as usize].touch(outage.down, grace.ends));
+        && readers.any(|it| seen.troubles[it.client as usize].touch(outage.down, quarantine.ends));
     let has_registry = !outage.has_lost_data() || !(was_copying || misses_a_reader);
     // Beside replicas, the manifest of a process without a locker names no lease.
     let names_leases =
         site.setup == Setup::One || pages.processes.iter().all(|it| pages.has_locker(it.0));
     // A process that leaves half way through has a manifest whose last pieces nobody gets.
     let has_left = |it: &Heartbeat, until: Time| {
-        (grace.begins..until).contains(&it.at) && !facts.stays_in_contact(it, it.at + SECOND)
+        (quarantine.begins..until).contains(&it.at) && !facts.stays_in_contact(it, it.at + SECOND)
     };
     let knows_all = |until| {
         has_registry && names_leases && !seen.heartbeats.iter().any(|it| has_left(it, until))
