@@ -152,7 +152,7 @@ impl Startup {
             }
 
             let queue = self.connected.get_or_init(|| Queue::new(core));
-            if self.process.is_watched() {
+            if self.process.has_locker() {
                 queue.listen_for_revocations();
             }
             Ok(Arc::clone(queue))

@@ -42,7 +42,7 @@ pub(crate) struct Process {
     /// Wakes the timers when a lease has changed.
     changed: watch::Sender<()>,
     simulator: Option<Arc<dyn Machine>>,
-    /// What [`is_watched`](Self::is_watched) says, for each operation to read without the mutex.
+    /// Whether a locker has ever listened. Each wait reads this, so it is outside of the mutex.
     has_locker: AtomicBool,
 }
 
@@ -53,7 +53,6 @@ pub(super) struct ProcessState {
     servers: Vec<ServerSlot>,
     /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
     pub(super) awaits_change: bool,
-    has_listener: bool,
     /// Whether it has voted in a quorum, which passes on no notifications.
     pub(super) has_voted: bool,
     /// Revoked leases whose holders were notified before the message arrived.
@@ -86,11 +85,6 @@ impl ProcessState {
         let epoch = Arc::new(Epoch::new(server.epoch.number, &server.epoch.id));
         self.servers.push(ServerSlot { number, server, epoch });
         number
-    }
-
-    /// Whether a holder learns of it when its lease is given up as unconfirmed.
-    pub(super) const fn notifies_holders(&self) -> bool {
-        self.has_listener && !self.has_voted
     }
 
     fn announced(&mut self) -> &mut HashSet<LeaseId> {
@@ -158,7 +152,6 @@ impl Process {
     /// Notifies `listener` of lost leases from now on.
     pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
         self.revocations.add(listener);
-        self.with(|state| state.has_listener = true);
         self.has_locker.store(true, Ordering::Relaxed);
     }
 
@@ -166,9 +159,9 @@ impl Process {
         self.has_locker.load(Ordering::Relaxed)
     }
 
-    /// Whether it has ever had a listener.
-    pub(crate) fn is_watched(&self) -> bool {
-        self.with(|state| state.has_listener)
+    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    pub(super) fn notifies_holders(&self, state: &ProcessState) -> bool {
+        self.has_locker() && !state.has_voted
     }
 
     /// Adds a waiter for a lease with this ttl. Until the returned value is dropped, this process

@@ -182,7 +182,10 @@ impl Registration {
         let (alarm, notifies_holders) = self.process.with(|state: &mut ProcessState| {
             state.awaits_change = true;
             let (known, leases) = state.at(self.number);
-            (timers::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
+            (
+                timers::ring(timer, &mut known.server, leases, self.now()),
+                self.process.notifies_holders(state),
+            )
         });
 
         if notifies_holders && !alarm.unconfirmed.is_empty() {
