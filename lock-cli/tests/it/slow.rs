@@ -114,7 +114,11 @@ fn a_try_does_not_wait_its_whole_time_for_a_silent_server() {
     let relay = Relay::to_port(place.server.listen());
     let url = before_the_try(relay.port(), move || relay.partition()).unwrap();
 
-    let ended = place.run(&["--url", &url, "run", "-n", "report", "true"]);
+    // The error names the timeout that has ended the try, so the backend must be quicker than this.
+    let host = place.start_with(&["--url", &url, "run", "-n", "report", "true"], |command| {
+        command.env("LEASEHOLD_OP_TIMEOUT", "1300ms");
+    });
+    let ended = host.ended();
     assert!(ended.status == 69 && ended.err.contains("response_timeout"), "{ended:?}");
 }
 

@@ -4,7 +4,7 @@ use std::{fmt, io, pin::pin, sync::Arc};
 
 use futures::future::{BoxFuture, join_all, try_join_all};
 use leasehold::{
-    __internal::{PROBE_DELAY, Patience, Timeout},
+    __internal::{Patience, Timeout},
     Result, Runtime, Timestamp,
 };
 use redis::{
@@ -103,17 +103,6 @@ impl Commands {
             patience.overdue().await;
             real_time.sleep(gives_up.since(runtime.now())).await;
             patience.overdue().await;
-        })
-    }
-
-    /// Gives a probe and its witness the time to find a stall, and waits while they report one.
-    pub(crate) fn outwait_stall(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let Inner { patience, runtime, .. } = &*self.0;
-            runtime.sleep(PROBE_DELAY * 3).await;
-            while patience.is_stalled(runtime.now()) {
-                runtime.sleep(PROBE_DELAY).await;
-            }
         })
     }
 

@@ -119,7 +119,7 @@ impl Tries {
             return pending().await;
         }
         if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {
-            link.commands().outwait_stall().await;
+            node.connector.outwait_stall(link).await;
         }
 
         link.overdue(self.until.max(self.written + node.connector.response_timeout())).await

@@ -200,6 +200,13 @@ impl Patience {
         state.latency = Duration::ZERO;
     }
 
+    /// How long the quickest answer has taken, or before the first one a step of connecting.
+    #[must_use]
+    pub fn round_trip(&self) -> Duration {
+        let state = self.state();
+        state.round_trip.unwrap_or(state.latency)
+    }
+
     /// Whether an answer has lately come after its time.
     #[must_use]
     pub fn is_slow(&self, now: Timestamp) -> bool {

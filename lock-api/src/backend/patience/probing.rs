@@ -157,6 +157,7 @@ impl Patience {
         // On a connection that was slow before, a late answer to a knock is no sign of a stall.
         let was_prompt = self.is_suspicious(CATCHING_UP / 2);
         let until = clock.now() + if was_prompt { CATCHING_UP } else { Duration::ZERO };
+        let round_trip = self.round_trip();
 
         let mut state = self.state.lock();
         let is_silent = state.answers == answers;
@@ -164,7 +165,6 @@ impl Patience {
             state.diagnosis = Diagnosis::PassedOver { until };
         }
 
-        let round_trip = state.round_trip.unwrap_or(state.latency);
         is_silent && reaction <= PROMPT_REACTION + round_trip * 2
     }
 
