@@ -133,14 +133,17 @@ impl Error {
         self.held().and_then(|held| held.retry_after)
     }
 
+    /// Whether the same call may succeed later. A login that has worked before may be refused only
+    /// while its password is being changed.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is_retryable() || self.0.is_refused_relogin
+    }
+
     /// Whether a later request under a new id may succeed. A server that has lost its data grants
-    /// greater tokens again as soon as its clock has caught up, and a login that has worked
-    /// before may be refused only while its password is being changed.
+    /// greater tokens again as soon as its clock has caught up.
     pub(crate) fn may_pass(&self) -> bool {
         use ErrorKind::{FenceRegressed, IdReused, LeaseLost};
-        self.is_retryable()
-            || self.0.is_refused_relogin
-            || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
+        self.is_transient() || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
     }
 }
 

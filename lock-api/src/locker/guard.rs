@@ -79,7 +79,8 @@ impl<B: ?Sized> Guard<B> {
     ///
     /// # Errors
     /// The backend failed. If the effect is unknown, the lease may still be held. If the error
-    /// [`is_retryable`](Error::is_retryable), the release is tried again in the background.
+    /// [`is_retryable`](Error::is_retryable), or the server has refused a login that it accepted
+    /// before, the release is tried again in the background.
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
@@ -211,7 +212,7 @@ impl Guard {
         let released =
             release_all(core.backend(), core.runtime(), keys, id, timeout, extra_time, missed)
                 .await;
-        guard.needs_release = released.as_ref().is_err_and(Error::is_retryable);
+        guard.needs_release = released.as_ref().is_err_and(Error::is_transient);
 
         let key = guard.key();
         if released.is_err() && !guard.needs_release {

@@ -6,7 +6,8 @@ use std::{
 };
 
 use leasehold::{
-    __internal::for_replays, Effect, ErrorKind, Locker, Loss, Release, Runtime, Timestamp,
+    __internal::{for_replays, with_refused_relogin},
+    Effect, Error, ErrorKind, Locker, Loss, Release, Runtime, Timestamp,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -255,6 +256,29 @@ async fn a_shutdown_waits_for_a_release_that_failed_in_its_guard() {
     clock.advance(secs(5)).await;
     assert!(shutdown.await.unwrap().is_clean());
     assert!(!locker.is_locked("k").await.unwrap());
+}
+
+#[tokio::test]
+async fn a_release_is_repeated_after_a_refused_login() {
+    let (server, clock) = MemoryBackend::manual(1);
+    let locker = Locker::new(server.clone());
+    let refusal = || {
+        with_refused_relogin(Error::new(ErrorKind::Denied, Effect::None, "wrong password"), true)
+    };
+
+    for is_awaited in [true, false] {
+        let guard = locker.lock("k").await.unwrap();
+        server.fail_next(refusal());
+        if is_awaited {
+            drop(guard.release().await.unwrap_err())
+        } else {
+            drop(guard)
+        }
+
+        clock.advance(secs(2)).await;
+        assert!(!locker.is_locked("k").await.unwrap());
+    }
+    assert!(locker.shutdown(secs(5)).await.is_clean());
 }
 
 #[tokio::test]

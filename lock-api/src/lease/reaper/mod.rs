@@ -243,7 +243,7 @@ async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
     }
 
     match released {
-        Some(Err(error)) if error.is_retryable() && runtime.now() < *until => {
+        Some(Err(error)) if error.is_transient() && runtime.now() < *until => {
             sending.retry(runtime.now());
         }
         Some(Ok(answer)) => sending.done(Some(answer), runtime),
@@ -292,7 +292,7 @@ async fn release_each(
 
     // The error decides whether the release is repeated, so one that may pass goes first.
     let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
-    if let Some(error) = errors.min_by_key(|error| !error.is_retryable()) {
+    if let Some(error) = errors.min_by_key(|error| !error.is_transient()) {
         return Err(error.clone());
     }
 

@@ -97,7 +97,7 @@ async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>, began: Timestamp) ->
     let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));
     let releases = open.map(|vote| async {
         let answer = node.release(vote).await;
-        if answer.as_ref().is_err_and(Error::is_retryable) && vote.may_be_at(number) {
+        if answer.as_ref().is_err_and(Error::is_transient) && vote.may_be_at(number) {
             node.release_later(Arc::clone(vote));
         }
         answer
