@@ -85,18 +85,21 @@ pub(super) async fn a_shutdown_ends_requests_of_every_kind_that_nobody_polls(cli
     let holder = other.lock("k").await.unwrap();
     let scope = locker.reentrant();
     let election = locker.election("k");
+    let job = locker.job("k", TTL);
     let mut requests = FuturesUnordered::from_iter([
         erased(locker.lock("k").wait_forever()),
         erased(locker.read("k").wait_forever().with(async |_| ())),
         erased(locker.lock_all(["j", "k"]).wait_forever()),
+        erased(locker.semaphore("k", 2).permits(1).wait_forever()),
+        erased(job.once("1", async |_| Ok::<_, String>(()))),
         erased(election.run(|_| async {})),
         erased(scope.lock("k").wait_forever()),
         // These two wait outside of the queue.
         erased(scope.lock("k").wait_forever()),
         erased(locker.lock("k").wait_forever().backoff(Backoff::default())),
     ]);
-    select(requests.next(), until(&other, "k", |state| state.waiters.len() == 5).boxed()).await;
-    assert_eq!(requests.len(), 7);
+    select(requests.next(), until(&other, "k", |state| state.waiters.len() == 7).boxed()).await;
+    assert_eq!(requests.len(), 9);
 
     let report = soon(&other, "the shutdown ends", locker.shutdown(TTL)).await;
     assert!(report.is_clean(), "{report:?}");
