@@ -7,13 +7,16 @@ use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
 use crate::simulation::bodies::{plan, work};
 
 /// A line for each word. All of them fit a setup with Sentinels, except the last.
-pub(crate) const LINES: [&str; 25] = [
+pub(crate) const LINES: [&str; 28] = [
     "stop server at 2s",
     "stop server 1 silently for 2s keeping nothing at 2s",
     "stop replica 2 for 1 ttl keeping all but 100ms after grant 2",
     "freeze sentinel 3 for 1s",
     "starve server by 20ms for 1s before write",
     "throttle server for 3s at 2s",
+    "hold writes of server for 3s at 2s",
+    "refuse logins of server for 1s at 2s",
+    "refuse script 2 of client 1 at 2s",
     "flush server while sending write 1 of client 1",
     "flush scripts of server at release 2",
     "promote replica of server for 1s at 2s",

@@ -20,6 +20,11 @@ pub(crate) enum RedisFault {
     Starve(Place, Span),
     /// Each command is refused, in the words of a provider.
     Throttle(Place),
+    /// Commands that may write wait, as after `CLIENT PAUSE WRITE`.
+    HoldWrites(Place),
+    RefuseLogins(Place),
+    /// Of the next scripts of these clients, the one with this number is refused.
+    RefuseScript(u32, Who),
     Flush(Place),
     FlushScripts(Place),
     /// A replica takes over from a primary that still runs.
@@ -89,13 +94,18 @@ impl RedisFault {
             | Self::Freeze(place)
             | Self::Starve(place, _)
             | Self::Throttle(place)
+            | Self::HoldWrites(place)
+            | Self::RefuseLogins(place)
             | Self::Flush(place)
             | Self::FlushScripts(place)
             | Self::Promote(place)
             | Self::Move { to: place, .. } => vec![vec![place]],
             Self::Isolate(ref places) => vec![places.clone()],
             Self::Cut { ref from, ref to, .. } => vec![from.clone(), to.clone()],
-            Self::Slow(who, _) | Self::Mute(who) | Self::Reset { who, .. } => {
+            Self::Slow(who, _)
+            | Self::RefuseScript(_, who)
+            | Self::Mute(who)
+            | Self::Reset { who, .. } => {
                 vec![vec![Place::Clients(who)]]
             }
             Self::FailOver { .. } | Self::Message(..) => Vec::new(),
@@ -113,6 +123,22 @@ impl RedisFault {
             "freeze" => Self::Freeze(server(words)?),
             "starve" => Self::Starve(server(words)?, words.after("by")?),
             "throttle" => Self::Throttle(server(words)?),
+            "hold" => {
+                words.word("writes")?;
+                words.word("of")?;
+                Self::HoldWrites(server(words)?)
+            }
+            "refuse" if words.take("script") => {
+                let number = words.number("a number", 1, 999)?;
+                words.word("of")?;
+                let who = words.who(&[Part::Clients])?;
+                return Ok(Some((Self::RefuseScript(number, who), Span::ZERO)));
+            }
+            "refuse" => {
+                words.word("logins")?;
+                words.word("of")?;
+                Self::RefuseLogins(server(words)?)
+            }
             "flush" if words.take("scripts") => {
                 words.word("of")?;
                 return Ok(Some((Self::FlushScripts(server(words)?), Span::ZERO)));

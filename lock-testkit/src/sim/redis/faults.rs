@@ -17,6 +17,8 @@ pub(super) enum Undo {
     Thaw(Host),
     Feed(Host, Duration),
     Unthrottle(Host),
+    ResumeWrites(Host),
+    AcceptLogins(Host),
     /// An old primary behind one address stops serving.
     Demote(usize),
     /// A replica takes over from this server, which then starts again.
@@ -65,6 +67,10 @@ impl Site {
                 who(*clients).into_iter().for_each(|it| self.reset_client(it, *subscriptions));
             }
             RedisFault::Mute(clients) => who(*clients).into_iter().for_each(|it| self.mute(it)),
+            RedisFault::RefuseScript(number, clients) => {
+                self.refused_scripts
+                    .extend(who(*clients).into_iter().map(|client| (client, *number)));
+            }
             RedisFault::Message(leg, change) => {
                 holder.into_iter().for_each(|client| self.disturb(client, *leg, *change, ttl));
             }
@@ -110,6 +116,16 @@ impl Site {
                 self.unit_mut(host).throttles += 1;
                 return Some(Undo::Unthrottle(host));
             }
+            RedisFault::HoldWrites(place) => {
+                let host = up(place)?;
+                self.unit_mut(host).write_pauses += 1;
+                return Some(Undo::ResumeWrites(host));
+            }
+            RedisFault::RefuseLogins(place) => {
+                let host = up(place)?;
+                self.unit_mut(host).login_refusals += 1;
+                return Some(Undo::AcceptLogins(host));
+            }
             RedisFault::Flush(place) => {
                 let index = server(place).filter(|it| self.servers[*it].follows.is_none())?;
                 let server = &mut self.servers[index];
@@ -153,6 +169,8 @@ impl Site {
             Some(Undo::Thaw(host)) => self.thaw(host),
             Some(Undo::Feed(host, cost)) => self.unit_mut(host).cost -= cost,
             Some(Undo::Unthrottle(host)) => self.unit_mut(host).throttles -= 1,
+            Some(Undo::ResumeWrites(host)) => self.resume_writes(host),
+            Some(Undo::AcceptLogins(host)) => self.unit_mut(host).login_refusals -= 1,
             Some(Undo::Demote(old)) => self.demote(old),
             Some(Undo::Replace(old)) => {
                 let shard = self.servers[old].shard;
@@ -266,6 +284,13 @@ impl Site {
             Host::Client(_) => {}
         }
         self.serve(host);
+    }
+
+    fn resume_writes(&mut self, host: Host) {
+        self.unit_mut(host).write_pauses -= 1;
+        for id in self.connections_where(|_, open| open.host == host && open.is_open_at_server) {
+            self.wake(host, id);
+        }
     }
 
     /// Stops a primary, and takes its last writes from all of its shard.

@@ -18,6 +18,7 @@ impl SimRedis {
             RedisFault::Flush(Place::Replica(_)) => Some("a replica can't be flushed".to_owned()),
             RedisFault::Flush(Place::Sentinel(_))
             | RedisFault::FlushScripts(Place::Sentinel(_))
+            | RedisFault::HoldWrites(Place::Sentinel(_))
             | RedisFault::Promote(Place::Sentinel(_))
             | RedisFault::Move { to: Place::Sentinel(_), .. } => {
                 Some("a Sentinel has no data and no replica".to_owned())

@@ -12,6 +12,9 @@ use super::{
     tcp::{Direction, Purpose},
 };
 
+const OVER_QUOTA: &str = "ERR max requests limit exceeded";
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
 impl Site {
     /// Called when something has arrived on a connection of this host.
     pub(super) fn wake(&mut self, host: Host, id: ConnectionId) {
@@ -35,7 +38,7 @@ impl Site {
             } else if busy_until > now {
                 return self.schedule(busy_until, Due::Turn(host));
             }
-            let Some((client, mut words)) = self.next_command(id) else {
+            let Some((client, mut words)) = self.next_command(host, id) else {
                 self.unit_mut(host).readable.pop_front();
                 continue;
             };
@@ -48,11 +51,11 @@ impl Site {
             let handshake = (*words[0] == *b"HELLO").then_some(self.setup.tuning.handshake);
             let unit = self.unit_mut(host);
             unit.busy_until = now + unit.cost + handshake.unwrap_or_default();
-            let reply = match host {
-                _ if unit.throttles > 0 => Reply::Error("ERR max requests limit exceeded".into()),
-                Host::Server(server) => self.run(server, id, client, &mut words),
-                Host::Sentinel(sentinel) => self.ask_sentinel(sentinel, &words),
-                Host::Client(_) => Reply::Nil,
+            let reply = match (self.refuse(host, client, &words[0]), host) {
+                (Some(refusal), _) => Reply::Error(refusal.into()),
+                (None, Host::Server(server)) => self.run(server, id, client, &mut words),
+                (None, Host::Sentinel(sentinel)) => self.ask_sentinel(sentinel, &words),
+                (None, Host::Client(_)) => Reply::Nil,
             };
             self.reply(id, &reply);
             if words[0].starts_with(b"EVAL") && self.lose_reply.remove(&client) {
@@ -61,10 +64,38 @@ impl Site {
         }
     }
 
-    /// Takes the next command of a connection. If its end comes next, this closes it.
-    fn next_command(&mut self, id: ConnectionId) -> Option<(u32, Vec<Bytes>)> {
+    /// Returns the error if a fault refuses this command.
+    fn refuse(&mut self, host: Host, client: u32, command: &[u8]) -> Option<&'static str> {
+        let unit = self.unit(host);
+        if unit.throttles > 0 {
+            return Some(OVER_QUOTA);
+        }
+        if unit.login_refusals > 0 && command == b"HELLO" {
+            return Some(WRONG_PASSWORD);
+        }
+
+        let number =
+            self.refused_scripts.get_mut(&client).filter(|_| command.starts_with(b"EVAL"))?;
+        *number -= 1;
+        if *number > 0 {
+            return None;
+        }
+        self.refused_scripts.remove(&client);
+        self.report(&Event::Refused { client });
+        Some(OVER_QUOTA)
+    }
+
+    /// Takes the next command of a connection, unless that is held back. If the connection's end
+    /// comes next, this closes it.
+    fn next_command(&mut self, host: Host, id: ConnectionId) -> Option<(u32, Vec<Bytes>)> {
+        let holds_writes = self.unit(host).write_pauses > 0;
+        let may_write =
+            |command: &str| matches!(command, "EVAL" | "EVALSHA" | "SETRANGE" | "PUBLISH");
+
         let connection = self.connections.get_mut(&id)?;
-        if let Some((words, length)) = read_command(&connection.requests) {
+        if let Some((words, length)) = read_command(&connection.requests)
+            && !(holds_writes && may_write(text(&words[0])))
+        {
             connection.requests.drain(..length);
             return Some((connection.client, words));
         }

@@ -50,6 +50,8 @@ pub(super) struct Site {
     pub(super) held: BTreeMap<(u32, usize), Timestamp>,
     /// The clients whose connection is reset after its next command.
     pub(super) lose_reply: BTreeSet<u32>,
+    /// For each of these clients, the number among its next scripts of the one that is refused.
+    pub(super) refused_scripts: BTreeMap<u32, u32>,
     /// What the end of each fault does, by its number.
     pub(super) undo: BTreeMap<usize, Undo>,
     agenda: BTreeMap<(Timestamp, u64), Due>,
@@ -86,6 +88,9 @@ pub(super) struct Unit {
     /// How many faults freeze it, and how many make it refuse everything.
     pub(super) freezes: u32,
     pub(super) throttles: u32,
+    /// How many make it hold its writes back, and how many make it refuse logins.
+    pub(super) write_pauses: u32,
+    pub(super) login_refusals: u32,
     /// How long each command takes, and when the last one is done.
     pub(super) cost: Duration,
     pub(super) busy_until: Timestamp,
@@ -124,6 +129,7 @@ impl Site {
             opened: 0,
             held: BTreeMap::new(),
             lose_reply: BTreeSet::new(),
+            refused_scripts: BTreeMap::new(),
             undo: BTreeMap::new(),
             agenda: BTreeMap::new(),
             scheduled: 0,

@@ -93,6 +93,7 @@ impl Site {
         if matches!(host, Host::Server(_)) && purpose == Purpose::Commands {
             self.occasions.push(("connection", client));
         }
+        self.report(&Event::Dialed { client, is_knock: purpose == Purpose::Knock });
         self.opened
     }
 

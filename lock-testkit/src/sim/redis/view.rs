@@ -40,6 +40,10 @@ pub enum Event<'a> {
         reply: &'a Reply,
         written: &'a BTreeSet<Bytes>,
     },
+    /// A fault has refused one script of this client.
+    Refused { client: u32 },
+    /// A client has opened a connection to a server or a Sentinel.
+    Dialed { client: u32, is_knock: bool },
     /// A server has closed its end of a connection.
     Closed { server: usize, connection: u64 },
     /// A fault has ended a connection of this client.
@@ -167,6 +171,13 @@ impl View<'_> {
         (0..self.0.servers.len()).any(|server| self.0.is_old_primary(server))
     }
 
+    /// How many connections a client has open, to all servers and Sentinels.
+    #[must_use]
+    pub fn connections_of(&self, client: u32) -> usize {
+        let open = self.0.connections.values().filter(|connection| connection.ended.is_none());
+        open.filter(|connection| connection.client == client).count()
+    }
+
     /// Whether nothing delays a client on its way to the rightful primaries and the Sentinels.
     #[must_use]
     pub fn is_in_contact(&self, client: u32) -> bool {
@@ -201,7 +212,7 @@ impl View<'_> {
             let others = site.connections.values().take_while(|_| !unit.cost.is_zero());
             let queueing = others.filter(|other| other.host == host).map(|_| unit.cost).sum();
             site.network.connects(Host::Client(client), host)
-                && unit.freezes + unit.throttles == 0
+                && unit.freezes + unit.throttles + unit.write_pauses + unit.login_refusals == 0
                 && round_trip + unit.cost + queueing <= limit
         };
         round_trip <= limit && hosts.filter(|host| !site.network.dark.contains(host)).all(answers)
