@@ -14,6 +14,7 @@ use leasehold_redis::RedisConfig;
 use crate::{
     expectation::{Access, Surprise},
     habits::Habits,
+    incident::Try,
     jobs::{Skip, Work},
     share::Share,
     site::Site,
@@ -30,6 +31,10 @@ pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 
 /// The time since the run began.
 pub(crate) type Time = Duration;
+
+pub(crate) fn millis(count: u32) -> Duration {
+    Duration::from_millis(count.into())
+}
 
 /// A client, and how often it had crashed before.
 pub(crate) type Process = (u32, u32);
@@ -49,6 +54,7 @@ pub(crate) struct Pages {
     pub(crate) revocations: Vec<Revocation>,
     pub(crate) surprises: Vec<Surprise>,
     pub(crate) accesses: Vec<Access>,
+    pub(crate) tries: Vec<Try>,
     pub(crate) works: Vec<Work>,
     pub(crate) skips: Vec<Skip>,
     /// When the hosts stop their jobs, if the run has any.

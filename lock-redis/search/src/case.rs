@@ -48,6 +48,7 @@ impl Case {
             | Theme::FullQuarantine
             | Theme::WornConnections
             | Theme::Refusals
+            | Theme::Incidents
             | Theme::Jobs
             | Theme::Overload => 0,
             Theme::Rewind => 10,
@@ -123,7 +124,8 @@ impl Case {
                 tuning.failover_step = site.failover_step;
                 tuning.handshake = site.handshake;
                 tuning.has_real_elections = true;
-                tuning.catches_up = matches!(site.theme, Theme::Slowness | Theme::Overload);
+                tuning.catches_up =
+                    matches!(site.theme, Theme::Slowness | Theme::Overload | Theme::Incidents);
                 let mut dice = Dice::new(self.seed, 5);
                 tuning.clock_leads = (0..3 * (1 + site.replicas))
                     .map(|_| dice.number(0..site.skew + 1).into())
@@ -135,7 +137,7 @@ impl Case {
         );
         let mut run = sim
             .run(|node| work::program(node, self.seed, self.habits.clone(), book.clone(), until));
-        let covered = judge::judge(&mut run, &site, &book, &watcher);
+        let covered = judge::judge(&mut run, &site, &self.habits, &book, &watcher);
         (run, covered)
     }
 }

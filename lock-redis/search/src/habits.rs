@@ -2,7 +2,15 @@
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-use crate::{dice::Dice, mix::Mix, request::Request, site::Site, theme::Theme};
+use crate::{
+    dice::Dice,
+    incident::{Incident, KEPT},
+    jobs::Calendar,
+    mix::Mix,
+    request::Request,
+    site::Site,
+    theme::Theme,
+};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
@@ -42,6 +50,8 @@ pub(crate) struct Habits {
     /// Whether the lockers give up a renewal that is not answered soon.
     pub(crate) has_renew_timeout: bool,
     pub(crate) is_simple: bool,
+    pub(crate) calendar: Calendar,
+    pub(crate) incidents: Vec<Incident>,
     /// The requests of a fixed plan. The programs then draw none.
     pub(crate) requests: Vec<Request>,
 }
@@ -76,6 +86,10 @@ pub(crate) enum Role {
     Flood { waits: bool },
     /// It takes part in each kind of job.
     Host,
+    /// It holds leases through each incident. If it `asks`, it also tries and waits all the time.
+    Survivor { asks: bool },
+    /// It tries a free key as soon as it has started, and is idle from then on.
+    Newcomer,
     /// It takes one lock at most, when it starts. Only then does it listen to its servers.
     Idle,
     /// It makes the requests of a fixed plan.
@@ -89,8 +103,8 @@ impl Role {
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
         use Role::{
-            Bulk, Busy, Collector, Crowd, Direct, Flood, Hasty, Hoarder, Host, Idle, Leader, Probe,
-            Reader, Sporadic, Steady,
+            Bulk, Busy, Collector, Crowd, Direct, Flood, Hasty, Hoarder, Host, Idle, Leader,
+            Newcomer, Probe, Reader, Sporadic, Steady, Survivor,
         };
         const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
         // Little happens, so a fault goes unnoticed for a while.
@@ -98,6 +112,9 @@ impl Role {
         let is_heavy = dice.percent(6) && !site.is_simple() && !site.full_quarantine;
         let choices = |client| -> &[Self] {
             match (site.theme, client) {
+                (Theme::Incidents, 1) => &[Survivor { asks: true }],
+                (Theme::Incidents, 2) => &[Survivor { asks: false }],
+                (Theme::Incidents, _) => &[Newcomer],
                 (Theme::Jobs, _) => &[Host],
                 (Theme::Overload, _) => &[Flood { waits: true }, Flood { waits: false }],
                 (Theme::FullQuarantine, 1) => &[Collector { from: FULL_QUARANTINE }],
@@ -151,7 +168,7 @@ impl Habits {
     pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
         let kinds: &[_] = match site.theme {
             _ if site.is_simple() => &["k"],
-            Theme::FullQuarantine | Theme::WornConnections => &["k"],
+            Theme::FullQuarantine | Theme::WornConnections | Theme::Incidents => &["k"],
             Theme::Rewind | Theme::SplitBrain | Theme::Refusals => &["k", "rw", "sem"],
             Theme::Contract => &["k", "k", "rw", "sem"],
             _ => &["k", "k", "k", "rw", "sem"],
@@ -166,6 +183,7 @@ impl Habits {
             Theme::Lag | Theme::Restarts | Theme::FullQuarantine => &[16],
             Theme::WornConnections | Theme::Refusals => &[10],
             Theme::Jobs | Theme::Overload => &[1],
+            Theme::Incidents => &[KEPT * 4],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
@@ -195,7 +213,10 @@ impl Habits {
         let mixes_modes = site.theme == Theme::Contract && dice.percent(70);
         Self {
             keys: (0..keys).map(|it| format!("{}{it}", dice.pick(kinds))).collect(),
-            ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
+            ttls: match site.theme {
+                Theme::Incidents => vec![dice.pick(&[5_000, 10_000]), 30_000],
+                _ => (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
+            },
             holds: dice.pick(holds),
             is_resizable: dice.percent(25)
                 && !mixes_modes
@@ -211,13 +232,18 @@ impl Habits {
             ),
             revokes: dice.percent(match site.theme {
                 Theme::Revocations => 100,
-                Theme::Jobs | Theme::Overload | Theme::WornConnections => 0,
+                Theme::Jobs | Theme::Overload | Theme::WornConnections | Theme::Incidents => 0,
                 Theme::Anything | Theme::Contract => 25,
                 _ => 10,
             }),
             has_renew_timeout: matches!(site.theme, Theme::Contract | Theme::Revocations)
                 && dice.percent(30),
             is_simple: site.is_simple(),
+            calendar: dice.pick(&[Calendar::Regular, Calendar::Offset, Calendar::Function]),
+            incidents: match site.theme {
+                Theme::Incidents => Incident::draw_all(dice, site),
+                _ => Vec::new(),
+            },
             requests: Vec::new(),
         }
     }
@@ -241,6 +267,8 @@ impl Habits {
             revokes: false,
             has_renew_timeout: false,
             is_simple: site.is_simple(),
+            calendar: Calendar::Regular,
+            incidents: Vec::new(),
             requests: requests.to_vec(),
         }
     }

@@ -25,11 +25,36 @@ pub(crate) struct JobKind {
     pub(crate) until_done: bool,
 }
 
+/// How the loops learn their starts. Those are always a [`PERIOD`] apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Calendar {
+    Regular,
+    Offset,
+    Function,
+}
+
+impl Calendar {
+    /// How many seconds after a multiple of the period each start is.
+    pub(crate) const fn offset(self) -> u64 {
+        if matches!(self, Self::Regular) { 0 } else { 3 }
+    }
+}
+
 /// One period of one job. The next period has the next number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) job: JobKind,
     pub(crate) number: u64,
+}
+
+impl Period {
+    /// The period whose mark has this key.
+    pub(crate) fn of_mark(key: &str) -> Option<Self> {
+        let (name, id) = key.split_once(':')?;
+        let job = JOBS.into_iter().find(|job| job.name == name)?;
+        let id: u64 = id.parse().ok()?;
+        Some(Self { job, number: if job.has_loop { id / PERIOD.as_secs() } else { id } })
+    }
 }
 
 /// One call of a job's work.
@@ -44,8 +69,12 @@ pub(crate) struct Work {
     pub(crate) lease: Option<Lease>,
     /// Whether other work of its job had a valid lease when it began.
     pub(crate) overlaps: bool,
-    /// Whether it began over a second after its period, on the clock of its host.
-    pub(crate) is_late: bool,
+    /// How long after the start of its period it began, on the clock of its host.
+    pub(crate) delay: Duration,
+    /// Whether it began before that start.
+    pub(crate) is_early: bool,
+    /// When it returned an error or panicked.
+    pub(crate) failed: Option<Time>,
     pub(crate) succeeded: Option<Time>,
 }
 

@@ -8,6 +8,7 @@ mod cores;
 mod dice;
 mod expectation;
 mod habits;
+mod incident;
 mod jobs;
 mod judge;
 mod mirror;

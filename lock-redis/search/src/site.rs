@@ -53,7 +53,9 @@ impl Site {
                 Theme::Restarts | Theme::Rewind => 25,
                 _ => 12,
             }) && !is_fleet,
-            full_quarantine: dice.percent(7) && !is_fleet && theme != Theme::Masses,
+            full_quarantine: dice.percent(if theme == Theme::SplitBrain { 30 } else { 7 })
+                && !is_fleet
+                && theme != Theme::Masses,
             // A node that restarts in a partition serves for so long, and must open in that time.
             failover_timeout: match (theme, setup) {
                 (Theme::OldPrimary, Setup::Cluster) => 10_000,
@@ -81,6 +83,13 @@ impl Site {
                 Self { clients: site.clients.min(3), full_quarantine: false, ..site }
             }
             Theme::Overload => Self { theme, latency: site.latency, ..Self::usual(setup, 1) },
+            Theme::Incidents => Self {
+                theme,
+                latency: site.latency,
+                handshake: site.handshake,
+                failover_timeout: dice.pick(&[5_000, 30_000]),
+                ..Self::usual(setup, 3)
+            },
             _ => site,
         }
     }
@@ -106,6 +115,11 @@ impl Site {
             retention: None,
             handshake: Duration::ZERO,
         }
+    }
+
+    /// How many primaries there are.
+    pub(crate) const fn shards(&self) -> u32 {
+        if matches!(self.setup, Setup::Cluster | Setup::Quorum) { 3 } else { 1 }
     }
 
     /// Whether there are only exclusive locks, and no queues.

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::{dice::Dice, setup::Setup};
 
-/// The seeds whose theme is [`Theme::Slowness`].
+/// The seeds whose theme is always [`Theme::Slowness`].
 const SLOW_SEEDS: Range<u64> = 1_000_000..2_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(crate) enum Theme {
     Repeats,
     /// A server loses data again and again. The processes stay well, and use all kinds of request.
     Restarts,
-    /// The servers stay well. Leases are often revoked, and their holders miss the message.
+    /// Leases are often revoked, and their holders miss the message.
     Revocations,
     /// One process has more leases, and another more waiters, than one batch or script takes.
     Masses,
@@ -62,6 +62,8 @@ pub(crate) enum Theme {
     Jobs,
     /// One process asks for more locks than its slow server answers.
     Overload,
+    /// Everyday faults come one at a time, and may cost no more than the manual says.
+    Incidents,
 }
 
 impl Theme {
@@ -72,8 +74,13 @@ impl Theme {
             0..4 => Self::FullQuarantine,
             4..12 => Self::WornConnections,
             12..18 => Self::Refusals,
-            18..24 => Self::Jobs,
-            24 => Self::Overload,
+            18..27 => Self::Jobs,
+            27..29 => Self::Overload,
+            29..41 => Self::Incidents,
+            41..43 => Self::Slowness,
+            43..46 => Self::Absence,
+            46..48 => Self::Revocations,
+            48 => Self::Fleet,
             _ => Self::draw_among_the_rest(seed),
         }
     }
@@ -118,6 +125,10 @@ impl Theme {
             Self::Silence | Self::Replacement | Self::Stall | Self::FullQuarantine => {
                 &[One, Address, Sentinels, Cluster, Quorum]
             }
+            Self::Incidents => &[
+                One, One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels,
+                Cluster, Cluster, Cluster, Quorum,
+            ],
             Self::Votes => &[Quorum],
             Self::Revocations => &[One, One, One, Sentinels, Cluster],
             Self::SplitBrain => &[Address],

@@ -73,7 +73,7 @@ impl<'a> Facts<'a> {
             let [from, to] = [note.from_ns, note.to_ns].map(Time::from_nanos);
             facts.faults.add(from, to);
             let is_of_a_call =
-                ["lose", "delay", "throttle"].iter().any(|verb| note.words.starts_with(verb));
+                ["lose", "delay", "refuse script"].iter().any(|verb| note.words.starts_with(verb));
             if !is_of_a_call || to > from + AROUND {
                 facts.lasting_faults.add(from, to);
             }
@@ -87,6 +87,10 @@ impl<'a> Facts<'a> {
             } else if note.words.starts_with("step clock of server") {
                 facts.steps.push((from, note.words.contains("by +")));
             }
+        }
+
+        for &at in &seen.refused_scripts {
+            facts.faults.add(at, at);
         }
         facts
     }

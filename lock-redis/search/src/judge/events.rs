@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::book::Time;
+use crate::{book::Time, jobs::Period};
 
 /// The times in which something was so. The last one may have no end yet.
 #[derive(Clone, Debug, Default)]
@@ -155,6 +155,21 @@ pub(super) struct Stored {
     pub(super) stray_votes: Vec<Time>,
 }
 
+/// The mark of a job's period, or a copy of it.
+#[derive(Debug)]
+pub(super) struct Mark {
+    pub(super) period: Period,
+    pub(super) token: u64,
+    /// A copy has the label of its original.
+    pub(super) label: String,
+    pub(super) client: u32,
+    pub(super) set: Time,
+    /// For how long it was stored then.
+    pub(super) ttl: Duration,
+    /// From when it lasts.
+    pub(super) released: Option<Time>,
+}
+
 /// All that the [`Watcher`](super::Watcher) has seen.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
@@ -186,6 +201,14 @@ pub(super) struct Seen {
     pub(super) closed: Vec<(Time, u32)>,
     /// When a server has made a handshake, with its client.
     pub(super) handshakes: Vec<(Time, u32)>,
+    /// When a client has opened a connection to a server or a Sentinel, and when it has knocked.
+    pub(super) dials: Vec<(Time, u32)>,
+    pub(super) knocks: Vec<(Time, u32)>,
+    /// How many connections the first client had open, for each second.
+    pub(super) connections: Vec<(Time, usize)>,
+    /// When a single script was refused.
+    pub(super) refused_scripts: Vec<Time>,
+    pub(super) marks: Vec<Mark>,
     pub(super) failed_scripts: Vec<String>,
 }
 

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     book::{Tenure, Time},
     setup::Setup,
+    theme::Theme,
 };
 
 impl Look<'_> {
@@ -41,7 +42,8 @@ pub(super) fn ends_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
     // A process reclaims its holds as it does its leases.
     let is_reclaimed = facts.site.setup == Setup::One
         && is_answered
-        && facts.is_in_contact(process, granted, at)
+        && (facts.is_in_contact(process, granted, at)
+            || facts.site.theme == Theme::WornConnections)
         && facts.is_promised(number, at);
     let is_due = (is_calm || is_stored || is_reclaimed) && !facts.may_be_revoked(number, at);
     (is_due && at < granted + hold * 98 / 100).then_some(at)

@@ -11,10 +11,17 @@ use crate::{
 /// A rule that a call of the work can break: its name, and whether this call broke it.
 type Rule = (&'static str, fn(&Facts<'_>, &Work) -> bool);
 
+/// How long a host may take to begin a run that is due.
+const PROMPTLY: Duration = Duration::from_secs(1);
+
 const RULES: &[Rule] = &[
     ("two runs of a job overlap", overlaps),
     ("a period has run again", is_repeated),
+    ("a run has begun before its period", is_early),
     ("a run has begun after its period", is_late),
+    ("a run has begun late without a cause", is_put_off),
+    ("a run has begun after its job was stopped", ignores_the_stop),
+    ("a host has repeated failed work without a pause", is_hasty),
     ("the period after this run was missed", is_followed_by_a_gap),
 ];
 
@@ -45,8 +52,9 @@ fn are_hosts_well(facts: &Facts<'_>, from: Time, to: Time) -> bool {
 
 /// Whether nothing has kept a job from running in this time, not even its own long work.
 fn can_run(facts: &Facts<'_>, job: JobKind, from: Time, to: Time) -> bool {
-    let blocks =
-        |work: &Work| work.length > PERIOD && work.began <= to && work.began + work.length >= from;
+    let blocks = |work: &Work| {
+        work.length > PERIOD / 2 && work.began <= to && work.began + work.length >= from
+    };
     are_hosts_well(facts, from, to) && !works_of(facts, job).any(blocks)
 }
 
@@ -90,11 +98,60 @@ fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
     is_set && is_kept
 }
 
+/// The clock of its host may have been set back meanwhile.
+fn is_early(facts: &Facts<'_>, work: &Work) -> bool {
+    work.is_early && are_hosts_well(facts, Time::ZERO, work.began)
+}
+
 /// A run that has its mark begins however late that is confirmed.
 fn is_late(facts: &Facts<'_>, work: &Work) -> bool {
     let marking = work.began.saturating_sub(Duration::from_secs(1));
-    work.is_late
+    work.delay > PERIOD + PROMPTLY
         && (work.period.job.until_done || facts.is_in_contact(work.host, marking, work.began))
+}
+
+/// The run of the same period that has failed last before this one, and when.
+fn last_failure<'a>(facts: &'a Facts<'_>, work: &Work) -> Option<(&'a Work, Time)> {
+    let mut all = facts.pages.works.iter();
+    let last = all.rfind(|other| other.period == work.period && other.began < work.began)?;
+    Some((last, last.failed?))
+}
+
+/// Without a fault, a loop begins at the start of its period, and a host that has not tried yet
+/// takes over as soon as a run has failed.
+fn is_put_off(facts: &Facts<'_>, work: &Work) -> bool {
+    let job = work.period.job;
+    let earlier = || {
+        works_of(facts, job).filter(|other| other.period == work.period && other.began < work.began)
+    };
+    let waited = match last_failure(facts, work) {
+        Some((_, failed)) if earlier().all(|other| other.host != work.host) => {
+            work.began.saturating_sub(failed)
+        }
+        None if earlier().next().is_none() => work.delay,
+        _ => return false,
+    };
+
+    let Some(from) = work.began.checked_sub(PERIOD * 2) else { return false };
+    job.has_loop
+        && waited > PROMPTLY * 3 / 2
+        && !facts.site.plain_keys
+        && !facts.faults.touch(from, work.began)
+        && can_run(facts, job, from, work.began)
+}
+
+fn ignores_the_stop(facts: &Facts<'_>, work: &Work) -> bool {
+    facts
+        .pages
+        .end_of_jobs
+        .is_some_and(|stop| work.began > stop + PROMPTLY && !facts.faults.touch(stop, work.began))
+}
+
+/// The pause is a second with jitter, unless the period ends sooner.
+fn is_hasty(facts: &Facts<'_>, work: &Work) -> bool {
+    last_failure(facts, work).is_some_and(|(last, failed)| {
+        work.period.job.has_loop && last.host == work.host && work.began < failed + PROMPTLY * 2 / 5
+    })
 }
 
 fn is_followed_by_a_gap(facts: &Facts<'_>, work: &Work) -> bool {

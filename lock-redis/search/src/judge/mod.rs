@@ -1,5 +1,6 @@
 //! Judges a run: by what the programs have seen, and by the state of the servers after each step.
 
+mod absence;
 mod answers;
 mod assumption;
 mod claims;
@@ -7,9 +8,11 @@ mod events;
 mod guards;
 mod handshakes;
 mod holds;
+mod incidents;
 mod jobs;
 mod leases;
 mod manifests;
+mod marks;
 mod old_primaries;
 mod progress;
 mod promises;
@@ -26,6 +29,7 @@ use self::assumption::Facts;
 pub(crate) use self::{promises::Covered, watcher::Watcher};
 use crate::{
     book::{Book, Tenure, Time},
+    habits::Habits,
     site::Site,
 };
 
@@ -37,7 +41,9 @@ const RULES: &[Rule] = &[
     ("a valid lease is missing on an open server", safety::is_missing),
     ("a refused call has cost a lease", safety::is_lost_to_a_refusal),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
-    ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
+    ("a lease was renewed too soon after a failover", safety::is_renewed_too_soon),
+    ("a quarantine has not waited for an absent holder", absence::opens_too_soon),
+    ("renewals have not waited for an absent holder", absence::renews_too_soon),
     ("a lost lease was not brought back", safety::is_not_brought_back),
     ("a lease was lost without a cause", safety::is_lost_without_cause),
     ("a holder was not told of its loss", safety::is_not_told),
@@ -107,7 +113,13 @@ const QUARANTINE_RULES: &[QuarantineRule] = &[
 ];
 
 /// Adds to the findings of the run. Each rule gives one at most.
-pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) -> Covered {
+pub(crate) fn judge(
+    run: &mut Run,
+    site: &Site,
+    habits: &Habits,
+    book: &Book,
+    watcher: &Watcher,
+) -> Covered {
     let (pages, state) = (book.open(), watcher.state());
     let facts = Facts::new(run, site, &pages, &state.seen);
     // The rule `is_left_over` knows what excuses those.
@@ -140,6 +152,8 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
             .chain(surprise)
             .chain(quarantines)
             .chain(handshakes)
+            .chain(incidents::finding(&facts, &habits.incidents))
+            .chain(marks::finding(&facts))
             .chain(jobs::finding(&facts))
             .chain(failed)
             .map(Finding::Failed),

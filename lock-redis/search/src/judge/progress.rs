@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::assumption::{Facts, MARGIN, TO_READ};
+use super::{
+    assumption::{Facts, MARGIN, TO_READ},
+    events::Kind,
+};
 use crate::{
     book::{How, Tenure, Time},
     setup::Setup,
@@ -87,8 +90,8 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
     })
 }
 
-/// Nobody brings back a lease that was revoked after its holder's death, while the revoker is
-/// there.
+/// Nobody brings back a lease that was revoked while its holder was dead or frozen, if the
+/// revoker is there first.
 pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (stored, tenure) = (&facts.seen.stored[number], &facts.pages.tenures[number]);
     let (revoked, at) = (stored.revoked?, stored.back_after_revocation?);
@@ -103,8 +106,17 @@ pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Opti
     let is_in_old_data =
         facts.losses(number, at).any(|it| it.kept_until > Time::ZERO && it.kept_until <= revoked);
     let is_dead = facts.life(tenure.process).1 < revoked;
-    (is_dead && is_remembered && !is_in_old_data && !facts.seen.migrations.touch(revoked, at))
-        .then_some(at)
+    let is_late = facts.losses(number, at).last().is_some_and(|loss| {
+        let mut pauses = facts.frozen[tenure.process.0 as usize].0.iter();
+        loss.kind == Kind::Restart
+            && pauses
+                .any(|(from, to)| *from < revoked && *to > loss.serves.saturating_add(TO_NARROW))
+    });
+    ((is_dead || is_late)
+        && is_remembered
+        && !is_in_old_data
+        && !facts.seen.migrations.touch(revoked, at))
+    .then_some(at)
 }
 
 pub(super) fn is_refused_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {

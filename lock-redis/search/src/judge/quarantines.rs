@@ -22,7 +22,7 @@ const TO_COPY: Duration = Duration::from_millis(200);
 const TOO_MANY: usize = 30;
 
 /// The outage that a quarantine follows.
-fn cause<'a>(facts: &'a Facts<'_>, quarantine: &Quarantine) -> Option<&'a Outage> {
+pub(super) fn cause<'a>(facts: &'a Facts<'_>, quarantine: &Quarantine) -> Option<&'a Outage> {
     facts
         .seen
         .outages
@@ -38,7 +38,7 @@ fn before<'a>(facts: &'a Facts<'_>, number: usize) -> Option<&'a Quarantine> {
 }
 
 /// Whether the servers' clock can be believed, and each registry has stayed where it was.
-fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
+pub(super) fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
     facts.steps.is_empty() && !facts.seen.migrations.touch(Time::ZERO, until)
 }
 
@@ -158,7 +158,18 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     let knows_all = |until| {
         has_registry && names_leases && !seen.heartbeats.iter().any(|it| has_left(it, until))
     };
-    let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
+    // Once those pieces are there, another process takes over from one that leaves.
+    let has_left_early =
+        seen.heartbeats.iter().any(|beat| has_left(beat, quarantine.begins + SECOND * 4));
+    let has_a_deputy = |until| {
+        has_registry
+            && names_leases
+            && !has_left_early
+            && in_contact(until).any(|is_there| is_there)
+    };
+
+    let is_overdue = outlasts(with_one + 6).is_some_and(has_a_deputy)
+        || outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
         || outlasts(with_one)
             .is_some_and(|until| knows_all(until) && in_contact(until).any(|it| it));
     is_overdue && !site.full_quarantine && before.has_opened && before.ends <= read_from

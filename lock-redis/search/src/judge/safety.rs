@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::Loss;
 
 use super::{
-    assumption::{Facts, TO_READ},
+    assumption::{Facts, MARGIN, TO_READ},
     events::{Heartbeat, Kind, Outage, Quarantine},
 };
 use crate::{
@@ -26,9 +26,8 @@ pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
 /// A quarantine leaves a holder the time to repeat two calls.
 pub(super) fn is_lost_to_a_refusal(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = *facts.seen.stored[number].missing.first()?;
-    let tenth = Duration::from_millis(100);
-    let tenths = (1..=40).map(|number| at.saturating_sub(tenth * number));
-    let refusals = tenths.filter(|from| facts.throttled.touch(*from, *from + tenth)).count();
+    let recently = at.saturating_sub(Duration::from_secs(4))..=at;
+    let refusals = facts.seen.refused_scripts.iter().filter(|at| recently.contains(at)).count();
 
     (facts.site.theme == Theme::Refusals && refusals <= 2 && !facts.is_excepted(number, at))
         .then_some(at)
@@ -220,12 +219,21 @@ pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Optio
 
 /// An old primary that goes on would not see the renewal, and would grant the key at its old end.
 pub(super) fn is_renewed_too_soon(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let pause = |outage: &Outage| match (facts.site.setup, outage.kind) {
+        (_, Kind::Restart | Kind::Flush) => Duration::ZERO,
+        (Setup::Address, _) if facts.site.full_quarantine => MARGIN,
+        // The old primary's last confirmation counts, unless that server follows the new one.
+        (Setup::Sentinels, Kind::Failover { demoted, .. }) => demoted
+            .saturating_sub(outage.back)
+            .clamp(Duration::from_secs(1), Duration::from_secs(3)),
+        _ => Duration::from_secs(1),
+    };
+
     let is_too_soon = |(shard, at): &&(usize, Time)| {
-        let outage = facts.seen.outages.iter().rfind(|it| it.shard == *shard && it.back < *at);
-        outage.is_some_and(|it| {
-            matches!(it.kind, Kind::Failover { .. })
-                && *at < it.back + Duration::from_secs(1)
-                && !serves_again_at_once(facts, it)
+        let last =
+            facts.seen.outages.iter().rfind(|outage| outage.shard == *shard && outage.back < *at);
+        last.is_some_and(|outage| {
+            *at < outage.back + pause(outage) && !serves_again_at_once(facts, outage)
         })
     };
     let renewed = facts.seen.stored[number].renewed.iter().find(is_too_soon);

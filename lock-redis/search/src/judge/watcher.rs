@@ -112,6 +112,15 @@ impl Look<'_> {
                 let client = self.state.clients.remove(&connection);
                 return self.state.seen.closed.extend(client.map(|client| (now, client)));
             }
+            Event::Dialed { client, is_knock } => {
+                let Seen { dials, knocks, .. } = &mut self.state.seen;
+                return if is_knock { knocks } else { dials }.push((now, client));
+            }
+            Event::Refused { client } => {
+                self.state.seen.troubles[client as usize].add(now, now);
+                self.state.seen.out_of_reach[client as usize].add(now, now);
+                return self.state.seen.refused_scripts.push(now);
+            }
             Event::ScriptsFlushed { .. } => return,
             Event::Reset { client } => {
                 return self.state.seen.troubles[client as usize].add(now, now);
@@ -229,6 +238,7 @@ impl Look<'_> {
                 self.note_holds();
             }
         }
+        self.note_marks(server, client, written);
         self.note_mentions(server, client, words);
         if written.iter().any(|name| name.starts_with(b"lh:life")) {
             if words.iter().any(|word| **word == *b"back") {
@@ -270,6 +280,7 @@ impl Look<'_> {
         // Once a second, since it takes long to read them.
         if now.subsec_nanos() == 0 {
             self.check_manifests();
+            self.state.seen.connections.push((now, view.connections_of(1)));
         }
         for (key, (_, name)) in self.pages.keys.iter().enumerate() {
             self.state.seen.moves[key].note(view.owners(name.as_bytes()).next().is_none(), now);

@@ -1,4 +1,4 @@
-//! The faults of the hosts of jobs. Most are aimed at the few calls of a turn.
+//! The faults of the hosts of jobs. Most are aimed at the few calls of an attempt.
 
 use super::Storm;
 
@@ -9,10 +9,13 @@ const CALM: u32 = 14_000;
 impl Storm<'_> {
     pub(super) fn jobs(&mut self) {
         self.from = 3_000;
-        match self.dice.number(0..10) {
+        match self.dice.number(0..16) {
             0..4 => self.fail_calls_of_hosts(),
-            4..8 => self.strike_hosts(),
-            _ => self.lose_marks(),
+            4..6 => self.strike_hosts(),
+            6..8 => self.crash_hosts_within_attempts(),
+            8..11 => self.outage(),
+            11..13 => self.lose_marks(),
+            _ => {}
         }
         self.end = self.end.max(LENGTH + CALM);
     }
@@ -32,7 +35,10 @@ impl Storm<'_> {
                 0 => self.add_awaiting(&format!("lose reply of {call}"), after, 0),
                 // The call has its effect, and fails.
                 1 => self.add_awaiting(&format!("delay reply of {call} by 1100ms"), after, 0),
-                _ => self.refuse(&format!("at {call}"), after, 0),
+                _ => {
+                    let passing = self.dice.number(0..6);
+                    self.refuse(&host, "at acquire", after, passing);
+                }
             }
         }
     }
@@ -50,6 +56,32 @@ impl Storm<'_> {
                 _ => format!("step clock of {host} by -{lasts}ms"),
             };
             self.add_awaiting(&format!("{fault} at {call}"), after, lasts);
+        }
+    }
+
+    /// Each crash leaves a lock, a check or a mark behind that was not released.
+    fn crash_hosts_within_attempts(&mut self) {
+        for after in (0..LENGTH).step_by(2_000) {
+            let number = self.dice.number(1..20);
+            let from = self.from + after;
+            self.lines.push(format!(
+                "crash holder for 500ms at acquire {number} from {from}ms plus 50us"
+            ));
+        }
+    }
+
+    /// No job may end although a whole period passes without its server.
+    fn outage(&mut self) {
+        let at = self.dice.number(4_000..8_000);
+        let lasts = self.dice.number(3_000..14_000);
+        let server = self.server();
+        match self.dice.number(0..4) {
+            0 => self.add_for("isolate all clients", at, lasts),
+            1 => self.add_for(&format!("throttle {server}"), at, lasts),
+            _ => {
+                self.add_for(&format!("refuse logins of {server}"), at, lasts);
+                self.add("disconnect all clients", at + 1, 0);
+            }
         }
     }
 

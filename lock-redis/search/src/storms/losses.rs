@@ -67,7 +67,43 @@ impl Storm<'_> {
         }
     }
 
-    /// Only the second promise covers the leases of the first client.
+    /// The first client stays away, and only the clients in the middle know of its leases. They are
+    /// prompt, or come when the last client has opened the epoch.
+    pub(super) fn witnesses(&mut self) {
+        self.moment = None;
+        self.from += 4_000;
+        let at = self.dice.pick(&[0, 4_000]);
+        self.add_for("isolate client 1", 0, at + 14_000);
+        self.add(&format!("stop {} for 10ms keeping nothing", self.server()), at, 0);
+        self.add_for(&format!("crash client {}", self.site.clients), at, 11);
+
+        if self.dice.percent(50) {
+            for client in 2..self.site.clients {
+                let late = self.dice.number(2_500..5_000);
+                self.add_for(&format!("pause client {client}"), at, late);
+            }
+        }
+    }
+
+    /// The first client stays away, and the process that begins to reclaim for it fails at that.
+    pub(super) fn failed_rescue(&mut self) {
+        self.moment = None;
+        self.from += 4_000;
+        let keeps = self.dice.pick(&["", " keeping nothing"]);
+        self.add_for("isolate client 1", 0, 22_000);
+        self.add(&format!("stop {} for 10ms{keeps}", self.server()), 0, 0);
+
+        let fault = self.dice.pick(&[
+            "refuse script 1 of holder",
+            "refuse script 2 of holder",
+            "isolate holder for 17s",
+            "isolate holder for 17s",
+        ]);
+        let step = self.dice.pick(&["heartbeat", "reclaim"]);
+        self.add_awaiting(&format!("{fault} on {step}"), 5_000, 0);
+    }
+
+    /// Mostly, only the second promise covers the leases of the first client.
     pub(super) fn absence_under_a_full_quarantine(&mut self) {
         self.from = FULL_QUARANTINE + COLLECTING;
         let at = self.dice.pick(&[1, 300, 1_500]);
@@ -77,8 +113,21 @@ impl Storm<'_> {
         let absence =
             self.dice.pick(&["pause client 1", "isolate client 1", "cut from client 1 to servers"]);
         let lasts = back + 2_000 + self.dice.below(&[4_000, 12_000]);
-        self.add_for(absence, 0, lasts);
+        match self.dice.number(0..10) {
+            // Its renewals must wait for an old primary.
+            0..4 if fails_over => self.end += 12_000,
+            4 => self.add_for("crash client 1", 0, lasts),
+            _ => self.add_for(absence, 0, lasts),
+        }
         self.add_for(&format!("crash client {}", self.site.clients), at, back - at + 1);
+    }
+
+    /// An operator revokes the locks of a holder that is away. Later the server loses its data.
+    pub(super) fn revocations_and_a_loss(&mut self) {
+        let at = 4_000 + self.dice.below(&[2_000, 14_000]);
+        let absence = self.dice.pick(&["crash client 1", "pause client 1"]);
+        self.add_for(absence, 0, at + 8_000);
+        self.add(&format!("stop {} for 10ms keeping nothing", self.server()), at, 11_000);
     }
 
     /// The first promise must cover every holder here.

@@ -8,6 +8,7 @@ mod cascade;
 mod clients;
 mod contract;
 mod failovers;
+mod incidents;
 mod jobs;
 mod losses;
 mod refusals;
@@ -76,6 +77,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             | Theme::FullQuarantine
             | Theme::WornConnections
             | Theme::Refusals
+            | Theme::Incidents
             | Theme::Jobs
             | Theme::Overload
             | Theme::Masses => None,
@@ -86,11 +88,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
         // Nothing is handed off without a queue.
         let moment = moment
             .map(|it| if site.is_simple() && it == "on handoff" { "after grant" } else { it });
-        let shard = if matches!(site.setup, Setup::Cluster | Setup::Quorum) {
-            dice.number(1..4)
-        } else {
-            1
-        };
+        let shard = if site.shards() > 1 { dice.number(1..4) } else { 1 };
         let mut storm = Storm { dice, site, habits, lines, from, moment, shard, end: 0 };
         storm.draw();
         end = end.max(storm.from + storm.moment.map_or(0, |_| AIMING) + storm.end);
@@ -106,6 +104,10 @@ impl Storm<'_> {
     fn draw(&mut self) {
         match self.site.theme {
             Theme::Anything => self.anything(),
+            Theme::Absence if self.site.clients > 2 && self.dice.percent(30) => {
+                self.failed_rescue()
+            }
+            Theme::Absence if self.site.clients > 2 && self.dice.percent(40) => self.witnesses(),
             Theme::Absence => self.absence(),
             Theme::Rewind => self.rewind(),
             Theme::SplitBrain if self.dice.percent(20) => self.flapping(),
@@ -124,6 +126,7 @@ impl Storm<'_> {
             Theme::Contract => self.contract(),
             Theme::Repeats if self.dice.percent(45) => self.hold_all_up(),
             Theme::Repeats => self.repeats(),
+            Theme::Revocations if self.dice.percent(50) => self.revocations_and_a_loss(),
             Theme::Revocations => self.miss_messages(),
             Theme::Restarts if self.dice.percent(15) => self.restart_in_the_past(),
             Theme::Restarts => self.restarts(),
@@ -133,6 +136,7 @@ impl Storm<'_> {
             Theme::FullQuarantine => self.absence_under_a_full_quarantine(),
             Theme::WornConnections => self.wear_and_replace(),
             Theme::Refusals => self.refusals(),
+            Theme::Incidents => self.incidents(),
             Theme::Jobs => self.jobs(),
             Theme::Overload => self.overload(),
         }

@@ -17,7 +17,7 @@ impl Storm<'_> {
             for client in 1..=self.site.clients {
                 let call = self.dice.pick(&["acquire", "acquire", "acquire", "renewal", "request"]);
                 let passing = self.dice.pick(&[0, 1, 1, 1, 2]);
-                self.refuse(&format!("at {call} of client {client}"), after, passing);
+                self.refuse(&format!("client {client}"), &format!("at {call}"), after, passing);
             }
         }
         self.end = LENGTH;
@@ -32,28 +32,16 @@ impl Storm<'_> {
                 self.add_for(&format!("crash client {client}"), at, back - at + 1);
             }
         }
-        let step = match self.dice.number(0..4) {
-            0 => format!("command {}", self.dice.number(1..12)),
-            1 => "reclaim".to_owned(),
-            _ => "heartbeat".to_owned(),
-        };
-        let passing = self.dice.pick(&[0, 1, 1, 2]);
-        self.refuse(&format!("on {step} of client 1"), back, passing);
+        // The scripts of a recovery come in a fixed order, and any of them may be the one.
+        let step = self.dice.pick(&["on connection", "on heartbeat", "on heartbeat", "on reclaim"]);
+        let passing = self.dice.below(&[2, 6]);
+        self.refuse("client 1", step, back, passing);
         self.end = back + 10_000;
     }
 
-    /// Has the server refuse for one round trip, when about so many calls have passed since the
-    /// moment.
-    pub(super) fn refuse(&mut self, moment: &str, after: u32, passing: u32) {
-        let latency = self.site.latency.as_micros();
-        let lasts = latency * 2;
-        let delay = latency * u128::from(passing) * 5 / 4;
-        let from = self.from + after;
-
-        for shard in self.shards_of_a_lease() {
-            self.lines.push(format!(
-                "throttle server {shard} for {lasts}us {moment} from {from}ms plus {delay}us"
-            ));
-        }
+    /// Refuses one script of a client, when so many have passed since its moment.
+    pub(super) fn refuse(&mut self, client: &str, moment: &str, after: u32, passing: u32) {
+        let fault = format!("refuse script {} of {client} {moment} of {client}", passing + 1);
+        self.add_awaiting(&fault, after, 0);
     }
 }

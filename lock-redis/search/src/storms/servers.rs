@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// For each shard of a new Cluster, the number in whose slot it keeps its registry.
-const REGISTRIES: [&str; 3] = ["3", "1", "0"];
+pub(super) const REGISTRIES: [&str; 3] = ["3", "1", "0"];
 
 impl Storm<'_> {
     /// The replicas of the server.

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use futures::{TryStreamExt as _, stream::FuturesUnordered};
+use futures::{
+    TryStreamExt as _,
+    future::{try_join, try_join_all},
+    stream::FuturesUnordered,
+};
 use leasehold::{Config, ErrorKind, Locker};
 
 use super::Program;
 use crate::{
-    book::{DEFAULT_WAIT, Time},
+    book::{DEFAULT_WAIT, Time, millis},
     habits::{ANSWER_IN_A_FLOOD, FLOOD},
 };
 
@@ -25,6 +29,13 @@ const TTL: Duration = Duration::from_secs(12);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// What has become of one request.
+struct Outcome {
+    asked: Time,
+    answered: Time,
+    is_granted: bool,
+}
+
 impl Program {
     /// Nobody else asks for these keys, so the book need not know them.
     pub(super) async fn flood(&self, waits: bool) {
@@ -41,56 +52,68 @@ impl Program {
         let locker = &self.node.locker_with(config);
         let kept = self.locker.lock("kept").ttl(TTL).keep_alive().await?;
 
-        let grants = self.ask_in_bursts(locker, FLOOD.step_by(INTERVAL).map(millis)).await?;
+        let flooding = self.ask_in_bursts(locker, FLOOD.step_by(INTERVAL).map(millis));
+        let waits =
+            FLOOD.step_by(INTERVAL * 4).map(|at| self.ask_at(&self.locker, millis(at), BURST));
+        let (outcomes, waits) = try_join(flooding, try_join_all(waits)).await?;
+
+        let starved = waits.iter().filter(|outcome| !outcome.is_granted).count();
+        if wait.is_zero() && starved > 0 {
+            return Err(format!("the tries have starved {starved} of {} waits", waits.len()).into());
+        }
+
         let counted = millis(FLOOD.end - ANSWER_IN_A_FLOOD * COUNTED_ANSWERS)..millis(FLOOD.end);
-        let served = grants.iter().filter(|at| counted.contains(*at)).count();
-        self.node.say(format!("the flood got {} locks, {served} of them at its end", grants.len()));
+        let at_the_end = || outcomes.iter().filter(|outcome| counted.contains(&outcome.answered));
+        let served = at_the_end().filter(|outcome| outcome.is_granted).count();
+        let shed = at_the_end()
+            .filter(|outcome| {
+                !outcome.is_granted && outcome.answered <= outcome.asked + millis(ANSWER_IN_A_FLOOD)
+            })
+            .count();
+        self.node
+            .say(format!("the end of the flood got {served} locks, and {shed} early refusals"));
+
         // The backend misses this rate for tries: the releases of those that time out go first.
         if !wait.is_zero() && served < (CAPACITY * COUNTED_ANSWERS) as usize {
             return Err(format!("only {served} locks were granted in {counted:?}").into());
+        }
+        if wait.is_zero() && shed < at_the_end().count() / 4 {
+            return Err(format!("only {shed} tries were refused early in {counted:?}").into());
         }
         if let Some(loss) = kept.loss() {
             return Err(format!("a renewed lease was lost: {loss:?}").into());
         }
 
-        let served = self.ask_in_bursts(locker, [self.until]).await?.len();
+        let outcomes = self.ask_in_bursts(locker, [self.until]).await?;
+        let served = outcomes.iter().filter(|outcome| outcome.is_granted).count();
         if served < BURST as usize {
             return Err(format!("only {served} of {BURST} locks were granted afterwards").into());
         }
         Ok(())
     }
 
-    /// Returns the times of the grants.
     async fn ask_in_bursts(
         &self,
         locker: &Locker,
         times: impl IntoIterator<Item = Time> + Send,
-    ) -> Result<Vec<Time>, Failure> {
+    ) -> Result<Vec<Outcome>, Failure> {
         let requests = FuturesUnordered::new();
         for at in times {
             for number in 0..BURST {
                 requests.push(self.ask_at(locker, at, number));
             }
         }
-        let grants: Vec<_> = requests.try_collect().await?;
-        Ok(grants.into_iter().flatten().collect())
+        requests.try_collect().await
     }
 
-    async fn ask_at(
-        &self,
-        locker: &Locker,
-        at: Time,
-        number: u32,
-    ) -> Result<Option<Time>, Failure> {
+    async fn ask_at(&self, locker: &Locker, at: Time, number: u32) -> Result<Outcome, Failure> {
         self.sleep_until(at).await;
-        match locker.lock(format!("flood:{}:{number}", at.as_millis())).await {
-            Ok(_guard) => Ok(Some(self.now())),
-            Err(error) if error.kind() == ErrorKind::Unavailable => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let asked = self.now();
+        let is_granted = match locker.lock(format!("flood:{}:{number}", at.as_millis())).await {
+            Ok(_guard) => true,
+            Err(error) if error.kind() == ErrorKind::Unavailable => false,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Outcome { asked, answered: self.now(), is_granted })
     }
-}
-
-fn millis(count: u32) -> Duration {
-    Duration::from_millis(count.into())
 }

@@ -1,6 +1,6 @@
 //! Leases that go from one program to the next.
 
-use leasehold::{Error, Guard, Timestamp};
+use leasehold::{Error, Guard, Loss, Timestamp};
 
 use super::{Program, entry::Entry};
 use crate::{
@@ -15,7 +15,9 @@ impl Program {
         let tenure = entry.request;
         let Tenure { key, terms, .. } = self.book.open().tenures[tenure];
         let (lease, until) = (guard.lease().clone(), self.now() + terms.ttl);
+        let was_lost = matches!(lease.loss(), Some(Loss::Revoked | Loss::Refused));
         let Ok(handover) = guard.detach().await else { return false };
+        entry.expect(!was_lost, "a lost lease was handed over", Excuse::Nothing);
         entry.expect(!lease.is_valid(), "a guard has outlived its handover", Excuse::Nothing);
         let min_hold = terms.min_hold.saturating_sub(self.node.runtime().now().since(got));
         self.book.open().handovers.push(Detached { handover, tenure, key, min_hold, until });

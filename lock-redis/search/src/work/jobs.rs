@@ -1,29 +1,39 @@
 //! A host of periodic jobs, whose work takes time and can fail.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    panic::resume_unwind,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
-use futures::future::{join, join_all};
-use leasehold::{Config, Job, JobOutcome, Lease};
+use futures::future::{join, join_all, ready, try_join_all};
+use leasehold::{Config, ErrorKind, Job, JobOutcome, Lease, Locker};
 use tokio_util::sync::CancellationToken;
 
 use super::Program;
 use crate::{
     book::Book,
     dice::Dice,
-    jobs::{JobKind, PERIOD, Period, Skip, TTL, Work},
+    jobs::{Calendar, JobKind, PERIOD, Period, Skip, TTL, Work},
 };
 
 /// How many runs of one period fail at most, so that there is time for one that succeeds.
 const MAX_FAILURES: usize = 2;
 
+const HOUR: Duration = Duration::from_secs(3_600);
+/// For how long after its period a run is remembered, as the manual gives it.
+const REMEMBERED: Duration = Duration::from_secs(600);
+
 impl Program {
-    pub(super) async fn host(&self, kind: JobKind, dice: Dice) {
+    pub(super) async fn host(&self, kind: JobKind, mut dice: Dice) {
         self.book.open().end_of_jobs = Some(self.until);
 
         #[expect(clippy::expect_used, reason = "the value is a constant")]
         let config = Config::builder().ttl(TTL).build().expect("the ttl is within its bounds");
         let stop = CancellationToken::new();
-        let job = self.node.locker_with(config).job(kind.name, PERIOD).stop_on(&stop);
+        let locker = self.node.locker_with(config);
+        let shuts_down = dice.percent(30);
+        let job = self.job(&locker, kind).family(kind.name).catch_panics();
+        let job = if shuts_down { job } else { job.stop_on(&stop) };
         let job = if kind.until_done { job.until_done() } else { job };
 
         let taking_part = async {
@@ -38,8 +48,77 @@ impl Program {
         let stopping = async {
             self.sleep(self.until).await;
             stop.cancel();
+            if shuts_down {
+                let _report = locker.shutdown(PERIOD).await;
+            }
         };
         join(taking_part, stopping).await;
+    }
+
+    fn job(&self, locker: &Locker, kind: JobKind) -> Job {
+        let offset = self.habits.calendar.offset();
+        let next_start = move |after| {
+            let mut seconds = seconds_of(after) + 1..;
+            let start = seconds.find(|second| second % PERIOD.as_secs() == offset)?;
+            Some(UNIX_EPOCH + Duration::from_secs(start))
+        };
+
+        match self.habits.calendar {
+            Calendar::Offset => locker.job(kind.name, PERIOD).offset(Duration::from_secs(offset)),
+            Calendar::Function if kind.has_loop => {
+                // Either the next start ends a period, or there is a gap before that.
+                let length = if kind.until_done { PERIOD * 5 } else { PERIOD * 7 / 8 };
+                locker.job(kind.name, length).calendar(next_start)
+            }
+            Calendar::Regular | Calendar::Function => locker.job(kind.name, PERIOD),
+        }
+    }
+
+    /// Runs a job whose period outlasts the run: first while a lock has the key of its mark, and
+    /// then behind what a host has left there that crashed before its work.
+    pub(super) async fn run_an_hourly_job(&self, mut dice: Dice) {
+        let until_done = dice.percent(50);
+        let name = format!("hourly-{}-{}", self.process.0, self.process.1);
+        let mark = format!("{name}:0");
+        let job = self.locker.job(&name, HOUR);
+        let job = if until_done { job.until_done() } else { job };
+        let once = || {
+            // With `until_done`, this host must repeat its own failed work.
+            let mut failure = until_done.then_some("the work has failed");
+            self.within(PERIOD, job.once("0", move |_| ready(failure.take().map_or(Ok(()), Err))))
+        };
+
+        let Ok(foreign) = self.locker.lock(&mark).keep_alive().await else { return };
+        if let Some(Ok(outcome @ (JobOutcome::Ran(_) | JobOutcome::DoneElsewhere))) = once().await {
+            self.node.fail(format!("a job has ignored the holder of its mark's key: {outcome:?}"));
+        }
+        if foreign.release().await.is_err() {
+            return;
+        }
+
+        let leftover = match until_done || self.habits.is_simple || dice.percent(50) {
+            true => self.locker.lock(&mark).label("job-check"),
+            false => self.locker.read(&mark).label("job-mark 1"),
+        };
+        let leftovers =
+            [self.locker.lock(&name), leftover].map(|request| request.ttl(Duration::from_secs(1)));
+        let Ok(_expiring) = try_join_all(leftovers).await else { return };
+
+        let needed_until = self.now() + HOUR + REMEMBERED;
+        match once().await {
+            Some(Ok(JobOutcome::Ran(Ok(())))) => {}
+            Some(Ok(outcome)) => {
+                return self.node.fail(format!("an hourly job has had no success: {outcome:?}"));
+            }
+            Some(Err(_)) | None => return,
+        }
+        let Ok(state) = self.locker.inspect(&mark).await else { return };
+
+        // A mark that is not released has only its ttl.
+        let left = state.leases.iter().map(|lease| lease.remaining).max().unwrap_or_default();
+        if left > self.locker.config().ttl().get() && self.now() + left < needed_until {
+            self.node.fail(format!("the run of an hourly job is remembered only for {left:?}"));
+        }
     }
 
     async fn run_the_loop(
@@ -49,12 +128,12 @@ impl Program {
         mut dice: Dice,
     ) -> leasehold::Result<()> {
         let work = |lease, start: SystemTime| {
-            let seconds = start.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            if !seconds.is_multiple_of(PERIOD.as_secs()) {
+            let seconds = seconds_of(start);
+            if seconds % PERIOD.as_secs() != self.habits.calendar.offset() {
                 self.node.fail(format!("a period has an odd start: {seconds}"));
             }
             let period = Period { job: kind, number: seconds / PERIOD.as_secs() };
-            self.work_on(period, start + PERIOD, lease, dice.split())
+            self.work_on(period, start, lease, dice.split())
         };
         job.run(work).await
     }
@@ -77,9 +156,17 @@ impl Program {
     async fn call_once(&self, job: &Job, period: Period, at: Duration, mut dice: Dice) {
         self.sleep_until(at).await;
         let asked = self.now();
-        let end = self.wall_time() + PERIOD;
+        let start = self.wall_time();
 
-        let work = |lease| self.work_on(period, end, lease, dice.split());
+        // A run that has begun goes on after a stop, and is marked.
+        let stop = CancellationToken::new();
+        let is_stopped = dice.percent(15) && asked + PERIOD < self.until;
+        let job = if is_stopped { job.clone().stop_on(&stop) } else { job.clone() };
+        let work = |lease| {
+            stop.cancel();
+            self.work_on(period, start, lease, dice.split())
+        };
+
         match job.once(&period.number.to_string(), work).await {
             Ok(JobOutcome::DoneElsewhere) => {
                 let skip = Skip { period, host: self.process, asked, answered: self.now() };
@@ -89,19 +176,32 @@ impl Program {
             Ok(JobOutcome::Blocked(by)) if self.now() < asked + PERIOD * 98 / 100 => {
                 self.node.fail(format!("a job has given up within its period: {by}"));
             }
+            Err(error)
+                if !stop.is_cancelled()
+                    && error.kind() != ErrorKind::Closed
+                    && self.now() < asked + PERIOD * 98 / 100 =>
+            {
+                self.node.fail(format!("a job has given up before its work: {error}"));
+            }
             _ => {}
         }
     }
 
-    /// The work of a period that is over at `end`.
+    /// The work of a period that has begun at `start`.
     async fn work_on(
         &self,
         period: Period,
-        end: SystemTime,
+        start: SystemTime,
         lease: Lease,
         mut dice: Dice,
     ) -> Result<(), &'static str> {
-        let length = if dice.percent(4) { PERIOD * 9 / 4 } else { dice.span(&[50, 700]) };
+        let since_start = self.wall_time().duration_since(start).ok();
+        let length = match dice.number(0..100) {
+            0..4 => PERIOD * 9 / 4,
+            // It ends just before the next period.
+            4..9 => PERIOD - dice.span(&[1_000]),
+            _ => dice.span(&[50, 700]),
+        };
         self.node.say(format!(
             "job {} works on period {} for {length:?}",
             period.job.name, period.number
@@ -120,26 +220,48 @@ impl Program {
                 length,
                 lease: Some(lease.clone()),
                 overlaps: has_rival && lease.is_valid(),
-                is_late: self.wall_time() > end + Duration::from_secs(1),
+                delay: since_start.unwrap_or_default(),
+                is_early: since_start.is_none(),
+                failed: None,
                 succeeded: None,
             });
             (Working { book: &self.book, index: works.len() - 1 }, earlier_runs)
         };
 
+        let fails = earlier_runs < MAX_FAILURES && dice.percent(45);
+        if fails && length < PERIOD / 2 && !self.habits.is_simple && dice.percent(15) {
+            self.lose_the_lease(&working, &lease).await;
+        }
+
         self.sleep(length).await;
         if !lease.is_valid() {
             self.node.fail("the work of a job has outlived its lease");
         }
-        if earlier_runs < MAX_FAILURES && dice.percent(45) {
+        if fails {
+            self.book.open().works[working.index].failed = Some(self.now());
+            if dice.percent(30) {
+                // Unlike `panic!`, this prints nothing.
+                resume_unwind(Box::new("the work has panicked"));
+            }
             return Err("the work has failed");
         }
         self.book.open().works[working.index].succeeded = Some(self.now());
         Ok(())
     }
 
+    /// Revokes the lease of this work, as an operator may. The next run can then begin at once.
+    async fn lose_the_lease(&self, working: &Working<'_>, lease: &Lease) {
+        working.end();
+        drop(self.locker.revoke(lease.key()).await);
+    }
+
     fn wall_time(&self) -> SystemTime {
         self.node.runtime().clock().system_time()
     }
+}
+
+fn seconds_of(instant: SystemTime) -> u64 {
+    instant.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// Work in the book. It ends when this is dropped, which a loss or a crash does too.
@@ -148,8 +270,14 @@ struct Working<'a> {
     index: usize,
 }
 
+impl Working<'_> {
+    fn end(&self) {
+        let _dropped_outside_of_the_book = self.book.open().works[self.index].lease.take();
+    }
+}
+
 impl Drop for Working<'_> {
     fn drop(&mut self) {
-        let _dropped_outside_of_the_book = self.book.open().works[self.index].lease.take();
+        self.end();
     }
 }

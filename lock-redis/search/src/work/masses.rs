@@ -12,7 +12,7 @@ use crate::{
     share::Share,
 };
 
-const LEASES: usize = 600;
+const LEASES: usize = 700;
 const WAITERS: usize = 140;
 const START: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);
@@ -23,7 +23,10 @@ impl Program {
     /// has missed fails its `finish`, since other keys are granted all the time.
     pub(super) async fn hold_in_bulk(&self) {
         self.sleep(START).await;
-        let request = |number| self.locker.lock(format!("bulk:{number}")).ttl(TTL);
+        // With texts this long, the manifest takes several pieces and several heartbeats.
+        let request = |number| {
+            self.locker.lock(format!("bulk:{number:0>500}")).label("x".repeat(240)).ttl(TTL)
+        };
         let holding = async {
             let mut guards = try_join_all((0..LEASES).map(|it| request(it).keep_alive())).await?;
             self.sleep(self.until).await;

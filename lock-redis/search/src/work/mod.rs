@@ -6,6 +6,7 @@ mod entry;
 mod flood;
 mod handovers;
 mod holding;
+mod incidents;
 mod jobs;
 mod masses;
 mod planned;
@@ -22,7 +23,7 @@ use leasehold_testkit::harness::Node;
 
 use self::entry::Entry;
 use crate::{
-    book::{Book, DEFAULT_WAIT, How, LIMIT, Process, Revocation, Terms, Time},
+    book::{Book, DEFAULT_WAIT, How, LIMIT, Process, Revocation, Terms, Time, millis},
     dice::Dice,
     habits::{COLLECTING, Habits, PROBED, Role},
     jobs::JOBS,
@@ -96,7 +97,19 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
             );
         }
         Role::Flood { waits } => tasks.push(program.flood(waits).boxed()),
-        Role::Host => tasks.extend(JOBS.map(|job| program.host(job, dice.split()).boxed())),
+        Role::Host => {
+            tasks.extend(JOBS.map(|job| program.host(job, dice.split()).boxed()));
+            tasks.push(program.run_an_hourly_job(dice.split()).boxed());
+        }
+        Role::Survivor { asks } => {
+            tasks.push(program.hold_through_incidents().boxed());
+            if asks {
+                tasks.extend([program.pulse().boxed(), program.wait_through_incidents().boxed()]);
+            } else if !program.habits.is_simple {
+                tasks.push(program.end_leases_before_incidents().boxed());
+            }
+        }
+        Role::Newcomer => program.try_at_once().await,
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
@@ -105,7 +118,7 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     if matches!(role, Role::Busy(_)) && !program.habits.is_simple && dice.percent(40) {
         tasks.push(program.read(dice.span(&[9_000])).boxed());
     }
-    if program.habits.revokes && role.has_locker() && dice.percent(50) {
+    if program.habits.revokes && role.has_locker() && (dice.percent(50) || process.0 == 2) {
         tasks.push(program.revoke(dice.split()).boxed());
     }
     while tasks.next().await.is_some() {}
@@ -195,7 +208,27 @@ impl Program {
         let after = u64::from(COLLECTING) * (key as u64 + 1) / self.habits.keys.len() as u64;
         let at = Time::from_millis(u64::from(from) + after);
         self.sleep_until(at).await;
-        self.keep(key, Share::All, Duration::from_secs(1)).await;
+
+        let wait = Duration::from_secs(1);
+        match self.habits.mix.min_holds {
+            100 => self.leave_a_hold(key, wait).await,
+            _ => self.keep(key, Share::All, wait).await,
+        }
+    }
+
+    /// Takes a lease and releases it, so that only its minimum hold keeps the key.
+    async fn leave_a_hold(&self, key: usize, wait: Duration) {
+        let min_hold = millis(self.habits.mix.min_hold);
+        let terms = Terms {
+            min_hold,
+            may_stay: true,
+            ..Terms::of(Share::All, self.habits.longest_ttl(), wait)
+        };
+        let request = self.request(&self.locker, key, terms.share).min_hold(min_hold);
+        if let Some((entry, guard)) = self.acquire(request, key, terms, wait * 3).await {
+            entry.end(How::Done);
+            entry.answered(&guard.release().await);
+        }
     }
 
     /// Takes a lease, and has it renewed until the end.

@@ -21,6 +21,9 @@ const DEFAULT_DRIFT_PPM: u32 = 10_000;
 /// The default `op_timeout`, and a little more.
 const LAST_CALL: Duration = Duration::from_millis(1_100);
 
+/// Half of it, and a little less.
+const TO_STOP: Duration = Duration::from_millis(480);
+
 /// What a request asks for beside its [`Terms`].
 #[derive(Clone, Copy)]
 struct Options {
@@ -215,9 +218,12 @@ impl Program {
         guard: &Guard,
         timeout: Duration,
     ) {
-        let due = self.now() + timeout + LAST_CALL;
+        let began = self.now();
+        let due = began + timeout + LAST_CALL;
         let report = locker.shutdown(timeout).await;
         entry.expect(!guard.is_valid(), "a guard has outlived a shutdown", Excuse::Nothing);
+        let has_waited = report.taken_away.is_empty() || self.now() >= began + TO_STOP;
+        entry.expect(has_waited, "a shutdown has left a holder no time to stop", Excuse::Nothing);
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
     }

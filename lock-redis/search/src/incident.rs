@@ -1,0 +1,285 @@
+//! Everyday faults that come one at a time, and what the manual lets each of them cost.
+//!
+//! A storm excuses nearly any delay. A single incident excuses only the times in
+//! `docs/redis-failovers.md`, so it shows a backend that is safe, but slow or wasteful. Times are
+//! in ms.
+
+use leasehold_testkit::__internal::slot;
+
+use crate::{
+    book::{Time, name_of},
+    dice::Dice,
+    setup::Setup,
+    site::Site,
+};
+
+/// How many incidents a run has, and when the first one begins.
+const COUNT: usize = 5;
+const FIRST: u32 = 10_000;
+
+/// How many keys a process keeps all the time. It takes as many again for each incident.
+pub(crate) const KEPT: usize = 3;
+
+/// The longest fault. A renewed lease of 30 s outlasts it.
+const LONGEST: u32 = 14_000;
+
+/// How long a process takes to notice a dead connection, or a server that is back.
+const NOTICING: u32 = 1_100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Stall,
+    /// The connections break during a stall, so the processes must dial the stalled server.
+    ResetInAStall,
+    PausedWrites,
+    /// Every command is refused.
+    Quota,
+    /// The connections break, and the server refuses the new ones.
+    RefusedLogins,
+    Reset,
+    DeadConnections,
+    /// The server refuses the probes of those connections.
+    DeadWithoutProbes,
+    /// The connections die while the server reacts too late for a probe.
+    DeadAndBusy,
+    /// They die just after a short stall.
+    DeadAfterAStall,
+    /// The connections break while each answer takes about a second.
+    ResetWhileSlow,
+    /// All processes are cut off.
+    Partition,
+    LostScripts,
+    /// A process is replaced by one that is far away.
+    FarNewcomer,
+    Restart,
+    /// A restart with all data, just after or while a process signs off that has had a lock.
+    RestartInADeployment,
+    ReplicaRestart,
+    PowerCut,
+    Flush,
+    /// A server hangs. Then another one has its address, and no connection is closed.
+    HungAndReplaced,
+    /// The same for a server that has paused its writes.
+    PausedAndReplaced,
+    PlannedFailover,
+    /// The address leads to a replica some time after its primary's host was lost.
+    LostHost,
+    /// The address leads to a replica while the old primary still holds its writes back.
+    PausedAndMoved,
+    /// A primary hangs until Sentinels or a Cluster have replaced it.
+    HungPrimary,
+    OneSilentSentinel,
+    SilentSentinels,
+    /// The slot of a primary's registry takes long to move.
+    SlowMigration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Incident {
+    pub(crate) kind: Kind,
+    /// The shard that it strikes, from 1.
+    pub(crate) shard: u32,
+    pub(crate) from: u32,
+    /// How old the newest leases are then.
+    pub(crate) age: u32,
+    /// The length of its fault. Some kinds have none.
+    pub(crate) lasts: u32,
+    /// For how long from its beginning requests may fail on a server that it strikes.
+    pub(crate) pause: u32,
+    /// When all has been well again for a while. The next incident begins then.
+    pub(crate) until: u32,
+}
+
+impl Kind {
+    fn all_of(site: &Site) -> Vec<Self> {
+        let mut all = vec![
+            Self::Stall,
+            Self::Stall,
+            Self::ResetInAStall,
+            Self::PausedWrites,
+            Self::Quota,
+            Self::RefusedLogins,
+            Self::Reset,
+            Self::DeadConnections,
+            Self::DeadWithoutProbes,
+            Self::DeadAfterAStall,
+            Self::Partition,
+            Self::LostScripts,
+            Self::Restart,
+            Self::RestartInADeployment,
+            Self::Flush,
+        ];
+        let replacements = [Self::PowerCut, Self::HungAndReplaced, Self::PausedAndReplaced];
+        match site.setup {
+            Setup::One => all.extend(replacements.into_iter().chain([
+                Self::FarNewcomer,
+                Self::DeadAndBusy,
+                Self::ResetWhileSlow,
+            ])),
+            Setup::Quorum => all.extend(replacements),
+            Setup::Address => all.extend(
+                [Self::PlannedFailover, Self::LostHost, Self::LostHost, Self::PausedAndMoved]
+                    .repeat(2),
+            ),
+            Setup::Sentinels => {
+                all.extend([Self::OneSilentSentinel, Self::SilentSentinels].repeat(2))
+            }
+            Setup::Cluster => all.extend([Self::SlowMigration; 2]),
+        }
+
+        all.extend((site.replicas > 0).then_some(Self::ReplicaRestart));
+        if site.setup.has_majority() {
+            all.extend([Self::PlannedFailover; 2]);
+            if site.failover_timeout < LONGEST {
+                all.extend([Self::HungPrimary; 4]);
+            }
+        }
+        all
+    }
+
+    /// Whether a new epoch follows it.
+    const fn loses_a_server(self) -> bool {
+        matches!(
+            self,
+            Self::Restart
+                | Self::RestartInADeployment
+                | Self::LostHost
+                | Self::PausedAndMoved
+                | Self::PowerCut
+                | Self::Flush
+                | Self::HungAndReplaced
+                | Self::PausedAndReplaced
+                | Self::PlannedFailover
+                | Self::HungPrimary
+        )
+    }
+
+    /// Whether all connections fall silent.
+    const fn mutes(self) -> bool {
+        matches!(
+            self,
+            Self::DeadConnections
+                | Self::DeadWithoutProbes
+                | Self::DeadAndBusy
+                | Self::DeadAfterAStall
+        )
+    }
+
+    fn draw_length(self, dice: &mut Dice, site: &Site) -> u32 {
+        let any = dice.pick(&[2_000, 6_000, 9_000, LONGEST]) - dice.below(&[1_300]);
+        match self {
+            Self::Reset
+            | Self::DeadConnections
+            | Self::LostScripts
+            | Self::Flush
+            | Self::PlannedFailover => 0,
+            Self::DeadWithoutProbes => 3_900,
+            // It ends between two of the times at which the kernel repeats the first dial.
+            Self::Partition if dice.percent(50) => dice.number(3_700..4_700),
+            Self::FarNewcomer => 6_000,
+            Self::HungPrimary | Self::DeadAndBusy | Self::ResetWhileSlow | Self::PausedAndMoved => {
+                LONGEST
+            }
+            Self::DeadAfterAStall => 1_500,
+            Self::RestartInADeployment => 800,
+            // A longer one would start a failover.
+            Self::Stall | Self::ResetInAStall | Self::Restart if site.setup.has_majority() => {
+                any.min(site.failover_timeout - 2_000)
+            }
+            _ => any,
+        }
+    }
+
+    fn pause(self, lasts: u32, site: &Site) -> u32 {
+        let quarantine = if site.setup == Setup::Sentinels { 4_000 } else { 2_000 };
+        match self {
+            Self::Reset
+            | Self::LostScripts
+            | Self::FarNewcomer
+            | Self::OneSilentSentinel
+            | Self::ReplicaRestart => 0,
+            Self::Stall | Self::PausedWrites => lasts,
+            Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
+            // Only a dial to a primary is repeated sooner than the kernel does that.
+            Self::Partition if site.setup.has_majority() => lasts + NOTICING + 2_000,
+            Self::DeadConnections
+            | Self::DeadWithoutProbes
+            | Self::DeadAfterAStall
+            | Self::Partition
+            | Self::ResetWhileSlow => lasts + NOTICING,
+            // The limit of silence, and then some ten slow round trips.
+            Self::DeadAndBusy => 4_500 + 3_000,
+            // The second witness finds the new server.
+            Self::PausedAndMoved => 2 * NOTICING + 3_000 + quarantine,
+            // A node of a Cluster serves only 2 s after its start.
+            Self::Restart | Self::RestartInADeployment if site.setup == Setup::Cluster => {
+                lasts + 2_500 + quarantine
+            }
+            Self::Restart | Self::RestartInADeployment => lasts + 500 + quarantine,
+            Self::PowerCut | Self::HungAndReplaced | Self::PausedAndReplaced | Self::LostHost => {
+                lasts + NOTICING + quarantine
+            }
+            // The server has also lost the sign-offs, and those of a registry that has moved.
+            Self::Flush if site.setup == Setup::Cluster => 500 + 5_000,
+            Self::Flush => 500 + 4_000,
+            Self::PlannedFailover => quarantine * 3 / 2,
+            Self::HungPrimary => site.failover_timeout + 6_000,
+            // The last confirmation, or the last heartbeat, counts for 3 s.
+            Self::SilentSentinels | Self::SlowMigration => 3_000 + NOTICING,
+        }
+    }
+}
+
+impl Incident {
+    pub(crate) fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
+        let kinds = Kind::all_of(site);
+        let mut all = Vec::<Self>::new();
+
+        while all.len() < COUNT {
+            let kind = dice.pick(&kinds);
+            let from = all.last().map_or(FIRST, |last| last.until);
+            let lasts = kind.draw_length(dice, site);
+            let pause = kind.pause(lasts, site);
+
+            let calm = match kind {
+                // An old primary takes a while to follow the new one.
+                _ if kind.loses_a_server() && site.replicas > 0 => 14_000,
+                // A subscription is seldom used, so its death is noticed late.
+                _ if kind.mutes() => 10_000,
+                _ => 7_000,
+            };
+            let until = from + pause.max(lasts) + calm + dice.below(&[1_000]);
+            let shard = dice.number(1..site.shards() + 1);
+            let age = dice.pick(&[400, 1_900]);
+            all.push(Self { kind, shard, from, age, lasts, pause, until });
+        }
+        all
+    }
+
+    /// Whether it can hold up requests for this key.
+    pub(crate) fn strikes(&self, key: &str, site: &Site) -> bool {
+        match site.setup {
+            _ if self.kind.mutes() || self.kind == Kind::Partition => true,
+            Setup::Quorum => false,
+            // A Cluster that lacks a primary is down as a whole.
+            Setup::Cluster => self.kind == Kind::HungPrimary || shard_of(key, site) == self.shard,
+            Setup::One | Setup::Address | Setup::Sentinels => true,
+        }
+    }
+}
+
+/// A try for a key that is free.
+#[derive(Debug)]
+pub(crate) struct Try {
+    pub(crate) key: String,
+    pub(crate) asked: Time,
+    pub(crate) answered: Time,
+    /// Whether it is the first call of its process, which also waits for the connection.
+    pub(crate) is_first: bool,
+    pub(crate) failure: Option<String>,
+}
+
+/// The shard that has this key in a new Cluster, from 1.
+fn shard_of(key: &str, site: &Site) -> u32 {
+    u32::from(slot(name_of(key, site).as_bytes())) * 3 / 16_384 + 1
+}

@@ -1,0 +1,197 @@
+//! The rules by which an [`Incident`] costs no more than the manual says.
+
+use std::{ops::Range, time::Duration};
+
+use leasehold::Loss;
+
+use super::assumption::Facts;
+use crate::{
+    book::{Tenure, Time, millis},
+    incident::{Incident, Kind, Try},
+    setup::Setup,
+};
+
+/// A rule: its name, and the evidence if an incident has broken it.
+type Rule = (&'static str, fn(&Facts<'_>, &Incident) -> Option<String>);
+
+const RULES: &[Rule] = &[
+    ("an incident has paused the locks for too long", fails_a_try),
+    ("an incident has held a try beyond its timeout", delays_a_try),
+    ("an incident has cost a lease", costs_a_lease),
+    ("an incident has delayed a later handoff", delays_a_handoff),
+    ("an incident has cost too many handshakes", costs_handshakes),
+    ("a busy server was probed", probes_a_busy_server),
+    ("a holder has not reached a slow server", stays_away),
+    ("an incident has cost too many knocks", costs_knocks),
+    ("an incident has left connections behind", leaves_connections),
+];
+
+/// The default `op_timeout`, on the slowest clock.
+const OP_TIMEOUT: Duration = Duration::from_millis(1_020);
+
+/// After this time without contact, a holder gives up its newest leases.
+const DOUBT: u32 = 4_000;
+
+/// The first rule that one of these incidents has broken.
+pub(super) fn finding(facts: &Facts<'_>, incidents: &[Incident]) -> Option<String> {
+    incidents.iter().find_map(|incident| {
+        RULES.iter().find_map(|(rule, evidence)| {
+            Some(format!("{rule}: {}, in {incident:?}", evidence(facts, incident)?))
+        })
+    })
+}
+
+fn span(incident: &Incident) -> Range<Time> {
+    millis(incident.from)..millis(incident.until)
+}
+
+/// For how long an incident may hold this key up, with the round trips of a recovery.
+fn pause(facts: &Facts<'_>, incident: &Incident, key: &str) -> Duration {
+    let pause = if incident.strikes(key, facts.site) { incident.pause } else { 0 };
+    millis(pause) + facts.site.latency * 40
+}
+
+fn tries<'a>(facts: &'a Facts<'_>, incident: &'a Incident) -> impl Iterator<Item = &'a Try> {
+    facts.pages.tries.iter().filter(|tried| span(incident).contains(&tried.answered))
+}
+
+/// The requests that were made before this incident, and that ended after its beginning.
+fn tenures<'a>(facts: &'a Facts<'_>, incident: &Incident) -> impl Iterator<Item = &'a Tenure> {
+    let from = millis(incident.from);
+    let spans_it =
+        move |tenure: &&Tenure| tenure.asked < from && tenure.end.is_some_and(|end| end.at > from);
+    facts.pages.tenures.iter().filter(spans_it)
+}
+
+fn fails_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let is_due =
+        |tried: &&Try| tried.asked > millis(incident.from) + pause(facts, incident, &tried.key);
+    let last =
+        tries(facts, incident).filter(is_due).filter(|tried| tried.failure.is_some()).last()?;
+    Some(format!("{last:?}"))
+}
+
+fn delays_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let is_late = |tried: &&Try| !tried.is_first && tried.answered > tried.asked + OP_TIMEOUT;
+    Some(format!("{:?}", tries(facts, incident).find(is_late)?))
+}
+
+fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // A majority still names a primary that only stalls, which counts as contact.
+    let is_named = facts.site.setup.has_majority()
+        && matches!(incident.kind, Kind::Stall | Kind::PausedWrites);
+    let may_lose_contact = facts.site.replicas > 0 && incident.pause > DOUBT - 1_000 && !is_named;
+
+    tenures(facts, incident).find_map(|tenure| {
+        let loss = tenure.end?.loss?;
+        let lost = facts.seen.stored[tenure.request].last_valid;
+        let key = &facts.pages.keys[tenure.key].0;
+
+        let is_new = tenure.asked + millis(1_500) > millis(incident.from);
+        let is_excused = pause(facts, incident, key) > tenure.terms.ttl * 3 / 5
+            || (loss == Loss::Unconfirmed && is_new && may_lose_contact);
+        (span(incident).contains(&lost) && !is_excused)
+            .then(|| format!("{key} with a ttl of {:?} is {loss:?} at {lost:?}", tenure.terms.ttl))
+    })
+}
+
+/// A wait outlasts an incident, and then learns of its turn by a message again.
+fn delays_a_handoff(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // A refused login ends a wait, since its caller must change something.
+    if facts.site.is_simple() || matches!(incident.kind, Kind::RefusedLogins) {
+        return None;
+    }
+    let waiter = tenures(facts, incident).find(|tenure| !tenure.terms.renews)?;
+    let holder =
+        tenures(facts, incident).find(|tenure| tenure.terms.renews && tenure.key == waiter.key)?;
+
+    let released = holder.end?.at;
+    let got = waiter.got.map(|(at, _)| at);
+    let is_late = got.is_none_or(|got| got > released + millis(100) + facts.site.latency * 20);
+    is_late.then(|| format!("released at {released:?}, and granted at {got:?}"))
+}
+
+/// How many of these events one of the two holders has at most, during an incident and after it.
+fn most_of_a_holder(events: &[(Time, u32)], incident: &Incident) -> u32 {
+    let count = |client| {
+        let during = events.iter().filter(|(at, _)| span(incident).contains(at));
+        during.map(|(_, by)| u32::from(*by == client)).sum::<u32>()
+    };
+    count(1).max(count(2))
+}
+
+/// How many connections a process has when all is well: two to each primary, and one to each
+/// Sentinel.
+fn connections(facts: &Facts<'_>) -> u32 {
+    facts.site.shards() * 2 + if facts.site.setup == Setup::Sentinels { 3 } else { 0 }
+}
+
+fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let all = connections(facts);
+    let needed = match incident.kind {
+        Kind::Stall
+        | Kind::ReplicaRestart
+        | Kind::Flush
+        | Kind::LostScripts
+        | Kind::FarNewcomer
+        | Kind::SlowMigration => 0,
+        Kind::OneSilentSentinel | Kind::SilentSentinels => 6,
+        // Both connections follow, and again when the server gets its first replica.
+        Kind::Restart
+        | Kind::RestartInADeployment
+        | Kind::LostHost
+        | Kind::PowerCut
+        | Kind::PlannedFailover
+        | Kind::HungPrimary => 4,
+        // Each connection has a probe and a successor.
+        Kind::HungAndReplaced => 4,
+        // One probe, and a witness after 0, 3 and 9 s.
+        Kind::PausedWrites => 4,
+        Kind::PausedAndReplaced | Kind::PausedAndMoved => 14,
+        // In a Cluster, a search may also dial each node.
+        Kind::Reset => all * 2,
+        Kind::DeadAndBusy | Kind::ResetWhileSlow => all,
+        Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition => all * 3,
+        Kind::DeadWithoutProbes => all * 3 + 8,
+        // A dial is given up after its `connection_timeout`.
+        Kind::ResetInAStall => all * 3 / 2 + incident.lasts / 4_000,
+        // The pauses between two dials grow to at least 50 ms, and are longer for a subscription.
+        Kind::Quota | Kind::RefusedLogins => all * 2 + incident.pause / 40,
+    };
+
+    // A sweep may need a connection of the pool, and a probe if an earlier incident has muted that.
+    let allowed = needed + facts.site.shards() + 1;
+    let made = most_of_a_holder(&facts.seen.dials, incident);
+    (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+}
+
+/// Before the limit of silence, only a sweep has a reason to dial.
+fn probes_a_busy_server(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let silence = millis(incident.from)..millis(incident.from + 3_500);
+    let dials = facts.seen.dials.iter().filter(|(at, _)| silence.contains(at)).count();
+    (incident.kind == Kind::DeadAndBusy && dials > 3).then(|| format!("{dials} handshakes"))
+}
+
+/// Connecting may take any time while the server answers.
+fn stays_away(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let slowness = millis(incident.from + 1_000)..millis(incident.from + incident.lasts);
+    let is_back =
+        facts.seen.heartbeats.iter().any(|beat| beat.client == 2 && slowness.contains(&beat.at));
+    (incident.kind == Kind::ResetWhileSlow && !is_back).then(|| "no heartbeat".to_owned())
+}
+
+fn costs_knocks(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // Each silent connection knocks once a second, and so does a search.
+    let allowed = (connections(facts) + 1) * (incident.pause.max(incident.lasts) / 1_000 + 3);
+    let made = most_of_a_holder(&facts.seen.knocks, incident);
+    (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+}
+
+fn leaves_connections(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let mut samples = facts.seen.connections.iter();
+    let &(at, open) = samples.rfind(|(at, _)| *at < millis(incident.until))?;
+
+    // A sweep and its probe may be under way. In a Cluster, a search keeps connections for 10 s.
+    let spare = facts.site.shards() + 1 + if facts.site.setup == Setup::Cluster { 3 } else { 0 };
+    (open > (connections(facts) + spare) as usize).then(|| format!("{open} are open at {at:?}"))
+}

@@ -1,0 +1,121 @@
+//! The programs that show what an [`Incident`] costs.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all, try_join_all};
+
+use super::Program;
+use crate::{
+    book::{How, Terms, millis},
+    habits::PROBED,
+    incident::{Incident, KEPT, Try},
+    share::Share,
+};
+
+/// When the first quarantine is over.
+const START: Duration = Duration::from_secs(5);
+
+/// The pause between two tries. There is a key for each shard, and they take turns.
+const PULSE: Duration = Duration::from_millis(300);
+
+impl Program {
+    /// Keeps some leases through all incidents, and takes new ones just before each.
+    pub(super) async fn hold_through_incidents(&self) {
+        let first = (self.process.0 as usize - 1) * KEPT * 2;
+        let old = (first..first + KEPT).map(|key| self.keep(key, Share::All, START * 2));
+        let young = (first + KEPT..first + KEPT * 2).map(async |key| {
+            for incident in &self.habits.incidents {
+                self.hold_through(incident, key).await;
+            }
+        });
+        join(join_all(old), join_all(young)).await;
+    }
+
+    async fn hold_through(&self, incident: &Incident, key: usize) {
+        // The first process has short leases, and the second long ones.
+        let ttl = millis(self.habits.ttls[self.process.0 as usize - 1]);
+        let terms = Terms { renews: true, ..Terms::of(Share::All, ttl, Duration::ZERO) };
+
+        self.sleep_until(millis(incident.from - incident.age)).await;
+        self.visit_until(key, terms, incident.until - 3_000).await;
+    }
+
+    /// Waits through each incident for a key that the second process releases afterwards.
+    pub(super) async fn wait_through_incidents(&self) {
+        for incident in &self.habits.incidents {
+            let wait = millis(incident.until - incident.from - 2_100);
+            let terms = Terms::of(Share::All, self.habits.longest_ttl(), wait);
+
+            self.sleep_until(millis(incident.from - 100)).await;
+            self.visit_until(KEPT * 3, terms, 0).await;
+        }
+    }
+
+    async fn visit_until(&self, key: usize, terms: Terms, until: u32) {
+        let request = self.request(&self.locker, key, terms.share);
+        if let Some((entry, _guard)) = self.acquire(request, key, terms, self.until).await {
+            self.sleep_until(millis(until)).await;
+            entry.end(How::Done);
+        }
+    }
+
+    /// Before each incident, ends leases in the ways that a recovery could undo. Their keys must be
+    /// free afterwards.
+    pub(super) async fn end_leases_before_incidents(&self) {
+        for (number, incident) in self.habits.incidents.iter().enumerate() {
+            let keys = ["handed", "revoked", "dropped"].map(|way| format!("{way}{number}"));
+
+            self.sleep_until(millis(incident.from - 5_000)).await;
+            if let Err(error) = self.end_leases(&keys).await {
+                return self.node.fail(format!("a call between two incidents has failed: {error}"));
+            }
+
+            // This one runs out shortly before the tries.
+            let tried = millis(incident.until - 5_500);
+            let expiring = format!("expiring{number}");
+            let _guard = self.locker.lock(&expiring).ttl(tried - self.now() - PULSE * 3).await;
+
+            self.sleep_until(tried).await;
+            join_all(keys.into_iter().chain([expiring]).map(|key| self.record_try(key, false)))
+                .await;
+        }
+    }
+
+    async fn end_leases(&self, [handed, revoked, dropped]: &[String; 3]) -> leasehold::Result<()> {
+        let guards = [handed, revoked, dropped].map(|key| self.locker.lock(key).ttl(START * 12));
+        let mut guards = try_join_all(guards).await?;
+        // By then the manifest names them.
+        self.sleep(PULSE).await;
+
+        let handover = guards.remove(0).detach().await?;
+        self.locker.resume(handover).await?.finish().await?;
+        self.locker.revoke(revoked).await.map(drop)
+    }
+
+    /// Tries free keys all the time.
+    pub(super) async fn pulse(&self) {
+        self.sleep(START).await;
+        for key in (self.habits.keys.len()..).take(PROBED).cycle() {
+            // At the end, all processes ask for these keys.
+            if self.now() + PULSE >= self.until {
+                return;
+            }
+            self.record_try(self.key(key), false).await;
+            self.sleep(PULSE).await;
+        }
+    }
+
+    /// Tries a free key as the first call of this process.
+    pub(super) async fn try_at_once(&self) {
+        self.record_try(format!("newcomer{}", self.process.1), true).await;
+    }
+
+    async fn record_try(&self, key: String, is_first: bool) {
+        let asked = self.now();
+        let answer = self.locker.lock(&key).fail_fast().await;
+
+        let failure = answer.err().map(|error| error.to_string());
+        let tried = Try { key, asked, answered: self.now(), is_first, failure };
+        self.book.open().tries.push(tried);
+    }
+}
