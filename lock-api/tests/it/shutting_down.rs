@@ -270,9 +270,9 @@ async fn a_release_is_repeated_after_a_refused_login() {
         let guard = locker.lock("k").await.unwrap();
         server.fail_next(refusal());
         if is_awaited {
-            drop(guard.release().await.unwrap_err())
+            drop(guard.release().await.unwrap_err());
         } else {
-            drop(guard)
+            drop(guard);
         }
 
         clock.advance(secs(2)).await;
