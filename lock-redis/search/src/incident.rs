@@ -54,6 +54,12 @@ pub(crate) enum Kind {
     Restart,
     /// A restart with all data, just after or while a process signs off that has had a lock.
     RestartInADeployment,
+    /// No process reaches a Sentinel then.
+    RestartWithoutSentinels,
+    /// The second process is cut off while the server loses its data.
+    AbsentAtARestart,
+    /// It is cut off while a replica takes over that lacks its newest leases.
+    AbsentAtAFailover,
     ReplicaRestart,
     PowerCut,
     Flush,
@@ -121,17 +127,24 @@ impl Kind {
                 [Self::PlannedFailover, Self::LostHost, Self::LostHost, Self::PausedAndMoved]
                     .repeat(2),
             ),
-            Setup::Sentinels => {
-                all.extend([Self::OneSilentSentinel, Self::SilentSentinels].repeat(2))
-            }
+            Setup::Sentinels => all.extend(
+                [Self::OneSilentSentinel, Self::SilentSentinels, Self::RestartWithoutSentinels]
+                    .repeat(2),
+            ),
             Setup::Cluster => all.extend([Self::SlowMigration; 2]),
         }
 
+        if site.setup != Setup::Quorum {
+            all.extend([Self::AbsentAtARestart; 3]);
+        }
+        if site.setup == Setup::Address {
+            all.extend([Self::AbsentAtAFailover; 3]);
+        }
         all.extend((site.replicas > 0).then_some(Self::ReplicaRestart));
         if site.setup.has_majority() {
             all.extend([Self::PlannedFailover; 2]);
             if site.failover_timeout < LONGEST {
-                all.extend([Self::HungPrimary; 4]);
+                all.extend([Self::HungPrimary, Self::AbsentAtAFailover].repeat(4));
             }
         }
         all
@@ -143,6 +156,9 @@ impl Kind {
             self,
             Self::Restart
                 | Self::RestartInADeployment
+                | Self::RestartWithoutSentinels
+                | Self::AbsentAtARestart
+                | Self::AbsentAtAFailover
                 | Self::LostHost
                 | Self::PausedAndMoved
                 | Self::PowerCut
@@ -152,6 +168,10 @@ impl Kind {
                 | Self::PlannedFailover
                 | Self::HungPrimary
         )
+    }
+
+    pub(crate) const fn has_an_absent_holder(self) -> bool {
+        matches!(self, Self::AbsentAtARestart | Self::AbsentAtAFailover)
     }
 
     /// Whether all connections fall silent.
@@ -176,7 +196,8 @@ impl Kind {
             Self::DeadWithoutProbes => 3_900,
             // It ends between two of the times at which the kernel repeats the first dial.
             Self::Partition if dice.percent(50) => dice.number(3_700..4_700),
-            Self::FarNewcomer => 6_000,
+            Self::FarNewcomer | Self::RestartWithoutSentinels => 6_000,
+            Self::AbsentAtARestart | Self::AbsentAtAFailover => LONGEST,
             Self::HungPrimary | Self::DeadAndBusy | Self::ResetWhileSlow | Self::PausedAndMoved => {
                 LONGEST
             }
@@ -192,6 +213,12 @@ impl Kind {
 
     fn pause(self, lasts: u32, site: &Site) -> u32 {
         let quarantine = if site.setup == Setup::Sentinels { 4_000 } else { 2_000 };
+        let with_an_absent = match site.setup {
+            Setup::Address => 16_000,
+            Setup::Sentinels => 8_000,
+            Setup::One | Setup::Cluster | Setup::Quorum => 5_000,
+        };
+
         match self {
             Self::Reset
             | Self::LostScripts
@@ -222,6 +249,12 @@ impl Kind {
             // The server has also lost the sign-offs, and those of a registry that has moved.
             Self::Flush if site.setup == Setup::Cluster => 500 + 5_000,
             Self::Flush => 500 + 4_000,
+            Self::RestartWithoutSentinels => lasts + NOTICING + 2_000 + quarantine,
+            Self::AbsentAtARestart if site.setup == Setup::Cluster => 2_500 + with_an_absent,
+            Self::AbsentAtAFailover if site.setup.has_majority() => {
+                site.failover_timeout + 3_000 + with_an_absent
+            }
+            Self::AbsentAtARestart | Self::AbsentAtAFailover => 500 + with_an_absent,
             Self::PlannedFailover => quarantine * 3 / 2,
             Self::HungPrimary => site.failover_timeout + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.
@@ -245,7 +278,7 @@ impl Incident {
                 // An old primary takes a while to follow the new one.
                 _ if kind.loses_a_server() && site.replicas > 0 => 14_000,
                 // A subscription is seldom used, so its death is noticed late.
-                _ if kind.mutes() => 10_000,
+                _ if kind.mutes() || kind.has_an_absent_holder() => 10_000,
                 _ => 7_000,
             };
             let until = from + pause.max(lasts) + calm + dice.below(&[1_000]);
@@ -262,7 +295,10 @@ impl Incident {
             _ if self.kind.mutes() || self.kind == Kind::Partition => true,
             Setup::Quorum => false,
             // A Cluster that lacks a primary is down as a whole.
-            Setup::Cluster => self.kind == Kind::HungPrimary || shard_of(key, site) == self.shard,
+            Setup::Cluster => {
+                matches!(self.kind, Kind::HungPrimary | Kind::AbsentAtAFailover)
+                    || shard_of(key, site) == self.shard
+            }
             Setup::One | Setup::Address | Setup::Sentinels => true,
         }
     }

@@ -81,6 +81,7 @@ impl Theme {
             43..46 => Self::Absence,
             46..48 => Self::Revocations,
             48 => Self::Fleet,
+            49..51 => Self::Lag,
             _ => Self::draw_among_the_rest(seed),
         }
     }

@@ -27,10 +27,16 @@ pub(super) fn in_call(arguments: &[Bytes]) -> impl Iterator<Item = Claim<'_>> {
     reclaimed.chain(arguments.iter().flat_map(|word| text(word).lines()).filter_map(in_line))
 }
 
-/// The claims in the manifests on a server. The last piece that names an id says all about it.
-pub(super) fn in_manifests(data: &Data) -> impl Iterator<Item = Claim<'_>> {
+/// The claims in the manifests on a server, in the registries whose names end with one of `tags`.
+/// The last piece that names an id says all about it.
+pub(super) fn in_manifests<'a>(
+    data: &'a Data,
+    tags: &[&[u8]],
+) -> impl Iterator<Item = Claim<'a>> + use<'a> {
+    let is_wanted =
+        |name: &[u8]| name.strip_prefix(b"lh:notes").is_some_and(|tag| tags.contains(&tag));
     let hashes = data.iter(0).filter_map(|(name, entry)| match &entry.value {
-        Value::Hash(fields) if name.starts_with(b"lh:notes") => Some(fields.iter()),
+        Value::Hash(fields) if is_wanted(name) => Some(fields.iter()),
         _ => None,
     });
     let pieces = hashes.flatten().filter_map(|(field, piece)| {

@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use leasehold::Loss;
 
-use super::assumption::Facts;
+use super::{assumption::Facts, manifests::PUBLISHED_AHEAD};
 use crate::{
     book::{Tenure, Time, millis},
     incident::{Incident, Kind, Try},
@@ -21,7 +21,7 @@ const RULES: &[Rule] = &[
     ("an incident has delayed a later handoff", delays_a_handoff),
     ("an incident has cost too many handshakes", costs_handshakes),
     ("a busy server was probed", probes_a_busy_server),
-    ("a holder has not reached a slow server", stays_away),
+    ("a holder has not come back to its server", stays_away),
     ("an incident has cost too many knocks", costs_knocks),
     ("an incident has left connections behind", leaves_connections),
 ];
@@ -87,9 +87,20 @@ fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         let lost = facts.seen.stored[tenure.request].last_valid;
         let key = &facts.pages.keys[tenure.key].0;
 
-        let is_new = tenure.asked + millis(1_500) > millis(incident.from);
-        let is_excused = pause(facts, incident, key) > tenure.terms.ttl * 3 / 5
-            || (loss == Loss::Unconfirmed && is_new && may_lose_contact);
+        let is_new = tenure.asked + millis(2_500) > millis(incident.from);
+        // A renewal beyond 60 s needs a manifest of its own, as a new lease does.
+        let is_newest = tenure.asked + millis(1_500) > millis(incident.from)
+            || tenure.terms.ttl > PUBLISHED_AHEAD;
+        let renewal_pause = match (incident.kind, facts.site.setup) {
+            // Only new locks wait for the absent holder.
+            (Kind::AbsentAtARestart, Setup::One) => millis(2_000),
+            _ => pause(facts, incident, key),
+        };
+
+        let is_excused = renewal_pause > tenure.terms.ttl * 3 / 5
+            || (loss == Loss::Unconfirmed && is_newest && may_lose_contact)
+            || (incident.kind == Kind::AbsentAtAFailover && is_new)
+            || (incident.kind == Kind::AbsentAtARestart && is_new && tenure.process.0 == 2);
         (span(incident).contains(&lost) && !is_excused)
             .then(|| format!("{key} with a ttl of {:?} is {loss:?} at {lost:?}", tenure.terms.ttl))
     })
@@ -105,7 +116,7 @@ fn delays_a_handoff(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     let holder =
         tenures(facts, incident).find(|tenure| tenure.terms.renews && tenure.key == waiter.key)?;
 
-    let released = holder.end?.at;
+    let released = holder.end.filter(|end| end.loss.is_none())?.at;
     let got = waiter.got.map(|(at, _)| at);
     let is_late = got.is_none_or(|got| got > released + millis(100) + facts.site.latency * 20);
     is_late.then(|| format!("released at {released:?}, and granted at {got:?}"))
@@ -145,13 +156,17 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         | Kind::HungPrimary => 4,
         // Each connection has a probe and a successor.
         Kind::HungAndReplaced => 4,
-        // One probe, and a witness after 0, 3 and 9 s.
-        Kind::PausedWrites => 4,
+        // One probe, and a witness after 0, 3 and 9 s. A sweep that is held back has its own.
+        Kind::PausedWrites => 8,
         Kind::PausedAndReplaced | Kind::PausedAndMoved => 14,
         // In a Cluster, a search may also dial each node.
         Kind::Reset => all * 2,
-        Kind::DeadAndBusy | Kind::ResetWhileSlow => all,
+        Kind::ResetWhileSlow => all,
+        Kind::DeadAndBusy => all + 2,
         Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition => all * 3,
+        Kind::AbsentAtARestart | Kind::AbsentAtAFailover | Kind::RestartWithoutSentinels => {
+            all * 3 + 4
+        }
         Kind::DeadWithoutProbes => all * 3 + 8,
         // A dial is given up after its `connection_timeout`.
         Kind::ResetInAStall => all * 3 / 2 + incident.lasts / 4_000,
@@ -172,12 +187,17 @@ fn probes_a_busy_server(facts: &Facts<'_>, incident: &Incident) -> Option<String
     (incident.kind == Kind::DeadAndBusy && dials > 3).then(|| format!("{dials} handshakes"))
 }
 
-/// Connecting may take any time while the server answers.
+/// A holder connects however slow its server is, and also without its Sentinels.
 fn stays_away(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
-    let slowness = millis(incident.from + 1_000)..millis(incident.from + incident.lasts);
+    let broken = match incident.kind {
+        Kind::ResetWhileSlow => incident.from + 1_000,
+        Kind::RestartWithoutSentinels => incident.from + 4_000,
+        _ => return None,
+    };
+    let fault = millis(broken)..millis(incident.from + incident.lasts);
     let is_back =
-        facts.seen.heartbeats.iter().any(|beat| beat.client == 2 && slowness.contains(&beat.at));
-    (incident.kind == Kind::ResetWhileSlow && !is_back).then(|| "no heartbeat".to_owned())
+        facts.seen.heartbeats.iter().any(|beat| beat.client == 2 && fault.contains(&beat.at));
+    (!is_back).then(|| format!("no heartbeat in {fault:?}"))
 }
 
 fn costs_knocks(facts: &Facts<'_>, incident: &Incident) -> Option<String> {

@@ -21,13 +21,21 @@ pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 /// How long after any fault a manifest may be out of date.
 const TO_SETTLE: Duration = Duration::from_secs(7);
 
-impl Look<'_> {
+impl<'a> Look<'a> {
+    /// What the manifests on a server claim. A registry that its processes have left for another
+    /// name keeps its last manifests, which nobody reads.
+    fn claims(&self, server: usize) -> impl Iterator<Item = claims::Claim<'a>> + use<'a> {
+        let in_use = self.state.registries.range((server, 0)..=(server, u32::MAX));
+        let tags: Vec<_> = in_use.map(|(_, tag)| tag.as_slice()).collect();
+        claims::in_manifests(self.view.data(server), &tags)
+    }
+
     /// Looks for valid guards that no manifest names, and for ended ones that a manifest names.
     pub(super) fn check_manifests(&mut self) {
         // That heartbeat may have to wait for one that is under way, and for its script.
         let to_name = (TO_NAME + self.site.latency * 5).min(TO_PUBLISH);
         for server in self.state.open.clone() {
-            let claims = claims::in_manifests(self.view.data(server));
+            let claims = self.claims(server);
             let named: BTreeSet<_> =
                 claims.flat_map(|it| self.pages.tenures_of(it.holder)).collect();
             for (number, guard) in self.pages.held.iter().filter(|it| !named.contains(&it.0)) {
@@ -51,13 +59,13 @@ impl Look<'_> {
 
     /// Checks that the manifest on this server does not name a shared lease as exclusive.
     pub(super) fn check_downgrade(&mut self, server: usize, number: usize) {
-        let stored = &mut self.state.seen.stored[number];
+        let stored = &self.state.seen.stored[number];
         let is_named_as_exclusive = || {
-            let mut claims = claims::in_manifests(self.view.data(server));
+            let mut claims = self.claims(server);
             claims.any(|it| it.is_exclusive && self.pages.tenures_of(it.holder).contains(&number))
         };
         if stored.grants.iter().all(|it| it.permits == 0) && is_named_as_exclusive() {
-            stored.published_as_exclusive.get_or_insert(self.now);
+            self.state.seen.stored[number].published_as_exclusive.get_or_insert(self.now);
         }
     }
 }

@@ -27,7 +27,8 @@ pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
 pub(super) fn is_lost_to_a_refusal(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = *facts.seen.stored[number].missing.first()?;
     let recently = at.saturating_sub(Duration::from_secs(4))..=at;
-    let refusals = facts.seen.refused_scripts.iter().filter(|at| recently.contains(at)).count();
+    let refusals =
+        facts.seen.refused_scripts.iter().filter(|&refused| recently.contains(refused)).count();
 
     (facts.site.theme == Theme::Refusals && refusals <= 2 && !facts.is_excepted(number, at))
         .then_some(at)

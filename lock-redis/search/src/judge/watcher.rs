@@ -42,6 +42,8 @@ pub(super) struct State {
     stopped: BTreeMap<usize, (Time, Time)>,
     /// The client of each connection that has run a script.
     clients: BTreeMap<u64, u32>,
+    /// How the names end of the registry that each client has last used on each server.
+    pub(super) registries: BTreeMap<(usize, u32), Vec<u8>>,
     /// The tenures that had a lease on each key of each server, when that was last written.
     pub(super) holders: BTreeMap<(usize, usize), Vec<usize>>,
 }
@@ -240,7 +242,8 @@ impl Look<'_> {
         }
         self.note_marks(server, client, written);
         self.note_mentions(server, client, words);
-        if written.iter().any(|name| name.starts_with(b"lh:life")) {
+        if let Some(tag) = written.iter().find_map(|name| name.strip_prefix(b"lh:life")) {
+            self.state.registries.insert((server, client), tag.to_vec());
             if words.iter().any(|word| **word == *b"back") {
                 self.note_return(server);
             }

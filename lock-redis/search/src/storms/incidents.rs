@@ -23,6 +23,7 @@ impl Storm<'_> {
         let server = self.server();
         let freeze = format!("freeze {server}");
         let hold_writes = format!("hold writes of {server}");
+        let lose_data = format!("stop {server} for 10ms keeping nothing");
         let promote = format!("promote replica of {server}");
         let refuse_logins = format!("refuse logins of {server}");
 
@@ -68,7 +69,7 @@ impl Storm<'_> {
             }
             Kind::Restart | Kind::PowerCut => {
                 let how = if kind == Kind::PowerCut { " silently" } else { "" };
-                let keeps = self.dice.pick(&["", " keeping nothing"]);
+                let keeps = self.dice.pick(&[" keeping all but 2s", " keeping nothing"]);
                 self.add(&format!("stop {server}{how} for {lasts}ms{keeps}"), from, lasts);
             }
             Kind::RestartInADeployment => {
@@ -81,6 +82,23 @@ impl Storm<'_> {
                     0,
                 );
                 self.add_for(&format!("stop {server}"), from, lasts);
+            }
+            Kind::RestartWithoutSentinels => {
+                let sentinels = "sentinel 1 + sentinel 2 + sentinel 3";
+                self.add_for(&format!("cut between all clients and {sentinels}"), from, lasts);
+                self.add(&lose_data, from + 4_000, 0);
+            }
+            Kind::AbsentAtARestart => {
+                self.add_for("isolate client 2", from, lasts);
+                self.add(&lose_data, from, 0);
+            }
+            Kind::AbsentAtAFailover => {
+                self.add_for(&format!("cut from {server} to replica {shard}"), from - 1_000, 1_100);
+                self.add_for("isolate client 2", from, lasts);
+                self.add_for(&format!("stop {server}"), from, lasts);
+                if !self.site.setup.has_majority() {
+                    self.add(&promote, from + 1, 0);
+                }
             }
             Kind::ReplicaRestart => self.add_for("stop replica 1", from, lasts),
             Kind::Flush => self.add(&format!("flush {server}"), from, 0),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all, try_join_all};
+use futures::future::{join, join_all, try_join4};
 
 use super::Program;
 use crate::{
@@ -11,6 +11,9 @@ use crate::{
     incident::{Incident, KEPT, Try},
     share::Share,
 };
+
+/// The ttls of the leases that are kept all the time, in ms.
+const OLD_TTLS: [u32; KEPT] = [30_000, 30_000, 80_000];
 
 /// When the first quarantine is over.
 const START: Duration = Duration::from_secs(5);
@@ -22,7 +25,10 @@ impl Program {
     /// Keeps some leases through all incidents, and takes new ones just before each.
     pub(super) async fn hold_through_incidents(&self) {
         let first = (self.process.0 as usize - 1) * KEPT * 2;
-        let old = (first..first + KEPT).map(|key| self.keep(key, Share::All, START * 2));
+        let old = (first..).zip(OLD_TTLS).map(|(key, ttl)| {
+            let terms = Terms { renews: true, ..Terms::of(Share::All, millis(ttl), START * 2) };
+            self.visit_until(key, terms, u32::MAX)
+        });
         let young = (first + KEPT..first + KEPT * 2).map(async |key| {
             for incident in &self.habits.incidents {
                 self.hold_through(incident, key).await;
@@ -62,34 +68,40 @@ impl Program {
     /// Before each incident, ends leases in the ways that a recovery could undo. Their keys must be
     /// free afterwards.
     pub(super) async fn end_leases_before_incidents(&self) {
-        for (number, incident) in self.habits.incidents.iter().enumerate() {
-            let keys = ["handed", "revoked", "dropped"].map(|way| format!("{way}{number}"));
-
-            self.sleep_until(millis(incident.from - 5_000)).await;
-            if let Err(error) = self.end_leases(&keys).await {
-                return self.node.fail(format!("a call between two incidents has failed: {error}"));
+        // Others may rightly reclaim what this process has ended just before its absence.
+        let incidents =
+            self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder());
+        for incident in incidents {
+            if let Err(error) = self.end_leases_before(incident).await {
+                self.node.fail(format!("a call between two incidents has failed: {error}"));
             }
-
-            // This one runs out shortly before the tries.
-            let tried = millis(incident.until - 5_500);
-            let expiring = format!("expiring{number}");
-            let _guard = self.locker.lock(&expiring).ttl(tried - self.now() - PULSE * 3).await;
-
-            self.sleep_until(tried).await;
-            join_all(keys.into_iter().chain([expiring]).map(|key| self.record_try(key, false)))
-                .await;
         }
     }
 
-    async fn end_leases(&self, [handed, revoked, dropped]: &[String; 3]) -> leasehold::Result<()> {
-        let guards = [handed, revoked, dropped].map(|key| self.locker.lock(key).ttl(START * 12));
-        let mut guards = try_join_all(guards).await?;
-        // By then the manifest names them.
-        self.sleep(PULSE).await;
+    async fn end_leases_before(&self, incident: &Incident) -> leasehold::Result<()> {
+        let keys = ["handed", "revoked", "released", "expiring"]
+            .map(|way| format!("{way}{}", incident.from));
+        let [handed, revoked, released, expiring] = &keys;
+        let lock = |key: &String| self.locker.lock(key).ttl(Duration::from_secs(60));
+        let tried = millis(incident.until - 5_500);
 
-        let handover = guards.remove(0).detach().await?;
-        self.locker.resume(handover).await?.finish().await?;
-        self.locker.revoke(revoked).await.map(drop)
+        self.sleep_until(millis(incident.from - 5_000)).await;
+        let expiring = lock(expiring).ttl(tried - self.now() - PULSE * 3);
+        let (handed, revoked, released, _expiring) =
+            try_join4(lock(handed), lock(revoked), lock(released), expiring).await?;
+
+        // By then the manifest names them all.
+        self.sleep(PULSE).await;
+        self.locker.resume(handed.detach().await?).await?.finish().await?;
+        self.locker.revoke(revoked.key()).await?;
+
+        // A restart can lose this release.
+        self.sleep_until(millis(incident.from - 1_000)).await;
+        released.finish().await?;
+
+        self.sleep_until(tried).await;
+        join_all(keys.map(|key| self.record_try(key, false))).await;
+        Ok(())
     }
 
     /// Tries free keys all the time.

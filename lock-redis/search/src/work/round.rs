@@ -218,6 +218,12 @@ impl Program {
         guard: &Guard,
         timeout: Duration,
     ) {
+        // One request is left in a queue, and is not polled during the shutdown.
+        let key = format!("left:{}", entry.request);
+        let _holder = self.locker.lock(&key).fail_fast().await;
+        let mut left = locker.lock(&key).wait_forever();
+        drop(self.within(TO_STOP / 4, &mut left).await);
+
         let began = self.now();
         let due = began + timeout + LAST_CALL;
         let report = locker.shutdown(timeout).await;
@@ -226,5 +232,9 @@ impl Program {
         entry.expect(has_waited, "a shutdown has left a holder no time to stop", Excuse::Nothing);
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
+
+        let still_waits =
+            self.locker.inspect(&key).await.is_ok_and(|state| !state.waiters.is_empty());
+        entry.expect(!still_waits, "a request has outlived a shutdown", Excuse::AnyFault);
     }
 }
