@@ -168,8 +168,9 @@ pub(super) struct Map {
     owners: Vec<Option<usize>>,
     pub(super) shards: Vec<Shard>,
     next: usize,
-    /// Numbers whose slots are being migrated, and until when they are not used as tags.
-    passed_over: BTreeMap<usize, Timestamp>,
+    /// Numbers whose slots are being migrated: from which shard, and until when they are not used
+    /// as tags.
+    passed_over: BTreeMap<usize, (usize, Timestamp)>,
 }
 
 impl Default for Map {
@@ -213,13 +214,18 @@ impl Map {
 
         let owners: BTreeSet<_> = self.owners.iter().flatten().copied().collect();
         self.shards.retain(|shard| owners.contains(&shard.number));
-        self.passed_over.retain(|_, until| *until > now);
+
+        // Once a slot has arrived, a new process uses its number. All must use the same registry.
+        self.passed_over.retain(|tag, (from, until)| {
+            *until > now && self.owners[slot(&tag.to_string())] == Some(*from)
+        });
         self.choose_tags();
     }
 
     /// Gives a shard another tag. Called when the slot of its tag has been migrating for long.
     pub(super) fn pass_over(&mut self, number: usize, now: Timestamp) {
-        self.passed_over.extend(self.shard(number).map(|shard| (shard.tag, now + PASSED_OVER)));
+        self.passed_over
+            .extend(self.shard(number).map(|shard| (shard.tag, (number, now + PASSED_OVER))));
         self.choose_tags();
     }
 
@@ -356,6 +362,17 @@ mod tests {
             map.learn(&whole, Timestamp::ORIGIN + passed);
             assert_eq!(map.shards[0].tag, tag, "after {passed:?}");
         }
+    }
+
+    #[test]
+    fn a_number_is_used_again_as_soon_as_its_slot_has_arrived() {
+        let mut old = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "b", &[])]);
+        assert_eq!(old.shards[1].tag, 0);
+        old.pass_over(1, Timestamp::ORIGIN);
+
+        let moved = [range(0..=14_000, "a", &[]), range(14_001..=16_383, "b", &[])];
+        old.learn(&moved, Timestamp::ORIGIN);
+        assert_eq!(old.shards[0].tag, map(&moved).shards[0].tag);
     }
 
     #[test]
