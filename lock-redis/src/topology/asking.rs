@@ -9,7 +9,7 @@ use futures::{
     FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
 };
 use leasehold::{
-    __internal::{DIAL_INTERVAL, PROMPT_REACTION},
+    __internal::{DIAL_INTERVAL, PROMPT_REACTION, timeout},
     Error, Result, observe,
 };
 use redis::ConnectionAddr;
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     connection::{Commands, Socket},
+    error::unavailable,
     node::Link,
     timing::PROMPT_ROUND_TRIP,
 };
@@ -73,7 +74,11 @@ impl Cluster {
 
     async fn ask_new_informant(&self, at: &ConnectionAddr) -> Result<Report> {
         self.runtime().sleep(HEAD_START).await;
-        if self.dialer.knock(at).await > PROMPT_REACTION {
+
+        // The kernel repeats a lost knock ever more seldom, so it gets no more time than a dial.
+        let limit = self.dialer.connection_timeout.get();
+        let reaction = timeout(self.runtime().clock(), limit, self.dialer.knock(at)).await;
+        if reaction.ok_or_else(|| unavailable("the node answers no knock"))? > PROMPT_REACTION {
             // The node is busy, so it is dialled only if no other has helped by then.
             self.runtime().sleep(DIAL_INTERVAL).await;
         }
