@@ -107,18 +107,24 @@ impl Leases {
             .all(|lease| lease.until <= lease.coverage.published)
     }
 
-    /// Whether a manifest has named this lease, which was granted as exclusive, and may lack a
+    /// Whether a manifest may name this lease, which was granted as exclusive, and may lack a
     /// change.
     pub(crate) fn may_be_published_as_exclusive(&self, id: LeaseId) -> bool {
         self.held(id).is_some_and(|lease| {
-            let is_outdated = lease.coverage.sent && lease.until > lease.coverage.published;
+            // A manifest that is not corrected yet may name an earlier grant of the same id.
+            let may_be_named = lease.coverage.sent || self.needs_correction(lease.shard);
+            let is_outdated = may_be_named && lease.until > lease.coverage.published;
             is_outdated && lease.args.request.mode().is_exclusive()
         })
     }
 
+    fn needs_correction(&self, shard: usize) -> bool {
+        self.outdated.contains(&shard) || self.correcting.contains(&shard)
+    }
+
     /// What the manifest at this server lacks.
     pub(crate) fn lack(&self, shard: usize, now: Timestamp, has_replicas: bool) -> ManifestGap {
-        if self.outdated.contains(&shard) || self.correcting.contains(&shard) {
+        if self.needs_correction(shard) {
             return ManifestGap::Change;
         }
 
