@@ -24,7 +24,7 @@ pub(crate) const FULL_QUARANTINE: u32 = 23_000;
 /// For how long a [`Role::Collector`] takes keys, in ms.
 pub(crate) const COLLECTING: u32 = 14_000;
 /// When a [`Role::Flood`] asks for too much, in ms.
-pub(crate) const FLOOD: Range<u32> = 9_000..33_000;
+pub(crate) const FLOOD: Range<u32> = 9_000..45_000;
 /// The longest time that an answer takes then, in ms.
 pub(crate) const ANSWER_IN_A_FLOOD: u32 = 2_000;
 

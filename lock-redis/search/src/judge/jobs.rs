@@ -79,10 +79,16 @@ fn is_repeated(facts: &Facts<'_>, work: &Work) -> bool {
 /// Whether the server must have the mark of this work at that time.
 fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
     let Some(settled) = work.settled() else { return false };
-    // With `until_done`, the mark is set after the work.
-    let is_set = !work.period.job.until_done
-        || facts.is_in_contact(work.host, settled.saturating_sub(TTL), settled + TTL)
+
+    // With `until_done`, the mark is set after the work. Its host outlasts a quarantine only while
+    // the period lasts and the job is not stopped, as a call of `once` may be.
+    let period_end = work.began + PERIOD.saturating_sub(work.delay);
+    let last_try = if work.period.job.has_loop { period_end.max(settled) } else { settled };
+    let is_closed = facts.has_quarantine(settled, settled + PROMPTLY)
+        && facts.has_quarantine(last_try.saturating_sub(PROMPTLY), last_try + PROMPTLY);
+    let is_there = facts.is_in_contact(work.host, settled.saturating_sub(TTL), settled + TTL)
         || are_hosts_well(facts, settled, settled + TTL);
+    let is_set = !work.period.job.until_done || (is_there && !is_closed);
 
     // A host reclaims its mark, or its copy of the mark. A plain key has no room for copies.
     let has_copy = |skip: &Skip| {

@@ -108,8 +108,8 @@ impl Program {
     pub(super) async fn pulse(&self) {
         self.sleep(START).await;
         for key in (self.habits.keys.len()..).take(PROBED).cycle() {
-            // At the end, all processes ask for these keys.
-            if self.now() + PULSE >= self.until {
+            // At the end, all processes ask for these keys, each by its own clock.
+            if self.now() + Duration::from_secs(2) >= self.until {
                 return;
             }
             self.record_try(self.key(key), false).await;
