@@ -105,7 +105,7 @@ impl Storm<'_> {
         match self.site.theme {
             Theme::Anything => self.anything(),
             Theme::Absence if self.site.clients > 2 && self.dice.percent(30) => {
-                self.failed_rescue()
+                self.failed_rescue();
             }
             Theme::Absence if self.site.clients > 2 && self.dice.percent(40) => self.witnesses(),
             Theme::Absence => self.absence(),
