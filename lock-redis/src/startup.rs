@@ -152,7 +152,7 @@ impl Startup {
             }
 
             let queue = self.connected.get_or_init(|| Queue::new(core));
-            if self.process.has_locker() {
+            if self.process.is_watched() {
                 queue.listen_for_revocations();
             }
             Ok(Arc::clone(queue))

@@ -42,7 +42,7 @@ pub(crate) struct Process {
     /// Wakes the timers when a lease has changed.
     changed: watch::Sender<()>,
     simulator: Option<Arc<dyn Machine>>,
-    /// Whether a locker has ever listened. Each wait reads this, so it is outside of the mutex.
+    /// What [`is_watched`](Self::is_watched) says, for each operation to read without the mutex.
     has_locker: AtomicBool,
 }
 
@@ -53,6 +53,7 @@ pub(super) struct ProcessState {
     servers: Vec<ServerSlot>,
     /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
     pub(super) awaits_change: bool,
+    has_listener: bool,
     /// Whether it has voted in a quorum, which passes on no notifications.
     pub(super) has_voted: bool,
     /// Revoked leases whose holders were notified before the message arrived.
@@ -85,6 +86,11 @@ impl ProcessState {
         let epoch = Arc::new(Epoch::new(server.epoch.number, &server.epoch.id));
         self.servers.push(ServerSlot { number, server, epoch });
         number
+    }
+
+    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    pub(super) const fn notifies_holders(&self) -> bool {
+        self.has_listener && !self.has_voted
     }
 
     fn announced(&mut self) -> &mut HashSet<LeaseId> {
@@ -152,6 +158,7 @@ impl Process {
     /// Notifies `listener` of lost leases from now on.
     pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
         self.revocations.add(listener);
+        self.with(|state| state.has_listener = true);
         self.has_locker.store(true, Ordering::Relaxed);
     }
 
@@ -159,9 +166,10 @@ impl Process {
         self.has_locker.load(Ordering::Relaxed)
     }
 
-    /// Whether a holder learns of it when its lease is given up as unconfirmed.
-    pub(super) fn notifies_holders(&self, state: &ProcessState) -> bool {
-        self.has_locker() && !state.has_voted
+    /// Whether it has ever had a listener. The mutex orders this with [`watch`](Self::watch), so
+    /// that of a first connection and a first locker, at least one sees the other.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.with(|state| state.has_listener)
     }
 
     /// Adds a waiter for a lease with this ttl. Until the returned value is dropped, this process

@@ -182,10 +182,7 @@ impl Registration {
         let (alarm, notifies_holders) = self.process.with(|state: &mut ProcessState| {
             state.awaits_change = true;
             let (known, leases) = state.at(self.number);
-            (
-                timers::ring(timer, &mut known.server, leases, self.now()),
-                self.process.notifies_holders(state),
-            )
+            (timers::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
         });
 
         if notifies_holders && !alarm.unconfirmed.is_empty() {

@@ -70,7 +70,7 @@ impl<'a> Session<'a> {
                 failover,
                 replicas,
                 is_named,
-                notifies_holders: process.notifies_holders(state),
+                notifies_holders: state.notifies_holders(),
                 entropy: process.runtime.entropy(),
             };
 
