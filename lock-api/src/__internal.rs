@@ -28,7 +28,7 @@ pub mod event {
 }
 
 /// Says whether the error is a refused login to a server that has accepted this process before.
-/// Jobs and elections outlast that, unlike any other `Denied`.
+/// Jobs, elections and releases outlast that, unlike any other `Denied`.
 #[must_use]
 pub fn with_refused_relogin(error: Error, is_refused: bool) -> Error {
     error.with_refused_relogin(is_refused)

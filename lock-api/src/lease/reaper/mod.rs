@@ -290,7 +290,7 @@ async fn release_each(
     });
     let answers = join_all(each).await;
 
-    // The error decides whether the release is repeated, so one that may pass goes first.
+    // The error decides whether the release is repeated, so a transient one goes first.
     let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
     if let Some(error) = errors.min_by_key(|error| !error.is_transient()) {
         return Err(error.clone());

@@ -160,8 +160,9 @@ impl Node {
         let mut failures = 0;
         while let Some(batch) = self.backlog.next_batch(if failures == 0 { BATCH } else { 1 }) {
             let answers = join_all(batch.iter().map(|vote| self.release(vote))).await;
-            let may_pass = |answer: &Result<()>| answer.as_ref().is_err_and(Error::is_transient);
-            let failed = batch.into_iter().zip(answers).filter(|(_, answer)| may_pass(answer));
+            let is_transient =
+                |answer: &Result<()>| answer.as_ref().is_err_and(Error::is_transient);
+            let failed = batch.into_iter().zip(answers).filter(|(_, answer)| is_transient(answer));
             let failed: Vec<_> = failed.map(|(vote, _)| vote).collect();
             if failed.is_empty() {
                 failures = 0;

@@ -139,7 +139,10 @@ pub(super) fn unanswered<Y, N>(
     let kind = lasting.clone().nth(nodes - needed).and(lasting.next());
     let kind = kind.map_or(ErrorKind::Unavailable, |(_, error)| error.kind());
 
-    let error = Error::new(kind, effect, message);
+    let hopeless = tally.failed.iter().filter(|(_, error)| !error.is_transient()).count();
+    let is_refused_relogin = kind == ErrorKind::Denied && hopeless <= nodes - needed;
+
+    let error = Error::new(kind, effect, message).with_refused_relogin(is_refused_relogin);
     match tally.failed.into_iter().next() {
         Some((_, first)) => error.with_source(first),
         None => error,

@@ -85,6 +85,16 @@ async fn a_refused_login_is_a_warning_and_a_missing_permission_an_error() {
     assert_eq!(log.count("ERROR candidacy ended"), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_candidate_outlasts_the_refused_logins_of_a_whole_quorum() {
+    let nodes = [(); 3].map(|()| MemoryBackend::new());
+    let locker = Locker::new(leasehold::wrap::QuorumBackend::new(nodes.clone()).unwrap());
+    for node in &nodes {
+        node.fail_next(with_refused_relogin(denied(), true));
+    }
+    locker.election("relay").run(async |_| ()).await.unwrap();
+}
+
 /// Its time of day is two periods ahead for the first 10 s.
 #[derive(Debug)]
 struct CorrectedClock(VirtualClock);
