@@ -42,7 +42,7 @@ pub(crate) enum Kind {
     DeadWithoutProbes,
     /// The connections die while the server reacts too late for a probe.
     DeadAndBusy,
-    /// They die just after a short stall.
+    /// The connections die just after a short stall.
     DeadAfterAStall,
     /// The connections break while each answer takes about a second.
     ResetWhileSlow,
@@ -54,11 +54,11 @@ pub(crate) enum Kind {
     Restart,
     /// A restart with all data, just after or while a process signs off that has had a lock.
     RestartInADeployment,
-    /// No process reaches a Sentinel then.
+    /// A restart while no process reaches a Sentinel.
     RestartWithoutSentinels,
     /// The second process is cut off while the server loses its data.
     AbsentAtARestart,
-    /// It is cut off while a replica takes over that lacks its newest leases.
+    /// The second process is cut off while a replica takes over that lacks its newest leases.
     AbsentAtAFailover,
     ReplicaRestart,
     PowerCut,

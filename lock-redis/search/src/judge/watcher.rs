@@ -42,7 +42,7 @@ pub(super) struct State {
     stopped: BTreeMap<usize, (Time, Time)>,
     /// The client of each connection that has run a script.
     clients: BTreeMap<u64, u32>,
-    /// How the names end of the registry that each client has last used on each server.
+    /// For each server and client, the suffix of the registry that the client used last.
     pub(super) registries: BTreeMap<(usize, u32), Vec<u8>>,
     /// The tenures that had a lease on each key of each server, when that was last written.
     pub(super) holders: BTreeMap<(usize, usize), Vec<usize>>,

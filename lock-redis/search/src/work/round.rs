@@ -21,7 +21,7 @@ const DEFAULT_DRIFT_PPM: u32 = 10_000;
 /// The default `op_timeout`, and a little more.
 const LAST_CALL: Duration = Duration::from_millis(1_100);
 
-/// Half of it, and a little less.
+/// A little less than half the default `op_timeout`.
 const TO_STOP: Duration = Duration::from_millis(480);
 
 /// What a request asks for beside its [`Terms`].

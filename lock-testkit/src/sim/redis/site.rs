@@ -50,7 +50,7 @@ pub(super) struct Site {
     pub(super) held: BTreeMap<(u32, usize), Timestamp>,
     /// The clients whose connection is reset after its next command.
     pub(super) lose_reply: BTreeSet<u32>,
-    /// For each of these clients, the number among its next scripts of the one that is refused.
+    /// For each client, a countdown of its scripts. The one that reaches zero is refused.
     pub(super) refused_scripts: BTreeMap<u32, u32>,
     /// What the end of each fault does, by its number.
     pub(super) undo: BTreeMap<usize, Undo>,
