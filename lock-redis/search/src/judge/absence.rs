@@ -18,7 +18,7 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 
 /// For how long a holder without contact may rely on a lease that no manifest names.
-const DOUBT: Duration = Duration::from_secs(4);
+pub(super) const DOUBT: Duration = Duration::from_secs(4);
 
 /// A process dates what it reports by its own clock, and a round trip late.
 const INACCURACY: Duration = Duration::from_millis(250);

@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use leasehold::Loss;
 
-use super::{assumption::Facts, manifests::PUBLISHED_AHEAD};
+use super::{absence::DOUBT, assumption::Facts, manifests::PUBLISHED_AHEAD};
 use crate::{
     book::{Tenure, Time, millis},
     incident::{Incident, Kind, Try},
@@ -28,9 +28,6 @@ const RULES: &[Rule] = &[
 
 /// The default `op_timeout`, on the slowest clock.
 const OP_TIMEOUT: Duration = Duration::from_millis(1_020);
-
-/// After this time without contact, a holder gives up its newest leases.
-const DOUBT: u32 = 4_000;
 
 /// The first rule that one of these incidents has broken.
 pub(super) fn finding(facts: &Facts<'_>, incidents: &[Incident]) -> Option<String> {
@@ -80,7 +77,8 @@ fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     // A majority still names a primary that only stalls, which counts as contact.
     let is_named = facts.site.setup.has_majority()
         && matches!(incident.kind, Kind::Stall | Kind::PausedWrites);
-    let may_lose_contact = facts.site.replicas > 0 && incident.pause > DOUBT - 1_000 && !is_named;
+    let may_lose_contact =
+        facts.site.replicas > 0 && millis(incident.pause + 1_000) > DOUBT && !is_named;
 
     tenures(facts, incident).find_map(|tenure| {
         let loss = tenure.end?.loss?;

@@ -72,7 +72,8 @@ pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
 
 /// Whether a process that knew the server as open before a flush has come in this quarantine.
 fn is_noticed(facts: &Facts<'_>, number: usize, flushed: Time) -> bool {
-    let (quarantine, from) = (&facts.seen.quarantines[number], flushed.saturating_sub(TO_READ));
+    let quarantine = &facts.seen.quarantines[number];
+    let from = flushed.saturating_sub(TO_READ);
     let has_known = |heartbeat: &Heartbeat| {
         let mut its =
             facts.pages.processes.iter().filter(|it| it.0.0 == heartbeat.client && it.1 <= from);
