@@ -46,6 +46,8 @@ pub(crate) struct Book(Arc<Mutex<Pages>>);
 pub(crate) struct Pages {
     /// The keys, each with its name on a server.
     pub(crate) keys: Vec<(String, String)>,
+    /// How many further keys the programs have made up for themselves.
+    pub(crate) private_keys: usize,
     pub(crate) tenures: Vec<Tenure>,
     /// The tenures whose programs have a guard now, with its lease.
     pub(crate) held: Vec<(usize, Held)>,
@@ -55,6 +57,8 @@ pub(crate) struct Pages {
     pub(crate) surprises: Vec<Surprise>,
     pub(crate) accesses: Vec<Access>,
     pub(crate) tries: Vec<Try>,
+    /// The keys of the waits that have failed or were dropped, when a flood was well under way.
+    pub(crate) given_up: Vec<String>,
     pub(crate) works: Vec<Work>,
     pub(crate) skips: Vec<Skip>,
     /// When the hosts stop their jobs, if the run has any.

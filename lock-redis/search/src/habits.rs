@@ -47,6 +47,8 @@ pub(crate) struct Habits {
     /// Whether some holders keep their leases until a storm is over.
     pub(crate) outlasts_storms: bool,
     pub(crate) revokes: bool,
+    /// Whether the second client also tries keys whose guards it has just dropped.
+    pub(crate) relocks: bool,
     /// Whether the lockers give up a renewal that is not answered soon.
     pub(crate) has_renew_timeout: bool,
     pub(crate) is_simple: bool,
@@ -236,6 +238,7 @@ impl Habits {
                 Theme::Anything | Theme::Contract => 25,
                 _ => 10,
             }),
+            relocks: matches!(site.theme, Theme::Resets | Theme::Refusals) && !site.is_simple(),
             has_renew_timeout: matches!(site.theme, Theme::Contract | Theme::Revocations)
                 && dice.percent(30),
             is_simple: site.is_simple(),
@@ -265,6 +268,7 @@ impl Habits {
             mixes_modes: false,
             outlasts_storms: false,
             revokes: false,
+            relocks: false,
             has_renew_timeout: false,
             is_simple: site.is_simple(),
             calendar: Calendar::Regular,

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How many incidents a run has, and when the first one begins.
-const COUNT: usize = 5;
+const COUNT: usize = 8;
 const FIRST: u32 = 10_000;
 
 /// How many keys a process keeps all the time. It takes as many again for each incident.
@@ -22,6 +22,9 @@ pub(crate) const KEPT: usize = 3;
 
 /// The longest fault. A renewed lease of 30 s outlasts it.
 const LONGEST: u32 = 14_000;
+
+/// After this time no process counts a replica that is gone: the margin, and two heartbeats.
+pub(crate) const FORGETTING: u32 = 18_000;
 
 /// How long a process takes to notice a dead connection, or a server that is back.
 const NOTICING: u32 = 1_100;
@@ -47,7 +50,7 @@ pub(crate) enum Kind {
     /// The connections break while each answer takes about a second.
     ResetWhileSlow,
     /// All processes are cut off.
-    Partition,
+    Partition(Replica),
     LostScripts,
     /// A process is replaced by one that is far away.
     FarNewcomer,
@@ -76,8 +79,22 @@ pub(crate) enum Kind {
     HungPrimary,
     OneSilentSentinel,
     SilentSentinels,
+    /// The connections break while all Sentinels are down.
+    ResetWithoutSentinels,
     /// The slot of a primary's registry takes long to move.
     SlowMigration,
+}
+
+/// What has become of one replica before a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replica {
+    Follows,
+    /// It lacks the newest leases, so their holders must give them up.
+    Hangs,
+    /// The same, but its primary knows that it is gone.
+    HasStopped,
+    /// It has been gone for so long that only the other one counts.
+    IsForgotten,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +126,7 @@ impl Kind {
             Self::DeadConnections,
             Self::DeadWithoutProbes,
             Self::DeadAfterAStall,
-            Self::Partition,
+            Self::Partition(Replica::Follows),
             Self::LostScripts,
             Self::Restart,
             Self::RestartInADeployment,
@@ -128,8 +145,13 @@ impl Kind {
                     .repeat(2),
             ),
             Setup::Sentinels => all.extend(
-                [Self::OneSilentSentinel, Self::SilentSentinels, Self::RestartWithoutSentinels]
-                    .repeat(2),
+                [
+                    Self::OneSilentSentinel,
+                    Self::SilentSentinels,
+                    Self::RestartWithoutSentinels,
+                    Self::ResetWithoutSentinels,
+                ]
+                .repeat(2),
             ),
             Setup::Cluster => all.extend([Self::SlowMigration; 2]),
         }
@@ -140,7 +162,13 @@ impl Kind {
         if site.setup == Setup::Address {
             all.extend([Self::AbsentAtAFailover; 3]);
         }
-        all.extend((site.replicas > 0).then_some(Self::ReplicaRestart));
+        if site.replicas > 0 {
+            all.push(Self::ReplicaRestart);
+            all.extend([Replica::Hangs, Replica::HasStopped].map(Self::Partition).repeat(2));
+        }
+        if site.replicas > 1 {
+            all.extend([Self::Partition(Replica::IsForgotten); 3]);
+        }
         if site.setup.has_majority() {
             all.extend([Self::PlannedFailover; 2]);
             if site.failover_timeout < LONGEST {
@@ -185,6 +213,16 @@ impl Kind {
         )
     }
 
+    /// How long after the last incident it can begin.
+    const fn lead(self) -> u32 {
+        match self {
+            Self::Partition(Replica::IsForgotten) => FORGETTING,
+            // A process must have seen the replica follow.
+            Self::Partition(Replica::Hangs | Replica::HasStopped) => 6_000,
+            _ => 0,
+        }
+    }
+
     fn draw_length(self, dice: &mut Dice, site: &Site) -> u32 {
         let any = dice.pick(&[2_000, 6_000, 9_000, LONGEST]) - dice.below(&[1_300]);
         match self {
@@ -195,7 +233,9 @@ impl Kind {
             | Self::PlannedFailover => 0,
             Self::DeadWithoutProbes => 3_900,
             // It ends between two of the times at which the kernel repeats the first dial.
-            Self::Partition if dice.percent(50) => dice.number(3_700..4_700),
+            Self::Partition(Replica::Follows) if dice.percent(50) => dice.number(3_700..4_700),
+            Self::Partition(replica) if replica != Replica::Follows => 6_000,
+            Self::ResetWithoutSentinels => LONGEST,
             Self::FarNewcomer | Self::RestartWithoutSentinels => 6_000,
             Self::AbsentAtARestart | Self::AbsentAtAFailover => LONGEST,
             Self::HungPrimary | Self::DeadAndBusy | Self::ResetWhileSlow | Self::PausedAndMoved => {
@@ -228,11 +268,11 @@ impl Kind {
             Self::Stall | Self::PausedWrites => lasts,
             Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
             // Only a dial to a primary is repeated sooner than the kernel does that.
-            Self::Partition if site.setup.has_majority() => lasts + NOTICING + 2_000,
+            Self::Partition(_) if site.setup.has_majority() => lasts + NOTICING + 2_000,
             Self::DeadConnections
             | Self::DeadWithoutProbes
             | Self::DeadAfterAStall
-            | Self::Partition
+            | Self::Partition(_)
             | Self::ResetWhileSlow => lasts + NOTICING,
             // The limit of silence, and then some ten slow round trips.
             Self::DeadAndBusy => 4_500 + 3_000,
@@ -246,8 +286,6 @@ impl Kind {
             Self::PowerCut | Self::HungAndReplaced | Self::PausedAndReplaced | Self::LostHost => {
                 lasts + NOTICING + quarantine
             }
-            // The server has also lost the sign-offs, and those of a registry that has moved.
-            Self::Flush if site.setup == Setup::Cluster => 500 + 5_000,
             Self::Flush => 500 + 4_000,
             Self::RestartWithoutSentinels => lasts + NOTICING + 2_000 + quarantine,
             Self::AbsentAtARestart if site.setup == Setup::Cluster => 2_500 + with_an_absent,
@@ -258,19 +296,24 @@ impl Kind {
             Self::PlannedFailover => quarantine * 3 / 2,
             Self::HungPrimary => site.failover_timeout + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.
-            Self::SilentSentinels | Self::SlowMigration => 3_000 + NOTICING,
+            Self::SilentSentinels | Self::ResetWithoutSentinels | Self::SlowMigration => {
+                3_000 + NOTICING
+            }
         }
     }
 }
 
 impl Incident {
     pub(crate) fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
-        let kinds = Kind::all_of(site);
+        let mut kinds = Kind::all_of(site);
         let mut all = Vec::<Self>::new();
 
         while all.len() < COUNT {
             let kind = dice.pick(&kinds);
-            let from = all.last().map_or(FIRST, |last| last.until);
+            // A kind seldom shows more at its second time, unless a lease must survive it twice.
+            kinds.retain(|other| *other != kind || kind.has_an_absent_holder());
+
+            let from = all.last().map_or(FIRST, |last| last.until) + kind.lead();
             let lasts = kind.draw_length(dice, site);
             let pause = kind.pause(lasts, site);
 
@@ -283,7 +326,12 @@ impl Incident {
             };
             let until = from + pause.max(lasts) + calm + dice.below(&[1_000]);
             let shard = dice.number(1..site.shards() + 1);
-            let age = dice.pick(&[400, 1_900]);
+            // While Sentinels list a dead replica, a lease counts as replicated a second later.
+            let age = if kind == Kind::Partition(Replica::IsForgotten) {
+                2_900
+            } else {
+                dice.pick(&[400, 1_900])
+            };
             all.push(Self { kind, shard, from, age, lasts, pause, until });
         }
         all
@@ -292,7 +340,7 @@ impl Incident {
     /// Whether it can hold up requests for this key.
     pub(crate) fn strikes(&self, key: &str, site: &Site) -> bool {
         match site.setup {
-            _ if self.kind.mutes() || self.kind == Kind::Partition => true,
+            _ if self.kind.mutes() || matches!(self.kind, Kind::Partition(_)) => true,
             Setup::Quorum => false,
             // A Cluster that lacks a primary is down as a whole.
             Setup::Cluster => {
@@ -316,6 +364,6 @@ pub(crate) struct Try {
 }
 
 /// The shard that has this key in a new Cluster, from 1.
-fn shard_of(key: &str, site: &Site) -> u32 {
+pub(crate) fn shard_of(key: &str, site: &Site) -> u32 {
     u32::from(slot(name_of(key, site).as_bytes())) * 3 / 16_384 + 1
 }

@@ -30,9 +30,7 @@ impl Mix {
         let (min_holds, min_hold) = match site.theme {
             _ if site.setup == Setup::Quorum => (0, 0),
             Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
-            Theme::WornConnections if site.setup == Setup::One => {
-                dice.pick(&[(0, 0), (0, 0), (100, 50_000)])
-            }
+            Theme::WornConnections => dice.pick(&[(0, 0), (0, 0), (100, 50_000)]),
             Theme::Repeats => (40, 1_000),
             Theme::Restarts => (40, 8_000),
             Theme::Contract => dice.pick(&[(4, 1_000), (25, 1_000), (60, 1_000), (15, 4_000)]),
@@ -49,7 +47,7 @@ impl Mix {
             renewals: 75,
             changes: 40,
             cancellations: 8,
-            sets: 15,
+            sets: if site.theme == Theme::Revocations { 45 } else { 15 },
             handovers: rarities.max(5),
             min_holds,
             min_hold,

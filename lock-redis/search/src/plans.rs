@@ -133,6 +133,7 @@ fn site(words: &str, clients: u32) -> Result<Site> {
             "no replicas" => site.replicas = 0,
             "two replicas" => site.replicas = 2,
             "costly handshakes" => site.handshake = Duration::from_millis(66),
+            "a long timeout" => site.response_timeout = Some(Duration::from_secs(3)),
             "three lanes" => site.lanes = 3,
             "a slow failover" => site.failover_timeout = 10_000,
             other => return Err(format!("no setup comes with `{other}`").into()),

@@ -87,6 +87,11 @@ impl Site {
                 theme,
                 latency: site.latency,
                 handshake: site.handshake,
+                replicas: match setup {
+                    Setup::One | Setup::Quorum => 0,
+                    Setup::Cluster => 1,
+                    Setup::Address | Setup::Sentinels => dice.pick(&[1, 2, 2]),
+                },
                 failover_timeout: dice.pick(&[5_000, 30_000]),
                 ..Self::usual(setup, 3)
             },

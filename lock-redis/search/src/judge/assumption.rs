@@ -12,7 +12,7 @@ use super::{
     manifests::PUBLISHED_AHEAD,
 };
 use crate::{
-    book::{Pages, Process, Tenure, Time},
+    book::{Pages, Process, Revocation, Tenure, Time},
     setup::Setup,
     site::Site,
     theme::Theme,
@@ -198,6 +198,23 @@ impl<'a> Facts<'a> {
         })
     }
 
+    /// Whether the process that has revoked this lease got its answer, and could publish that until
+    /// `until`.
+    pub(super) fn remembers_revocation(&self, number: usize, until: Time) -> bool {
+        let Some(revoked) = self.seen.stored[number].revoked else { return false };
+        let is_its = |revocation: &&Revocation| {
+            revocation.key == self.pages.tenures[number].key
+                && (revocation.asked..=revocation.answered.unwrap_or(Time::MAX)).contains(&revoked)
+        };
+
+        let is_remembered = |&Revocation { by, asked, answered, .. }: &Revocation| {
+            answered.is_some_and(|answered| self.are_servers_calm(asked, answered))
+                && self.is_in_contact(by, asked, until)
+        };
+        self.pages.revocations.iter().filter(is_its).any(is_remembered)
+            && !self.seen.migrations.touch(revoked, until)
+    }
+
     /// Whether nothing that the guarantees admit can have ended this lease before `until`.
     pub(super) fn must_last(&self, number: usize, until: Time) -> bool {
         let tenure = &self.pages.tenures[number];
@@ -316,7 +333,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether a process had a lock before this time.
-    fn has_locked(&self, process: Process, before: Time) -> bool {
+    pub(super) fn has_locked(&self, process: Process, before: Time) -> bool {
         let mut its = self.pages.tenures.iter().filter(|it| it.process == process);
         its.any(|it| it.got.is_some_and(|(at, _)| at <= before))
     }

@@ -1,6 +1,6 @@
 //! What happened to the servers of a run, and to the ways to them.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{book::Time, jobs::Period};
 
@@ -120,6 +120,8 @@ pub(super) struct Stored {
     pub(super) prolonged: Vec<(usize, Time, u64)>,
     /// Each time at which a rightful primary gave it its whole ttl again, with the shard.
     pub(super) renewed: Vec<(usize, Time)>,
+    /// The latest end that any server has given it.
+    pub(super) lasts_until: Time,
     pub(super) revoked: Option<Time>,
     pub(super) mentions: Vec<Mention>,
     /// When it was first seen in each of the states that break a rule.
@@ -134,6 +136,7 @@ pub(super) struct Stored {
     pub(super) misplaced: Option<Time>,
     pub(super) unregistered: Option<Time>,
     pub(super) granted_whole: Option<Time>,
+    pub(super) revocation_forgotten: Option<Time>,
     pub(super) back_after_revocation: Option<Time>,
     /// When its guard was last seen to be valid, and to be over without a notification.
     pub(super) last_valid: Time,
@@ -208,6 +211,8 @@ pub(super) struct Seen {
     pub(super) connections: Vec<(Time, usize)>,
     /// When a single script was refused.
     pub(super) refused_scripts: Vec<Time>,
+    /// The keys that the server has heard of in a flood.
+    pub(super) flood_keys: BTreeSet<String>,
     pub(super) marks: Vec<Mark>,
     pub(super) failed_scripts: Vec<String>,
 }

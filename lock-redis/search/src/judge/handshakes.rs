@@ -1,11 +1,14 @@
 //! The rule by which a stall costs the servers few handshakes.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use leasehold_testkit::harness::Run;
 
 use super::assumption::Facts;
-use crate::{book::Time, setup::Setup};
+use crate::{
+    book::{Process, Time},
+    setup::Setup,
+};
 
 /// How long a process takes to make its connections, and a server to catch up after a stall.
 const SETTLING: Duration = Duration::from_secs(4);
@@ -21,8 +24,9 @@ pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
     }
     let during = Time::from_nanos(stall.from_ns)..Time::from_nanos(stall.to_ns) + SETTLING;
 
-    let allowed = allowance(facts, during.end - during.start);
-    facts.pages.processes.iter().find_map(|&((client, _), started, ended)| {
+    facts.pages.processes.iter().find_map(|&(process @ (client, _), started, ended)| {
+        let allowed = allowance(facts, during.end - during.start)
+            + for_first_subscriptions(facts, process, &during);
         let was_connected = started + SETTLING <= during.start;
         let is_its = |(at, by): &&(Time, u32)| *by == client && during.contains(at) && *at < ended;
         let made = facts.seen.handshakes.iter().filter(is_its).count();
@@ -47,4 +51,13 @@ fn allowance(facts: &Facts<'_>, time: Duration) -> usize {
     let for_searches = if site.setup == Setup::Cluster { nodes * renewals } else { 0 };
 
     FOR_THE_POOL + for_a_successor + for_searches
+}
+
+/// A process subscribes with its first lock. As the manual says, a connection that is begun in a
+/// stall is dialled again every 4 s.
+fn for_first_subscriptions(facts: &Facts<'_>, process: Process, during: &Range<Time>) -> usize {
+    if facts.has_locked(process, during.start) {
+        return 0;
+    }
+    usize::try_from((during.end - during.start).as_secs() / 4).unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use leasehold::Loss;
 use super::{absence::DOUBT, assumption::Facts, manifests::PUBLISHED_AHEAD};
 use crate::{
     book::{Tenure, Time, millis},
-    incident::{Incident, Kind, Try},
+    incident::{Incident, Kind, Replica, Try, shard_of},
     setup::Setup,
 };
 
@@ -18,6 +18,7 @@ const RULES: &[Rule] = &[
     ("an incident has paused the locks for too long", fails_a_try),
     ("an incident has held a try beyond its timeout", delays_a_try),
     ("an incident has cost a lease", costs_a_lease),
+    ("a holder has relied on a lease that a replica lacks", keeps_an_unreplicated_lease),
     ("an incident has delayed a later handoff", delays_a_handoff),
     ("an incident has cost too many handshakes", costs_handshakes),
     ("a busy server was probed", probes_a_busy_server),
@@ -88,7 +89,8 @@ fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         let is_new = tenure.asked + millis(2_500) > millis(incident.from);
         // A renewal beyond 60 s needs a manifest of its own, as a new lease does.
         let is_newest = tenure.asked + millis(1_500) > millis(incident.from)
-            || tenure.terms.ttl > PUBLISHED_AHEAD;
+            || tenure.terms.ttl > PUBLISHED_AHEAD
+            || is_unreplicated(facts, incident, tenure);
         let renewal_pause = match (incident.kind, facts.site.setup) {
             // Only new locks wait for the absent holder.
             (Kind::AbsentAtARestart, Setup::One) => millis(2_000),
@@ -102,6 +104,26 @@ fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         (span(incident).contains(&lost) && !is_excused)
             .then(|| format!("{key} with a ttl of {:?} is {loss:?} at {lost:?}", tenure.terms.ttl))
     })
+}
+
+/// Whether this lease is one of those that the struck replica of a partition has not received.
+fn is_unreplicated(facts: &Facts<'_>, incident: &Incident, tenure: &Tenure) -> bool {
+    let key = &facts.pages.keys[tenure.key].0;
+    matches!(incident.kind, Kind::Partition(Replica::Hangs | Replica::HasStopped))
+        && (facts.site.shards() == 1 || shard_of(key, facts.site) == incident.shard)
+        && tenure.got.is_some_and(|(at, _)| {
+            (millis(incident.from - 2_500)..millis(incident.from)).contains(&at)
+        })
+}
+
+/// That replica may have taken over meanwhile.
+fn keeps_an_unreplicated_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let due = millis(incident.from) + DOUBT * 102 / 100;
+    let kept = tenures(facts, incident).find(|tenure| {
+        is_unreplicated(facts, incident, tenure)
+            && facts.seen.stored[tenure.request].last_valid > due
+    })?;
+    Some(facts.pages.keys[kept.key].0.clone())
 }
 
 /// A wait outlasts an incident, and then learns of its turn by a message again.
@@ -158,10 +180,10 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         Kind::PausedWrites => 8,
         Kind::PausedAndReplaced | Kind::PausedAndMoved => 14,
         // In a Cluster, a search may also dial each node.
-        Kind::Reset => all * 2,
+        Kind::Reset | Kind::ResetWithoutSentinels => all * 2,
         Kind::ResetWhileSlow => all,
         Kind::DeadAndBusy => all + 2,
-        Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition => all * 3,
+        Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition(_) => all * 3,
         Kind::AbsentAtARestart | Kind::AbsentAtAFailover | Kind::RestartWithoutSentinels => {
             all * 3 + 4
         }

@@ -112,8 +112,12 @@ fn is_early(facts: &Facts<'_>, work: &Work) -> bool {
 /// A run that has its mark begins however late that is confirmed.
 fn is_late(facts: &Facts<'_>, work: &Work) -> bool {
     let marking = work.began.saturating_sub(Duration::from_secs(1));
-    work.delay > PERIOD + PROMPTLY
-        && (work.period.job.until_done || facts.is_in_contact(work.host, marking, work.began))
+    match work.period.job.until_done {
+        true => work.delay > PERIOD,
+        false => {
+            work.delay > PERIOD + PROMPTLY && facts.is_in_contact(work.host, marking, work.began)
+        }
+    }
 }
 
 /// The run of the same period that has failed last before this one, and when.
@@ -132,7 +136,8 @@ fn is_put_off(facts: &Facts<'_>, work: &Work) -> bool {
     };
     let waited = match last_failure(facts, work) {
         Some((_, failed)) if earlier().all(|other| other.host != work.host) => {
-            work.began.saturating_sub(failed)
+            // On the clock of this host, the period may have begun after that failure.
+            work.began.saturating_sub(failed).min(work.delay)
         }
         None if earlier().next().is_none() => work.delay,
         _ => return false,

@@ -66,6 +66,7 @@ impl<'a> Look<'a> {
             {
                 stored.granted_whole = Some(now);
             }
+            stored.lasts_until = stored.lasts_until.max(now + lasts);
             let last_here = stored.prolonged.iter().rfind(|it| it.0 == server);
             let had_ended = last_here.is_some_and(|(.., end)| *end <= self.view.wall_time(server));
             if stored.grants.iter().all(|grant| grant.token != token) {
@@ -246,7 +247,7 @@ impl<'a> Look<'a> {
 
     /// Until when a guard is valid, on a server's clock. After a loss of data the votes of a quorum
     /// end one by one, and only the present majority counts.
-    fn valid_until(&self, server: usize, guard: &Held) -> u64 {
+    pub(super) fn valid_until(&self, server: usize, guard: &Held) -> u64 {
         let is_patched = self.site.setup == Setup::Quorum
             && self.state.seen.outages.iter().any(Outage::has_lost_data);
         let remaining = if is_patched { Duration::ZERO } else { guard.remaining() };

@@ -1,11 +1,18 @@
 //! Compares the manifests on the servers with the leases of their processes, and has the rules for
 //! that. Each says when the tenure with a number broke it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use leasehold::Loss;
 
-use super::{assumption::Facts, claims, watcher::Look};
+use super::{
+    assumption::Facts,
+    claims::{self, Published},
+    watcher::Look,
+};
 use crate::{
     book::{Tenure, Time},
     setup::Setup,
@@ -22,38 +29,71 @@ pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 const TO_SETTLE: Duration = Duration::from_secs(7);
 
 impl<'a> Look<'a> {
-    /// What the manifests on a server claim. A registry that its processes have left for another
+    /// The suffixes of the registries on a server. One that its processes have left for another
     /// name keeps its last manifests, which nobody reads.
-    fn claims(&self, server: usize) -> impl Iterator<Item = claims::Claim<'a>> + use<'a> {
-        let in_use = self.state.registries.range((server, 0)..=(server, u32::MAX));
-        let tags: Vec<_> = in_use.map(|(_, tag)| tag.as_slice()).collect();
-        claims::in_manifests(self.view.data(server), &tags)
+    fn registries_in_use(&self, server: usize) -> BTreeSet<&[u8]> {
+        let of_clients = self.state.registries.range((server, 0)..=(server, u32::MAX));
+        of_clients.map(|(_, tag)| tag.as_slice()).collect()
     }
 
-    /// Looks for valid guards that no manifest names, and for ended ones that a manifest names.
+    /// What the manifests on a server claim, each with its tenure.
+    fn published(&self, server: usize) -> Vec<(usize, Published<'a>)> {
+        let tags = self.registries_in_use(server).into_iter();
+        let all = tags.flat_map(|tag| claims::in_registry(self.view.data(server), tag));
+        all.filter_map(|published| {
+            let key = self.pages.keys.iter().position(|(_, name)| name == published.name)?;
+            Some((self.pages.tenure_of(published.claim.holder, key)?, published))
+        })
+        .collect()
+    }
+
     pub(super) fn check_manifests(&mut self) {
+        for server in self.state.open.clone() {
+            let published = self.published(server);
+            self.note_unpublished(server, &published);
+            for (number, published) in &published {
+                self.note_outdated(server, *number, published);
+            }
+        }
+    }
+
+    /// Looks for valid guards that no manifest covers to their ends.
+    fn note_unpublished(&mut self, server: usize, published: &[(usize, Published<'_>)]) {
         // That heartbeat may have to wait for one that is under way, and for its script.
         let to_name = (TO_NAME + self.site.latency * 5).min(TO_PUBLISH);
-        for server in self.state.open.clone() {
-            let claims = self.claims(server);
-            let named: BTreeSet<_> =
-                claims.flat_map(|it| self.pages.tenures_of(it.holder)).collect();
-            for (number, guard) in self.pages.held.iter().filter(|it| !named.contains(&it.0)) {
-                let Tenure { key, terms, changed, .. } = self.pages.tenures[*number];
-                let is_long = terms.renews && terms.ttl > PUBLISHED_AHEAD;
-                let is_due = guard.is_valid() && (is_long || changed + to_name <= self.now);
-                if is_due && self.granting(key).any(|it| it == server) {
-                    self.state.seen.stored[*number].unpublished.push(self.now);
-                }
+        let mut ends = BTreeMap::new();
+        for (number, published) in published {
+            let end = ends.entry(*number).or_default();
+            *end = published.ends.max(*end);
+        }
+
+        for (number, guard) in &self.pages.held {
+            let Tenure { key, terms, changed, .. } = self.pages.tenures[*number];
+            let is_long = terms.renews && terms.ttl > PUBLISHED_AHEAD;
+            let is_due = guard.is_valid() && (is_long || changed + to_name <= self.now);
+            let is_covered = ends.get(number) >= Some(&self.valid_until(server, guard));
+            if is_due && !is_covered && self.granting(key).any(|owner| owner == server) {
+                self.state.seen.stored[*number].unpublished.push(self.now);
             }
-            for number in named {
-                // A lease that has run out may stay until the next heartbeat.
-                let end =
-                    self.pages.tenures[number].end.filter(|it| it.loss != Some(Loss::Expired));
-                if end.is_some_and(|it| it.at + TO_PUBLISH <= self.now) {
-                    self.state.seen.stored[number].published_after_its_end.push(self.now);
-                }
-            }
+        }
+    }
+
+    /// Records if others would reclaim this lease although it has ended or was revoked.
+    fn note_outdated(&mut self, server: usize, number: usize, published: &Published<'_>) {
+        // A lease that has run out may stay until the next heartbeat.
+        let end = self.pages.tenures[number].end.filter(|end| end.loss != Some(Loss::Expired));
+        if end.is_some_and(|end| end.at + TO_PUBLISH <= self.now) {
+            self.state.seen.stored[number].published_after_its_end.push(self.now);
+        }
+
+        let wall_time = self.view.wall_time(server);
+        let remembers =
+            |tag| claims::is_revoked(self.view.data(server), tag, &published.claim, wall_time);
+        if self.state.seen.stored[number].revoked.is_some_and(|at| at + TO_PUBLISH <= self.now)
+            && published.ends > wall_time
+            && !self.registries_in_use(server).into_iter().any(remembers)
+        {
+            self.state.seen.stored[number].revocation_forgotten.get_or_insert(self.now);
         }
     }
 
@@ -61,8 +101,9 @@ impl<'a> Look<'a> {
     pub(super) fn check_downgrade(&mut self, server: usize, number: usize) {
         let stored = &self.state.seen.stored[number];
         let is_named_as_exclusive = || {
-            let mut claims = self.claims(server);
-            claims.any(|it| it.is_exclusive && self.pages.tenures_of(it.holder).contains(&number))
+            self.published(server)
+                .iter()
+                .any(|(of, published)| *of == number && published.claim.is_exclusive)
         };
         if stored.grants.iter().all(|it| it.permits == 0) && is_named_as_exclusive() {
             self.state.seen.stored[number].published_as_exclusive.get_or_insert(self.now);
@@ -105,6 +146,14 @@ pub(super) fn is_published_late(facts: &Facts<'_>, number: usize) -> Option<Time
 /// Another process would reclaim it, and its key would stay taken.
 pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Option<Time> {
     undisturbed(facts, number, &facts.seen.stored[number].published_after_its_end)
+}
+
+/// Another process would reclaim it, or its holder would if it has missed the message.
+pub(super) fn loses_its_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = facts.seen.stored[number].revocation_forgotten?;
+    // A request whose grant is revoked before its caller has it may be granted again.
+    let is_its_grant = facts.grant(number)?.at <= facts.seen.stored[number].revoked?;
+    (is_its_grant && facts.remembers_revocation(number, at) && facts.steps.is_empty()).then_some(at)
 }
 
 /// It would be reclaimed as exclusive, and then count as over beside a later reader.

@@ -5,6 +5,7 @@ mod answers;
 mod assumption;
 mod claims;
 mod events;
+mod floods;
 mod guards;
 mod handshakes;
 mod holds;
@@ -18,6 +19,7 @@ mod progress;
 mod promises;
 mod promptness;
 mod quarantines;
+mod returns;
 mod safety;
 mod slowness;
 mod terms;
@@ -40,6 +42,7 @@ const RULES: &[Rule] = &[
     ("a promise is broken", promises::is_broken),
     ("a valid lease is missing on an open server", safety::is_missing),
     ("a refused call has cost a lease", safety::is_lost_to_a_refusal),
+    ("a holder has come back late", returns::holder_is_late),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
     ("a lease was renewed too soon after a failover", safety::is_renewed_too_soon),
     ("a quarantine has not waited for an absent holder", absence::opens_too_soon),
@@ -54,9 +57,10 @@ const RULES: &[Rule] = &[
         "a manifest names a downgraded lease as exclusive",
         manifests::is_downgraded_before_its_manifest,
     ),
-    ("no manifest names a lease", manifests::is_unpublished),
+    ("no manifest covers a lease", manifests::is_unpublished),
     ("a long lease was relied on before it was published", manifests::is_published_late),
     ("a manifest names a lease that is over", manifests::is_published_after_its_end),
+    ("a registry has forgotten a revocation", manifests::loses_its_revocation),
     ("a holder still has a place in the queue", safety::is_still_queued),
     ("a lease has more permits than it was granted", safety::has_grown),
     ("a token has not grown", safety::has_an_old_token),
@@ -70,6 +74,7 @@ const RULES: &[Rule] = &[
     ("a waiter of another process got more than an offer", progress::is_granted_whole),
     ("a key stays taken", progress::is_left_over),
     ("a revoked lease has come back", progress::is_back_after_revocation),
+    ("the key of a dead process stays taken for too long", progress::outlives_its_process),
     ("a free key was refused", progress::is_refused_without_cause),
     ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
     ("a waiter has stopped asking for a free key", promptness::stops_asking),
@@ -152,6 +157,8 @@ pub(crate) fn judge(
             .chain(surprise)
             .chain(quarantines)
             .chain(handshakes)
+            .chain(returns::late_witness(&facts))
+            .chain(floods::finding(&facts))
             .chain(incidents::finding(&facts, &habits.incidents))
             .chain(marks::finding(&facts))
             .chain(jobs::finding(&facts))

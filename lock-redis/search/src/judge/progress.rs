@@ -95,13 +95,6 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
 pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (stored, tenure) = (&facts.seen.stored[number], &facts.pages.tenures[number]);
     let (revoked, at) = (stored.revoked?, stored.back_after_revocation?);
-    let is_remembered = facts.pages.revocations.iter().any(|it| {
-        let answered = it
-            .answered
-            .filter(|answered| it.key == tenure.key && (it.asked..=*answered).contains(&revoked));
-        answered.is_some_and(|answered| facts.are_servers_calm(it.asked, answered))
-            && facts.is_in_contact(it.by, it.asked, at)
-    });
     // A server that goes back to before the revocation has the lease itself.
     let is_in_old_data =
         facts.losses(number, at).any(|it| it.kept_until > Time::ZERO && it.kept_until <= revoked);
@@ -112,11 +105,20 @@ pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Opti
             && pauses
                 .any(|(from, to)| *from < revoked && *to > loss.serves.saturating_add(TO_NARROW))
     });
-    ((is_dead || is_late)
-        && is_remembered
-        && !is_in_old_data
-        && !facts.seen.migrations.touch(revoked, at))
-    .then_some(at)
+    ((is_dead || is_late) && facts.remembers_revocation(number, at) && !is_in_old_data)
+        .then_some(at)
+}
+
+/// Others reclaim the lease of a dead process until it could have ended, and for the margin.
+pub(super) fn outlives_its_process(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, process, got, .. } = facts.pages.tenures[number];
+    let (_, died) = facts.life(process);
+    let due = died.checked_add((terms.ttl.max(terms.min_hold) + MARGIN) * 102 / 100 + TO_NARROW)?;
+
+    // A call that is held up can renew a lease after the end of its process.
+    let is_prompt = !facts.seen.troubles[process.0 as usize].touch(died, died + TO_NARROW);
+    let is_due = terms.renews && got.is_some() && is_prompt && facts.steps.is_empty();
+    (is_due && facts.seen.stored[number].lasts_until > due).then_some(due)
 }
 
 pub(super) fn is_refused_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {

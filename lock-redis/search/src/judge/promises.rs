@@ -17,7 +17,7 @@ const SHORTLY: Duration = Duration::from_secs(7);
 impl Facts<'_> {
     /// If your process keeps running and can reach Redis, no restart, flush or failover gives your
     /// lock to another process while your guard is valid.
-    fn has_first_promise(&self, number: usize, until: Time) -> bool {
+    pub(super) fn has_first_promise(&self, number: usize, until: Time) -> bool {
         let Tenure { process, asked, .. } = self.pages.tenures[number];
         let granted = self.grant(number).map_or(asked, |grant| grant.at);
         self.pages.has_locker(process)

@@ -82,8 +82,10 @@ pub(super) fn ends_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 /// On well servers a lease is gone at once when its program is done, and its minimum hold is over.
 pub(super) fn is_freed_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, end, .. } = facts.pages.tenures[number];
-    let due = end?.at.max(facts.grant(number)?.at + terms.min_hold) + QUEUEING_TIME;
+    let Tenure { terms, asked, got, end, .. } = facts.pages.tenures[number];
+    // A lease that no caller has received has no hold.
+    let hold = if got.is_some() || terms.resumes { terms.min_hold } else { Duration::ZERO };
+    let due = end?.at.max(facts.grant(number)?.at + hold) + QUEUEING_TIME;
     let at = *facts.seen.stored[number].left_over.iter().find(|at| **at > due)?;
     let is_released = !terms.may_stay || !(terms.min_hold.is_zero() || terms.hands_over);
     (is_released && is_before_all_faults(facts, asked, at)).then_some(at)

@@ -241,6 +241,7 @@ impl Look<'_> {
             }
         }
         self.note_marks(server, client, written);
+        self.note_flood_keys(words);
         self.note_mentions(server, client, words);
         if let Some(tag) = written.iter().find_map(|name| name.strip_prefix(b"lh:life")) {
             self.state.registries.insert((server, client), tag.to_vec());

@@ -83,15 +83,19 @@ impl Storm<'_> {
     /// A busy client gets no messages for a while, and the other loses answers to its releases.
     pub(super) fn miss_messages(&mut self) {
         let lasts = self.dice.number(1_000..3_000);
-        self.add_for("cut from servers to client 1", 0, lasts);
-        self.add("disconnect client 1", lasts - 1, 10_000);
+        for after in [0, 11_000] {
+            self.add_for("cut from servers to client 1", after, lasts);
+            self.add("disconnect client 1", after + lasts - 1, 10_000);
+            self.add("unsubscribe client 1", after + lasts - 1, 0);
+        }
         for from in (2_000..self.from + lasts).step_by(1_500) {
             self.lines.push(format!("lose reply of release of client 2 from {from}ms"));
         }
     }
 
     /// The keys move between a call whose answer is lost and its repetition.
-    fn move_under_calls(&mut self) {
+    pub(super) fn move_under_calls(&mut self) {
+        self.end = LENGTH;
         for to in 1..=3 {
             let call = self.dice.pick(&["acquire", "release", "release"]);
             let moment = format!("at {call} of client 1 from {}ms", self.from + to * 3_000);
@@ -114,7 +118,9 @@ impl Storm<'_> {
             let moment = format!("at {call} of client {client} from {}ms", self.from + after);
             let (breaks, lasts) = (30 + self.dice.below(&[400]), self.dice.number(500..4_000));
             let (cut, fault) = match restarts {
-                true => (breaks + 1, "stop server for 1s".to_owned()),
+                true => {
+                    (breaks + 1, format!("stop server for {}ms", self.dice.pick(&[10, 10, 1_000])))
+                }
                 false => (lasts, format!("disconnect client {client}")),
             };
             self.lines.push(format!("cut from servers to client {client} for {cut}ms {moment}"));

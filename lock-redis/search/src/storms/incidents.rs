@@ -3,7 +3,7 @@
 use leasehold_testkit::__internal::slot;
 
 use super::{Storm, servers::REGISTRIES};
-use crate::incident::{Incident, Kind};
+use crate::incident::{FORGETTING, Incident, Kind, Replica};
 
 impl Storm<'_> {
     pub(super) fn incidents(&mut self) {
@@ -17,6 +17,17 @@ impl Storm<'_> {
             self.incident(incident);
             self.end = incident.until;
         }
+    }
+
+    /// Brings one replica into its state for a partition with these times.
+    fn strike_a_replica(&mut self, state: Replica, from: u32, lasts: u32) {
+        let (fault, before) = match state {
+            Replica::Follows => return,
+            Replica::Hangs => (format!("cut from {} to", self.server()), 2_500),
+            Replica::HasStopped => ("stop".to_owned(), 2_500),
+            Replica::IsForgotten => ("stop".to_owned(), FORGETTING),
+        };
+        self.add_for(&format!("{fault} {}", self.replicas()[0]), from - before, before + lasts);
     }
 
     fn incident(&mut self, &Incident { kind, shard, from, lasts, .. }: &Incident) {
@@ -61,7 +72,10 @@ impl Storm<'_> {
                 self.add_for("slow all clients by 900ms", from, lasts);
                 self.add("disconnect all clients", from, 0);
             }
-            Kind::Partition => self.add_for("isolate all clients", from, lasts),
+            Kind::Partition(replica) => {
+                self.strike_a_replica(replica, from, lasts);
+                self.add_for("isolate all clients", from, lasts);
+            }
             Kind::LostScripts => self.add(&format!("flush scripts of {server}"), from, 0),
             Kind::FarNewcomer => {
                 self.add("shut down client 3 within 500ms", from, 0);
@@ -93,7 +107,8 @@ impl Storm<'_> {
                 self.add(&lose_data, from, 0);
             }
             Kind::AbsentAtAFailover => {
-                self.add_for(&format!("cut from {server} to replica {shard}"), from - 1_000, 1_100);
+                let replicas = self.replicas().join(" + ");
+                self.add_for(&format!("cut from {server} to {replicas}"), from - 1_000, 1_100);
                 self.add_for("isolate client 2", from, lasts);
                 self.add_for(&format!("stop {server}"), from, lasts);
                 if !self.site.setup.has_majority() {
@@ -129,6 +144,12 @@ impl Storm<'_> {
                         lasts,
                     );
                 }
+            }
+            Kind::ResetWithoutSentinels => {
+                for sentinel in 1..=3 {
+                    self.add_for(&format!("stop sentinel {sentinel}"), from, lasts);
+                }
+                self.add("disconnect all clients", from + 1, 0);
             }
             Kind::SlowMigration => {
                 let slot = slot(REGISTRIES[shard as usize - 1].as_bytes());

@@ -15,6 +15,7 @@ impl Storm<'_> {
             6..8 => self.crash_hosts_within_attempts(),
             8..11 => self.outage(),
             11..13 => self.lose_marks(),
+            13 => self.pause_hosts_within_attempts(),
             _ => {}
         }
         self.end = self.end.max(LENGTH + CALM);
@@ -67,6 +68,19 @@ impl Storm<'_> {
             self.lines.push(format!(
                 "crash holder for 500ms at acquire {number} from {from}ms plus 50us"
             ));
+        }
+    }
+
+    /// A host loses the job's lock before its work, or reads its answer after the period.
+    fn pause_hosts_within_attempts(&mut self) {
+        for after in (0..LENGTH - 6_000).step_by(4_000) {
+            let number = self.dice.number(1..12);
+            let lasts = self.dice.pick(&[2_000, 5_200, 5_200]);
+            self.add_awaiting(
+                &format!("pause holder for {lasts}ms after grant {number}"),
+                after,
+                lasts,
+            );
         }
     }
 

@@ -124,6 +124,9 @@ impl Storm<'_> {
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
             Theme::Contract => self.contract(),
+            Theme::Repeats if self.site.setup == Setup::Cluster && self.dice.percent(70) => {
+                self.move_under_calls()
+            }
             Theme::Repeats if self.dice.percent(45) => self.hold_all_up(),
             Theme::Repeats => self.repeats(),
             Theme::Revocations if self.dice.percent(50) => self.revocations_and_a_loss(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{
     TryStreamExt as _,
-    future::{try_join, try_join_all},
+    future::{join, join_all, try_join, try_join_all},
     stream::FuturesUnordered,
 };
 use leasehold::{Config, ErrorKind, Locker};
@@ -31,6 +31,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// What has become of one request.
 struct Outcome {
+    key: String,
     asked: Time,
     answered: Time,
     is_granted: bool,
@@ -55,7 +56,9 @@ impl Program {
         let flooding = self.ask_in_bursts(locker, FLOOD.step_by(INTERVAL).map(millis));
         let waits =
             FLOOD.step_by(INTERVAL * 4).map(|at| self.ask_at(&self.locker, millis(at), BURST));
-        let (outcomes, waits) = try_join(flooding, try_join_all(waits)).await?;
+        let (answers, dropped) =
+            join(try_join(flooding, try_join_all(waits)), self.drop_waits()).await;
+        let (outcomes, waits) = answers?;
 
         // A wait that comes at the onset of the flood may be just too late.
         let starved = waits.iter().filter(|outcome| !outcome.is_granted).count();
@@ -73,6 +76,14 @@ impl Program {
             .count();
         self.node
             .say(format!("the end of the flood got {served} locks, and {shed} early refusals"));
+
+        if !wait.is_zero() {
+            let failed = outcomes
+                .iter()
+                .filter(|outcome| !outcome.is_granted && counted.contains(&outcome.asked));
+            self.book.open().given_up =
+                failed.map(|outcome| outcome.key.clone()).chain(dropped).collect();
+        }
 
         // The backend misses this rate for tries: the releases of those that time out go first.
         if !wait.is_zero() && served < (CAPACITY * COUNTED_ANSWERS) as usize {
@@ -93,6 +104,15 @@ impl Program {
         Ok(())
     }
 
+    /// Begins waits late in the flood, and drops them long before their turn. Returns their keys.
+    async fn drop_waits(&self) -> Vec<String> {
+        self.sleep_until(millis(FLOOD.end - ANSWER_IN_A_FLOOD * 2)).await;
+
+        let keys: Vec<_> = (0..BURST * 3).map(|number| format!("dropped:{number}")).collect();
+        self.within(millis(100), join_all(keys.iter().map(|key| self.locker.lock(key)))).await;
+        keys
+    }
+
     async fn ask_in_bursts(
         &self,
         locker: &Locker,
@@ -110,11 +130,12 @@ impl Program {
     async fn ask_at(&self, locker: &Locker, at: Time, number: u32) -> Result<Outcome, Failure> {
         self.sleep_until(at).await;
         let asked = self.now();
-        let is_granted = match locker.lock(format!("flood:{}:{number}", at.as_millis())).await {
+        let key = format!("flood:{}:{number}", at.as_millis());
+        let is_granted = match locker.lock(&key).await {
             Ok(_guard) => true,
             Err(error) if error.kind() == ErrorKind::Unavailable => false,
             Err(error) => return Err(error.into()),
         };
-        Ok(Outcome { asked, answered: self.now(), is_granted })
+        Ok(Outcome { key, asked, answered: self.now(), is_granted })
     }
 }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all, try_join4};
+use futures::future::{join, join_all, ready, try_join4};
+use leasehold::ErrorKind;
 
 use super::Program;
 use crate::{
-    book::{How, Terms, millis},
+    book::{Terms, millis},
     habits::PROBED,
-    incident::{Incident, KEPT, Try},
+    incident::{Incident, KEPT, Kind, Try},
     share::Share,
 };
 
@@ -21,13 +22,16 @@ const START: Duration = Duration::from_secs(5);
 /// The pause between two tries. There is a key for each shard, and they take turns.
 const PULSE: Duration = Duration::from_millis(300);
 
+/// How much later than a holder an idle process may notice a new server, in ms.
+const IDLE_DELAY: u32 = 3_000;
+
 impl Program {
     /// Keeps some leases through all incidents, and takes new ones just before each.
     pub(super) async fn hold_through_incidents(&self) {
         let first = (self.process.0 as usize - 1) * KEPT * 2;
         let old = (first..).zip(OLD_TTLS).map(|(key, ttl)| {
             let terms = Terms { renews: true, ..Terms::of(Share::All, millis(ttl), START * 2) };
-            self.visit_until(key, terms, u32::MAX)
+            self.visit(key, terms, self.sleep(self.until))
         });
         let young = (first + KEPT..first + KEPT * 2).map(async |key| {
             for incident in &self.habits.incidents {
@@ -43,7 +47,7 @@ impl Program {
         let terms = Terms { renews: true, ..Terms::of(Share::All, ttl, Duration::ZERO) };
 
         self.sleep_until(millis(incident.from - incident.age)).await;
-        self.visit_until(key, terms, incident.until - 3_000).await;
+        self.visit(key, terms, self.sleep_until(millis(incident.until - 3_000))).await;
     }
 
     /// Waits through each incident for a key that the second process releases afterwards.
@@ -53,21 +57,37 @@ impl Program {
             let terms = Terms::of(Share::All, self.habits.longest_ttl(), wait);
 
             self.sleep_until(millis(incident.from - 100)).await;
-            self.visit_until(KEPT * 3, terms, 0).await;
+            self.visit(KEPT * 3, terms, ready(())).await;
         }
     }
 
-    async fn visit_until(&self, key: usize, terms: Terms, until: u32) {
-        let request = self.request(&self.locker, key, terms.share);
-        if let Some((entry, _guard)) = self.acquire(request, key, terms, self.until).await {
-            self.sleep_until(millis(until)).await;
-            entry.end(How::Done);
+    /// Leaves a minimum hold, which must keep its key through all incidents, long after its ttl.
+    pub(super) async fn leave_a_long_hold(&self) {
+        if self.habits.is_simple {
+            return;
+        }
+        let request = self.locker.lock("hold").ttl(START).min_hold(self.until * 2).wait(START * 2);
+        if let Err(error) = async { request.await?.finish().await }.await {
+            return self.node.fail(format!("a call before all incidents has failed: {error}"));
+        }
+
+        for incident in &self.habits.incidents {
+            self.sleep_until(millis(incident.until - 3_000)).await;
+            if self.locker.lock("hold").fail_fast().await.is_ok() {
+                return self
+                    .node
+                    .fail(format!("an incident has ended a minimum hold: {incident:?}"));
+            }
         }
     }
 
     /// Before each incident, ends leases in the ways that a recovery could undo. Their keys must be
     /// free afterwards.
     pub(super) async fn end_leases_before_incidents(&self) {
+        if self.habits.is_simple {
+            return;
+        }
+
         // Others may rightly reclaim what this process has ended just before its absence.
         let incidents =
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder());
@@ -117,16 +137,42 @@ impl Program {
         }
     }
 
-    /// Tries a free key as the first call of this process.
-    pub(super) async fn try_at_once(&self) {
+    /// Tries a free key as the first call of this process, and then only once in each incident.
+    pub(super) async fn come_and_idle(&self) {
         self.record_try(format!("newcomer{}", self.process.1), true).await;
+        self.try_after_each_pause(IDLE_DELAY).await;
+    }
+
+    /// Tries once in each incident, at least `delay` ms after its pause. Unlike the pulse, such a
+    /// try finds nothing that an earlier one has mended.
+    pub(super) async fn try_after_each_pause(&self, delay: u32) {
+        for incident in
+            self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder())
+        {
+            let after = match incident.kind {
+                // A quiet connection whose last answer was late is given up only after 4 s.
+                Kind::DeadAfterAStall => incident.pause + 4_000 + delay,
+                // An idle process would meet the moving registry only with this try.
+                Kind::SlowMigration if delay > 0 => continue,
+                _ => (incident.pause + 1_000 + delay).max(incident.lasts.saturating_sub(1_000)),
+            };
+            let at = millis(incident.from + after);
+            if self.now() < millis(incident.from) {
+                self.sleep_until(at).await;
+                self.record_try(format!("seldom{}", self.process.0), false).await;
+            }
+        }
     }
 
     async fn record_try(&self, key: String, is_first: bool) {
         let asked = self.now();
         let answer = self.locker.lock(&key).fail_fast().await;
 
-        let failure = answer.err().map(|error| error.to_string());
+        // A deployment shuts the locker down.
+        let failure = answer
+            .err()
+            .filter(|error| error.kind() != ErrorKind::Closed)
+            .map(|error| error.to_string());
         let tried = Try { key, asked, answered: self.now(), is_first, failure };
         self.book.open().tries.push(tried);
     }

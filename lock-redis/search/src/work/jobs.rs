@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use futures::future::{join, join_all, ready, try_join_all};
+use futures::future::{join, join_all};
 use leasehold::{Config, ErrorKind, Job, JobOutcome, Lease, Locker};
 use tokio_util::sync::CancellationToken;
 
@@ -19,18 +19,12 @@ use crate::{
 /// How many runs of one period fail at most, so that there is time for one that succeeds.
 const MAX_FAILURES: usize = 2;
 
-const HOUR: Duration = Duration::from_secs(3_600);
-/// For how long after its period a run is remembered, as the manual gives it.
-const REMEMBERED: Duration = Duration::from_secs(600);
-
 impl Program {
     pub(super) async fn host(&self, kind: JobKind, mut dice: Dice) {
         self.book.open().end_of_jobs = Some(self.until);
 
-        #[expect(clippy::expect_used, reason = "the value is a constant")]
-        let config = Config::builder().ttl(TTL).build().expect("the ttl is within its bounds");
         let stop = CancellationToken::new();
-        let locker = self.node.locker_with(config);
+        let locker = self.locker_for_jobs();
         let shuts_down = dice.percent(30);
         let job = self.job(&locker, kind).family(kind.name).catch_panics();
         let job = if shuts_down { job } else { job.stop_on(&stop) };
@@ -55,6 +49,12 @@ impl Program {
         join(taking_part, stopping).await;
     }
 
+    #[expect(clippy::expect_used, reason = "the value is a constant")]
+    pub(super) fn locker_for_jobs(&self) -> Locker {
+        self.node
+            .locker_with(Config::builder().ttl(TTL).build().expect("the ttl is within its bounds"))
+    }
+
     fn job(&self, locker: &Locker, kind: JobKind) -> Job {
         let offset = self.habits.calendar.offset();
         let next_start = move |after| {
@@ -71,53 +71,6 @@ impl Program {
                 locker.job(kind.name, length).calendar(next_start)
             }
             Calendar::Regular | Calendar::Function => locker.job(kind.name, PERIOD),
-        }
-    }
-
-    /// Runs a job whose period outlasts the run: first while a lock has the key of its mark, and
-    /// then behind what a host has left there that crashed before its work.
-    pub(super) async fn run_an_hourly_job(&self, mut dice: Dice) {
-        let until_done = dice.percent(50);
-        let name = format!("hourly-{}-{}", self.process.0, self.process.1);
-        let mark = format!("{name}:0");
-        let job = self.locker.job(&name, HOUR);
-        let job = if until_done { job.until_done() } else { job };
-        let once = || {
-            // With `until_done`, this host must repeat its own failed work.
-            let mut failure = until_done.then_some("the work has failed");
-            self.within(PERIOD, job.once("0", move |_| ready(failure.take().map_or(Ok(()), Err))))
-        };
-
-        let Ok(foreign) = self.locker.lock(&mark).keep_alive().await else { return };
-        if let Some(Ok(outcome @ (JobOutcome::Ran(_) | JobOutcome::DoneElsewhere))) = once().await {
-            self.node.fail(format!("a job has ignored the holder of its mark's key: {outcome:?}"));
-        }
-        if foreign.release().await.is_err() {
-            return;
-        }
-
-        let leftover = match until_done || self.habits.is_simple || dice.percent(50) {
-            true => self.locker.lock(&mark).label("job-check"),
-            false => self.locker.read(&mark).label("job-mark 1"),
-        };
-        let leftovers =
-            [self.locker.lock(&name), leftover].map(|request| request.ttl(Duration::from_secs(1)));
-        let Ok(_expiring) = try_join_all(leftovers).await else { return };
-
-        let needed_until = self.now() + HOUR + REMEMBERED;
-        match once().await {
-            Some(Ok(JobOutcome::Ran(Ok(())))) => {}
-            Some(Ok(outcome)) => {
-                return self.node.fail(format!("an hourly job has had no success: {outcome:?}"));
-            }
-            Some(Err(_)) | None => return,
-        }
-        let Ok(state) = self.locker.inspect(&mark).await else { return };
-
-        // A mark that is not released has only its ttl.
-        let left = state.leases.iter().map(|lease| lease.remaining).max().unwrap_or_default();
-        if left > self.locker.config().ttl().get() && self.now() + left < needed_until {
-            self.node.fail(format!("the run of an hourly job is remembered only for {left:?}"));
         }
     }
 

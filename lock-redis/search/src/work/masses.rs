@@ -6,11 +6,7 @@ use futures::future::{join, join_all, try_join_all};
 use leasehold::{Error, Guard};
 
 use super::Program;
-use crate::{
-    book::{How, Terms},
-    habits::PROBED,
-    share::Share,
-};
+use crate::{book::Terms, habits::PROBED, share::Share};
 
 const LEASES: usize = 700;
 const WAITERS: usize = 140;
@@ -45,18 +41,14 @@ impl Program {
 
     /// Many readers wait behind one writer.
     pub(super) async fn wait_in_a_crowd(&self) {
-        let readers = (0..WAITERS).map(|_| self.visit(Share::Read, START + SECOND / 2));
-        join(self.visit(Share::All, START), join_all(readers)).await;
+        let readers = (0..WAITERS).map(|_| self.visit_briefly(Share::Read, START + SECOND / 2));
+        join(self.visit_briefly(Share::All, START), join_all(readers)).await;
     }
 
-    async fn visit(&self, share: Share, at: Duration) {
+    async fn visit_briefly(&self, share: Share, at: Duration) {
         self.sleep(at).await;
         let key = self.habits.keys.len() + PROBED;
         let terms = Terms { must_get_a_free_key: true, ..Terms::of(share, TTL, TTL / 2) };
-        let request = self.request(&self.locker, key, share);
-        if let Some((entry, _guard)) = self.acquire(request, key, terms, TTL).await {
-            self.sleep(SECOND).await;
-            entry.end(How::Done);
-        }
+        self.visit(key, terms, self.sleep(SECOND)).await;
     }
 }

@@ -6,10 +6,12 @@ mod entry;
 mod flood;
 mod handovers;
 mod holding;
+mod hourly;
 mod incidents;
 mod jobs;
 mod masses;
 mod planned;
+mod private;
 mod round;
 mod several;
 mod steady;
@@ -100,16 +102,20 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Host => {
             tasks.extend(JOBS.map(|job| program.host(job, dice.split()).boxed()));
             tasks.push(program.run_an_hourly_job(dice.split()).boxed());
+            tasks.push(program.succeed_in_a_storm().boxed());
+            tasks.push(program.stop_a_waiting_job(dice.split()).boxed());
         }
         Role::Survivor { asks } => {
             tasks.push(program.hold_through_incidents().boxed());
             if asks {
                 tasks.extend([program.pulse().boxed(), program.wait_through_incidents().boxed()]);
-            } else if !program.habits.is_simple {
+                tasks.push(program.leave_a_long_hold().boxed());
+            } else {
+                tasks.push(program.try_after_each_pause(0).boxed());
                 tasks.push(program.end_leases_before_incidents().boxed());
             }
         }
-        Role::Newcomer => program.try_at_once().await,
+        Role::Newcomer => tasks.push(program.come_and_idle().boxed()),
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
@@ -120,6 +126,9 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     }
     if program.habits.revokes && role.has_locker() && (dice.percent(50) || process.0 == 2) {
         tasks.push(program.revoke(dice.split()).boxed());
+    }
+    if program.habits.relocks && process.0 == 2 {
+        tasks.push(program.relock(dice.split()).boxed());
     }
     while tasks.next().await.is_some() {}
     program.sleep(until).await;
@@ -234,9 +243,14 @@ impl Program {
     /// Takes a lease, and has it renewed until the end.
     async fn keep(&self, key: usize, share: Share, wait: Duration) {
         let terms = Terms { renews: true, ..Terms::of(share, self.habits.longest_ttl(), wait) };
-        let request = self.request(&self.locker, key, share);
-        if let Some((entry, _guard)) = self.acquire(request, key, terms, wait * 3).await {
-            self.sleep(self.until).await;
+        self.visit(key, terms, self.sleep(self.until)).await;
+    }
+
+    /// Takes a lease, and drops its guard when `work` is done.
+    async fn visit(&self, key: usize, terms: Terms, work: impl Future<Output = ()> + Send) {
+        let request = self.request(&self.locker, key, terms.share);
+        if let Some((entry, _guard)) = self.acquire(request, key, terms, self.until * 3).await {
+            work.await;
             entry.end(How::Done);
         }
     }

@@ -169,6 +169,10 @@ impl Program {
             2..4 => entry.finish(guard.finish()).await,
             _ => self.release(&entry, guard, dice).await,
         }
+
+        if !self.habits.is_simple && dice.percent(rarities / 5) {
+            self.check_in_private(&entry, dice).await;
+        }
     }
 
     async fn work_under(
