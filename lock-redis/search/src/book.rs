@@ -15,7 +15,7 @@ use crate::{
     expectation::{Access, Surprise},
     habits::Habits,
     incident::Try,
-    jobs::{Skip, Work},
+    jobs::{Complaint, Skip, Work},
     share::Share,
     site::Site,
 };
@@ -61,6 +61,7 @@ pub(crate) struct Pages {
     pub(crate) given_up: Vec<String>,
     pub(crate) works: Vec<Work>,
     pub(crate) skips: Vec<Skip>,
+    pub(crate) complaints: Vec<Complaint>,
     /// When the hosts stop their jobs, if the run has any.
     pub(crate) end_of_jobs: Option<Time>,
     /// How each new process reaches the fenced store, until its program has taken that.

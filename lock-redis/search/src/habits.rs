@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use crate::{
     dice::Dice,
-    incident::{Incident, KEPT},
+    incident::{Incident, KEPT, PASSED_ON},
     jobs::Calendar,
     mix::Mix,
     request::Request,
@@ -185,7 +185,7 @@ impl Habits {
             Theme::Lag | Theme::Restarts | Theme::FullQuarantine => &[16],
             Theme::WornConnections | Theme::Refusals => &[10],
             Theme::Jobs | Theme::Overload => &[1],
-            Theme::Incidents => &[KEPT * 4],
+            Theme::Incidents => &[const { KEPT * 4 + PASSED_ON.len() }],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
@@ -226,7 +226,8 @@ impl Habits {
             roles,
             mix: Mix::draw(dice, site),
             // A shutdown also signs off, which a process beside replicas does only at its end.
-            shuts_down: site.theme == Theme::Contract && site.replicas == 0,
+            shuts_down: matches!(site.theme, Theme::Contract | Theme::Incidents)
+                && site.replicas == 0,
             mixes_modes,
             outlasts_storms: !matches!(
                 site.theme,

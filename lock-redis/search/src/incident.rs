@@ -10,6 +10,7 @@ use crate::{
     book::{Time, name_of},
     dice::Dice,
     setup::Setup,
+    share::Share,
     site::Site,
 };
 
@@ -20,7 +21,11 @@ const FIRST: u32 = 10_000;
 /// How many keys a process keeps all the time. It takes as many again for each incident.
 pub(crate) const KEPT: usize = 3;
 
-/// The longest fault. A renewed lease of 30 s outlasts it.
+/// For each key that passes to another process before an incident: its share before and after.
+pub(crate) const PASSED_ON: [(Share, Share); 3] =
+    [(Share::All, Share::All), (Share::All, Share::Read), (Share::Read, Share::All)];
+
+/// The longest fault of a server. A renewed lease of 30 s outlasts it.
 const LONGEST: u32 = 14_000;
 
 /// After this time no process counts a replica that is gone: the margin, and two heartbeats.
@@ -77,6 +82,13 @@ pub(crate) enum Kind {
     PausedAndMoved,
     /// A primary hangs until Sentinels or a Cluster have replaced it.
     HungPrimary,
+    /// One Sentinel misses a planned failover, and goes on naming the old primary.
+    StaleSentinel,
+    /// For a while, only the leader of a planned failover names the successor.
+    SlowAnnouncement,
+    /// A primary and its replica are down, and with them their Cluster.
+    LostShard,
+    StalledSentinel,
     OneSilentSentinel,
     SilentSentinels,
     /// The connections break while all Sentinels are down.
@@ -150,10 +162,13 @@ impl Kind {
                     Self::SilentSentinels,
                     Self::RestartWithoutSentinels,
                     Self::ResetWithoutSentinels,
+                    Self::StalledSentinel,
+                    Self::StaleSentinel,
+                    Self::SlowAnnouncement,
                 ]
                 .repeat(2),
             ),
-            Setup::Cluster => all.extend([Self::SlowMigration; 2]),
+            Setup::Cluster => all.extend([Self::SlowMigration, Self::LostShard].repeat(3)),
         }
 
         if site.setup != Setup::Quorum {
@@ -195,6 +210,9 @@ impl Kind {
                 | Self::PausedAndReplaced
                 | Self::PlannedFailover
                 | Self::HungPrimary
+                | Self::StaleSentinel
+                | Self::SlowAnnouncement
+                | Self::LostShard
         )
     }
 
@@ -235,7 +253,9 @@ impl Kind {
             // It ends between two of the times at which the kernel repeats the first dial.
             Self::Partition(Replica::Follows) if dice.percent(50) => dice.number(3_700..4_700),
             Self::Partition(replica) if replica != Replica::Follows => 6_000,
-            Self::ResetWithoutSentinels => LONGEST,
+            Self::ResetWithoutSentinels | Self::StaleSentinel | Self::LostShard => LONGEST,
+            Self::StalledSentinel => 25_000,
+            Self::SlowAnnouncement => 2_500,
             Self::FarNewcomer | Self::RestartWithoutSentinels => 6_000,
             Self::AbsentAtARestart | Self::AbsentAtAFailover => LONGEST,
             Self::HungPrimary | Self::DeadAndBusy | Self::ResetWhileSlow | Self::PausedAndMoved => {
@@ -264,6 +284,7 @@ impl Kind {
             | Self::LostScripts
             | Self::FarNewcomer
             | Self::OneSilentSentinel
+            | Self::StalledSentinel
             | Self::ReplicaRestart => 0,
             Self::Stall | Self::PausedWrites => lasts,
             Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
@@ -293,7 +314,9 @@ impl Kind {
                 site.failover_timeout + 3_000 + with_an_absent
             }
             Self::AbsentAtARestart | Self::AbsentAtAFailover => 500 + with_an_absent,
-            Self::PlannedFailover => quarantine * 3 / 2,
+            Self::PlannedFailover | Self::StaleSentinel => quarantine * 3 / 2,
+            Self::SlowAnnouncement => lasts + quarantine * 3 / 2,
+            Self::LostShard => lasts + 2_500 + quarantine,
             Self::HungPrimary => site.failover_timeout + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.
             Self::SilentSentinels | Self::ResetWithoutSentinels | Self::SlowMigration => {
@@ -344,7 +367,7 @@ impl Incident {
             Setup::Quorum => false,
             // A Cluster that lacks a primary is down as a whole.
             Setup::Cluster => {
-                matches!(self.kind, Kind::HungPrimary | Kind::AbsentAtAFailover)
+                matches!(self.kind, Kind::HungPrimary | Kind::AbsentAtAFailover | Kind::LostShard)
                     || shard_of(key, site) == self.shard
             }
             Setup::One | Setup::Address | Setup::Sentinels => true,

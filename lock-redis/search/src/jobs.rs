@@ -8,6 +8,8 @@ use crate::book::{Process, Time};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(8);
 pub(crate) const TTL: Duration = Duration::from_secs(5);
+/// How long a host may take to begin a run that is due.
+pub(crate) const PROMPTLY: Duration = Duration::from_secs(1);
 
 /// Each host takes part in all of these.
 pub(crate) const JOBS: [JobKind; 4] = [
@@ -92,4 +94,12 @@ pub(crate) struct Skip {
     pub(crate) host: Process,
     pub(crate) asked: Time,
     pub(crate) answered: Time,
+}
+
+/// A rule that the only host of a job has seen broken. Any fault in this time excuses that.
+#[derive(Debug)]
+pub(crate) struct Complaint {
+    pub(crate) rule: &'static str,
+    pub(crate) since: Time,
+    pub(crate) at: Time,
 }

@@ -84,6 +84,7 @@ impl Site {
             }
             Theme::Overload => Self { theme, latency: site.latency, ..Self::usual(setup, 1) },
             Theme::Incidents => Self {
+                failover_step: Duration::from_millis(dice.pick(&[0, 1])),
                 theme,
                 latency: site.latency,
                 handshake: site.handshake,

@@ -1,6 +1,10 @@
 //! What happened to the servers of a run, and to the ways to them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    time::Duration,
+};
 
 use crate::{book::Time, jobs::Period};
 
@@ -213,6 +217,8 @@ pub(super) struct Seen {
     pub(super) refused_scripts: Vec<Time>,
     /// The keys that the server has heard of in a flood.
     pub(super) flood_keys: BTreeSet<String>,
+    /// From when until when each check or mark was seen without its release, by its key and token.
+    pub(super) unreleased: BTreeMap<(String, u64), Range<Time>>,
     pub(super) marks: Vec<Mark>,
     pub(super) failed_scripts: Vec<String>,
 }

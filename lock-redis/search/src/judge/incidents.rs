@@ -165,6 +165,7 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         | Kind::Flush
         | Kind::LostScripts
         | Kind::FarNewcomer
+        | Kind::StalledSentinel
         | Kind::SlowMigration => 0,
         Kind::OneSilentSentinel | Kind::SilentSentinels => 6,
         // Both connections follow, and again when the server gets its first replica.
@@ -173,6 +174,9 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         | Kind::LostHost
         | Kind::PowerCut
         | Kind::PlannedFailover
+        | Kind::StaleSentinel
+        | Kind::SlowAnnouncement
+        | Kind::LostShard
         | Kind::HungPrimary => 4,
         // Each connection has a probe and a successor.
         Kind::HungAndReplaced => 4,

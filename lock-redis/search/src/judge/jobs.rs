@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use super::assumption::Facts;
+use super::{assumption::Facts, terms::is_calm};
 use crate::{
     book::Time,
-    jobs::{JOBS, JobKind, PERIOD, Skip, TTL, Work},
+    jobs::{JOBS, JobKind, PERIOD, PROMPTLY, Skip, TTL, Work},
 };
 
 /// A rule that a call of the work can break: its name, and whether this call broke it.
 type Rule = (&'static str, fn(&Facts<'_>, &Work) -> bool);
-
-/// How long a host may take to begin a run that is due.
-const PROMPTLY: Duration = Duration::from_secs(1);
 
 const RULES: &[Rule] = &[
     ("two runs of a job overlap", overlaps),
@@ -37,6 +34,13 @@ pub(super) fn finding(facts: &Facts<'_>) -> Option<String> {
     if let Some(skip) = facts.pages.skips.iter().find(|skip| is_made_up(facts, skip)) {
         return Some(format!("a period without a run is called done: {skip:?}"));
     }
+    let mut complaints = facts.pages.complaints.iter();
+    if let Some(complaint) =
+        complaints.find(|complaint| is_calm(facts, complaint.since, complaint.at))
+    {
+        return Some(format!("{}: at {:?}", complaint.rule, complaint.at));
+    }
+
     let idle = JOBS.iter().find(|job| has_stopped(facts, **job, end))?;
     Some(format!("a job does not run any more: {}", idle.name))
 }

@@ -16,7 +16,6 @@ use super::{
 use crate::{
     book::{Tenure, Time},
     setup::Setup,
-    theme::Theme,
 };
 
 /// How long after a grant its process sends the manifest at the latest.
@@ -160,6 +159,6 @@ pub(super) fn loses_its_revocation(facts: &Facts<'_>, number: usize) -> Option<T
 pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { process, asked, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].published_as_exclusive?;
-    let is_well = facts.is_in_contact(process, asked, at) || facts.site.theme == Theme::Refusals;
+    let is_well = facts.is_in_contact(process, asked, at) || !facts.lasting_faults.touch(asked, at);
     (is_well && facts.are_servers_calm(asked, at)).then_some(at)
 }

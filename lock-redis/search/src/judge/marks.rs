@@ -1,9 +1,9 @@
 //! The rules for the marks of jobs, as the servers have them. Most wrong marks would do harm only
 //! after a further crash.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-use leasehold_testkit::__internal::Bytes;
+use leasehold_testkit::__internal::{Bytes, StoredLease};
 
 use super::{assumption::Facts, events::Mark, watcher::Look};
 use crate::{
@@ -27,6 +27,7 @@ impl Look<'_> {
         for key in keys.collect::<BTreeSet<_>>() {
             let Some(period) = Period::of_mark(key) else { continue };
             let leases = self.view.leases(server, format!("lh:{{{key}}}").as_bytes());
+            self.note_unreleased(key, &leases);
             for lease in leases.iter().filter(|lease| lease.holder.starts_with("job-mark")) {
                 let marks = &mut self.state.seen.marks;
                 let released = lease.is_released.then_some(self.now);
@@ -52,6 +53,23 @@ impl Look<'_> {
             }
         }
     }
+
+    fn note_unreleased(&mut self, key: &str, leases: &[StoredLease<'_>]) {
+        for lease in leases.iter().filter(|lease| !lease.is_released) {
+            self.state
+                .seen
+                .unreleased
+                .entry((key.to_owned(), lease.token))
+                .or_insert(self.now..Time::MAX);
+        }
+        for ((_, token), span) in
+            self.state.seen.unreleased.iter_mut().filter(|((of, _), _)| of == key)
+        {
+            if leases.iter().all(|lease| lease.is_released || lease.token != *token) {
+                span.end = span.end.min(self.now);
+            }
+        }
+    }
 }
 
 /// The first rule that the marks of a run have broken. Those on plain keys are not read.
@@ -66,6 +84,9 @@ pub(super) fn finding(facts: &Facts<'_>) -> Option<String> {
     let outlasts_its_ttl = |mark: &&Mark| mark.ttl > TTL && facts.keeps_data(Time::ZERO, mark.set);
     if let Some(mark) = facts.seen.marks.iter().find(outlasts_its_ttl) {
         return Some(format!("the mark of a crashed host would stay too long: {mark:?}"));
+    }
+    if let Some(left) = facts.seen.unreleased.iter().find(|(_, span)| has_run_out(facts, span)) {
+        return Some(format!("a check or a mark was not released: {left:?}"));
     }
     if let Some(work) = facts.pages.works.iter().find(|work| is_unmarked(facts, work)) {
         return Some(format!("a success was not marked: {work:?}"));
@@ -103,6 +124,15 @@ fn is_premature(facts: &Facts<'_>, mark: &Mark) -> bool {
     let earlier = || marks_of(facts, mark.period).filter(|other| other.set < mark.set);
     let is_copy = earlier().any(|other| other.label == mark.label && other.client != mark.client);
     is_copy && !earlier().any(|other| lasts_by(other, mark.set))
+}
+
+/// Whether a lease that was there in this time has blocked all hosts for its whole ttl, although at
+/// most single calls have failed.
+fn has_run_out(facts: &Facts<'_>, span: &Range<Time>) -> bool {
+    let due = span.start + TTL;
+    span.end >= due
+        && Some(due) < facts.pages.end_of_jobs
+        && !facts.lasting_faults.touch(Time::ZERO, due)
 }
 
 fn is_unmarked(facts: &Facts<'_>, work: &Work) -> bool {

@@ -127,6 +127,19 @@ impl Storm<'_> {
                 }
             }
             Kind::PlannedFailover => self.add(&promote, from, 0),
+            Kind::StaleSentinel => {
+                self.add_for("cut between sentinel 3 and servers", from, lasts);
+                self.add(&promote, from + 1, 0);
+            }
+            Kind::SlowAnnouncement => {
+                self.add(&promote, from, 0);
+                self.add_for("cut between sentinel 1 and sentinel 2 + sentinel 3", from + 1, lasts);
+            }
+            Kind::LostShard => {
+                self.add_for(&format!("stop replica {shard}"), from, lasts + 3_000);
+                self.add_for(&format!("stop {server}"), from, lasts);
+            }
+            Kind::StalledSentinel => self.add_for("freeze sentinel 1", from, lasts),
             Kind::LostHost => {
                 self.add_for(&format!("stop {server} silently"), from, lasts + 6_000);
                 self.add(&promote, from + lasts, 0);

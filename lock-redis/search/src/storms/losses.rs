@@ -85,6 +85,15 @@ impl Storm<'_> {
         }
     }
 
+    /// The first client stays away. The first witness to come back has an old copy of its manifest.
+    pub(super) fn stale_witness(&mut self) {
+        self.moment = None;
+        let at = 14_000;
+        self.add_for("pause client 2", 0, at + 301);
+        self.add_for("isolate client 1", at - 3_500, 14_000);
+        self.add(&format!("stop {} for 300ms keeping nothing", self.server()), at, 0);
+    }
+
     /// The first client stays away, and the process that begins to reclaim for it fails at that.
     pub(super) fn failed_rescue(&mut self) {
         self.moment = None;

@@ -108,6 +108,9 @@ impl Storm<'_> {
                 self.failed_rescue();
             }
             Theme::Absence if self.site.clients > 2 && self.dice.percent(40) => self.witnesses(),
+            Theme::Absence if self.site.clients > 2 && self.dice.percent(30) => {
+                self.stale_witness()
+            }
             Theme::Absence => self.absence(),
             Theme::Rewind => self.rewind(),
             Theme::SplitBrain if self.dice.percent(20) => self.flapping(),
@@ -131,7 +134,7 @@ impl Storm<'_> {
             Theme::Repeats => self.repeats(),
             Theme::Revocations if self.dice.percent(50) => self.revocations_and_a_loss(),
             Theme::Revocations => self.miss_messages(),
-            Theme::Restarts if self.dice.percent(15) => self.restart_in_the_past(),
+            Theme::Restarts if self.dice.percent(30) => self.restart_in_the_past(),
             Theme::Restarts => self.restarts(),
             Theme::Masses => self.masses(),
             Theme::Resets => self.resets(),

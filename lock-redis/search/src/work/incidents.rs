@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all, ready, try_join4};
-use leasehold::ErrorKind;
+use futures::{
+    FutureExt as _,
+    future::{join, join_all, ready, try_join4},
+};
+use leasehold::{Config, ErrorKind};
 
 use super::Program;
 use crate::{
     book::{Terms, millis},
     habits::PROBED,
-    incident::{Incident, KEPT, Kind, Try},
+    incident::{Incident, KEPT, Kind, PASSED_ON, Try},
     share::Share,
 };
 
@@ -26,8 +29,30 @@ const PULSE: Duration = Duration::from_millis(300);
 const IDLE_DELAY: u32 = 3_000;
 
 impl Program {
+    /// The program of the first process if it `asks` all the time, and otherwise that of the
+    /// second, which some incidents cut off.
+    pub(super) async fn survive_incidents(&self, asks: bool) {
+        let mut tasks = vec![self.hold_through_incidents().boxed()];
+        if asks {
+            tasks.extend([self.pulse().boxed(), self.wait_through_incidents().boxed()]);
+            tasks.extend(self.habits.shuts_down.then(|| self.shut_down_in_incidents().boxed()));
+        } else {
+            tasks.push(self.try_after_each_pause(0).boxed());
+        }
+
+        if !self.habits.is_simple {
+            tasks.push(self.pass_keys_on(asks).boxed());
+            tasks.push(if asks {
+                self.leave_a_long_hold().boxed()
+            } else {
+                self.end_leases_before_incidents().boxed()
+            });
+        }
+        join_all(tasks).await;
+    }
+
     /// Keeps some leases through all incidents, and takes new ones just before each.
-    pub(super) async fn hold_through_incidents(&self) {
+    async fn hold_through_incidents(&self) {
         let first = (self.process.0 as usize - 1) * KEPT * 2;
         let old = (first..).zip(OLD_TTLS).map(|(key, ttl)| {
             let terms = Terms { renews: true, ..Terms::of(Share::All, millis(ttl), START * 2) };
@@ -51,7 +76,7 @@ impl Program {
     }
 
     /// Waits through each incident for a key that the second process releases afterwards.
-    pub(super) async fn wait_through_incidents(&self) {
+    async fn wait_through_incidents(&self) {
         for incident in &self.habits.incidents {
             let wait = millis(incident.until - incident.from - 2_100);
             let terms = Terms::of(Share::All, self.habits.longest_ttl(), wait);
@@ -61,11 +86,46 @@ impl Program {
         }
     }
 
-    /// Leaves a minimum hold, which must keep its key through all incidents, long after its ttl.
-    pub(super) async fn leave_a_long_hold(&self) {
-        if self.habits.is_simple {
-            return;
+    /// Keys pass from one process to the other just before each incident. What old data or an old
+    /// manifest says of the giver must not harm the taker.
+    async fn pass_keys_on(&self, is_taker: bool) {
+        for incident in &self.habits.incidents {
+            let held = match is_taker {
+                true => incident.from - 200..incident.until - 5_000,
+                false => incident.from - 4_500..incident.from - 400,
+            };
+
+            self.sleep_until(millis(held.start)).await;
+            let visits = (KEPT * 4..).zip(PASSED_ON).map(|(key, (given, taken))| {
+                let share = if is_taker { taken } else { given };
+                let terms = Terms {
+                    renews: true,
+                    ..Terms::of(share, self.habits.longest_ttl(), Duration::ZERO)
+                };
+                self.visit(key, terms, self.sleep_until(millis(held.end)))
+            });
+            join_all(visits).await;
         }
+    }
+
+    /// Shuts a locker down at the beginning of each incident, with enough time for its release.
+    async fn shut_down_in_incidents(&self) {
+        for incident in &self.habits.incidents {
+            self.sleep_until(millis(incident.from - 1_000)).await;
+            let locker = self.node.locker_with(Config::default());
+            let guard = locker.lock(self.private_key("shutdown")).await;
+
+            self.sleep_until(millis(incident.from + 5)).await;
+            drop(guard);
+            if locker.shutdown(millis(incident.until - incident.from - 2_000)).await.unconfirmed > 0
+            {
+                self.node.fail(format!("a shutdown has given a release up: {incident:?}"));
+            }
+        }
+    }
+
+    /// Leaves a minimum hold, which must keep its key through all incidents, long after its ttl.
+    async fn leave_a_long_hold(&self) {
         let request = self.locker.lock("hold").ttl(START).min_hold(self.until * 2).wait(START * 2);
         if let Err(error) = async { request.await?.finish().await }.await {
             return self.node.fail(format!("a call before all incidents has failed: {error}"));
@@ -83,11 +143,7 @@ impl Program {
 
     /// Before each incident, ends leases in the ways that a recovery could undo. Their keys must be
     /// free afterwards.
-    pub(super) async fn end_leases_before_incidents(&self) {
-        if self.habits.is_simple {
-            return;
-        }
-
+    async fn end_leases_before_incidents(&self) {
         // Others may rightly reclaim what this process has ended just before its absence.
         let incidents =
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder());
@@ -125,7 +181,7 @@ impl Program {
     }
 
     /// Tries free keys all the time.
-    pub(super) async fn pulse(&self) {
+    async fn pulse(&self) {
         self.sleep(START).await;
         for key in (self.habits.keys.len()..).take(PROBED).cycle() {
             // At the end, all processes ask for these keys, each by its own clock.
@@ -145,7 +201,7 @@ impl Program {
 
     /// Tries once in each incident, at least `delay` ms after its pause. Unlike the pulse, such a
     /// try finds nothing that an earlier one has mended.
-    pub(super) async fn try_after_each_pause(&self, delay: u32) {
+    async fn try_after_each_pause(&self, delay: u32) {
         for incident in
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder())
         {

@@ -26,7 +26,7 @@ impl Program {
         let stop = CancellationToken::new();
         let locker = self.locker_for_jobs();
         let shuts_down = dice.percent(30);
-        let job = self.job(&locker, kind).family(kind.name).catch_panics();
+        let job = self.job(&locker, kind.name, kind).family(kind.name).catch_panics();
         let job = if shuts_down { job } else { job.stop_on(&stop) };
         let job = if kind.until_done { job.until_done() } else { job };
 
@@ -55,7 +55,8 @@ impl Program {
             .locker_with(Config::builder().ttl(TTL).build().expect("the ttl is within its bounds"))
     }
 
-    fn job(&self, locker: &Locker, kind: JobKind) -> Job {
+    /// A job with the calendar of this run.
+    pub(super) fn job(&self, locker: &Locker, name: &str, kind: JobKind) -> Job {
         let offset = self.habits.calendar.offset();
         let next_start = move |after| {
             let mut seconds = seconds_of(after) + 1..;
@@ -64,13 +65,13 @@ impl Program {
         };
 
         match self.habits.calendar {
-            Calendar::Offset => locker.job(kind.name, PERIOD).offset(Duration::from_secs(offset)),
+            Calendar::Offset => locker.job(name, PERIOD).offset(Duration::from_secs(offset)),
             Calendar::Function if kind.has_loop => {
                 // Either the next start ends a period, or there is a gap before that.
                 let length = if kind.until_done { PERIOD * 5 } else { PERIOD * 7 / 8 };
-                locker.job(kind.name, length).calendar(next_start)
+                locker.job(name, length).calendar(next_start)
             }
-            Calendar::Regular | Calendar::Function => locker.job(kind.name, PERIOD),
+            Calendar::Regular | Calendar::Function => locker.job(name, PERIOD),
         }
     }
 
@@ -208,7 +209,7 @@ impl Program {
         drop(self.locker.revoke(lease.key()).await);
     }
 
-    fn wall_time(&self) -> SystemTime {
+    pub(super) fn wall_time(&self) -> SystemTime {
         self.node.runtime().clock().system_time()
     }
 }

@@ -6,9 +6,9 @@ mod entry;
 mod flood;
 mod handovers;
 mod holding;
-mod hourly;
 mod incidents;
 mod jobs;
+mod lone_jobs;
 mod masses;
 mod planned;
 mod private;
@@ -101,20 +101,9 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Flood { waits } => tasks.push(program.flood(waits).boxed()),
         Role::Host => {
             tasks.extend(JOBS.map(|job| program.host(job, dice.split()).boxed()));
-            tasks.push(program.run_an_hourly_job(dice.split()).boxed());
-            tasks.push(program.succeed_in_a_storm().boxed());
-            tasks.push(program.stop_a_waiting_job(dice.split()).boxed());
+            tasks.push(program.host_lone_jobs(dice.split()).boxed());
         }
-        Role::Survivor { asks } => {
-            tasks.push(program.hold_through_incidents().boxed());
-            if asks {
-                tasks.extend([program.pulse().boxed(), program.wait_through_incidents().boxed()]);
-                tasks.push(program.leave_a_long_hold().boxed());
-            } else {
-                tasks.push(program.try_after_each_pause(0).boxed());
-                tasks.push(program.end_leases_before_incidents().boxed());
-            }
-        }
+        Role::Survivor { asks } => tasks.push(program.survive_incidents(asks).boxed()),
         Role::Newcomer => tasks.push(program.come_and_idle().boxed()),
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,

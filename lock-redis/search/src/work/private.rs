@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use futures::future::{Either, join_all, select, try_join_all};
-use leasehold::Result;
+use futures::future::{Either, join_all, select, try_join, try_join_all};
+use leasehold::{
+    Result, Ttl,
+    backend::{AcquireRequest, TryAcquire},
+};
 
 use super::{Program, entry::Entry};
 use crate::{book::millis, dice::Dice, expectation::Excuse, habits::SHORT_TTLS};
@@ -34,8 +37,9 @@ impl Program {
 
     /// Runs one of the programs below. Its surprises count as those of this entry.
     pub(super) async fn check_in_private(&self, entry: &Entry<'_>, dice: &mut Dice) {
-        let checked = match dice.number(0..2) {
+        let checked = match dice.number(0..3) {
             0 => self.lose_a_key_of_a_set(entry).await,
+            1 => self.send_a_copy_after_a_handoff(entry).await,
             _ => self.wait_among_many_that_leave(entry).await,
         };
         entry.expect(checked.is_ok(), "a call on a private key has failed", Excuse::AnyFault);
@@ -52,6 +56,27 @@ impl Program {
 
         self.node.runtime().sleep(ttl).await;
         entry.expect(!set.is_valid(), "a set has outlived one of its keys", Excuse::Servers);
+        Ok(())
+    }
+
+    /// A key must remember an id that was given up, also when it passes to a waiter.
+    async fn send_a_copy_after_a_handoff(&self, entry: &Entry<'_>) -> Result<()> {
+        let key = self.private_key("handoff");
+        let holder = self.locker.lock(&key).ttl(SHORT_TTLS).await?;
+        let late =
+            AcquireRequest::new(holder.key().clone(), self.node.runtime().lease_id(), Ttl::MIN);
+        self.node.backend().release(late.key(), late.id()).await?;
+
+        let handing_on = async {
+            self.node.runtime().sleep(TO_QUEUE).await;
+            holder.finish().await
+        };
+        let (successor, ()) = try_join(self.locker.lock(&key).ttl(SHORT_TTLS), handing_on).await?;
+        successor.finish().await?;
+
+        let is_granted =
+            matches!(self.node.backend().try_acquire(&late).await, Ok(TryAcquire::Granted(_)));
+        entry.expect(!is_granted, "a handoff has forgotten a release", Excuse::AnyFault);
         Ok(())
     }
 

@@ -1,13 +1,17 @@
-//! Jobs whose periods outlast the run. Each has one host, which knows what to expect.
+//! Jobs that have only one host, which therefore knows what to expect.
 
 use std::{pin::pin, time::Duration};
 
-use futures::future::{ready, try_join_all};
+use futures::future::{join5, ready, try_join_all};
 use leasehold::JobOutcome;
 use tokio_util::sync::CancellationToken;
 
 use super::Program;
-use crate::{dice::Dice, jobs::PERIOD};
+use crate::{
+    book::Time,
+    dice::Dice,
+    jobs::{Complaint, JobKind, PERIOD, PROMPTLY},
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 /// For how long after its period a run is remembered, as the manual gives it.
@@ -17,9 +21,20 @@ const REMEMBERED: Duration = Duration::from_secs(600);
 const TO_STOP: Duration = Duration::from_millis(1_100);
 
 impl Program {
+    pub(super) async fn host_lone_jobs(&self, mut dice: Dice) {
+        join5(
+            self.run_an_hourly_job(dice.split()),
+            self.succeed_in_a_storm(),
+            self.succeed_beside_a_check(dice.split()),
+            self.fail_in_each_period(dice.split()),
+            self.stop_a_waiting_job(dice.split()),
+        )
+        .await;
+    }
+
     /// Runs a job first while a lock has the key of its mark, and then behind what a host has left
     /// there that crashed before its work.
-    pub(super) async fn run_an_hourly_job(&self, mut dice: Dice) {
+    async fn run_an_hourly_job(&self, mut dice: Dice) {
         let until_done = dice.percent(50);
         let name = self.private_key("hourly");
         let mark = format!("{name}:0");
@@ -66,7 +81,7 @@ impl Program {
 
     /// Lets the work of a job succeed just when a fault has begun. The period lasts, so the success
     /// must be marked however long the fault takes.
-    pub(super) async fn succeed_in_a_storm(&self) {
+    async fn succeed_in_a_storm(&self) {
         let job = self.locker_for_jobs().job(self.private_key("stormy"), HOUR).until_done();
         let work = async |_| {
             while !self.is_stormy() && self.now() < self.until {
@@ -82,8 +97,50 @@ impl Program {
         }
     }
 
+    /// Lets work succeed while another host's check is in the way of its mark.
+    async fn succeed_beside_a_check(&self, mut dice: Dice) {
+        self.sleep(dice.span(&[30_000])).await;
+        let since = self.now();
+        let name = self.private_key("checked");
+        let job = self.locker.job(&name, HOUR).until_done();
+
+        // The outcome keeps the guard of that check, which runs out.
+        let check = |_| self.locker.lock(format!("{name}:0")).label("job-check").ttl(PROMPTLY);
+        if let Ok(JobOutcome::Ran(_check)) = job.once("0", check).await
+            && let Ok(JobOutcome::Ran(_)) = job.once("0", check).await
+        {
+            self.complain("a check has kept a success from being marked", since);
+        }
+    }
+
+    /// Joins a job in the middle of a period, with work that always fails. That period and each
+    /// later one must have their first try at once.
+    async fn fail_in_each_period(&self, mut dice: Dice) {
+        self.sleep(dice.span(&[20_000])).await;
+        let kind = JobKind { name: "failing", has_loop: true, until_done: true };
+        let job = self.job(&self.locker, &self.private_key(kind.name), kind).until_done();
+
+        let mut due = self.wall_time();
+        let running = job.run(|_, start| {
+            let delay = self.wall_time().duration_since(due).unwrap_or_default();
+            if delay > PROMPTLY {
+                self.complain(
+                    "a period has had its first try late",
+                    self.now().saturating_sub(delay),
+                );
+            }
+            due = start + PERIOD;
+            ready(Err::<(), _>("the work has failed"))
+        });
+        drop(self.within(self.until.saturating_sub(self.now()), running).await);
+    }
+
+    fn complain(&self, rule: &'static str, since: Time) {
+        self.book.open().complaints.push(Complaint { rule, since, at: self.now() });
+    }
+
     /// Stops a job that waits for its lock, for its server, or for the next try of its work.
-    pub(super) async fn stop_a_waiting_job(&self, mut dice: Dice) {
+    async fn stop_a_waiting_job(&self, mut dice: Dice) {
         let name = self.private_key("stopped");
         let _rival =
             if dice.percent(50) { self.locker.lock(&name).keep_alive().await.ok() } else { None };
