@@ -93,11 +93,23 @@ impl Node {
         self.registration().is_some_and(|registration| registration.is_idle())
     }
 
-    /// Sends a last heartbeat to the present primary. It is repeated through the short outage of a
-    /// restart or a planned failover.
+    /// Sends a last heartbeat to the present primary.
     pub(crate) async fn sign_off(&self) -> Result<()> {
+        let now = self.connector.runtime().now();
+        let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIME;
+        self.check_until(until).await?;
+
+        // A heartbeat removes only an entry whose end it knows. If the answer to an earlier one was
+        // not read, this process has learnt that end only now.
+        if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
+            self.check_until(until).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a check through the short outage of a restart or a planned failover.
+    async fn check_until(&self, until: Timestamp) -> Result<()> {
         let runtime = self.connector.runtime();
-        let until = self.unreachable_since().unwrap_or_else(|| runtime.now()) + SIGN_OFF_TIME;
         loop {
             match self.check(None, &mut None).await {
                 Err(error) if error.is_retryable() && runtime.now() < until => {

@@ -258,6 +258,14 @@ impl Registration {
         self.with(|server, _| !server.entry.is_removed)
     }
 
+    /// Whether the registry still has this process, although it holds nothing on this server.
+    pub(crate) fn has_needless_entry(&self) -> bool {
+        let now = self.now();
+        self.with(|server, leases| {
+            server.entry.until > now && !leases.has_any(self.settings.shard, now)
+        })
+    }
+
     /// See [`Server::deletes_records`].
     pub(crate) fn deletes_records(&self, now: Timestamp) -> bool {
         self.with(|server, _| server.deletes_records(now))
