@@ -86,8 +86,8 @@ pub(crate) enum Kind {
     StaleSentinel,
     /// For a while, only the leader of a planned failover names the successor.
     SlowAnnouncement,
-    /// A primary and its replica are down, and with them their Cluster.
-    LostShard,
+    /// Two primaries and their replicas are down, and with them their Cluster.
+    LostMajority,
     StalledSentinel,
     OneSilentSentinel,
     SilentSentinels,
@@ -168,7 +168,7 @@ impl Kind {
                 ]
                 .repeat(2),
             ),
-            Setup::Cluster => all.extend([Self::SlowMigration, Self::LostShard].repeat(3)),
+            Setup::Cluster => all.extend([Self::SlowMigration, Self::LostMajority].repeat(3)),
         }
 
         if site.setup != Setup::Quorum {
@@ -212,7 +212,7 @@ impl Kind {
                 | Self::HungPrimary
                 | Self::StaleSentinel
                 | Self::SlowAnnouncement
-                | Self::LostShard
+                | Self::LostMajority
         )
     }
 
@@ -253,7 +253,7 @@ impl Kind {
             // It ends between two of the times at which the kernel repeats the first dial.
             Self::Partition(Replica::Follows) if dice.percent(50) => dice.number(3_700..4_700),
             Self::Partition(replica) if replica != Replica::Follows => 6_000,
-            Self::ResetWithoutSentinels | Self::StaleSentinel | Self::LostShard => LONGEST,
+            Self::ResetWithoutSentinels | Self::StaleSentinel | Self::LostMajority => LONGEST,
             Self::StalledSentinel => 25_000,
             Self::SlowAnnouncement => 2_500,
             Self::FarNewcomer | Self::RestartWithoutSentinels => 6_000,
@@ -273,6 +273,8 @@ impl Kind {
 
     fn pause(self, lasts: u32, site: &Site) -> u32 {
         let quarantine = if site.setup == Setup::Sentinels { 4_000 } else { 2_000 };
+        // Nothing pauses before a Sentinel has promoted the replica.
+        let promoting = if site.failover_step.is_zero() { 0 } else { 500 };
         let with_an_absent = match site.setup {
             Setup::Address => 16_000,
             Setup::Sentinels => 8_000,
@@ -314,9 +316,9 @@ impl Kind {
                 site.failover_timeout + 3_000 + with_an_absent
             }
             Self::AbsentAtARestart | Self::AbsentAtAFailover => 500 + with_an_absent,
-            Self::PlannedFailover | Self::StaleSentinel => quarantine * 3 / 2,
+            Self::PlannedFailover | Self::StaleSentinel => promoting + quarantine * 3 / 2,
             Self::SlowAnnouncement => lasts + quarantine * 3 / 2,
-            Self::LostShard => lasts + 2_500 + quarantine,
+            Self::LostMajority => lasts + 2_500 + quarantine,
             Self::HungPrimary => site.failover_timeout + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.
             Self::SilentSentinels | Self::ResetWithoutSentinels | Self::SlowMigration => {
@@ -367,8 +369,10 @@ impl Incident {
             Setup::Quorum => false,
             // A Cluster that lacks a primary is down as a whole.
             Setup::Cluster => {
-                matches!(self.kind, Kind::HungPrimary | Kind::AbsentAtAFailover | Kind::LostShard)
-                    || shard_of(key, site) == self.shard
+                matches!(
+                    self.kind,
+                    Kind::HungPrimary | Kind::AbsentAtAFailover | Kind::LostMajority
+                ) || shard_of(key, site) == self.shard
             }
             Setup::One | Setup::Address | Setup::Sentinels => true,
         }

@@ -84,7 +84,9 @@ impl Site {
             }
             Theme::Overload => Self { theme, latency: site.latency, ..Self::usual(setup, 1) },
             Theme::Incidents => Self {
-                failover_step: Duration::from_millis(dice.pick(&[0, 1])),
+                failover_step: Duration::from_millis(
+                    (dice.percent(50) && setup == Setup::Sentinels).into(),
+                ),
                 theme,
                 latency: site.latency,
                 handshake: site.handshake,

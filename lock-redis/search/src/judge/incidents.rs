@@ -21,6 +21,7 @@ const RULES: &[Rule] = &[
     ("a holder has relied on a lease that a replica lacks", keeps_an_unreplicated_lease),
     ("an incident has delayed a later handoff", delays_a_handoff),
     ("an incident has cost too many handshakes", costs_handshakes),
+    ("a process has hung up on a node that is well", hangs_up),
     ("a busy server was probed", probes_a_busy_server),
     ("a holder has not come back to its server", stays_away),
     ("an incident has cost too many knocks", costs_knocks),
@@ -176,7 +177,6 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         | Kind::PlannedFailover
         | Kind::StaleSentinel
         | Kind::SlowAnnouncement
-        | Kind::LostShard
         | Kind::HungPrimary => 4,
         // Each connection has a probe and a successor.
         Kind::HungAndReplaced => 4,
@@ -186,6 +186,7 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         // In a Cluster, a search may also dial each node.
         Kind::Reset | Kind::ResetWithoutSentinels => all * 2,
         Kind::ResetWhileSlow => all,
+        Kind::LostMajority => all + 2,
         Kind::DeadAndBusy => all + 2,
         Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition(_) => all * 3,
         Kind::AbsentAtARestart | Kind::AbsentAtAFailover | Kind::RestartWithoutSentinels => {
@@ -202,6 +203,15 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     let allowed = needed + facts.site.shards() + 1;
     let made = most_of_a_holder(&facts.seen.dials, incident);
     (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+}
+
+/// A node that is left over needs its time for an election, and not for handshakes.
+fn hangs_up(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let down = millis(incident.from + 1_000)..millis(incident.from + incident.lasts);
+    let closed = facts.seen.closed.iter().filter(|(at, _)| down.contains(at)).count();
+
+    // Each process may close the connection of a sweep.
+    (incident.kind == Kind::LostMajority && closed > 3).then(|| format!("{closed} connections"))
 }
 
 /// Before the limit of silence, only a sweep has a reason to dial.

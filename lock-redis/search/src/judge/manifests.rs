@@ -80,7 +80,11 @@ impl<'a> Look<'a> {
     /// Records if others would reclaim this lease although it has ended or was revoked.
     fn note_outdated(&mut self, server: usize, number: usize, published: &Published<'_>) {
         // A lease that has run out may stay until the next heartbeat.
-        let end = self.pages.tenures[number].end.filter(|end| end.loss != Some(Loss::Expired));
+        let end = self.pages.tenures[number].end.filter(|end| match end.loss {
+            Some(Loss::Expired) => false,
+            Some(Loss::Unconfirmed) => end.at < self.state.seen.stored[number].latest_end,
+            _ => true,
+        });
         if end.is_some_and(|end| end.at + TO_PUBLISH <= self.now) {
             self.state.seen.stored[number].published_after_its_end.push(self.now);
         }

@@ -64,12 +64,13 @@ fn missed_deadline(facts: &Facts<'_>, process: Process, outage: &Outage) -> Opti
             .iter()
             .filter(|beat| beat.shard == outage.shard && beat.at >= outage.back)
     };
-    let due = match (outage.kind, facts.site.setup) {
-        // Nobody can find the successor before the majority names it.
-        (Kind::Failover { .. }, Setup::Sentinels) => {
-            heartbeats().next()?.at + SHORTEST_QUARANTINE * 2
-        }
-        (Kind::Failover { .. }, Setup::Cluster) => heartbeats().next()?.at + SHORTEST_QUARANTINE,
+    let is_successor = matches!(outage.kind, Kind::Failover { .. })
+        || facts.seen.old_primaries.touch(outage.back, outage.back + SHORTEST_QUARANTINE);
+    let due = match facts.site.setup {
+        _ if facts.site.full_quarantine => return None,
+        // Nobody can find a successor before the majority names it.
+        Setup::Sentinels if is_successor => heartbeats().next()?.at + SHORTEST_QUARANTINE * 2,
+        Setup::Cluster if is_successor => heartbeats().next()?.at + SHORTEST_QUARANTINE,
         _ => outage.serves.checked_add(SHORTEST_QUARANTINE)?,
     };
 

@@ -135,9 +135,11 @@ impl Storm<'_> {
                 self.add(&promote, from, 0);
                 self.add_for("cut between sentinel 1 and sentinel 2 + sentinel 3", from + 1, lasts);
             }
-            Kind::LostShard => {
-                self.add_for(&format!("stop replica {shard}"), from, lasts + 3_000);
-                self.add_for(&format!("stop {server}"), from, lasts);
+            Kind::LostMajority => {
+                for lost in (1..=3).filter(|lost| *lost != shard) {
+                    self.add_for(&format!("stop replica {lost}"), from, lasts + 3_000);
+                    self.add_for(&format!("stop server {lost}"), from, lasts);
+                }
             }
             Kind::StalledSentinel => self.add_for("freeze sentinel 1", from, lasts),
             Kind::LostHost => {
