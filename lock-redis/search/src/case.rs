@@ -47,6 +47,7 @@ impl Case {
             | Theme::Revocations
             | Theme::FullQuarantine
             | Theme::WornConnections
+            | Theme::Resharding
             | Theme::Refusals
             | Theme::Incidents
             | Theme::Jobs

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use crate::{
     dice::Dice,
-    incident::{Incident, KEPT, PASSED_ON},
+    incident::{self, Incident},
     jobs::Calendar,
     mix::Mix,
     request::Request,
@@ -53,6 +53,8 @@ pub(crate) struct Habits {
     pub(crate) has_renew_timeout: bool,
     pub(crate) is_simple: bool,
     pub(crate) calendar: Calendar,
+    /// Whether single calls for the marks of jobs fail all the time. The run then has no plan.
+    pub(crate) has_flaky_marks: bool,
     pub(crate) incidents: Vec<Incident>,
     /// The requests of a fixed plan. The programs then draw none.
     pub(crate) requests: Vec<Request>,
@@ -122,8 +124,9 @@ impl Role {
                 (Theme::FullQuarantine, 1) => &[Collector { from: FULL_QUARANTINE }],
                 (Theme::FullQuarantine, _) if client == site.clients => &[Busy(1), Probe],
                 (Theme::FullQuarantine, _) => &[Sporadic, Direct, Idle],
-                (Theme::WornConnections, 1) => &[Collector { from: 0 }],
-                (Theme::WornConnections, _) => &[Probe],
+                (Theme::Resharding, 2) => &[Sporadic, Idle],
+                (Theme::WornConnections | Theme::Resharding, 1) => &[Collector { from: 0 }],
+                (Theme::WornConnections | Theme::Resharding, _) => &[Probe],
                 (Theme::Refusals, 1) => &[Busy(2), Busy(3)],
                 (Theme::Refusals, _) => &[Busy(1), Sporadic],
                 (Theme::Fleet, 1) => &[Busy(1)],
@@ -170,7 +173,10 @@ impl Habits {
     pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
         let kinds: &[_] = match site.theme {
             _ if site.is_simple() => &["k"],
-            Theme::FullQuarantine | Theme::WornConnections | Theme::Incidents => &["k"],
+            Theme::FullQuarantine
+            | Theme::WornConnections
+            | Theme::Resharding
+            | Theme::Incidents => &["k"],
             Theme::Rewind | Theme::SplitBrain | Theme::Refusals => &["k", "rw", "sem"],
             Theme::Contract => &["k", "k", "rw", "sem"],
             _ => &["k", "k", "k", "rw", "sem"],
@@ -183,14 +189,14 @@ impl Habits {
             Theme::Contract => &[1, 2, 3, 6],
             Theme::Repeats | Theme::Revocations => &[4, 8],
             Theme::Lag | Theme::Restarts | Theme::FullQuarantine => &[16],
-            Theme::WornConnections | Theme::Refusals => &[10],
+            Theme::WornConnections | Theme::Resharding | Theme::Refusals => &[10],
             Theme::Jobs | Theme::Overload => &[1],
-            Theme::Incidents => &[const { KEPT * 4 + PASSED_ON.len() }],
+            Theme::Incidents => &[incident::KEYS],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
             _ if site.full_quarantine => &[3, 10],
-            Theme::Fleet | Theme::Masses | Theme::WornConnections => &[30],
+            Theme::Fleet | Theme::Masses | Theme::WornConnections | Theme::Resharding => &[30],
             Theme::Refusals => &[5, 10, 30, 70, 70],
             Theme::Contract | Theme::Repeats => &[2, 2, 3, 10, 10],
             Theme::Votes => &[3, 5, 5, 10, 10, 30],
@@ -244,6 +250,7 @@ impl Habits {
                 && dice.percent(30),
             is_simple: site.is_simple(),
             calendar: dice.pick(&[Calendar::Regular, Calendar::Offset, Calendar::Function]),
+            has_flaky_marks: site.theme == Theme::Jobs && dice.percent(20),
             incidents: match site.theme {
                 Theme::Incidents => Incident::draw_all(dice, site),
                 _ => Vec::new(),
@@ -273,6 +280,7 @@ impl Habits {
             has_renew_timeout: false,
             is_simple: site.is_simple(),
             calendar: Calendar::Regular,
+            has_flaky_marks: false,
             incidents: Vec::new(),
             requests: requests.to_vec(),
         }

@@ -25,6 +25,9 @@ pub(crate) const KEPT: usize = 3;
 pub(crate) const PASSED_ON: [(Share, Share); 3] =
     [(Share::All, Share::All), (Share::All, Share::Read), (Share::Read, Share::All)];
 
+/// How many keys the two holders use in all. The last one gets an extension before each incident.
+pub(crate) const KEYS: usize = KEPT * 4 + PASSED_ON.len() + 1;
+
 /// The longest fault of a server. A renewed lease of 30 s outlasts it.
 const LONGEST: u32 = 14_000;
 
@@ -54,6 +57,8 @@ pub(crate) enum Kind {
     DeadAfterAStall,
     /// The connections break while each answer takes about a second.
     ResetWhileSlow,
+    /// A server stalls whose answers have been taking seconds.
+    StallWhileSlow,
     /// All processes are cut off.
     Partition(Replica),
     LostScripts,
@@ -150,6 +155,7 @@ impl Kind {
                 Self::FarNewcomer,
                 Self::DeadAndBusy,
                 Self::ResetWhileSlow,
+                Self::StallWhileSlow,
             ])),
             Setup::Quorum => all.extend(replacements),
             Setup::Address => all.extend(
@@ -254,7 +260,7 @@ impl Kind {
             Self::Partition(Replica::Follows) if dice.percent(50) => dice.number(3_700..4_700),
             Self::Partition(replica) if replica != Replica::Follows => 6_000,
             Self::ResetWithoutSentinels | Self::StaleSentinel | Self::LostMajority => LONGEST,
-            Self::StalledSentinel => 25_000,
+            Self::StalledSentinel | Self::StallWhileSlow => 25_000,
             Self::SlowAnnouncement => 2_500,
             Self::FarNewcomer | Self::RestartWithoutSentinels => 6_000,
             Self::AbsentAtARestart | Self::AbsentAtAFailover => LONGEST,
@@ -296,6 +302,7 @@ impl Kind {
             | Self::DeadWithoutProbes
             | Self::DeadAfterAStall
             | Self::Partition(_)
+            | Self::StallWhileSlow
             | Self::ResetWhileSlow => lasts + NOTICING,
             // The limit of silence, and then some ten slow round trips.
             Self::DeadAndBusy => 4_500 + 3_000,

@@ -79,6 +79,7 @@ impl Site {
         match theme {
             Theme::FullQuarantine => Self { full_quarantine: true, ..site },
             Theme::WornConnections => Self { clients: 2, full_quarantine: false, ..site },
+            Theme::Resharding => Self { clients: 3, full_quarantine: false, ..site },
             Theme::Refusals | Theme::Jobs => {
                 Self { clients: site.clients.min(3), full_quarantine: false, ..site }
             }

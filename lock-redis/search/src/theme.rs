@@ -64,6 +64,8 @@ pub(crate) enum Theme {
     Overload,
     /// Everyday faults come one at a time, and may cost no more than the manual says.
     Incidents,
+    /// Slots move under a quiet holder. Long afterwards, it is absent at a restart.
+    Resharding,
 }
 
 impl Theme {
@@ -82,6 +84,7 @@ impl Theme {
             46..48 => Self::Revocations,
             48 => Self::Fleet,
             49..51 => Self::Lag,
+            51..53 => Self::Resharding,
             _ => Self::draw_among_the_rest(seed),
         }
     }
@@ -130,6 +133,7 @@ impl Theme {
                 One, One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels,
                 Cluster, Cluster, Cluster, Quorum,
             ],
+            Self::Resharding => &[Cluster],
             Self::Votes => &[Quorum],
             Self::Revocations => &[One, One, One, Sentinels, Cluster],
             Self::SplitBrain => &[Address],

@@ -198,8 +198,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Whether the process that has revoked this lease got its answer, and could publish that until
-    /// `until`.
+    /// Whether the process that has revoked this lease, or one that has read of that, has been in
+    /// contact until `until`.
     pub(super) fn remembers_revocation(&self, number: usize, until: Time) -> bool {
         let Some(revoked) = self.seen.stored[number].revoked else { return false };
         let is_its = |revocation: &&Revocation| {
@@ -207,9 +207,17 @@ impl<'a> Facts<'a> {
                 && (revocation.asked..=revocation.answered.unwrap_or(Time::MAX)).contains(&revoked)
         };
 
+        let read = revoked + SECOND + TO_READ;
+        let has_reader = self.site.theme != Theme::Fleet
+            && self.keeps_data(revoked, read)
+            && self.pages.processes.iter().any(|&(process, started, _)| {
+                started <= revoked && self.is_in_contact(process, revoked, until)
+            });
+        let needed_until = if has_reader { until.min(read) } else { until };
+
         let is_remembered = |&Revocation { by, asked, answered, .. }: &Revocation| {
             answered.is_some_and(|answered| self.are_servers_calm(asked, answered))
-                && self.is_in_contact(by, asked, until)
+                && self.is_in_contact(by, asked, needed_until)
         };
         self.pages.revocations.iter().filter(is_its).any(is_remembered)
             && !self.seen.migrations.touch(revoked, until)
@@ -254,8 +262,9 @@ impl<'a> Facts<'a> {
         }
         let (begins, ends) = self.incident(loss, until);
         let key_has_moved = self.seen.moves[tenure.key].touch(tenure.asked, until);
-        let has_moved =
-            key_has_moved || self.seen.migrations.touch(begins.saturating_sub(APART), until);
+        let has_moved = key_has_moved
+            || self.seen.migrations.touch(begins.saturating_sub(APART), until)
+            || self.has_missed_a_move(number, begins);
         match loss.kind {
             Kind::Failover { old, .. } => {
                 let is_close =
@@ -277,6 +286,20 @@ impl<'a> Facts<'a> {
                 (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
         }
+    }
+
+    /// Whether a slot has moved during this tenure, and its holder was not in contact for a
+    /// heartbeat between that and `before`. A registry that gets a new name begins without it.
+    fn has_missed_a_move(&self, number: usize, before: Time) -> bool {
+        let Tenure { process, asked, .. } = self.pages.tenures[number];
+        let moves = self.seen.migrations.0.iter().map(|(_, ended)| *ended);
+        let Some(last) = moves.filter(|ended| (asked..before).contains(ended)).max() else {
+            return false;
+        };
+
+        let mut starts =
+            (0..).map(|seconds| last + SECOND * seconds).take_while(|from| *from + APART <= before);
+        !starts.any(|from| self.is_in_contact(process, from, from + TO_READ))
     }
 
     /// Whether the replica that takes over behind one address has only just become one. The

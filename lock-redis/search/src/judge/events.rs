@@ -200,6 +200,8 @@ pub(super) struct Seen {
     pub(super) moves: Vec<Spans>,
     /// When a slot has brought a server its own registry back, which says that it is open.
     pub(super) registry_returns: Vec<Time>,
+    /// When a heartbeat has used another registry than the last one on its server.
+    pub(super) registry_changes: Vec<Time>,
     /// When each key had a lease.
     pub(super) taken: Vec<Spans>,
     /// For each tenure.

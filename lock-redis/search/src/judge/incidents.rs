@@ -133,7 +133,8 @@ fn delays_a_handoff(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     if facts.site.is_simple() || matches!(incident.kind, Kind::RefusedLogins) {
         return None;
     }
-    let waiter = tenures(facts, incident).find(|tenure| !tenure.terms.renews)?;
+    let waiter = tenures(facts, incident)
+        .find(|tenure| !tenure.terms.renews && !tenure.terms.wait.is_zero())?;
     let holder =
         tenures(facts, incident).find(|tenure| tenure.terms.renews && tenure.key == waiter.key)?;
 
@@ -185,7 +186,7 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         Kind::PausedAndReplaced | Kind::PausedAndMoved => 14,
         // In a Cluster, a search may also dial each node.
         Kind::Reset | Kind::ResetWithoutSentinels => all * 2,
-        Kind::ResetWhileSlow => all,
+        Kind::ResetWhileSlow | Kind::StallWhileSlow => all,
         Kind::LostMajority => all + 2,
         Kind::DeadAndBusy => all + 2,
         Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition(_) => all * 3,

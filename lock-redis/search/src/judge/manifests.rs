@@ -117,7 +117,7 @@ impl<'a> Look<'a> {
 /// The first of these times at which nothing has lately kept the tenure's process from writing its
 /// manifest.
 fn undisturbed(facts: &Facts<'_>, number: usize, times: &[Time]) -> Option<Time> {
-    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let process = facts.pages.tenures[number].process;
     let has_manifest = facts.pages.has_locker(process)
         && facts.site.setup != Setup::Quorum
         && !facts.site.full_quarantine;
@@ -126,8 +126,6 @@ fn undisturbed(facts: &Facts<'_>, number: usize, times: &[Time]) -> Option<Time>
         !facts.faults.touch(from, at)
             && facts.is_in_contact(process, from, at)
             && facts.are_servers_serving(from, at)
-            // A registry that has got another name leaves its manifests behind.
-            && !facts.seen.migrations.touch(asked.saturating_sub(TO_SETTLE), at)
             && facts.steps.is_empty()
     })
 }
@@ -148,12 +146,20 @@ pub(super) fn is_published_late(facts: &Facts<'_>, number: usize) -> Option<Time
 
 /// Another process would reclaim it, and its key would stay taken.
 pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    undisturbed(facts, number, &facts.seen.stored[number].published_after_its_end)
+    let at = undisturbed(facts, number, &facts.seen.stored[number].published_after_its_end)?;
+    (!may_be_left_behind(facts, number, at)).then_some(at)
+}
+
+/// A registry that has got another name leaves its manifests behind.
+fn may_be_left_behind(facts: &Facts<'_>, number: usize, at: Time) -> bool {
+    facts.seen.migrations.touch(facts.pages.tenures[number].asked.saturating_sub(TO_SETTLE), at)
 }
 
 /// Another process would reclaim it, or its holder would if it has missed the message.
 pub(super) fn loses_its_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let at = facts.seen.stored[number].revocation_forgotten?;
+    let at = facts.seen.stored[number]
+        .revocation_forgotten
+        .filter(|at| !may_be_left_behind(facts, number, *at))?;
     // A request whose grant is revoked before its caller has it may be granted again.
     let is_its_grant = facts.grant(number)?.at <= facts.seen.stored[number].revoked?;
     (is_its_grant && facts.remembers_revocation(number, at) && facts.steps.is_empty()).then_some(at)
@@ -165,4 +171,14 @@ pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize
     let at = facts.seen.stored[number].published_as_exclusive?;
     let is_well = facts.is_in_contact(process, asked, at) || !facts.lasting_faults.touch(asked, at);
     (is_well && facts.are_servers_calm(asked, at)).then_some(at)
+}
+
+/// Describes a server whose processes use different registries. Each would open without the absent
+/// holders of the other.
+pub(super) fn split_registry(facts: &Facts<'_>) -> Option<String> {
+    let at = facts.seen.registry_changes.iter().find(|&&at| {
+        let from = at.saturating_sub(TO_SETTLE);
+        !facts.faults.touch(from, at) && facts.are_servers_serving(from, at)
+    })?;
+    Some(format!("a server has two registries: at {at:?}"))
 }

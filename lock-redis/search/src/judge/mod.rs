@@ -126,7 +126,10 @@ pub(crate) fn judge(
     watcher: &Watcher,
 ) -> Covered {
     let (pages, state) = (book.open(), watcher.state());
-    let facts = Facts::new(run, site, &pages, &state.seen);
+    let mut facts = Facts::new(run, site, &pages, &state.seen);
+    if habits.has_flaky_marks {
+        facts.faults.add(Time::ZERO, Time::MAX);
+    }
     // The rule `is_left_over` knows what excuses those.
     run.findings.retain(|finding| !matches!(finding, Finding::Orphan { .. }));
     let is_fault = |(at, parties): &&(Time, Vec<usize>)| {
@@ -157,6 +160,7 @@ pub(crate) fn judge(
             .chain(surprise)
             .chain(quarantines)
             .chain(handshakes)
+            .chain(manifests::split_registry(&facts))
             .chain(returns::late_witness(&facts))
             .chain(floods::finding(&facts))
             .chain(incidents::finding(&facts, &habits.incidents))

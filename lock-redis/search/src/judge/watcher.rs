@@ -186,6 +186,15 @@ impl Look<'_> {
         self.state.seen.quarantines.iter_mut().rfind(|it| it.shard == shard && it.ends == Time::MAX)
     }
 
+    fn note_registry(&mut self, server: usize, client: u32, tag: &[u8]) {
+        let State { seen, registries, .. } = &mut *self.state;
+        let last = seen.heartbeats.iter().rfind(|beat| beat.server == server);
+        if last.is_some_and(|last| registries[&(server, last.client)] != tag) {
+            seen.registry_changes.push(self.now);
+        }
+        registries.insert((server, client), tag.to_vec());
+    }
+
     fn note_heartbeat(&mut self, server: usize, client: u32) {
         if self.view.primaries().all(|primary| primary != server) {
             return;
@@ -244,7 +253,7 @@ impl Look<'_> {
         self.note_flood_keys(words);
         self.note_mentions(server, client, words);
         if let Some(tag) = written.iter().find_map(|name| name.strip_prefix(b"lh:life")) {
-            self.state.registries.insert((server, client), tag.to_vec());
+            self.note_registry(server, client, tag);
             if words.iter().any(|word| **word == *b"back") {
                 self.note_return(server);
             }

@@ -68,6 +68,10 @@ impl Storm<'_> {
                 self.add_for(&freeze, from, lasts - 500);
                 self.add("mute all clients", from + lasts, 0);
             }
+            Kind::StallWhileSlow => {
+                self.add_for("slow all clients by 1400ms", from, lasts);
+                self.add_for(&freeze, from + 8_000, lasts - 8_000);
+            }
             Kind::ResetWhileSlow => {
                 self.add_for("slow all clients by 900ms", from, lasts);
                 self.add("disconnect all clients", from, 0);

@@ -10,6 +10,7 @@ impl Storm<'_> {
     pub(super) fn jobs(&mut self) {
         self.from = 3_000;
         match self.dice.number(0..16) {
+            _ if self.habits.has_flaky_marks => {}
             0..4 => self.fail_calls_of_hosts(),
             4..6 => self.strike_hosts(),
             6..8 => self.crash_hosts_within_attempts(),

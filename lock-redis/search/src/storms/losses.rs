@@ -1,7 +1,10 @@
 //! The storms of the themes in which a server loses data.
 
-use super::{FLUSHES, Storm};
+use leasehold_testkit::__internal::slot;
+
+use super::{FLUSHES, Storm, servers::REGISTRIES};
 use crate::{
+    book::name_of,
     habits::{COLLECTING, FULL_QUARANTINE, Role},
     setup::Setup,
 };
@@ -112,6 +115,26 @@ impl Storm<'_> {
         self.add_awaiting(&format!("{fault} on {step}"), 5_000, 0);
     }
 
+    /// The slots of a registry and of some keys move, and a new process starts. Later one of the
+    /// two servers loses its data while the first client is away.
+    pub(super) fn resharding(&mut self) {
+        self.from = COLLECTING + 5_000;
+        let to = self.shard % 3 + 1;
+        let lasts = self.dice.pick(&[10, 500, 7_000, 7_000]);
+        let registry = slot(REGISTRIES[self.shard as usize - 1].as_bytes());
+        self.add_for(&format!("move slot {registry} to server {to}"), 1, lasts);
+        for key in self.habits.keys.iter().take(2) {
+            self.move_slot(&name_of(key, self.site), 1);
+        }
+        self.add_for("crash client 3", lasts + 1_000, 1);
+
+        let at = lasts.max(4_000) + 10_000;
+        let leaves = self.dice.pick(&[0, at - 5_000, at, at]);
+        self.add_for("isolate client 1", leaves, at - leaves + 10_000);
+        let struck = self.dice.pick(&[self.shard, to]);
+        self.add(&format!("stop server {struck} for 10ms keeping nothing"), at, 0);
+    }
+
     /// Mostly, only the second promise covers the leases of the first client.
     pub(super) fn absence_under_a_full_quarantine(&mut self) {
         self.from = FULL_QUARANTINE + COLLECTING;
@@ -137,6 +160,10 @@ impl Storm<'_> {
         let absence = self.dice.pick(&["crash client 1", "pause client 1"]);
         self.add_for(absence, 0, at + 8_000);
         self.add(&format!("stop {} for 10ms keeping nothing", self.server()), at, 11_000);
+        if self.dice.percent(50) {
+            // Only the other processes then remember its revocations.
+            self.add_for("crash client 2", at, 11);
+        }
     }
 
     /// The first promise must cover every holder here.

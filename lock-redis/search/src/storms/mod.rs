@@ -76,6 +76,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             | Theme::Revocations
             | Theme::FullQuarantine
             | Theme::WornConnections
+            | Theme::Resharding
             | Theme::Refusals
             | Theme::Incidents
             | Theme::Jobs
@@ -141,6 +142,7 @@ impl Storm<'_> {
             Theme::Slowness => self.slow_down(),
             Theme::FullQuarantine => self.absence_under_a_full_quarantine(),
             Theme::WornConnections => self.wear_and_replace(),
+            Theme::Resharding => self.resharding(),
             Theme::Refusals => self.refusals(),
             Theme::Incidents => self.incidents(),
             Theme::Jobs => self.jobs(),

@@ -96,7 +96,7 @@ impl Program {
 
     /// Whether the backend extends or narrows a lease for this id. It is released too, and the
     /// judge sees if that ends the lease of another.
-    async fn has_power(&self, key: &LockKey, id: LeaseId) -> bool {
+    pub(super) async fn has_power(&self, key: &LockKey, id: LeaseId) -> bool {
         let backend = self.node.backend();
         let extended = self.within(CALL_TIME, backend.extend(key, id, Ttl::MIN)).await;
         let narrowed = match backend.downgrader() {

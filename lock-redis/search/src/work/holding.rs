@@ -62,7 +62,7 @@ impl Program {
         }
     }
 
-    async fn extend(&self, entry: &Entry<'_>, lease: &Lease, ttl: Duration) {
+    pub(super) async fn extend(&self, entry: &Entry<'_>, lease: &Lease, ttl: Duration) {
         let was_valid = lease.is_valid();
         let least = lease.valid_until().max(self.node.runtime().now() + ttl * 98 / 100);
         let answer = lease.extend(ttl).await;

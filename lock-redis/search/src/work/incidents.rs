@@ -10,9 +10,9 @@ use leasehold::{Config, ErrorKind};
 
 use super::Program;
 use crate::{
-    book::{Terms, millis},
+    book::{How, Terms, millis},
     habits::PROBED,
-    incident::{Incident, KEPT, Kind, PASSED_ON, Try},
+    incident::{Incident, KEPT, KEYS, Kind, PASSED_ON, Try},
     share::Share,
 };
 
@@ -37,7 +37,10 @@ impl Program {
             tasks.extend([self.pulse().boxed(), self.wait_through_incidents().boxed()]);
             tasks.extend(self.habits.shuts_down.then(|| self.shut_down_in_incidents().boxed()));
         } else {
-            tasks.push(self.try_after_each_pause(0).boxed());
+            tasks.extend([
+                self.try_after_each_pause(0).boxed(),
+                self.extend_before_absences().boxed(),
+            ]);
         }
 
         if !self.habits.is_simple {
@@ -83,6 +86,26 @@ impl Program {
 
             self.sleep_until(millis(incident.from - 100)).await;
             self.visit(KEPT * 3, terms, ready(())).await;
+        }
+    }
+
+    /// Gives a published lease a far longer ttl. Others must reclaim it with that.
+    async fn extend_before_absences(&self) {
+        for incident in
+            self.habits.incidents.iter().filter(|incident| incident.kind.has_an_absent_holder())
+        {
+            self.sleep_until(millis(incident.from - 4_900)).await;
+            let terms = Terms::of(Share::All, millis(2_000), Duration::ZERO);
+            let request = self.request(&self.locker, KEYS - 1, terms.share);
+            let Some((entry, guard)) = self.acquire(request, KEYS - 1, terms, START).await else {
+                continue;
+            };
+
+            self.sleep(PULSE).await;
+            entry.change(terms.share);
+            self.extend(&entry, &guard, millis(50_000)).await;
+            self.sleep_until(millis(incident.until - 5_500)).await;
+            entry.end(How::Done);
         }
     }
 

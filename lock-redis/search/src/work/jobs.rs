@@ -9,7 +9,7 @@ use futures::future::{join, join_all};
 use leasehold::{Config, ErrorKind, Job, JobOutcome, Lease, Locker};
 use tokio_util::sync::CancellationToken;
 
-use super::Program;
+use super::{Program, flaky::Flaky};
 use crate::{
     book::Book,
     dice::Dice,
@@ -24,7 +24,12 @@ impl Program {
         self.book.open().end_of_jobs = Some(self.until);
 
         let stop = CancellationToken::new();
-        let locker = self.locker_for_jobs();
+        let locker = match self.habits.has_flaky_marks {
+            true => {
+                Locker::with_config(Flaky::new(self.node.backend(), dice.split()), job_config())
+            }
+            false => self.node.locker_with(job_config()),
+        };
         let shuts_down = dice.percent(30);
         let job = self.job(&locker, kind.name, kind).family(kind.name).catch_panics();
         let job = if shuts_down { job } else { job.stop_on(&stop) };
@@ -47,12 +52,6 @@ impl Program {
             }
         };
         join(taking_part, stopping).await;
-    }
-
-    #[expect(clippy::expect_used, reason = "the value is a constant")]
-    pub(super) fn locker_for_jobs(&self) -> Locker {
-        self.node
-            .locker_with(Config::builder().ttl(TTL).build().expect("the ttl is within its bounds"))
     }
 
     /// A job with the calendar of this run.
@@ -212,6 +211,11 @@ impl Program {
     pub(super) fn wall_time(&self) -> SystemTime {
         self.node.runtime().clock().system_time()
     }
+}
+
+#[expect(clippy::expect_used, reason = "the value is a constant")]
+pub(super) fn job_config() -> Config {
+    Config::builder().ttl(TTL).build().expect("the ttl is within its bounds")
 }
 
 fn seconds_of(instant: SystemTime) -> u64 {

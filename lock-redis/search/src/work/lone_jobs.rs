@@ -6,7 +6,7 @@ use futures::future::{join5, ready, try_join_all};
 use leasehold::JobOutcome;
 use tokio_util::sync::CancellationToken;
 
-use super::Program;
+use super::{Program, jobs::job_config};
 use crate::{
     book::Time,
     dice::Dice,
@@ -82,7 +82,8 @@ impl Program {
     /// Lets the work of a job succeed just when a fault has begun. The period lasts, so the success
     /// must be marked however long the fault takes.
     async fn succeed_in_a_storm(&self) {
-        let job = self.locker_for_jobs().job(self.private_key("stormy"), HOUR).until_done();
+        let job =
+            self.node.locker_with(job_config()).job(self.private_key("stormy"), HOUR).until_done();
         let work = async |_| {
             while !self.is_stormy() && self.now() < self.until {
                 self.sleep(Duration::from_millis(200)).await;

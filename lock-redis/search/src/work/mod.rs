@@ -3,6 +3,7 @@
 mod checks;
 mod direct;
 mod entry;
+mod flaky;
 mod flood;
 mod handovers;
 mod holding;

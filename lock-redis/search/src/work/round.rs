@@ -1,14 +1,16 @@
 //! One drawn request of a program with a `Locker`, from its options to its end.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
+use futures::future::join;
 use leasehold::{Backoff, Config, Guard, LockRequest, Locker};
 
 use super::{Program, entry::Entry, with_terms};
 use crate::{
-    book::{Held, How, Terms},
+    book::{DEFAULT_WAIT, Held, How, Terms},
     dice::Dice,
     expectation::Excuse,
+    habits::SHORT_TTLS,
     mix::Mix,
     share::Share,
 };
@@ -222,11 +224,13 @@ impl Program {
         guard: &Guard,
         timeout: Duration,
     ) {
-        // One request is left in a queue, and is not polled during the shutdown.
+        // Two requests are left in a queue, and are not polled during the shutdown. The one for a
+        // set has got its first key by then.
         let key = format!("left:{}", entry.request);
-        let _holder = self.locker.lock(&key).fail_fast().await;
-        let mut left = locker.lock(&key).wait_forever();
-        drop(self.within(TO_STOP / 4, &mut left).await);
+        let _holder = self.locker.lock(&key).ttl(SHORT_TTLS).fail_fast().await;
+        let set = locker.lock_all([&self.private_key("first"), &key]).wait(DEFAULT_WAIT);
+        let mut left = pin!(join(locker.lock(&key).wait_forever(), set.acquire()));
+        drop(self.within(TO_STOP, &mut left).await);
 
         let began = self.now();
         let due = began + timeout + LAST_CALL;
@@ -237,8 +241,18 @@ impl Program {
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
 
+        entry.end(How::Done);
+
         let still_waits =
             self.locker.inspect(&key).await.is_ok_and(|state| !state.waiters.is_empty());
         entry.expect(!still_waits, "a request has outlived a shutdown", Excuse::AnyFault);
+        entry.expect(
+            report.taken_away.len() <= 1,
+            "a set has outlived a shutdown",
+            Excuse::AnyFault,
+        );
+        let is_left =
+            !report.taken_away.is_empty() && self.has_power(guard.key(), guard.id()).await;
+        entry.expect(!is_left, "a shutdown has not released a lease", Excuse::AnyFault);
     }
 }
