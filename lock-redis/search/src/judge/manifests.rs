@@ -25,7 +25,7 @@ const TO_PUBLISH: Duration = Duration::from_secs(1);
 /// A lease with a longer ttl is published before its caller has it.
 pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 /// How long after any fault a manifest may be out of date.
-const TO_SETTLE: Duration = Duration::from_secs(7);
+pub(super) const TO_SETTLE: Duration = Duration::from_secs(7);
 
 impl<'a> Look<'a> {
     /// The suffixes of the registries on a server. One that its processes have left for another
@@ -171,14 +171,4 @@ pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize
     let at = facts.seen.stored[number].published_as_exclusive?;
     let is_well = facts.is_in_contact(process, asked, at) || !facts.lasting_faults.touch(asked, at);
     (is_well && facts.are_servers_calm(asked, at)).then_some(at)
-}
-
-/// Describes a server whose processes use different registries. Each would open without the absent
-/// holders of the other.
-pub(super) fn split_registry(facts: &Facts<'_>) -> Option<String> {
-    let at = facts.seen.registry_changes.iter().find(|&&at| {
-        let from = at.saturating_sub(TO_SETTLE);
-        !facts.faults.touch(from, at) && facts.are_servers_serving(from, at)
-    })?;
-    Some(format!("a server has two registries: at {at:?}"))
 }

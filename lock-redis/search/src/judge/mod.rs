@@ -19,6 +19,7 @@ mod progress;
 mod promises;
 mod promptness;
 mod quarantines;
+mod registries;
 mod returns;
 mod safety;
 mod slowness;
@@ -160,7 +161,8 @@ pub(crate) fn judge(
             .chain(surprise)
             .chain(quarantines)
             .chain(handshakes)
-            .chain(manifests::split_registry(&facts))
+            .chain(registries::split(&facts))
+            .chain(registries::needless_entry(&facts, habits))
             .chain(returns::late_witness(&facts))
             .chain(floods::finding(&facts))
             .chain(incidents::finding(&facts, &habits.incidents))

@@ -91,14 +91,12 @@ impl Storm<'_> {
                 self.add(&format!("stop {server}{how} for {lasts}ms{keeps}"), from, lasts);
             }
             Kind::RestartInADeployment => {
-                self.add("shut down client 3 within 500ms", from - 3_500, 0);
                 // A node of a Cluster is back too late for a sign-off.
                 let is_during = self.site.shards() == 1 && self.dice.percent(50);
-                self.add(
-                    "shut down client 3 within 2s",
-                    if is_during { from + 200 } else { from - 1_200 },
-                    0,
-                );
+                let signs_off = if is_during { from + 20 } else { from - 1_200 };
+                // The process has only just started and had its lock, so it is in the registry.
+                self.add("shut down client 3 within 500ms", signs_off - 1_500, 0);
+                self.add("shut down client 3 within 2s", signs_off, 0);
                 self.add_for(&format!("stop {server}"), from, lasts);
             }
             Kind::RestartWithoutSentinels => {

@@ -110,7 +110,7 @@ impl Storm<'_> {
             }
             Theme::Absence if self.site.clients > 2 && self.dice.percent(40) => self.witnesses(),
             Theme::Absence if self.site.clients > 2 && self.dice.percent(30) => {
-                self.stale_witness()
+                self.stale_witness();
             }
             Theme::Absence => self.absence(),
             Theme::Rewind => self.rewind(),
@@ -129,7 +129,7 @@ impl Storm<'_> {
             Theme::Fleet => self.fleet(),
             Theme::Contract => self.contract(),
             Theme::Repeats if self.site.setup == Setup::Cluster && self.dice.percent(70) => {
-                self.move_under_calls()
+                self.move_under_calls();
             }
             Theme::Repeats if self.dice.percent(45) => self.hold_all_up(),
             Theme::Repeats => self.repeats(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{
     FutureExt as _,
-    future::{join, join_all, ready, try_join4},
+    future::{join, join_all, ready, try_join5},
 };
 use leasehold::{Config, ErrorKind};
 
@@ -178,25 +178,32 @@ impl Program {
     }
 
     async fn end_leases_before(&self, incident: &Incident) -> leasehold::Result<()> {
-        let keys = ["handed", "revoked", "released", "expiring"]
+        let keys = ["handed", "revoked", "released", "held", "expiring"]
             .map(|way| format!("{way}{}", incident.from));
-        let [handed, revoked, released, expiring] = &keys;
+        let [handed, revoked, released, held, expiring] = &keys;
         let lock = |key: &String| self.locker.lock(key).ttl(Duration::from_secs(60));
         let tried = millis(incident.until - 5_500);
 
         self.sleep_until(millis(incident.from - 5_000)).await;
-        let expiring = lock(expiring).ttl(tried - self.now() - PULSE * 3);
-        let (handed, revoked, released, _expiring) =
-            try_join4(lock(handed), lock(revoked), lock(released), expiring).await?;
+        let lasts = tried - self.now() - PULSE * 3;
+        let (handed, revoked, released, held, _expiring) = try_join5(
+            lock(handed),
+            lock(revoked),
+            lock(released),
+            lock(held).min_hold(lasts),
+            lock(expiring).ttl(lasts),
+        )
+        .await?;
 
         // By then the manifest names them all.
         self.sleep(PULSE).await;
         self.locker.resume(handed.detach().await?).await?.finish().await?;
         self.locker.revoke(revoked.key()).await?;
 
-        // A restart can lose this release.
+        // A restart can lose these releases.
         self.sleep_until(millis(incident.from - 1_000)).await;
         released.finish().await?;
+        held.finish().await?;
 
         self.sleep_until(tried).await;
         join_all(keys.map(|key| self.record_try(key, false))).await;
