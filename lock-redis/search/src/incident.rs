@@ -279,7 +279,7 @@ impl Kind {
 
     fn pause(self, lasts: u32, site: &Site) -> u32 {
         let quarantine = if site.setup == Setup::Sentinels { 4_000 } else { 2_000 };
-        // Nothing pauses before a Sentinel has promoted the replica.
+        // The time from the election of a Sentinel until it has promoted the replica.
         let promoting = if site.failover_step.is_zero() { 0 } else { 500 };
         let with_an_absent = match site.setup {
             Setup::Address => 16_000,
@@ -326,7 +326,7 @@ impl Kind {
             Self::PlannedFailover | Self::StaleSentinel => promoting + quarantine * 3 / 2,
             Self::SlowAnnouncement => lasts + quarantine * 3 / 2,
             Self::LostMajority => lasts + 2_500 + quarantine,
-            Self::HungPrimary => site.failover_timeout + 6_000,
+            Self::HungPrimary => site.failover_timeout + promoting + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.
             Self::SilentSentinels | Self::ResetWithoutSentinels | Self::SlowMigration => {
                 3_000 + NOTICING

@@ -208,8 +208,6 @@ pub(super) struct Seen {
     pub(super) stored: Vec<Stored>,
     /// When a connection that had run a script was closed, with its client.
     pub(super) closed: Vec<(Time, u32)>,
-    /// When a server has made a handshake, with its client.
-    pub(super) handshakes: Vec<(Time, u32)>,
     /// When a client has opened a connection to a server or a Sentinel, and when it has knocked.
     pub(super) dials: Vec<(Time, u32)>,
     pub(super) knocks: Vec<(Time, u32)>,

@@ -29,7 +29,7 @@ pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
             + for_first_subscriptions(facts, process, &during);
         let was_connected = started + SETTLING <= during.start;
         let is_its = |(at, by): &&(Time, u32)| *by == client && during.contains(at) && *at < ended;
-        let made = facts.seen.handshakes.iter().filter(is_its).count();
+        let made = facts.seen.dials.iter().filter(is_its).count();
 
         (was_connected && made > allowed).then(|| {
             format!("a stall has cost handshakes: {made} of client {client}, which needs {allowed}")

@@ -19,7 +19,8 @@ impl Facts<'_> {
     /// lock to another process while your guard is valid.
     pub(super) fn has_first_promise(&self, number: usize, until: Time) -> bool {
         let Tenure { process, asked, .. } = self.pages.tenures[number];
-        let granted = self.grant(number).map_or(asked, |grant| grant.at);
+        // A fault that ends at the very instant of the grant is over.
+        let granted = self.grant(number).map_or(asked, |grant| grant.at) + Duration::from_nanos(1);
         self.pages.has_locker(process)
             && !self.is_absent(process, granted, until)
             && !self.is_excepted(number, until)

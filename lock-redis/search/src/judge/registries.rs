@@ -17,7 +17,7 @@ pub(super) fn split(facts: &Facts<'_>) -> Option<String> {
     Some(format!("a server has two registries: at {at:?}"))
 }
 
-/// Describes an idle process that one server still has in its registry. A restart would wait for it.
+/// Describes an idle process that one server keeps in its registry. A restart would wait for it.
 pub(super) fn needless_entry(facts: &Facts<'_>, habits: &Habits) -> Option<String> {
     let is_needless = |beat: &&Heartbeat| {
         let is_recent = |tenure: &Tenure| {

@@ -101,9 +101,6 @@ impl Look<'_> {
         let now = self.now;
         match *event {
             Event::Ran { server, connection, client, words, reply, written } => {
-                if *words[0] == *b"HELLO" {
-                    self.state.seen.handshakes.push((now, client));
-                }
                 // A probe runs a script too, without a key.
                 if words[0].starts_with(b"EVAL") && words.len() > 3 {
                     self.state.clients.insert(connection, client);

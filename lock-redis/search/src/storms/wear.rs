@@ -17,7 +17,10 @@ impl Storm<'_> {
             self.wear(until);
         }
 
-        let at = COLLECTING + 200 + self.dice.below(&[500, 3_000]);
+        let at = match self.dice.percent(30) {
+            true => self.delay_the_last_grant() + 1 + self.dice.below(&[10, 200]),
+            false => COLLECTING + 200 + self.dice.below(&[500, 3_000]),
+        };
         let back = self.replace_silently(at);
         // Nobody else remembers the holder.
         self.add_for("crash client 2", at, back - at + 1);
@@ -34,6 +37,13 @@ impl Storm<'_> {
             }
             self.end += 1_000;
         }
+    }
+
+    /// Holds up the last requests of the holder, so that all its connections have just had a late
+    /// answer. Returns when those answers have come.
+    fn delay_the_last_grant(&mut self) -> u32 {
+        self.add_for("cut from client 1 to servers", COLLECTING - 750, 1_500);
+        COLLECTING + 750 + u32::try_from(self.site.latency.as_millis()).unwrap_or_default() + 2
     }
 
     /// Troubles the connections of the holder for a time that ends at `until`.

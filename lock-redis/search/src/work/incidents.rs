@@ -226,6 +226,8 @@ impl Program {
     /// Tries a free key as the first call of this process, and then only once in each incident.
     pub(super) async fn come_and_idle(&self) {
         self.record_try(format!("newcomer{}", self.process.1), true).await;
+        // Only from its first lock on does a process let the replicas confirm its primary.
+        drop(self.locker.lock(self.private_key("first")).await);
         self.try_after_each_pause(IDLE_DELAY).await;
     }
 
@@ -236,8 +238,6 @@ impl Program {
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder())
         {
             let after = match incident.kind {
-                // A quiet connection whose last answer was late is given up only after 4 s.
-                Kind::DeadAfterAStall => incident.pause + 4_000 + delay,
                 // An idle process would meet the moving registry only with this try.
                 Kind::SlowMigration if delay > 0 => continue,
                 _ => (incident.pause + 1_000 + delay).max(incident.lasts.saturating_sub(1_000)),
