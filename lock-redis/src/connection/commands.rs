@@ -63,7 +63,7 @@ impl Commands {
         response_timeout: Timeout,
         runtime: &Runtime,
     ) -> Self {
-        let patience = Patience::new(response_timeout);
+        let patience = Patience::with_knocks(response_timeout);
         let runtime = runtime.clone();
         Self(Arc::new(Inner { connection, patience, runtime }))
     }

@@ -41,6 +41,8 @@ pub struct Patience {
     timeout: Timeout,
     /// The time between two looks for a missing answer.
     step: Duration,
+    /// Whether a probe begins with a knock, so that examining a slow server costs next to nothing.
+    knocks: bool,
     state: Mutex<State>,
     /// The answers whose callers may give up.
     overdue: Gauge,
@@ -55,7 +57,7 @@ struct State {
     answers: u64,
     /// How often an answer was found to be still missing.
     looks: u64,
-    /// How long the last late answer has taken, or a quicker one since.
+    /// How long the last late answer has taken, or a quicker answer or knock since.
     latency: Duration,
     /// How long the quickest answer has taken.
     round_trip: Option<Duration>,
@@ -84,10 +86,18 @@ impl Patience {
         Self {
             timeout,
             step: timeout.get() / timeout.steps(),
+            knocks: false,
             state: Mutex::default(),
             overdue: Gauge::default(),
             suspects: Gauge::default(),
         }
+    }
+
+    /// The same for a connection whose probes [begin with a knock](Self::await_knock). It is
+    /// examined at once however slow its server has been, since a prompt one may have taken over.
+    #[must_use]
+    pub fn with_knocks(timeout: Timeout) -> Self {
+        Self { knocks: true, ..Self::new(timeout) }
     }
 
     /// Waits for an answer. `None` if the connection is [silent](Timeout::silence), or if the
@@ -152,7 +162,8 @@ impl Patience {
             }
 
             // However slow its server has been, a connection is examined before it is given up.
-            let is_suspect = self.is_suspicious(silence) || silence + self.step >= limit;
+            let is_suspect =
+                self.knocks || self.is_suspicious(silence) || silence + self.step >= limit;
             let _suspect = is_suspect.then(|| self.suspects.raise());
 
             if let Some(answer) = timeout(clock, self.step, &mut answer).await {

@@ -13,7 +13,8 @@ use crate::{
     time::{sleep, timeout, timeout_at},
 };
 
-/// A connection that was prompt so far is probed after this silence, or after a shorter timeout.
+/// A connection is examined after this silence, or after a shorter timeout. Without knocks, that
+/// holds only if it was prompt so far.
 pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 
 /// The time between two dials while nothing answers. The address may lead to another server by
@@ -160,6 +161,7 @@ impl Patience {
         let round_trip = self.round_trip();
 
         let mut state = self.state.lock();
+        state.latency = state.latency.min(reaction);
         let is_silent = state.answers == answers;
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
             state.diagnosis = Diagnosis::PassedOver { until };
@@ -240,6 +242,16 @@ mod tests {
                 wait(&Patience::new(timeout), NEVER, |_| async { true }).await,
                 (false, tenths, 1)
             );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_knocks_a_late_answer_does_not_put_off_the_next_probe() {
+        for (patience, tenths) in
+            [(Patience::with_knocks(DEFAULT), 5), (Patience::new(DEFAULT), 35)]
+        {
+            patience.note_latency(SECOND * 2);
+            assert_eq!(wait(&patience, NEVER, |_| async { true }).await, (false, tenths, 1));
         }
     }
 
