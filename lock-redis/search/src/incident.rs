@@ -296,6 +296,12 @@ impl Kind {
             | Self::ReplicaRestart => 0,
             Self::Stall | Self::PausedWrites => lasts,
             Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
+            // No replica can stand in for the majority, and a dial to that may hang for 4 s.
+            Self::Partition(replica)
+                if site.setup.has_majority() && replica != Replica::Follows =>
+            {
+                lasts + 4_100
+            }
             // Only a dial to a primary is repeated sooner than the kernel does that.
             Self::Partition(_) if site.setup.has_majority() => lasts + NOTICING + 2_000,
             Self::DeadConnections
@@ -323,8 +329,12 @@ impl Kind {
                 site.failover_timeout + 3_000 + with_an_absent
             }
             Self::AbsentAtARestart | Self::AbsentAtAFailover => 500 + with_an_absent,
-            Self::PlannedFailover | Self::StaleSentinel => promoting + quarantine * 3 / 2,
-            Self::SlowAnnouncement => lasts + quarantine * 3 / 2,
+            // Processes go on using the old primary for up to 3 s.
+            Self::PlannedFailover | Self::StaleSentinel if site.setup == Setup::Sentinels => {
+                promoting + 3_000 + quarantine
+            }
+            Self::PlannedFailover | Self::StaleSentinel => quarantine * 3 / 2,
+            Self::SlowAnnouncement => lasts + 3_000 + quarantine,
             Self::LostMajority => lasts + 2_500 + quarantine,
             Self::HungPrimary => site.failover_timeout + promoting + 6_000,
             // The last confirmation, or the last heartbeat, counts for 3 s.

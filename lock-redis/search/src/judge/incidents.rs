@@ -16,6 +16,7 @@ type Rule = (&'static str, fn(&Facts<'_>, &Incident) -> Option<String>);
 
 const RULES: &[Rule] = &[
     ("an incident has paused the locks for too long", fails_a_try),
+    ("a planned failover has paused the locks for over 6 s", prolongs_a_planned_pause),
     ("an incident has held a try beyond its timeout", delays_a_try),
     ("an incident has cost a lease", costs_a_lease),
     ("a holder has relied on a lease that a replica lacks", keeps_an_unreplicated_lease),
@@ -68,6 +69,14 @@ fn fails_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     let last =
         tries(facts, incident).filter(is_due).filter(|tried| tried.failure.is_some()).last()?;
     Some(format!("{last:?}"))
+}
+
+/// With Sentinels that pause can begin late, so its length has a bound of its own.
+fn prolongs_a_planned_pause(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let mut failed = tries(facts, incident).filter(|tried| tried.failure.is_some());
+    let pause = failed.next()?.asked..failed.last()?.asked;
+    (incident.kind == Kind::PlannedFailover && pause.end > pause.start + millis(6_000))
+        .then(|| format!("{pause:?}"))
 }
 
 fn delays_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {

@@ -48,7 +48,7 @@ pub(super) fn stops_asking(facts: &Facts<'_>, number: usize) -> Option<Time> {
 }
 
 /// Whether the waiters for a key may rightly be left to their polls in this time.
-fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bool {
+pub(super) fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bool {
     let has_ended = |is_one: fn(&Tenure) -> bool| {
         let its = facts.pages.tenures.iter().filter(|it| it.key == key && is_one(it));
         its.filter_map(|it| it.end).any(|end| end.at <= to && from <= end.at + POLL)

@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{assumption::Facts, progress::TO_RECOVER, promptness::POLL};
+use super::{
+    assumption::Facts,
+    progress::TO_RECOVER,
+    promptness::{POLL, may_get_no_message},
+};
 use crate::{
     book::{How, LIMIT, Tenure, Time},
     share::Share,
@@ -117,9 +121,19 @@ fn has_room(facts: &Facts<'_>, number: usize, from: Time, to: Time) -> bool {
 
 /// Before the first fault, no request is refused that fits, and none waits in a queue.
 pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { request, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { request, key, terms, asked, got, end, .. } = facts.pages.tenures[number];
     let (from, at) = match got {
-        Some((at, _)) if terms.must_get_a_free_key => (at.checked_sub(QUEUEING_TIME)?, at),
+        Some((at, _)) if terms.must_get_a_free_key => {
+            let from = at.checked_sub(QUEUEING_TIME)?;
+            (
+                if may_get_no_message(facts, key, from, at) {
+                    from.checked_sub(POLL)?
+                } else {
+                    from
+                },
+                at,
+            )
+        }
         None if end?.how == How::Refused && !terms.resumes => {
             (asked.max(end?.at.saturating_sub(POLL + QUEUEING_TIME)), end?.at)
         }

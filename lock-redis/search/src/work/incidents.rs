@@ -226,8 +226,6 @@ impl Program {
     /// Tries a free key as the first call of this process, and then only once in each incident.
     pub(super) async fn come_and_idle(&self) {
         self.record_try(format!("newcomer{}", self.process.1), true).await;
-        // Only from its first lock on does a process let the replicas confirm its primary.
-        drop(self.locker.lock(self.private_key("first")).await);
         self.try_after_each_pause(IDLE_DELAY).await;
     }
 
@@ -237,16 +235,24 @@ impl Program {
         for incident in
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder())
         {
-            let after = match incident.kind {
+            if self.now() + millis(1_000) > millis(incident.from) {
+                continue;
+            }
+            let key = format!("seldom{}", self.process.0);
+            match incident.kind {
                 // An idle process would meet the moving registry only with this try.
                 Kind::SlowMigration if delay > 0 => continue,
-                _ => (incident.pause + 1_000 + delay).max(incident.lasts.saturating_sub(1_000)),
-            };
-            let at = millis(incident.from + after);
-            if self.now() < millis(incident.from) {
-                self.sleep_until(at).await;
-                self.record_try(format!("seldom{}", self.process.0), false).await;
+                // Only a lock beside replicas makes it ask those to confirm their primary.
+                Kind::SilentSentinels | Kind::ResetWithoutSentinels => {
+                    self.sleep_until(millis(incident.from - 1_000)).await;
+                    self.record_try(key.clone(), false).await;
+                }
+                _ => {}
             }
+
+            let after = (incident.pause + 1_000 + delay).max(incident.lasts.saturating_sub(1_000));
+            self.sleep_until(millis(incident.from + after)).await;
+            self.record_try(key, false).await;
         }
     }
 
