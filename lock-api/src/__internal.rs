@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
     backend::patience::{
-        DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, Patience, SILENCE, Timeout, respite,
+        DIAL_INTERVAL, Holdings, PROBE_DELAY, PROMPT_REACTION, Patience, SILENCE, Timeout, respite,
     },
     mutex::Mutex,
     opaque::Opaque,

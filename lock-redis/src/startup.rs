@@ -80,15 +80,17 @@ impl Startup {
     /// One attempt to connect, with all checks of the server.
     pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
         let outlasts_quarantine = self.config.outlasts_quarantine;
-        Box::pin(
-            async move { self.connect_by(&Dialer::new(&self.config)?, outlasts_quarantine).await },
-        )
+        Box::pin(async move { self.connect_by(&self.dialer()?, outlasts_quarantine).await })
+    }
+
+    fn dialer(&self) -> Result<Arc<Dialer>> {
+        Dialer::new(&self.config, Arc::<Process>::downgrade(&self.process))
     }
 
     /// One attempt to connect in the background. If it takes too long for a call, it reports that
     /// in `failure`, and goes on.
     async fn attempt(&self, failure: &watch::Sender<Option<Error>>) -> Result<Arc<Queue>> {
-        let dialer = Dialer::new(&self.config)?;
+        let dialer = self.dialer()?;
         let allowance = async {
             let runtime = &self.config.runtime;
             runtime

@@ -3,10 +3,7 @@
 use std::{fmt, io, pin::pin, sync::Arc};
 
 use futures::future::{BoxFuture, join_all, try_join_all};
-use leasehold::{
-    __internal::{Patience, Timeout},
-    Result, Runtime, Timestamp,
-};
+use leasehold::{__internal::Patience, Result, Runtime, Timestamp};
 use redis::{
     Cmd, Msg, PushInfo, RedisResult, Value,
     aio::{AsyncPushSender, MultiplexedConnection, SendError},
@@ -60,10 +57,9 @@ impl Commands {
     /// `connection` must have no timeout of its own.
     pub(super) fn new(
         connection: MultiplexedConnection,
-        response_timeout: Timeout,
+        patience: Patience,
         runtime: &Runtime,
     ) -> Self {
-        let patience = Patience::with_knocks(response_timeout);
         let runtime = runtime.clone();
         Self(Arc::new(Inner { connection, patience, runtime }))
     }
@@ -176,7 +172,8 @@ mod tests {
         let (sender, messages) = mpsc::unbounded_channel();
         let info = url.as_str().into_connection_info().unwrap();
         let config = RedisConfig::new(url).response_timeout(Duration::from_secs(20));
-        let dialer = Dialer::new(&config.runtime(Runtime::tokio())).unwrap();
+        let no_leases = std::sync::Weak::<crate::recovery::Process>::new();
+        let dialer = Dialer::new(&config.runtime(Runtime::tokio()), no_leases).unwrap();
         (dialer.open(info.addr(), Some(sender)).await.unwrap(), messages)
     }
 

@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::{BoxFuture, pending};
 use leasehold::{
-    __internal::{PROBE_DELAY, Timeout},
+    __internal::{Holdings, PROBE_DELAY, Patience, Timeout},
     Effect, Error, ErrorKind, Result, Runtime, observe,
     runtime::SystemClock,
     timeout_at,
@@ -72,11 +72,12 @@ pub(crate) struct Dialer {
     /// virtual clock.
     pub(crate) real_time: Runtime,
     pub(crate) first_contact: FirstContact,
+    holdings: Weak<dyn Holdings>,
     me: Weak<Self>,
 }
 
 impl Dialer {
-    pub(crate) fn new(config: &RedisConfig) -> Result<Arc<Self>> {
+    pub(crate) fn new(config: &RedisConfig, holdings: Weak<dyn Holdings>) -> Result<Arc<Self>> {
         let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout.get()));
         // Only this version of the protocol lets a client notice that its connection was closed.
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
@@ -105,6 +106,7 @@ impl Dialer {
                 is_tls,
                 &config.runtime,
             ),
+            holdings,
             me: Weak::clone(me),
         }))
     }
@@ -220,7 +222,9 @@ impl Dialer {
             let connecting = async {
                 let began = self.real_time.now();
                 let (connection, driver) = self.transport.connect(info, config).await?;
-                let commands = Commands::new(connection, self.response_timeout, &self.real_time);
+                let patience =
+                    Patience::new(self.response_timeout).guarding(Weak::clone(&self.holdings));
+                let commands = Commands::new(connection, patience, &self.real_time);
                 // Connecting has taken two round trips or more.
                 commands.patience().note_latency(self.real_time.now().since(began) / 2);
 

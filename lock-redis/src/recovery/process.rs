@@ -7,10 +7,11 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use leasehold::{
-    __internal::Mutex,
+    __internal::{Holdings, Mutex},
     LeaseId, LockKey, Result, Runtime, Timestamp, Ttl,
     backend::{RevocationListener, RevocationListeners},
 };
@@ -111,6 +112,13 @@ impl ServerSlot {
     /// Whether its registration still exists, which shares the settings.
     fn is_used(&self) -> bool {
         Arc::strong_count(&self.server.settings) > 1
+    }
+}
+
+impl Holdings for Process {
+    fn has_newer_than(&self, age: Duration) -> bool {
+        let now = self.runtime.now();
+        self.with(|state| state.leases.has_received_since(now.before(age), now))
     }
 }
 

@@ -8,7 +8,7 @@ mod gauge;
 mod probing;
 mod timeout;
 
-use std::{mem, pin::Pin, time::Duration};
+use std::{mem, pin::Pin, sync::Weak, time::Duration};
 
 use self::{gauge::Gauge, probing::Diagnosis};
 pub use self::{
@@ -35,14 +35,23 @@ const SLOW_FOR: Duration = Duration::from_secs(10);
 /// tokio fires its timers before it does that.
 const LAST_LOOK: Duration = Duration::from_millis(1);
 
+/// An answer that takes longer shows that the server is slow for new connections too. Otherwise a
+/// probe would have replaced the connection by then.
+const SURELY_SLOW: Duration = Duration::from_secs(1);
+
+/// The leases of a process that must notice at once when its server is replaced.
+pub trait Holdings: Send + Sync {
+    /// Whether it keeps a lease that its holder has received less than `age` ago.
+    fn has_newer_than(&self, age: Duration) -> bool;
+}
+
 /// Waits for the answers on one connection.
 #[derive(Debug)]
 pub struct Patience {
     timeout: Timeout,
     /// The time between two looks for a missing answer.
     step: Duration,
-    /// Whether a probe begins with a knock, so that examining a slow server costs next to nothing.
-    knocks: bool,
+    holdings: Option<Weak<dyn Holdings>>,
     state: Mutex<State>,
     /// The answers whose callers may give up.
     overdue: Gauge,
@@ -63,6 +72,8 @@ struct State {
     round_trip: Option<Duration>,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
+    /// When the last command was sent whose answer was [surely slow](SURELY_SLOW).
+    slow_at: Timestamp,
     /// Whether connecting is over, so that the connection is worth keeping through a stall.
     is_established: bool,
     diagnosis: Diagnosis,
@@ -86,18 +97,18 @@ impl Patience {
         Self {
             timeout,
             step: timeout.get() / timeout.steps(),
-            knocks: false,
+            holdings: None,
             state: Mutex::default(),
             overdue: Gauge::default(),
             suspects: Gauge::default(),
         }
     }
 
-    /// The same for a connection whose probes [begin with a knock](Self::await_knock). It is
-    /// examined at once however slow its server has been, since a prompt one may have taken over.
+    /// Has a silence examined at once, however late the last answer was, while `holdings` has a
+    /// lease since whose grant the server may have been prompt.
     #[must_use]
-    pub fn with_knocks(timeout: Timeout) -> Self {
-        Self { knocks: true, ..Self::new(timeout) }
+    pub fn guarding(self, holdings: Weak<dyn Holdings>) -> Self {
+        Self { holdings: Some(holdings), ..self }
     }
 
     /// Waits for an answer. `None` if the connection is [silent](Timeout::silence), or if the
@@ -115,7 +126,7 @@ impl Patience {
             answer
         } else {
             let answer = Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?;
-            self.note_latency(clock.now().since(sent));
+            self.note_late_answer(sent, clock.now());
             answer
         };
 
@@ -162,8 +173,9 @@ impl Patience {
             }
 
             // However slow its server has been, a connection is examined before it is given up.
-            let is_suspect =
-                self.knocks || self.is_suspicious(silence) || silence + self.step >= limit;
+            let is_suspect = self.is_suspicious(silence)
+                || silence + self.step >= limit
+                || self.has_new_lease(clock.now());
             let _suspect = is_suspect.then(|| self.suspects.raise());
 
             if let Some(answer) = timeout(clock, self.step, &mut answer).await {
@@ -181,6 +193,23 @@ impl Patience {
         *self.state.lock()
     }
 
+    /// Whether this process keeps a lease that it has received since the server was last slow.
+    fn has_new_lease(&self, now: Timestamp) -> bool {
+        let age = now.since(self.state().slow_at);
+        self.holdings
+            .as_ref()
+            .and_then(Weak::upgrade)
+            .is_some_and(|holdings| holdings.has_newer_than(age))
+    }
+
+    fn note_late_answer(&self, sent: Timestamp, now: Timestamp) {
+        let mut state = self.state.lock();
+        state.latency = now.since(sent);
+        if state.latency > SURELY_SLOW {
+            state.slow_at = sent;
+        }
+    }
+
     /// Records an answer. It only lowers the latency here, since an answer that came in time must
     /// not put off the next probe.
     fn note_answer(&self, took: Duration) {
@@ -191,8 +220,8 @@ impl Patience {
         state.diagnosis.change_to(Diagnosis::None);
     }
 
-    /// Records how long an answer has taken, also one that [`wait`](Self::wait) has not seen, such
-    /// as that to a login.
+    /// Records how long an answer has taken that [`wait`](Self::wait) has not seen, such as that to
+    /// a login.
     pub fn note_latency(&self, latency: Duration) {
         self.state.lock().latency = latency;
     }

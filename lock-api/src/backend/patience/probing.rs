@@ -13,8 +13,7 @@ use crate::{
     time::{sleep, timeout, timeout_at},
 };
 
-/// A connection is examined after this silence, or after a shorter timeout. Without knocks, that
-/// holds only if it was prompt so far.
+/// A connection that was prompt so far is probed after this silence, or after a shorter timeout.
 pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 
 /// The time between two dials while nothing answers. The address may lead to another server by
@@ -203,12 +202,18 @@ impl Patience {
 mod tests {
     use std::{
         pin::pin,
-        sync::atomic::{AtomicU32, Ordering::SeqCst},
+        sync::{
+            Arc,
+            atomic::{AtomicU32, Ordering::SeqCst},
+        },
     };
 
     use futures::FutureExt as _;
 
-    use super::{super::Timeout, *};
+    use super::{
+        super::{Holdings, Timeout},
+        *,
+    };
     use crate::Runtime;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -246,11 +251,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_knocks_a_late_answer_does_not_put_off_the_next_probe() {
-        for (patience, tenths) in
-            [(Patience::with_knocks(DEFAULT), 5), (Patience::new(DEFAULT), 35)]
-        {
-            patience.note_latency(SECOND * 2);
+    async fn a_late_answer_puts_off_the_next_probe_unless_a_lease_is_newer() {
+        struct ReceivedAgo(Duration);
+
+        impl Holdings for ReceivedAgo {
+            fn has_newer_than(&self, age: Duration) -> bool {
+                self.0 < age
+            }
+        }
+
+        for (age, tenths) in [(Duration::ZERO, 5), (NEVER, 35)] {
+            let holdings: Arc<dyn Holdings> = Arc::new(ReceivedAgo(age));
+            let patience = Patience::new(DEFAULT).guarding(Arc::downgrade(&holdings));
+            wait(&patience, SECOND * 2, |_| pending()).await;
             assert_eq!(wait(&patience, NEVER, |_| async { true }).await, (false, tenths, 1));
         }
     }

@@ -250,6 +250,8 @@ impl Program {
                 _ => {}
             }
 
+            // A quiet connection whose last answer was late is given up only after 4 s.
+            let delay = if incident.kind == Kind::DeadAfterAStall { delay + 3_000 } else { delay };
             let after = (incident.pause + 1_000 + delay).max(incident.lasts.saturating_sub(1_000));
             self.sleep_until(millis(incident.from + after)).await;
             self.record_try(key, false).await;

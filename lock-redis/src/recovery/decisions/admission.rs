@@ -131,9 +131,12 @@ pub(crate) fn granted(
     }
 
     let may_delete = by_fast_path && args.needs_no_record() && server.deletes_records(grant.since);
+    let now = now();
     // A request that was sent in time may have been executed long after the last confirmation.
-    let recorded = (server.settings.setup != Setup::Address).then(now);
-    leases.granted(Lease::granted(server.settings.shard, args, grant, recorded, may_delete));
+    let recorded = (server.settings.setup != Setup::Address).then_some(now);
+    let mut lease = Lease::granted(server.settings.shard, args, grant, recorded, may_delete);
+    lease.received = Some(now);
+    leases.granted(lease);
     Ok(())
 }
 

@@ -197,6 +197,9 @@ impl Reliance {
         ttl: Duration,
         mut ids: Vec<LeaseId>,
     ) -> Self {
+        if let Purpose::Grant(id) = purpose {
+            cx.leases.set_received(id, None);
+        }
         if !cx.server.settings.publishes_manifest {
             ids.clear();
         }
@@ -263,6 +266,9 @@ impl Reliance {
             return Ok(false);
         }
 
+        if let Purpose::Grant(id) = self.purpose {
+            cx.leases.set_received(id, Some(cx.now));
+        }
         self.purpose.check(cx).inspect_err(|_| self.fail(cx)).map(|()| true)
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct Lease {
     pub(super) permits: Option<u32>,
     /// When its first grant was recorded, if that needs a confirmation. `None` once it has moved.
     pub(super) recorded: Option<Timestamp>,
+    /// When its holder could have it. `None` while a round has yet to decide that.
+    pub(crate) received: Option<Timestamp>,
     pub(crate) storage: Storage,
     pub(super) loss: Option<Loss>,
     /// Whether its record is exactly as it was granted, and nothing needs it after the release.
@@ -146,6 +148,7 @@ impl Lease {
             until: grant.since + grant.ttl.get(),
             permits: None,
             recorded,
+            received: None,
             storage: Storage::Stored,
             loss: None,
             may_delete,

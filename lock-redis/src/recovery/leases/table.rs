@@ -14,6 +14,9 @@ use super::{
     recent_releases::RecentReleases,
 };
 
+/// A lease that is released within this time is over before any quarantine, and needs no knock.
+const MOMENT: Duration = Duration::from_millis(200);
+
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     pub(super) all: HashMap<LeaseId, Lease, FixedState>,
@@ -58,6 +61,20 @@ impl Leases {
     pub(crate) fn has_any(&self, shard: usize, now: Timestamp) -> bool {
         let mut own = self.all.values().filter(|lease| !lease.is_set_aside());
         own.any(|lease| lease.shard == shard && lease.lasts_until() > now)
+    }
+
+    /// Whether a lease or a minimum hold goes on that its holder has received since this instant,
+    /// and has kept for more than a moment.
+    pub(crate) fn has_received_since(&self, instant: Timestamp, now: Timestamp) -> bool {
+        self.all.values().any(|lease| {
+            let goes_on = lease.is_live(lease.shard, now) || lease.hold_ends(now).is_some();
+            goes_on && lease.received.is_some_and(|at| (instant..now.before(MOMENT)).contains(&at))
+        })
+    }
+
+    /// Sets [`Lease::received`].
+    pub(crate) fn set_received(&mut self, id: LeaseId, received: Option<Timestamp>) {
+        self.all.entry(id).and_modify(|lease| lease.received = received);
     }
 
     pub(crate) const fn has_waiters(&self) -> bool {
