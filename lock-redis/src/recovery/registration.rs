@@ -155,9 +155,8 @@ impl Registration {
         by_fast_path: bool,
     ) -> Result<()> {
         let epoch = epoch.number();
-        let now = || self.now();
         self.with(|server, leases| {
-            admission::granted(server, leases, epoch, lease, by_fast_path, now)
+            admission::granted(server, leases, epoch, lease, by_fast_path, self.now())
         })
     }
 

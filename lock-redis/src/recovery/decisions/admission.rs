@@ -124,14 +124,13 @@ pub(crate) fn granted(
     epoch: u64,
     (args, grant): (&Arc<AcquireArgs>, &Grant),
     by_fast_path: bool,
-    now: impl FnOnce() -> Timestamp,
+    now: Timestamp,
 ) -> Result<()> {
     if !server.epoch.counts(epoch) {
         return Err(epoch_over());
     }
 
     let may_delete = by_fast_path && args.needs_no_record() && server.deletes_records(grant.since);
-    let now = now();
     // A request that was sent in time may have been executed long after the last confirmation.
     let recorded = (server.settings.setup != Setup::Address).then_some(now);
     let mut lease = Lease::granted(server.settings.shard, args, grant, recorded, may_delete);
@@ -152,7 +151,7 @@ pub(crate) fn try_record_pushed(
     let epoch = server.epoch.number;
     let by_fast_path = false;
     if server.epoch.id != epoch_id
-        || granted(server, leases, epoch, (args, grant), by_fast_path, || now).is_err()
+        || granted(server, leases, epoch, (args, grant), by_fast_path, now).is_err()
     {
         return false;
     }
