@@ -160,8 +160,11 @@ pub(super) fn loses_its_revocation(facts: &Facts<'_>, number: usize) -> Option<T
     let at = facts.seen.stored[number]
         .revocation_forgotten
         .filter(|at| !may_be_left_behind(facts, number, *at))?;
-    // A request whose grant is revoked before its caller has it may be granted again.
-    let is_its_grant = facts.grant(number)?.at <= facts.seen.stored[number].revoked?;
+    // A request may be granted again after a revocation. And that misses a lease which the server
+    // has just lost.
+    let revoked = facts.seen.stored[number].revoked?;
+    let is_its_grant =
+        facts.grant(number)?.at <= revoked && facts.losses(number, revoked).next().is_none();
     (is_its_grant && facts.remembers_revocation(number, at) && facts.steps.is_empty()).then_some(at)
 }
 
