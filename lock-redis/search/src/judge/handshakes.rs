@@ -53,10 +53,10 @@ fn allowance(facts: &Facts<'_>, time: Duration) -> usize {
     FOR_THE_POOL + for_a_successor + for_searches
 }
 
-/// A process subscribes with its first lock. As the manual says, a connection that is begun in a
-/// stall is dialled again every 4 s.
+/// A process subscribes with its first lock, and on plain keys also when it waits. As the manual
+/// says, a connection that is begun in a stall is dialled again every 4 s.
 fn for_first_subscriptions(facts: &Facts<'_>, process: Process, during: &Range<Time>) -> usize {
-    if facts.has_locked(process, during.start) {
+    if facts.has_locked(process, during.start) && !facts.site.plain_keys {
         return 0;
     }
     usize::try_from((during.end - during.start).as_secs() / 4).unwrap_or_default()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{assumption::Facts, guards::is_undisturbed, progress::TO_RECOVER, safety::TO_ACT};
 use crate::{
-    book::{Process, Tenure, Time},
+    book::{How, Process, Tenure, Time},
     theme::Theme,
 };
 
@@ -37,6 +37,8 @@ pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<T
 /// Whatever has happened before, a waiter goes on asking.
 pub(super) fn stops_asking(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { key, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    // A guard can be revoked before it arrives. Its request does not wait any more.
+    let end = end.filter(|end| end.how != How::Done);
     let ended =
         got.map(|(at, _)| at).or(end.map(|it| it.at)).filter(|_| terms.must_get_a_free_key)?;
     let at = ended.min(asked + terms.wait).checked_sub(TO_NOTICE)?;
