@@ -31,6 +31,9 @@ pub(crate) const KEYS: usize = KEPT * 4 + PASSED_ON.len() + 1;
 /// The longest fault of a server. A renewed lease of 30 s outlasts it.
 const LONGEST: u32 = 14_000;
 
+/// How long before a partition a replica begins to hang, or stops.
+pub(crate) const LAGGING: u32 = 2_500;
+
 /// After this time no process counts a replica that is gone: the margin, and two heartbeats.
 pub(crate) const FORGETTING: u32 = 18_000;
 
@@ -296,7 +299,7 @@ impl Kind {
             | Self::ReplicaRestart => 0,
             Self::Stall | Self::PausedWrites => lasts,
             Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
-            // No replica can stand in for the majority, and a dial to that may hang for 4 s.
+            // Only the majority can confirm the primary, and a dial to that may hang for 4 s.
             Self::Partition(replica)
                 if site.setup.has_majority() && replica != Replica::Follows =>
             {

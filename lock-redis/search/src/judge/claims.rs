@@ -7,7 +7,7 @@ use leasehold_testkit::__internal::{Bytes, Data, Entry, Value, text, words};
 /// One lease in a manifest, or in a call that reclaims.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim<'a> {
-    pub(super) id: &'a str,
+    id: &'a str,
     /// Its label, host and process, with tabs between them.
     pub(super) holder: &'a str,
     pub(super) token: u64,

@@ -7,7 +7,7 @@ use leasehold::Loss;
 use super::{absence::DOUBT, assumption::Facts, manifests::PUBLISHED_AHEAD};
 use crate::{
     book::{Tenure, Time, millis},
-    incident::{Incident, Kind, Replica, Try, shard_of},
+    incident::{Incident, Kind, LAGGING, Replica, Try, shard_of},
     setup::Setup,
 };
 
@@ -122,7 +122,7 @@ fn is_unreplicated(facts: &Facts<'_>, incident: &Incident, tenure: &Tenure) -> b
     matches!(incident.kind, Kind::Partition(Replica::Hangs | Replica::HasStopped))
         && (facts.site.shards() == 1 || shard_of(key, facts.site) == incident.shard)
         && tenure.got.is_some_and(|(at, _)| {
-            (millis(incident.from - 2_500)..millis(incident.from)).contains(&at)
+            (millis(incident.from - LAGGING)..millis(incident.from)).contains(&at)
         })
 }
 
@@ -196,8 +196,7 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         // In a Cluster, a search may also dial each node.
         Kind::Reset | Kind::ResetWithoutSentinels => all * 2,
         Kind::ResetWhileSlow | Kind::StallWhileSlow => all,
-        Kind::LostMajority => all + 2,
-        Kind::DeadAndBusy => all + 2,
+        Kind::LostMajority | Kind::DeadAndBusy => all + 2,
         Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition(_) => all * 3,
         Kind::AbsentAtARestart | Kind::AbsentAtAFailover | Kind::RestartWithoutSentinels => {
             all * 3 + 4

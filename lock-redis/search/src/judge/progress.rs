@@ -18,6 +18,8 @@ use crate::{
 const TO_FREE: Duration = Duration::from_secs(6);
 /// The same after an outage, for the part of a lease that it has given back.
 const TO_NARROW: Duration = Duration::from_secs(2);
+/// For how long after the end of a process its last calls may arrive.
+const LAST_CALLS: Duration = Duration::from_secs(2);
 /// How long after the last fault a free key may be refused, if no process has died.
 pub(super) const TO_RECOVER: Duration = Duration::from_secs(8);
 /// How long a waiter may wait for a key that is free.
@@ -113,10 +115,11 @@ pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Opti
 pub(super) fn outlives_its_process(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, process, got, .. } = facts.pages.tenures[number];
     let (_, died) = facts.life(process);
-    let due = died.checked_add((terms.ttl.max(terms.min_hold) + MARGIN) * 102 / 100 + TO_NARROW)?;
+    let due =
+        died.checked_add((terms.ttl.max(terms.min_hold) + MARGIN) * 102 / 100 + LAST_CALLS)?;
 
     // A call that is held up can renew a lease after the end of its process.
-    let is_prompt = !facts.seen.troubles[process.0 as usize].touch(died, died + TO_NARROW);
+    let is_prompt = !facts.seen.troubles[process.0 as usize].touch(died, died + LAST_CALLS);
     let is_due = terms.renews && got.is_some() && is_prompt && facts.steps.is_empty();
     (is_due && facts.seen.stored[number].lasts_until > due).then_some(due)
 }

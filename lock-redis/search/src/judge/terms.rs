@@ -125,14 +125,8 @@ pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (from, at) = match got {
         Some((at, _)) if terms.must_get_a_free_key => {
             let from = at.checked_sub(QUEUEING_TIME)?;
-            (
-                if may_get_no_message(facts, key, from, at) {
-                    from.checked_sub(POLL)?
-                } else {
-                    from
-                },
-                at,
-            )
+            let polls = may_get_no_message(facts, key, from, at);
+            (if polls { from.checked_sub(POLL)? } else { from }, at)
         }
         None if end?.how == How::Refused && !terms.resumes => {
             (asked.max(end?.at.saturating_sub(POLL + QUEUEING_TIME)), end?.at)

@@ -1,9 +1,7 @@
 //! The lines of a plan for each kind of [`Incident`].
 
-use leasehold_testkit::__internal::slot;
-
-use super::{Storm, servers::REGISTRIES};
-use crate::incident::{FORGETTING, Incident, Kind, Replica};
+use super::Storm;
+use crate::incident::{FORGETTING, Incident, Kind, LAGGING, Replica};
 
 impl Storm<'_> {
     pub(super) fn incidents(&mut self) {
@@ -23,8 +21,8 @@ impl Storm<'_> {
     fn strike_a_replica(&mut self, state: Replica, from: u32, lasts: u32) {
         let (fault, before) = match state {
             Replica::Follows => return,
-            Replica::Hangs => (format!("cut from {} to", self.server()), 2_500),
-            Replica::HasStopped => ("stop".to_owned(), 2_500),
+            Replica::Hangs => (format!("cut from {} to", self.server()), LAGGING),
+            Replica::HasStopped => ("stop".to_owned(), LAGGING),
             Replica::IsForgotten => ("stop".to_owned(), FORGETTING),
         };
         self.add_for(&format!("{fault} {}", self.replicas()[0]), from - before, before + lasts);
@@ -168,10 +166,7 @@ impl Storm<'_> {
                 }
                 self.add("disconnect all clients", from + 1, 0);
             }
-            Kind::SlowMigration => {
-                let slot = slot(REGISTRIES[shard as usize - 1].as_bytes());
-                self.add_for(&format!("move slot {slot} to server {}", shard % 3 + 1), from, lasts);
-            }
+            Kind::SlowMigration => _ = self.move_registry(from, lasts),
         }
     }
 }

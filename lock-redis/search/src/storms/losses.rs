@@ -1,8 +1,6 @@
 //! The storms of the themes in which a server loses data.
 
-use leasehold_testkit::__internal::slot;
-
-use super::{FLUSHES, Storm, servers::REGISTRIES};
+use super::{FLUSHES, Storm};
 use crate::{
     book::name_of,
     habits::{COLLECTING, FULL_QUARANTINE, Role},
@@ -119,10 +117,8 @@ impl Storm<'_> {
     /// two servers loses its data while the first client is away.
     pub(super) fn resharding(&mut self) {
         self.from = COLLECTING + 5_000;
-        let to = self.shard % 3 + 1;
         let lasts = self.dice.pick(&[10, 500, 7_000, 7_000]);
-        let registry = slot(REGISTRIES[self.shard as usize - 1].as_bytes());
-        self.add_for(&format!("move slot {registry} to server {to}"), 1, lasts);
+        let to = self.move_registry(1, lasts);
         for key in self.habits.keys.iter().take(2) {
             self.move_slot(&name_of(key, self.site), 1);
         }

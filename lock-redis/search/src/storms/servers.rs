@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// For each shard of a new Cluster, the number in whose slot it keeps its registry.
-pub(super) const REGISTRIES: [&str; 3] = ["3", "1", "0"];
+const REGISTRIES: [&str; 3] = ["3", "1", "0"];
 
 impl Storm<'_> {
     /// The replicas of the server.
@@ -154,6 +154,14 @@ impl Storm<'_> {
                 + self.dice.below(&[10, 10, 1_000, 6_000]);
             self.move_slot(&name, after);
         }
+    }
+
+    /// Moves the slot of the server's first registry to the next shard, which it returns.
+    pub(super) fn move_registry(&mut self, after: u32, lasts: u32) -> u32 {
+        let slot = slot(REGISTRIES[self.shard as usize - 1].as_bytes());
+        let to = self.shard % 3 + 1;
+        self.add_for(&format!("move slot {slot} to server {to}"), after, lasts);
+        to
     }
 
     /// Moves the slot of a name to any server.

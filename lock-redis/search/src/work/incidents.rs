@@ -230,7 +230,7 @@ impl Program {
     }
 
     /// Tries once in each incident, at least `delay` ms after its pause. Unlike the pulse, such a
-    /// try finds nothing that an earlier one has mended.
+    /// try finds nothing that an earlier one has fixed.
     async fn try_after_each_pause(&self, delay: u32) {
         for incident in
             self.habits.incidents.iter().filter(|incident| !incident.kind.has_an_absent_holder())
