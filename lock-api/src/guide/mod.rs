@@ -15,6 +15,7 @@ macro_rules! pages {
 pages! {
     backends "backends",
     cli "cli",
+    glossary "glossary",
     guarantees "guarantees",
     history_format "history-format",
     migration "migration",
