@@ -8,13 +8,15 @@ use std::{
 
 use leasehold_testkit::suite::Case;
 
+const GUARANTEE_TESTS: &str = "docs/internals/guarantee-tests.md";
+
 /// Every guarantee, and the tests it cites.
 type Cited = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn every_test_that_the_guarantees_cite_exists() {
     let known = known_tests();
-    for (guarantee, names) in cited(&read("docs/guarantees.md")) {
+    for (guarantee, names) in cited(&read(GUARANTEE_TESTS)) {
         for name in names {
             assert!(known.contains(&name), "{guarantee} cites `{name}`, which is no test");
         }
@@ -38,7 +40,7 @@ fn every_test_that_the_protocol_cites_exists() {
 
 #[test]
 fn every_guarantee_cites_a_test() {
-    let cited = cited(&read("docs/guarantees.md"));
+    let cited = cited(&read(GUARANTEE_TESTS));
     let named: Vec<_> = cited.keys().map(String::as_str).collect();
     assert_eq!(named, ["G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8", "G9"]);
     for (guarantee, names) in cited {
@@ -48,7 +50,7 @@ fn every_guarantee_cites_a_test() {
 
 #[test]
 fn a_case_of_the_suite_is_cited_by_the_guarantee_in_its_name() {
-    for (guarantee, names) in cited(&read("docs/guarantees.md")) {
+    for (guarantee, names) in cited(&read(GUARANTEE_TESTS)) {
         for name in names.iter().filter(|name| is_case(name)) {
             let own = format!("{}_", guarantee.to_lowercase());
             assert!(name.starts_with(&own), "{guarantee} cites `{name}`");
