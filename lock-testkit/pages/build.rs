@@ -4,8 +4,14 @@
 
 use std::{env, fmt::Write as _, fs, path::Path};
 
-const PAGES: [&str; 5] =
-    ["README.md", "docs/guide.md", "docs/migration.md", "docs/redis.md", "docs/settings.md"];
+const PAGES: [&str; 6] = [
+    "README.md",
+    "docs/guide.md",
+    "docs/jobs.md",
+    "docs/migration.md",
+    "docs/redis.md",
+    "docs/settings.md",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = env::var("OUT_DIR")?;

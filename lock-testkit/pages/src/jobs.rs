@@ -1,4 +1,4 @@
-//! Runs the guide's jobs as they are printed, with work that takes three seconds.
+//! Runs the examples of `docs/jobs.md` as they are printed, with work that takes three seconds.
 #![allow(clippy::disallowed_methods, clippy::print_stderr, reason = "examples are a user's code")]
 
 use std::{

@@ -10,6 +10,10 @@ mod jobs;
 #[doc = include_str!("../../../docs/guide.md")]
 struct Guide;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/jobs.md")]
+struct Jobs;
+
 /// An `async fn` whose future can be awaited in a spawned task.
 trait Spawnable<Arguments> {}
 
