@@ -1,4 +1,4 @@
-//! The two kinds of servers, behind one pair of types.
+//! Wraps the Redis and PostgreSQL backends, and their settings, in one enum each.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{__internal::for_the_command, RedisBackend, RedisConfig};
 
-use crate::{server::Kind, status::say};
+use crate::{server::Kind, status::print_stderr};
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -23,9 +23,9 @@ impl Settings {
         }
     }
 
-    /// Connects without a change of the server. `None` for a PostgreSQL database in which Leasehold
-    /// is not installed, so that nothing is locked.
-    pub(crate) async fn connect_to_look(&self) -> Result<Option<Backend>, Error> {
+    /// Connects without installing the schema. Returns `None` if a PostgreSQL database lacks it, in
+    /// which case nothing is locked.
+    pub(crate) async fn connect_without_install(&self) -> Result<Option<Backend>, Error> {
         let Self::Postgres(config) = self.clone() else { return self.connect().await.map(Some) };
         match config.without_install().connect().await {
             Ok(backend) => Ok(Some(Backend::Postgres(backend))),
@@ -72,12 +72,12 @@ impl Backend {
         })
     }
 
-    /// Tells an operator if the server is in quarantine, and returns whether it is. A server that
-    /// is unfit for new locks may still answer questions, so that is no error here.
+    /// Prints a warning if the server is in quarantine, and returns whether it is. A failed health
+    /// check is ignored, because a server that grants no locks may still serve reads.
     pub(crate) async fn warn_of_quarantine(&self) -> bool {
         let left = self.quarantine().await.unwrap_or_default();
         if !left.is_zero() {
-            say(format_args!(
+            print_stderr(format_args!(
                 "the server is in quarantine after a start, a flush or a failover, for up to {} s more: it \
                  grants no new locks, and may not show all leases yet",
                 left.as_secs() + 1

@@ -1,4 +1,4 @@
-//! `check`: whether the server is fit for locks.
+//! The `check` subcommand, which reports whether the server is suitable for locks.
 
 use std::fmt::Display;
 
@@ -9,53 +9,68 @@ use serde::Serialize;
 use crate::{
     args::Check,
     backend::{Backend, Settings},
-    server::{LAST_WORDS, Server},
+    server::{EXIT_TIMEOUT, Server},
     show,
     status::Failure,
 };
 
-/// A finding, for programs. Fields are only ever added.
+/// The JSON form of a finding. Fields may be added, but never removed.
 #[derive(Serialize)]
-struct Found<'a> {
+struct Finding<'a> {
     check: String,
     severity: String,
     reason: &'a str,
     remedy: &'a str,
 }
 
-/// Prints what was found, the worst first.
+/// Prints the findings, most severe first.
 pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> {
-    let mut unfit = false;
+    let mut failed = false;
     let mut print = |line: &dyn Display,
                      check: &dyn Display,
                      severity: &dyn Display,
                      [reason, remedy]: [&str; 2]| {
-        let (check, severity) = (check.to_string(), severity.to_string());
-        unfit |= severity == "refuse" || args.strict && severity == "warn";
+        let check = check.to_string();
+        let severity = severity.to_string();
+        failed |= severity == "refuse" || args.strict && severity == "warn";
+
         if args.json {
-            show::json(&Found { check, severity, reason, remedy })
+            show::json(&Finding { check, severity, reason, remedy })
         } else {
             show::line(&line.to_string())
         }
     };
+
     match server.config(true)? {
         Settings::Redis(config) => {
             // Otherwise the connection to an unfit server would be refused before its findings are
             // shown.
             let backend =
                 for_the_command(config.unsafe_settings(UnsafeSettings::Ignore)).connect().await?;
-            let found = backend.preflight().await;
+            let report = backend.preflight().await;
             Backend::Redis(backend.clone()).warn_of_quarantine().await;
-            let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;
-            for it in found?.findings() {
-                print(it, &it.check, &it.severity, [&it.reason, &it.remedy])?;
+            let _holds_nothing = Locker::new(backend).shutdown(EXIT_TIMEOUT).await;
+
+            for finding in report?.findings() {
+                print(
+                    finding,
+                    &finding.check,
+                    &finding.severity,
+                    [&finding.reason, &finding.remedy],
+                )?;
             }
         }
         Settings::Postgres(config) => {
-            for it in &config.preflight().await? {
-                print(it, &it.check, &it.severity, [&it.reason, &it.remedy])?;
+            for finding in &config.preflight().await? {
+                print(
+                    finding,
+                    &finding.check,
+                    &finding.severity,
+                    [&finding.reason, &finding.remedy],
+                )?;
             }
         }
     }
-    Ok(u8::from(unfit))
+
+    Ok(u8::from(failed))
 }

@@ -1,4 +1,4 @@
-//! What the library logs, as lines on stderr.
+//! Prints the library's warnings to stderr.
 
 use std::{
     cell::RefCell,
@@ -16,34 +16,36 @@ use tracing_subscriber::{
     registry,
 };
 
-use crate::status::say;
+use crate::status::print_stderr;
 
 /// From now on, prints these warnings as lines on stderr.
 pub(crate) fn show(warnings: Warnings) {
-    let _there_is_one = tracing::subscriber::set_global_default(registry().with(warnings));
+    let _already_set = tracing::subscriber::set_global_default(registry().with(warnings));
 }
 
-/// Prints the warnings of `read` also without `--verbose`: a setting may not mean what was meant.
+/// Prints the warnings that `read` logs even without `--verbose`, since they point to a mistaken
+/// setting.
 pub(crate) fn with_warnings<T>(read: impl FnOnce() -> T) -> T {
     tracing::subscriber::with_default(registry().with(Warnings::All), read)
 }
 
 thread_local! {
-    static HELD_BACK: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static BUFFER: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Keeps the lines of this thread until the returned value is dropped. The thread that watches a
+/// Buffers this thread's warnings until the returned guard is dropped. The thread that supervises a
 /// command must not block on stderr.
-pub(crate) fn hold_back() -> HeldBack {
-    HELD_BACK.set(Some(Vec::new()));
-    HeldBack(())
+pub(crate) fn buffer() -> BufferGuard {
+    BUFFER.set(Some(Vec::new()));
+    BufferGuard(())
 }
 
-pub(crate) struct HeldBack(());
+/// Prints the buffered warnings when dropped.
+pub(crate) struct BufferGuard(());
 
-impl Drop for HeldBack {
+impl Drop for BufferGuard {
     fn drop(&mut self) {
-        HELD_BACK.take().into_iter().flatten().for_each(say);
+        BUFFER.take().into_iter().flatten().for_each(print_stderr);
     }
 }
 
@@ -73,9 +75,10 @@ impl<S: Subscriber> Layer<S> for Warnings {
         let mut line = Line::default();
         event.record(&mut line);
         let line = line.message + &line.fields;
-        HELD_BACK.with_borrow_mut(|held_back| match held_back {
+
+        BUFFER.with_borrow_mut(|buffer| match buffer {
             Some(lines) => lines.push(line),
-            None => say(line),
+            None => print_stderr(line),
         });
     }
 }

@@ -1,8 +1,8 @@
-//! The command `leasehold`: runs a command on one host at a time, and shows and revokes locks.
+//! The `leasehold` CLI: runs commands under a distributed lock, and inspects and revokes locks.
 //!
-//! [`args`] is the command line, [`server`] finds and reaches the server, and [`status`] has every
-//! exit status. [`mod@run`] runs a command under a lock, [`admin`] and [`check`] are for operators,
-//! and [`show`] prints keys.
+//! [`args`] defines the command line, [`server`] configures the connection, and [`status`] lists
+//! the exit statuses. [`mod@run`] runs a command under a lock, [`admin`] and [`check`] implement
+//! the subcommands for operators, and [`show`] formats their output.
 
 mod admin;
 mod args;
@@ -21,18 +21,20 @@ use args::{Cli, Command};
 use status::Failure;
 
 fn main() -> ExitCode {
-    let ended = match Cli::read() {
+    let result = match Cli::read() {
         Ok(cli) => execute(cli),
-        Err(refused) => Failure::unread(&refused),
+        Err(error) => Failure::from_clap(&error),
     };
-    leasehold::observe::flush(server::LAST_WORDS);
-    ExitCode::from(ended.unwrap_or_else(|failure| failure.report()))
+
+    leasehold::observe::flush(server::EXIT_TIMEOUT);
+    ExitCode::from(result.unwrap_or_else(|failure| failure.report()))
 }
 
 fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
     // Leases are renewed on the backend's own thread, also while this one starts a command.
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let executor = executor.map_err(|error| Failure::system("can't start", &error))?;
+
     executor.block_on(async {
         match command {
             Command::Run(args) => run::run(args, &server).await,
@@ -45,7 +47,7 @@ fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
             Command::Schema(args) => manual::schema(args.fence),
             Command::Completions(args) => manual::completions(args.shell),
             #[cfg(unix)]
-            Command::Guard(args) => Ok(run::guard(&args).await),
+            Command::Watchdog(args) => Ok(run::run_watchdog(&args).await),
             Command::Man(args) => manual::page(args.command.as_deref()),
         }
     })

@@ -1,5 +1,4 @@
-//! Makes completions and man pages from the definition of the command line. Also prints the
-//! schema for PostgreSQL.
+//! The subcommands that generate text: shell completions, man pages and the PostgreSQL schema.
 
 use std::io::{self, Write as _};
 
@@ -12,7 +11,7 @@ use leasehold_postgres::{backend_sql, fence_sql};
 use crate::{
     args::Cli,
     server::{Kind, misplaced},
-    status::{Failure, USAGE, say},
+    status::{Failure, USAGE, print_stderr},
 };
 
 /// Prints the script that completes command lines.
@@ -23,14 +22,15 @@ pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
 }
 
 /// Prints the man page of a command, or the page that lists all commands.
-pub(crate) fn page(of: Option<&str>) -> Result<u8, Failure> {
+pub(crate) fn page(subcommand: Option<&str>) -> Result<u8, Failure> {
     let mut all = Cli::command();
     all.build();
-    let command = match of {
+    let command = match subcommand {
         None => Some(all),
         Some(name) => all.find_subcommand(name).cloned(),
     };
     let command = command.ok_or_else(|| Failure::new(USAGE, "there is no such command"))?;
+
     let mut page = Vec::new();
     let rendered = Man::new(command).render(&mut page);
     rendered.map_err(|error| Failure::system("can't write the page", &error))?;
@@ -40,11 +40,14 @@ pub(crate) fn page(of: Option<&str>) -> Result<u8, Failure> {
 /// Prints the SQL that installs the backend in PostgreSQL, or only the fence.
 pub(crate) fn schema(only_the_fence: bool) -> Result<u8, Failure> {
     // No other setting matters here: the locks may well be on Redis.
-    let about_schema = misplaced(Kind::Postgres).filter(|it| it.variable.ends_with("SCHEMA"));
-    about_schema.for_each(|it| say(it.warning));
+    let about_schema =
+        misplaced(Kind::Postgres).filter(|unused| unused.variable.ends_with("SCHEMA"));
+    about_schema.for_each(|unused| print_stderr(unused.warning));
+
     let prefix = Kind::Postgres.prefix();
     let name: Option<String> = setting::read("lock_schema", &setting::environment(prefix))?;
     let name = name.as_deref().unwrap_or("leasehold");
+
     let sql = if only_the_fence { fence_sql(name) } else { backend_sql(name) };
     print(sql.map_err(|error| Failure::setting(&error.with_variable_under(prefix)))?.as_bytes())
 }
@@ -65,13 +68,16 @@ mod tests {
     #[test]
     fn the_page_names_every_command_and_no_flag_that_does_not_exist() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
-        let (page, all) = (std::fs::read_to_string(page).unwrap(), Cli::command());
+        let page = std::fs::read_to_string(page).unwrap();
+        let all = Cli::command();
+
         let mut flags: Vec<_> = all.get_arguments().filter_map(clap::Arg::get_long).collect();
         for command in all.get_subcommands() {
             assert!(page.contains(&format!("`{}`", command.get_name())), "{}", command.get_name());
             flags.extend(command.get_arguments().filter_map(clap::Arg::get_long));
         }
         flags.push("help");
+
         for quoted in page.split("`--").skip(1) {
             let flag = quoted.split([' ', '`']).next().unwrap();
             assert!(flags.contains(&flag), "docs/cli.md names --{flag}");

@@ -1,4 +1,4 @@
-//! How keys are shown: lines for people, or an object a line for programs.
+//! Formats keys and leaders as tables or as JSON lines.
 
 use std::{
     io::{self, Write as _},
@@ -25,9 +25,9 @@ pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
     line(&text.map_err(|error| Failure::system("can't write", &error.into()))?)
 }
 
-/// Who holds a key or waits for it, as that process has said itself.
+/// The JSON form of a holder or waiter, as reported by that process.
 #[derive(Serialize)]
-pub(crate) struct Who<'a> {
+pub(crate) struct HolderInfo<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,20 +36,20 @@ pub(crate) struct Who<'a> {
     pid: Option<u32>,
 }
 
-impl<'a> From<&'a Holder> for Who<'a> {
+impl<'a> From<&'a Holder> for HolderInfo<'a> {
     fn from(holder: &'a Holder) -> Self {
         Self { label: holder.label(), host: holder.host(), pid: holder.pid() }
     }
 }
 
-/// Who leads, for programs.
+/// The JSON form of an election's current leader and term.
 #[derive(Serialize)]
-pub(crate) struct Leads<'a> {
-    leader: Option<Who<'a>>,
+pub(crate) struct Leadership<'a> {
+    leader: Option<HolderInfo<'a>>,
     term: Option<u64>,
 }
 
-impl<'a> From<Option<&'a Leader>> for Leads<'a> {
+impl<'a> From<Option<&'a Leader>> for Leadership<'a> {
     fn from(leader: Option<&'a Leader>) -> Self {
         Self {
             leader: leader.map(|leader| (&leader.holder).into()),
@@ -58,7 +58,7 @@ impl<'a> From<Option<&'a Leader>> for Leads<'a> {
     }
 }
 
-/// A key in use, for programs. Fields are only ever added.
+/// The JSON form of a key in use. Fields may be added, but never removed.
 #[derive(Serialize)]
 pub(crate) struct Key<'a> {
     key: &'a str,
@@ -68,7 +68,7 @@ pub(crate) struct Key<'a> {
 
 #[derive(Serialize)]
 struct Lease<'a> {
-    holder: Who<'a>,
+    holder: HolderInfo<'a>,
     #[serde(flatten)]
     share: Share,
     token: u64,
@@ -80,7 +80,7 @@ struct Lease<'a> {
 
 #[derive(Serialize)]
 struct Waiter<'a> {
-    holder: Who<'a>,
+    holder: HolderInfo<'a>,
     #[serde(flatten)]
     share: Share,
     waited_ms: u64,
@@ -117,6 +117,7 @@ impl<'a> Key<'a> {
             share: Share::new(waiter.mode, waiter.permits),
             waited_ms: millis(waiter.waited),
         };
+
         Self {
             key: key.as_str(),
             leases: state.leases.iter().map(lease).collect(),
@@ -125,38 +126,46 @@ impl<'a> Key<'a> {
     }
 }
 
-/// The heading of the lines of [`row`].
-pub(crate) const ROW: &str = "   AGE    LEFT  WAITING  HOLDER  KEY";
+/// The table header for [`row`].
+pub(crate) const LIST_HEADER: &str = "   AGE    LEFT  WAITING  HOLDER  KEY";
 
-/// A key in use, for people: its oldest lease, and how many wait.
+/// A table row for `list`: the key's oldest lease and its number of waiters.
 pub(crate) fn row(key: &LockKey, state: &KeyState) -> String {
     let waiting = state.waiters.len();
     let Some(lease) = state.leases.first() else {
         return format!("{:>6}  {:>6}  {waiting:>7}  -  {key}", "-", "-");
     };
+
     let others = match state.leases.len() - 1 {
         0 => String::new(),
         others => format!("+{others}"),
     };
-    let (age, left) = (span(lease.age), span(lease.remaining));
+    let age = span(lease.age);
+    let left = span(lease.remaining);
     format!("{age:>6}  {left:>6}  {waiting:>7}  {}{others}  {key}", lease.holder)
 }
 
-/// The heading of the lines of [`rows`].
-pub(crate) const ROWS: &str = "STATE       AGE    LEFT  MODE       TOKEN             HOLDER";
+/// The table header for [`rows`].
+pub(crate) const INSPECT_HEADER: &str =
+    "STATE       AGE    LEFT  MODE       TOKEN             HOLDER";
 
-/// Everybody who holds a key or waits for it, for people.
+/// The table rows for `inspect`: one for each holder and waiter.
 pub(crate) fn rows(state: &KeyState) -> impl Iterator<Item = String> {
     let leases = state.leases.iter().map(|lease| {
-        let (age, left) = (span(lease.age), span(lease.remaining));
+        let age = span(lease.age);
+        let left = span(lease.remaining);
         let word = if lease.released { "released" } else { "held" };
-        let (mode, token) = (share(lease.mode), lease.token.get());
+        let mode = share(lease.mode);
+        let token = lease.token.get();
         format!("{word:<8} {age:>6}  {left:>6}  {mode:<9}  {token:<16}  {}", lease.holder)
     });
+
     let waiters = state.waiters.iter().map(|waiter| {
-        let (waited, mode) = (span(waiter.waited), share(waiter.mode));
+        let waited = span(waiter.waited);
+        let mode = share(waiter.mode);
         format!("{:<8} {waited:>6}  {:>6}  {mode:<9}  {:<16}  {}", "waits", "-", "-", waiter.holder)
     });
+
     leases.chain(waiters)
 }
 
@@ -170,7 +179,7 @@ fn share(mode: Mode) -> String {
     }
 }
 
-/// A time in one word: `1h2m3s`, or `300ms` below a second.
+/// Formats a duration without spaces: `1h2m3s`, or `300ms` below a second.
 pub(crate) fn span(time: Duration) -> String {
     let whole = if time < Duration::from_secs(1) {
         Duration::from_millis(millis(time))

@@ -1,4 +1,4 @@
-//! How `leasehold` ends: each exit status, and what is said on stderr.
+//! Exit statuses, and error messages on stderr.
 
 use std::{error::Error as _, fmt::Display, io::Write as _, process::ExitStatus};
 
@@ -6,18 +6,18 @@ use leasehold::{Error, ErrorKind};
 
 /// Bad usage: `EX_USAGE` of `sysexits.h`. The other numbers up to 78 are from there, too.
 pub(crate) const USAGE: u8 = 64;
-/// The server is away, or grants nothing.
+/// The server is unreachable or in quarantine.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// A bug, or an answer that makes no sense.
+/// A bug, or a malformed response.
 pub(crate) const INTERNAL: u8 = 70;
-/// The system refused something that every process may do.
+/// An operating system error.
 pub(crate) const SYSTEM: u8 = 71;
 /// The key is held.
 pub(crate) const HELD: u8 = 75;
-/// The server refused the user.
+/// Authentication failed, or a permission is missing.
 pub(crate) const DENIED: u8 = 77;
-/// The server or a setting is not fit.
-pub(crate) const UNFIT: u8 = 78;
+/// The server is unsuitable, or a setting is invalid.
+pub(crate) const CONFIG: u8 = 78;
 /// The lease was lost, and the command stopped. The numbers of `sysexits.h` end at 78.
 pub(crate) const LOST: u8 = 79;
 /// The command can't be run. `env`, `nice` and `timeout` use the same number.
@@ -56,18 +56,18 @@ fn end_by(signal: i32) {
 #[cfg(not(unix))]
 const fn end_by(_signal: i32) {}
 
-/// As [`say`], while a command is watched: this does not block if nobody reads stderr.
-pub(crate) fn say_aside(line: String) {
-    let _not_said = std::thread::Builder::new().spawn(move || say(line));
+/// Like [`print_stderr`], but never blocks on a full pipe. Use it while supervising a command.
+pub(crate) fn print_stderr_in_background(line: String) {
+    let _best_effort = std::thread::Builder::new().spawn(move || print_stderr(line));
 }
 
-/// Prints a line on stderr that begins with the name of this program.
-pub(crate) fn say(line: impl Display) {
-    say_lines([line.to_string().as_str()]);
+/// Prints a line to stderr, prefixed with the program's name.
+pub(crate) fn print_stderr(line: impl Display) {
+    print_stderr_lines([line.to_string().as_str()]);
 }
 
-/// Control characters are escaped: a name that a user gave must not steer the terminal.
-fn say_lines<'a>(lines: impl IntoIterator<Item = &'a str>) {
+/// Escapes control characters, so that a user-supplied name can't control the terminal.
+fn print_stderr_lines<'a>(lines: impl IntoIterator<Item = &'a str>) {
     let mut text = "leasehold: ".to_owned();
     for line in lines {
         for character in line.chars() {
@@ -78,6 +78,7 @@ fn say_lines<'a>(lines: impl IntoIterator<Item = &'a str>) {
         }
         text.push('\n');
     }
+
     // The text is one write, so that output of the command can't split it.
     let _nobody_reads = std::io::stderr().write_all(text.as_bytes());
 }
@@ -113,27 +114,28 @@ impl Failure {
         Self::new(SYSTEM, format!("{what}: {error}"))
     }
 
-    /// Handles a command line that could not be read, or that asked for help.
-    pub(crate) fn unread(refused: &clap::Error) -> Result<u8, Self> {
-        if !refused.use_stderr() {
-            let _nobody_reads = refused.print();
+    /// Prints a usage error, or the help or version text that was requested.
+    pub(crate) fn from_clap(error: &clap::Error) -> Result<u8, Self> {
+        if !error.use_stderr() {
+            let _nobody_reads = error.print();
             return Ok(0);
         }
-        let text = refused.to_string();
+
+        let text = error.to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text);
-        say_lines(text.trim_end().lines());
+        print_stderr_lines(text.trim_end().lines());
         Err(Self::silent(USAGE))
     }
 
     /// A setting from the environment, or from a file, that is refused.
     pub(crate) fn setting(error: &Error) -> Self {
-        Self::new(UNFIT, in_own_words(error))
+        Self::new(CONFIG, with_cli_names(error))
     }
 
     /// Prints the line, and ends by the signal or returns the exit status.
     pub(crate) fn report(self) -> u8 {
         if let Some(line) = self.line {
-            say(line);
+            print_stderr(line);
         }
         if let Some(signal) = self.signal {
             end_by(signal);
@@ -153,10 +155,11 @@ impl From<Error> for Failure {
             ErrorKind::Foreign
             | ErrorKind::LimitMismatch
             | ErrorKind::FenceRegressed
-            | ErrorKind::Unsupported => UNFIT,
+            | ErrorKind::Unsupported => CONFIG,
             _ => INTERNAL,
         };
-        let mut line = in_own_words(&error);
+
+        let mut line = with_cli_names(&error);
         let cause = error.source().map(ToString::to_string);
         if let Some(cause) = cause.filter(|cause| !line.contains(cause)) {
             line.push_str(&format!(": {cause}"));
@@ -165,10 +168,10 @@ impl From<Error> for Failure {
     }
 }
 
-/// The text of an error, with the library's settings named as this command takes them.
-fn in_own_words(error: &Error) -> String {
+/// The error's message, with the library's setting names replaced by the CLI's flags and variables.
+fn with_cli_names(error: &Error) -> String {
     let mut text = error.to_string();
-    for (setting, own) in [
+    for (setting, cli_name) in [
         ("root_certificate", "--cacert"),
         ("client_certificate", "--cert"),
         ("client_key", "--key"),
@@ -176,9 +179,9 @@ fn in_own_words(error: &Error) -> String {
         ("sentinel_user", "LEASEHOLD_REDIS_SENTINEL_USER"),
         ("sentinel_password", "LEASEHOLD_REDIS_SENTINEL_PASSWORD"),
     ] {
-        text = text.replace(&format!("`{setting}`"), own);
+        text = text.replace(&format!("`{setting}`"), cli_name);
         if !text.contains("variable=") {
-            text = text.replace(&format!("invalid {setting}"), &format!("invalid {own}"));
+            text = text.replace(&format!("invalid {setting}"), &format!("invalid {cli_name}"));
         }
     }
     text

@@ -1,4 +1,4 @@
-//! `run` and `elect`: what is run, and how its lease is held.
+//! The arguments of `run` and `elect`.
 
 use std::{ffi::OsString, time::Duration};
 
@@ -70,7 +70,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Why an option of `flock` is refused, if one was given that this command does not have.
+    /// The error message for an unsupported `flock` option, if one was given.
     pub(crate) fn refused(&self) -> Option<&'static str> {
         if self.no_fork {
             return Some("--no-fork is not possible: somebody must renew the lease");
@@ -155,11 +155,11 @@ pub(crate) struct Lease {
     pub(crate) verbose: bool,
 }
 
-/// The guardian of a command. `run` starts it under a name of its own, for the case that it is
-/// killed or stands still.
+/// The arguments of the watchdog process, which terminates the command if `leasehold` is killed or
+/// frozen.
 #[cfg(unix)]
 #[derive(Debug, clap::Parser)]
-pub(crate) struct Guard {
+pub(crate) struct Watchdog {
     #[arg(value_parser = time)]
     pub(crate) kill_after: Duration,
     /// Whether the command has a process group of its own.
@@ -168,8 +168,8 @@ pub(crate) struct Guard {
 }
 
 #[cfg(unix)]
-impl Guard {
-    /// The name under which this program runs as a guard.
+impl Watchdog {
+    /// The `argv[0]` that makes this executable run as the watchdog.
     pub(crate) const NAME: &str = "leasehold-guard";
 }
 

@@ -5,7 +5,7 @@ mod holding;
 use clap::{Args, Parser, Subcommand};
 
 #[cfg(unix)]
-pub(crate) use holding::Guard;
+pub(crate) use holding::Watchdog;
 pub(crate) use holding::{Elect, Lease, Program, Run};
 
 use crate::server::Server;
@@ -40,18 +40,18 @@ pub(crate) enum Command {
     Schema(Schema),
     Completions(Completions),
     Man(Man),
-    /// Not for users: see [`Guard`].
+    /// Not for users: see [`Watchdog`].
     #[cfg(unix)]
     #[command(skip)]
-    Guard(Guard),
+    Watchdog(Watchdog),
 }
 
 impl Cli {
     /// Reads the command line of this process.
     pub(crate) fn read() -> Result<Self, clap::Error> {
         #[cfg(unix)]
-        if std::env::args_os().next().is_some_and(|name| name == Guard::NAME) {
-            let command = Command::Guard(Guard::try_parse()?);
+        if std::env::args_os().next().is_some_and(|name| name == Watchdog::NAME) {
+            let command = Command::Watchdog(Watchdog::try_parse()?);
             return Ok(Self { command, server: Server::default() });
         }
         Self::try_parse()

@@ -1,4 +1,4 @@
-//! The command to run, and the variables that it finds in its environment.
+//! Builds the command to run, and its environment.
 
 use std::ffi::OsString;
 
@@ -22,6 +22,7 @@ pub(super) fn command(program: &Program, guard: &Guard) -> Command {
     let mut command = bare(program);
     command.env(KEY, guard.key().as_str()).env(TOKEN, guard.token().to_string());
     command.env(FENCE_NAME, guard.fence_name());
+
     // This program may run under another lease itself, and have the id of that one.
     command.env_remove(OWNER);
     if program.pass_lease_id {
@@ -38,6 +39,7 @@ pub(super) fn bare(program: &Program) -> Command {
         command.arg("-c").arg(text);
         return command;
     }
+
     let mut words = program.command.iter();
     let mut command = Command::new(words.next().map_or_else(OsString::new, OsString::clone));
     command.args(words);
@@ -65,6 +67,7 @@ mod tests {
         };
         Config::builder().variables(none("LEASEHOLD_")).map(drop).unwrap();
         RedisConfig::new("").variables(none("LEASEHOLD_REDIS_")).map(drop).unwrap();
+
         let asked = asked.into_inner();
         assert!(asked.iter().any(|name| name == "LEASEHOLD_TTL"), "{asked:?}");
         for name in [KEY, FENCE_NAME, TOKEN, OWNER] {

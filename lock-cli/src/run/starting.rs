@@ -1,4 +1,4 @@
-//! Starts the command. A host that can't must not make the other hosts skip it.
+//! Starts the command, and makes sure that a failed start does not cause other hosts to skip it.
 
 use std::{fmt::Display, io, time::Duration};
 
@@ -10,8 +10,8 @@ use leasehold::{
 
 use super::{
     command,
+    options::LockOptions,
     system::{ProcessTree, Signals, check_program, check_shell_text},
-    terms::Terms,
 };
 use crate::{
     args::Program,
@@ -25,6 +25,7 @@ pub(super) fn check(program: &Program) -> Result<(), Failure> {
     let command = command::bare(program);
     let name = command.as_std().get_program();
     check_program(name).map_err(|error| not_started(name.to_string_lossy(), &error))?;
+
     let Some(text) = program.shell.as_ref().and_then(|text| text.to_str()) else { return Ok(()) };
     check_shell_text(name, text).map_err(|(name, error)| not_started(name, &error))
 }
@@ -55,23 +56,33 @@ fn not_started(name: impl Display, error: &io::Error) -> Failure {
 ///
 /// The lease is handed over to one that has no hold, and that is released. A revocation would be
 /// shorter, but it names no lease, so a late one would hit the next holder.
-pub(super) async fn give_back(guard: Guard, backend: &Backend, terms: &Terms) -> Result<(), Error> {
-    if !terms.mode.is_exclusive() {
+pub(super) async fn give_back(
+    guard: Guard,
+    backend: &Backend,
+    options: &LockOptions,
+) -> Result<(), Error> {
+    if !options.mode.is_exclusive() {
         return Err(Error::unsupported("the hold of a shared lease can't be ended"));
     }
-    let config = &terms.config;
-    let (backend, key, old) = (backend.shared(), guard.key().clone(), guard.id());
-    let (runtime, timeout) = (backend.runtime(), config.op_timeout() * 2);
+
+    let config = &options.config;
+    let backend = backend.shared();
+    let key = guard.key().clone();
+    let old_id = guard.id();
+    let runtime = backend.runtime();
+    let timeout = config.op_timeout() * 2;
+
     let handover = backend.handover().ok_or_else(|| Error::unsupported("it can't be handed over"));
     let without_hold = AcquireRequest::new(key.clone(), runtime.lease_id(), config.ttl());
-    let request = ResumeRequest::new(old, without_hold.with_holder(config.holder().clone()))?;
+    let request = ResumeRequest::new(old_id, without_hold.with_holder(config.holder().clone()))?;
     let _resumed_here = guard.detach().await?;
+
     let giving_back = async {
         let resumed = handover?.resume(&request).await;
         // Also after an error, since the new lease may have been granted.
         backend.release(&key, request.to().id()).await?;
         resumed.map(drop)
     };
-    let given = timeout_at(runtime.clock(), runtime.now() + timeout, giving_back).await;
-    given.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
+    let result = timeout_at(runtime.clock(), runtime.now() + timeout, giving_back).await;
+    result.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }

@@ -1,4 +1,4 @@
-//! What the text of an address shows: the kind of its server, and a password.
+//! Detects the kind of server that a URL refers to, and whether the URL contains a password.
 
 use std::fmt;
 
@@ -18,10 +18,11 @@ impl Kind {
         if is_pairs(address) {
             return variable.or(Some(Self::Postgres));
         }
+
         let scheme = scheme(address).0.to_ascii_lowercase();
         if scheme.contains("postgres") {
             Some(Self::Postgres)
-        } else if ["redis", "valkey", "unix"].iter().any(|it| scheme.contains(it)) {
+        } else if ["redis", "valkey", "unix"].iter().any(|name| scheme.contains(name)) {
             Some(Self::Redis)
         } else {
             variable
@@ -56,7 +57,8 @@ impl fmt::Display for Kind {
 /// The beginning of an address that may be its scheme, such as `jdbc:postgresql:`, and the rest.
 fn scheme(address: &str) -> (&str, &str) {
     let address = setting::trim(address);
-    let end = address.find(|it: char| !it.is_ascii_alphanumeric() && !"+-_.:".contains(it));
+    let end = address
+        .find(|character: char| !character.is_ascii_alphanumeric() && !"+-_.:".contains(character));
     address.split_at(end.unwrap_or(address.len()))
 }
 
@@ -78,11 +80,12 @@ pub(super) fn has_password(url: &str) -> bool {
     if is_pairs(url) && !url.contains("://") {
         return false;
     }
+
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     // A password can have a `?`, so the options begin with the first name before a `=`.
     let options = rest
         .find('?')
-        .filter(|at| rest[*at..].split('@').next().is_some_and(|it| it.contains('=')));
+        .filter(|at| rest[*at..].split('@').next().is_some_and(|query| query.contains('=')));
     let place = &rest[..options.unwrap_or(rest.len())];
     let user = place.rsplit_once('@').map_or("", |(user, _)| user);
     user.contains(':') || rest.split(['?', '&']).skip(1).any(|part| part.starts_with("pass="))

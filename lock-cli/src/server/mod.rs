@@ -1,4 +1,4 @@
-//! Finds the server and its settings, and connects to it.
+//! Builds the connection settings from flags and environment variables.
 
 mod address;
 mod outage;
@@ -16,15 +16,15 @@ use leasehold_redis::RedisConfig;
 
 use crate::{
     backend::Settings,
-    status::{Failure, UNFIT, USAGE, say},
+    status::{CONFIG, Failure, USAGE, print_stderr},
 };
 pub(crate) use address::Kind;
 use address::has_password;
-pub(crate) use outage::{OutageTimeout, PAUSE, connect};
-pub(crate) use variables::{LOCKER, given, misplaced};
+pub(crate) use outage::{OutageTimeout, RETRY_INTERVAL, connect};
+pub(crate) use variables::{LOCKER_PREFIX, env_value, misplaced};
 
-/// How long the program waits for a last answer of the server.
-pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
+/// The timeout for each cleanup step at exit: deregistering from the server, and flushing logs.
+pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Where the server is.
 #[derive(Debug, Default, clap::Args)]
@@ -65,8 +65,11 @@ impl Server {
                         postgres://USER@HOST/DATABASE or `host=HOST user=USER …` for PostgreSQL";
             return Err(Failure::new(USAGE, line));
         };
-        let (flags, environment) = (self.flags(&url)?, setting::environment(kind.prefix()));
-        misplaced(kind).for_each(|it| say(it.warning));
+
+        let flags = self.flags(&url)?;
+        let environment = setting::environment(kind.prefix());
+        misplaced(kind).for_each(|unused| print_stderr(unused.warning));
+
         let lookup = |name: &str| flags(name).or_else(|| environment(name));
         Ok(match kind {
             Kind::Redis => Settings::Redis(Box::new(self.redis(&url, lookup)?)),
@@ -80,14 +83,15 @@ impl Server {
         lookup: impl Fn(&str) -> Option<String>,
         verbose: bool,
     ) -> Result<PostgresConfig, Failure> {
-        let refuse =
-            |error| self.refuse(error, Kind::Postgres, PostgresConfig::new(url).validate());
-        let config = PostgresConfig::new("").variables(lookup).map_err(refuse)?;
+        let reject =
+            |error| self.reject(error, Kind::Postgres, PostgresConfig::new(url).validate());
+        let config = PostgresConfig::new("").variables(lookup).map_err(reject)?;
         let config = config.libpq_variables(setting::environment(""));
-        config.validate().map_err(refuse)?;
+        config.validate().map_err(reject)?;
+
         // Beside a complete url they are those of the job, and cron would mail each line.
         if verbose || !config.has_complete_url() {
-            config.unused_variables().iter().for_each(say);
+            config.unused_variables().iter().for_each(print_stderr);
         }
         Ok(config)
     }
@@ -97,45 +101,55 @@ impl Server {
         url: &str,
         lookup: impl Fn(&str) -> Option<String>,
     ) -> Result<RedisConfig, Failure> {
-        let refuse = |error| self.refuse(error, Kind::Redis, RedisConfig::new(url).validate());
+        let reject = |error| self.reject(error, Kind::Redis, RedisConfig::new(url).validate());
         let scheme = setting::trim(url).split([':', '+']).next().unwrap_or_default().to_lowercase();
         if matches!(&*scheme, "redis" | "valkey") && (self.cacert.is_some() || self.cert.is_some())
         {
-            say(
+            print_stderr(
                 "--cacert and --cert are not used, and nothing is encrypted: TLS needs a url with rediss://",
             );
         }
-        let config = RedisConfig::new("").variables(lookup).map_err(refuse)?;
-        config.validate().map_err(refuse)?;
+
+        let config = RedisConfig::new("").variables(lookup).map_err(reject)?;
+        config.validate().map_err(reject)?;
         Ok(config)
     }
 
-    /// The failure for an error of the settings, which names a variable only if that has given the
-    /// value. `alone` is what a check of the url says without any other setting.
-    fn refuse(&self, error: Error, kind: Kind, alone: Result<(), Error>) -> Failure {
-        let (text, has_url) = (error.to_string(), self.url.is_some() || self.url_file.is_some());
+    /// Converts a configuration error, naming an environment variable only if the value came from
+    /// it. `alone` is the result of validating the URL without any other setting.
+    fn reject(&self, error: Error, kind: Kind, alone: Result<(), Error>) -> Failure {
+        let text = error.to_string();
+        let has_url = self.url.is_some() || self.url_file.is_some();
+
         if error.kind() == ErrorKind::Unsupported && text.contains("feature `tls`") {
             let how = "build this command with it, as `cargo install --features tls` does";
-            return Failure::new(UNFIT, format!("{error}: {how}"));
+            return Failure::new(CONFIG, format!("{error}: {how}"));
         }
         if has_url && alone.is_err_and(|alone| alone.to_string() == text) {
             return error.into();
         }
-        let is_of_flag = match error.argument() {
+
+        let is_from_flag = match error.argument() {
             Some("url") => has_url,
             Some("root_certificate") => self.cacert.is_some(),
             Some("client_certificate") => self.cert.is_some(),
             Some("client_key") => self.client_key.is_some(),
             _ => false,
         };
-        Failure::setting(&if is_of_flag { error } else { error.with_variable_under(kind.prefix()) })
+        Failure::setting(&if is_from_flag {
+            error
+        } else {
+            error.with_variable_under(kind.prefix())
+        })
     }
 
     /// The settings that flags give, by the names of their variables, over which they win.
     fn flags(&self, url: &str) -> Result<impl Fn(&str) -> Option<String>, Failure> {
         let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
-        let (root, certificate, key) =
-            (pem(&self.cacert)?, pem(&self.cert)?, pem(&self.client_key)?);
+        let root = pem(&self.cacert)?;
+        let certificate = pem(&self.cert)?;
+        let key = pem(&self.client_key)?;
+
         Ok(move |name: &str| match name {
             "URL" => Some(url.to_owned()),
             "ROOT_CERTIFICATE" => root.clone(),
@@ -159,14 +173,16 @@ impl Server {
             }
             return Ok((url.clone(), None));
         }
+
         if let Some(file) = &self.url_file {
             return Ok((read(file)?, None));
         }
+
         let variable = |prefix| setting::read::<String>("url", &setting::environment(prefix));
         let line = match (variable(Kind::Redis.prefix())?, variable(Kind::Postgres.prefix())?) {
             (Some(url), None) => return Ok((url, Some(Kind::Redis))),
             (None, Some(url)) => return Ok((url, Some(Kind::Postgres))),
-            (None, None) if variable(LOCKER)?.is_some() => {
+            (None, None) if variable(LOCKER_PREFIX)?.is_some() => {
                 "no server, since LEASEHOLD_URL is not used: name the variable LEASEHOLD_REDIS_URL \
                  or LEASEHOLD_POSTGRES_URL"
             }
@@ -179,7 +195,7 @@ impl Server {
                 "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL are set: unset one, or say --url"
             }
         };
-        Err(Failure::new(UNFIT, line))
+        Err(Failure::new(CONFIG, line))
     }
 }
 
@@ -188,9 +204,10 @@ fn path_or_content(file: &Path) -> Result<String, Failure> {
     if let Some(path) = file.to_str().filter(|_| file.is_file()) {
         return read_bytes(file).map(|_| path.to_owned());
     }
+
     let content = read(file)?;
     if content.trim().is_empty() {
-        return Err(Failure::new(UNFIT, format!("{} is empty", file.display())));
+        return Err(Failure::new(CONFIG, format!("{} is empty", file.display())));
     }
     Ok(content)
 }
@@ -204,5 +221,5 @@ fn read_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn unreadable(file: &Path, why: impl Display) -> Failure {
-    Failure::new(UNFIT, format!("can't read {}: {why}", file.display()))
+    Failure::new(CONFIG, format!("can't read {}: {why}", file.display()))
 }

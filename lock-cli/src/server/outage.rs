@@ -1,4 +1,4 @@
-//! Reaches a server that may be away for a while.
+//! Retries while the server is unavailable, up to a time limit.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use leasehold::{Error, ErrorKind, Runtime, Timestamp};
 
 use crate::backend::{Backend, Settings};
 
-/// The pause between two attempts to reach the server.
-pub(crate) const PAUSE: Duration = Duration::from_millis(500);
+/// The delay between attempts to reach the server.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a server may be away. Calls `told` at the start of each outage.
+/// Limits how long an outage is retried. Calls `on_outage` at the start of each outage.
 pub(crate) struct OutageTimeout<'a> {
     runtime: &'a Runtime,
-    most: Duration,
+    limit: Duration,
     since: Option<Timestamp>,
-    told: &'a (dyn Fn(&Error) + Sync),
+    on_outage: &'a (dyn Fn(&Error) + Sync),
 }
 
 impl<'a> OutageTimeout<'a> {
     pub(crate) fn new(
         runtime: &'a Runtime,
-        most: Duration,
-        told: &'a (dyn Fn(&Error) + Sync),
+        limit: Duration,
+        on_outage: &'a (dyn Fn(&Error) + Sync),
     ) -> Self {
-        Self { runtime, most, since: None, told }
+        Self { runtime, limit, since: None, on_outage }
     }
 
-    /// The server answers again.
-    pub(crate) const fn renewed(&mut self) {
+    /// Ends the current outage, because the server has responded.
+    pub(crate) const fn reset(&mut self) {
         self.since = None;
     }
 
@@ -37,14 +37,16 @@ impl<'a> OutageTimeout<'a> {
         if error.kind() != ErrorKind::Unavailable {
             return Err(error);
         }
-        if self.since.is_none() && !self.most.is_zero() {
-            (self.told)(&error);
+
+        if self.since.is_none() && !self.limit.is_zero() {
+            (self.on_outage)(&error);
         }
-        let away = now.since(*self.since.get_or_insert(now));
-        if away >= self.most {
+        let elapsed = now.since(*self.since.get_or_insert(now));
+        if elapsed >= self.limit {
             return Err(error);
         }
-        self.runtime.sleep(PAUSE.min(self.most - away)).await;
+
+        self.runtime.sleep(RETRY_INTERVAL.min(self.limit - elapsed)).await;
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! Finds variables that look like a setting, and are not used. A prefix or a schema that one host
-//! ignores gives a key two holders, and no error would show that.
+//! Detects environment variables that look like settings but are ignored. If one host ignores a key
+//! prefix or schema, it takes different locks from the others, and no error would reveal that.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -9,45 +9,53 @@ use leasehold_redis::RedisConfig;
 
 use super::Kind;
 
-/// The prefix of the environment variables for locks on any server.
-pub(crate) const LOCKER: &str = "LEASEHOLD_";
+/// The prefix of the environment variables that configure the `Locker`.
+pub(crate) const LOCKER_PREFIX: &str = "LEASEHOLD_";
 
-/// A variable that is set, and is not used.
-pub(crate) struct Misplaced {
+/// An environment variable that is set but ignored.
+pub(crate) struct MisplacedVariable {
     pub(crate) variable: String,
     /// It does not show the value, which may be a secret.
     pub(crate) warning: String,
 }
 
-/// The value of a variable, unless it is empty.
-pub(crate) fn given(prefix: &str, name: &str) -> Option<String> {
+/// The value of an environment variable, unless it is unset or blank.
+pub(crate) fn env_value(prefix: &str, name: &str) -> Option<String> {
     setting::environment(prefix)(name).filter(|value| !setting::trim(value).is_empty())
 }
 
 /// The variables with the name of a setting, but with a prefix under which it is not read for a
 /// server of this kind. Unknown names pass: Kubernetes sets `LEASEHOLD_REDIS_PORT` by itself.
-pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = Misplaced> {
+pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
     let other = kind.other();
-    let (of_locker, own, others) = (names(None), names(Some(kind)), names(Some(other)));
-    let all = of_locker.iter().chain(&own).chain(&others).map(String::as_str);
+    let locker_names = names(None);
+    let backend_names = names(Some(kind));
+    let other_names = names(Some(other));
+    let all = locker_names.iter().chain(&backend_names).chain(&other_names).map(String::as_str);
+
     let mut found = Vec::new();
     for name in all.chain(["SCHEMA"]).collect::<BTreeSet<_>>() {
         let meant = if name == "SCHEMA" { "LOCK_SCHEMA" } else { name };
-        let readers = [(LOCKER, &of_locker), (kind.prefix(), &own)];
-        let proper = readers.iter().find(|(_, names)| names.contains(meant)).map(|it| it.0);
-        for prefix in [LOCKER, kind.prefix(), other.prefix()] {
-            let Some(value) = given(prefix, name) else { continue };
-            let is_read = readers.iter().any(|it| it.0 == prefix && it.1.contains(name));
+        let readers = [(LOCKER_PREFIX, &locker_names), (kind.prefix(), &backend_names)];
+        let proper =
+            readers.iter().find(|(_, names)| names.contains(meant)).map(|(prefix, _)| *prefix);
+
+        for prefix in [LOCKER_PREFIX, kind.prefix(), other.prefix()] {
+            let Some(value) = env_value(prefix, name) else { continue };
+            let is_read = readers
+                .iter()
+                .any(|(read_under, names)| *read_under == prefix && names.contains(name));
             // A host may know both servers, and `--url` chooses.
             let is_of_other = prefix == other.prefix();
-            let is_settled = match proper.and_then(|proper| given(proper, meant)) {
+            let is_settled = match proper.and_then(|proper| env_value(proper, meant)) {
                 Some(used) => is_of_other || used == value,
                 None => is_of_other && name == "URL",
             };
+
             if !is_read && !is_settled {
                 let variable = format!("{prefix}{name}");
                 let warning = format!("{variable} is not used: {}", why(kind, proper, meant));
-                found.push(Misplaced { variable, warning });
+                found.push(MisplacedVariable { variable, warning });
             }
         }
     }
@@ -59,6 +67,7 @@ fn why(kind: Kind, proper: Option<&str>, name: &str) -> String {
     if let Some(proper) = proper {
         return format!("for locks on {kind}, that setting is {proper}{name}");
     }
+
     let instead = match name {
         "PREFIX" => ", where LEASEHOLD_POSTGRES_LOCK_SCHEMA keeps applications apart",
         "LOCK_SCHEMA" => ", where LEASEHOLD_REDIS_PREFIX keeps applications apart",
@@ -76,6 +85,7 @@ fn names(of: Option<Kind>) -> BTreeSet<String> {
         BTreeSet::insert(&mut names.borrow_mut(), name.to_owned());
         None
     };
+
     let _nothing_is_set = match of {
         None => Config::builder().variables(note).map(drop),
         Some(Kind::Redis) => RedisConfig::new("").variables(note).map(drop),

@@ -6,8 +6,8 @@ mod unix;
 mod windows;
 
 #[cfg(unix)]
-pub(crate) use unix::guard;
+pub(crate) use unix::run_watchdog;
 #[cfg(unix)]
-pub(super) use unix::{ProcessTree, Received, Signals, check_program, check_shell_text};
+pub(super) use unix::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};
 #[cfg(windows)]
-pub(super) use windows::{ProcessTree, Received, Signals, check_program, check_shell_text};
+pub(super) use windows::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};

@@ -1,4 +1,5 @@
-//! A job object, which holds everything that the command starts and ends with this process.
+//! Process control on Windows. A job object contains all processes of the command, and kills them
+//! when this process exits.
 
 use std::{ffi::OsStr, future::pending, io, process::ExitStatus, time::Duration};
 
@@ -49,21 +50,21 @@ impl Signals {
     }
 
     /// Never returns: the console sends these keys to the command too.
-    pub(in crate::run) async fn for_command(&mut self) -> Received {
+    pub(in crate::run) async fn for_command(&mut self) -> ReceivedSignal {
         pending().await
     }
 
     /// Never any, for the same reason.
-    pub(in crate::run) const fn take(&mut self) -> Option<Received> {
+    pub(in crate::run) const fn take(&mut self) -> Option<ReceivedSignal> {
         None
     }
 }
 
-/// A signal to pass on to the command. There are none here.
+/// A signal to forward to the command. Windows has none.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::run) enum Received {}
+pub(in crate::run) enum ReceivedSignal {}
 
-impl Received {
+impl ReceivedSignal {
     pub(in crate::run) const fn number(self) -> i32 {
         match self {}
     }
@@ -106,18 +107,18 @@ impl ProcessTree {
         let _status_has_it = self.0.inner_mut().wait().await;
     }
 
-    /// There is no guardian and no terminal that stops, so this need not be called again.
+    /// Windows has no watchdog or job control, so this need not be called again.
     pub(in crate::run) const fn supervise(&mut self, _: &Guard, _: &Runtime) -> Duration {
         Duration::MAX
     }
 
-    /// Never, since there is no guardian.
+    /// Always `false`, since there is no watchdog.
     pub(in crate::run) const fn was_overdue(&mut self) -> bool {
         false
     }
 
     /// There is nothing to pass on.
-    pub(in crate::run) const fn pass_on(&self, never: Received) {
+    pub(in crate::run) const fn forward(&self, never: ReceivedSignal) {
         match never {}
     }
 

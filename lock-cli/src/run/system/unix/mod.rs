@@ -1,14 +1,13 @@
-//! The command's processes, signals that are passed on, and a guardian in case this process is
-//! killed or stands still.
+//! Process control on Unix: the process tree, signal forwarding, job control and the watchdog.
 
-mod guardian;
 mod process_tree;
 mod processes;
 mod programs;
 mod signals;
 mod terminal;
+mod watchdog;
 
-pub(crate) use guardian::guard;
 pub(in crate::run) use process_tree::ProcessTree;
 pub(in crate::run) use programs::{check_program, check_shell_text};
-pub(in crate::run) use signals::{Received, Signals};
+pub(in crate::run) use signals::{ReceivedSignal, Signals};
+pub(crate) use watchdog::run_watchdog;

@@ -1,4 +1,4 @@
-//! The command as processes: started, signalled, ended.
+//! Starts, signals and reaps the processes of the command.
 //!
 //! On Linux the command is every descendant of this process, which adopts those whose parents end.
 //! Elsewhere it is a process group, or with a terminal only its first process.
@@ -24,15 +24,15 @@ use tokio::{
 };
 
 use super::{
-    Received, Signals,
-    guardian::Guardian,
+    ReceivedSignal, Signals,
     processes::{self, Process},
-    terminal::Requests,
+    terminal::StopRequests,
+    watchdog::Watchdog,
 };
-use crate::run::watching::LOOK;
+use crate::run::supervisor::POLL_INTERVAL;
 
-/// How long the command has to stop by itself, as an editor does after it has reset the terminal.
-const TO_STOP: Duration = Duration::from_secs(1);
+/// How long the command may take to suspend itself, as an editor does after resetting the terminal.
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running command, with the processes that it has started.
 pub(in crate::run) struct ProcessTree {
@@ -41,14 +41,15 @@ pub(in crate::run) struct ProcessTree {
     status: Option<ExitStatus>,
     /// Whether it has a process group of its own.
     grouped: bool,
-    /// The children that this process had before the command, from a shell that it replaced.
-    strangers: Vec<Pid>,
+    /// Children inherited from a shell that `exec`ed this process. They are not part of the
+    /// command.
+    inherited: Vec<Pid>,
     /// If it can't be started, there is still the signal that Linux sends to the first process.
-    guardian: Option<Guardian>,
+    watchdog: Option<Watchdog>,
     child_changed: unix::Signal,
     /// Whether signals are passed on to the first process alone.
     signals_first: bool,
-    stop_requests: Requests,
+    stop_requests: StopRequests,
     /// When the request to stop was first seen.
     asked_to_stop: Option<Timestamp>,
     /// Whether the first process is stopped, or after its end another child.
@@ -71,33 +72,38 @@ impl ProcessTree {
         // Before the start: if this signal were ignored, the command's status would be lost.
         let child_changed = unix::signal(SignalKind::child())?;
         let stop_requests = signals.stops().defer()?;
+
         #[cfg(target_os = "linux")]
         let _orphans_are_missed_without = rustix::process::set_child_subreaper(Some(getpid()));
         let before = processes::with_descendants(|process| process.parent == Some(getpid()));
-        let strangers = before.iter().flatten().map(|process| process.pid).collect();
+        let inherited = before.iter().flatten().map(|process| process.pid).collect();
 
-        let (mut command, grouped) = (command.into_std(), !signals.has_terminal());
+        let mut command = command.into_std();
+        let grouped = !signals.has_terminal();
         if grouped {
             command.process_group(0);
         }
-        let mut guardian = Guardian::of(&command, grouped, kill_after).ok();
-        if let Some(guardian) = &mut guardian {
-            guardian.set_deadline(left);
+
+        let mut watchdog = Watchdog::spawn(&command, grouped, kill_after).ok();
+        if let Some(watchdog) = &mut watchdog {
+            watchdog.set_deadline(left);
         }
+
         let mut command = CommandWrap::from(command);
         #[cfg(target_os = "linux")]
         command.wrap(process_wrap::std::PropagateThreadDeath::default());
         let first = Pid::from_raw(command.spawn()?.id().cast_signed());
         let first = first.ok_or_else(|| io::Error::other("the command has no process"))?;
-        if let Some(guardian) = &mut guardian {
-            guardian.set_first(first);
+        if let Some(watchdog) = &mut watchdog {
+            watchdog.set_first(first);
         }
+
         Ok(Self {
             first,
             status: None,
             grouped,
-            strangers,
-            guardian,
+            inherited,
+            watchdog,
             child_changed,
             signals_first: signals.are_for_first(),
             stop_requests,
@@ -123,25 +129,27 @@ impl ProcessTree {
         .await;
     }
 
-    /// Tells the guardian when the lease ends, and follows the terminal. Returns how soon this must
-    /// be called again.
+    /// Sends the lease's expiry to the watchdog, and handles job control. Returns how soon this
+    /// must be called again.
     pub(in crate::run) fn supervise(&mut self, lease: &Guard, runtime: &Runtime) -> Duration {
         let left = || lease.valid_until().since(runtime.now());
         // After a revocation the command still gets its time to end.
-        if let Some(guardian) = self.guardian.as_mut().filter(|_| lease.is_valid()) {
-            guardian.set_deadline(left);
+        if let Some(watchdog) = self.watchdog.as_mut().filter(|_| lease.is_valid()) {
+            watchdog.set_deadline(left);
         }
-        let again = (left() / 8).max(LOOK);
+
+        let next_check = (left() / 8).max(POLL_INTERVAL);
         if !self.stop_requests.any() {
-            return again;
+            return next_check;
         }
+
         let now = runtime.now();
         let waited = now.since(*self.asked_to_stop.get_or_insert(now));
-        if self.is_stopped || waited >= TO_STOP && self.must_be_stopped() {
+        if self.is_stopped || waited >= SUSPEND_TIMEOUT && self.must_be_stopped() {
             self.stop_with_terminal(lease);
             return Duration::ZERO;
         }
-        again.min(TO_STOP)
+        next_check.min(SUSPEND_TIMEOUT)
     }
 
     /// Whether to stop a command that has not stopped by itself. Not if it has received Ctrl-Z, and
@@ -149,12 +157,17 @@ impl ProcessTree {
     fn must_be_stopped(&self) -> bool {
         let by_access = self.stop_requests.by_access();
         let Some(listed) = self.processes() else { return by_access || self.status.is_some() };
+
         // The command may be over. This is asked again once the child is reaped.
-        if listed.is_empty() || listed.iter().any(|it| it.ended && it.parent == Some(getpid())) {
+        let is_zombie_child = |process: &Process| process.ended && process.parent == Some(getpid());
+        if listed.is_empty() || listed.iter().any(is_zombie_child) {
             return false;
         }
-        let has_received = |it: &Process| !it.ended && it.group == Some(getpgrp());
-        by_access || !listed.iter().any(has_received) || listed.iter().any(|it| it.stopped)
+
+        let has_received = |process: &Process| !process.ended && process.group == Some(getpgrp());
+        by_access
+            || !listed.iter().any(has_received)
+            || listed.iter().any(|process| process.stopped)
     }
 
     /// Stops this process, so that its shell gets the terminal back. Nobody renews the lease then.
@@ -165,17 +178,20 @@ impl ProcessTree {
             self.signal(Signal::STOP, self.processes().as_deref());
         }
         let _always_allowed = kill_process(getpid(), Signal::STOP);
+
         self.stop_requests.forget();
         if lease.is_valid() {
             self.signal(Signal::CONT, self.processes().as_deref());
         }
+
         self.reap();
-        (self.asked_to_stop, self.is_stopped) = (None, false);
+        self.asked_to_stop = None;
+        self.is_stopped = false;
     }
 
-    /// Whether the guardian has killed the command, since this process stood still.
+    /// Whether the watchdog killed the command because this process was frozen.
     pub(in crate::run) fn was_overdue(&mut self) -> bool {
-        self.guardian.as_mut().is_some_and(Guardian::has_killed)
+        self.watchdog.as_mut().is_some_and(Watchdog::has_killed)
     }
 
     /// Takes note of every child that has ended, so that none stays as a zombie.
@@ -188,18 +204,21 @@ impl ProcessTree {
                 }
                 continue;
             }
+
             if pid == self.first {
                 self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
             }
-            self.strangers.retain(|stranger| *stranger != pid);
-            if let Some(guardian) = self.guardian.as_mut().filter(|it| it.pid() == Some(pid)) {
-                guardian.has_ended();
+            self.inherited.retain(|child| *child != pid);
+            if let Some(watchdog) =
+                self.watchdog.as_mut().filter(|watchdog| watchdog.pid() == Some(pid))
+            {
+                watchdog.has_ended();
             }
         }
     }
 
-    /// Passes a signal on to the command, unless the terminal has sent it there too.
-    pub(in crate::run) fn pass_on(&self, received: Received) {
+    /// Forwards a signal to the command, unless the terminal has already sent it there.
+    pub(in crate::run) fn forward(&self, received: ReceivedSignal) {
         match received.signal {
             _ if received.from_terminal => {}
             signal if self.signals_first && self.status.is_none() => {
@@ -237,19 +256,23 @@ impl ProcessTree {
         } else if self.status.is_none() {
             let _another_users = kill_process(self.first, signal);
         }
-        let got_it = |it: &Process| in_group(it) || self.status.is_none() && it.pid == self.first;
-        for process in listed.unwrap_or_default().iter().filter(|process| !got_it(process)) {
+
+        let was_signalled = |process: &Process| {
+            in_group(process) || self.status.is_none() && process.pid == self.first
+        };
+        for process in listed.unwrap_or_default().iter().filter(|process| !was_signalled(process)) {
             let _it_has_ended = kill_process(process.pid, signal);
         }
     }
 
     /// All processes of the command, where they can be listed.
     fn processes(&self) -> Option<Vec<Process>> {
-        let (own, guardian) = (getpid(), self.guardian.as_ref().and_then(Guardian::pid));
+        let own = getpid();
+        let watchdog = self.watchdog.as_ref().and_then(Watchdog::pid);
         processes::with_descendants(|process| {
             process.parent == Some(own)
-                && Some(process.pid) != guardian
-                && !self.strangers.contains(&process.pid)
+                && Some(process.pid) != watchdog
+                && !self.inherited.contains(&process.pid)
         })
     }
 
@@ -261,6 +284,7 @@ impl ProcessTree {
             let group = runs.then(|| format!("process group {}", self.first.as_raw_nonzero()));
             return group.into_iter().collect();
         };
+
         // Those that have ended since `reap` count if they are all: one of them may have started a
         // process that the list misses.
         if listed.iter().any(|process| !process.ended) {

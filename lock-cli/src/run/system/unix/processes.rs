@@ -26,6 +26,7 @@ impl Process {
         let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
         let fields: Vec<_> = rest.split(' ').collect();
         let number = |field: usize| fields.get(field)?.parse::<u64>().ok();
+
         Some(Self {
             pid,
             parent: parse_pid(fields.get(1)?),
@@ -42,7 +43,8 @@ impl Process {
     pub(super) fn has_variables(&self, variables: &[String]) -> bool {
         let all = fs::read(format!("/proc/{}/environ", self.pid.as_raw_nonzero()));
         let all = all.unwrap_or_default();
-        variables.iter().all(|it| all.split(|byte| *byte == 0).any(|has| has == it.as_bytes()))
+        let entries = || all.split(|byte| *byte == 0);
+        variables.iter().all(|variable| entries().any(|entry| entry == variable.as_bytes()))
     }
 }
 
@@ -60,9 +62,11 @@ pub(super) fn with_descendants(is_root: impl Fn(&Process) -> bool) -> Option<Vec
     if !cfg!(target_os = "linux") || parse_pid(own.to_str()?) != Some(getpid()) {
         return None;
     }
+
     let pids = fs::read_dir("/proc").ok()?.flatten();
     let all = pids.filter_map(|entry| Process::read(parse_pid(entry.file_name().to_str()?)?));
     let (mut found, mut others): (Vec<_>, Vec<_>) = all.partition(is_root);
+
     loop {
         let parents: HashSet<_> = found.iter().map(|process| Some(process.pid)).collect();
         found.extend(others.extract_if(.., |process| parents.contains(&process.parent)));

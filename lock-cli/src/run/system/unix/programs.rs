@@ -1,4 +1,4 @@
-//! Tells without starting a program whether the system would refuse to. In doubt, it passes.
+//! Predicts whether a program would fail to start, without running it. Unclear cases pass.
 
 use std::{
     env,
@@ -15,15 +15,15 @@ use rustix::{
     io::Errno,
 };
 
-/// How much of a script's first line Linux reads.
-const FIRST_LINE: u64 = 256;
+/// How many bytes of a `#!` line Linux reads.
+const MAX_SHEBANG_LENGTH: u64 = 256;
 
-/// How many interpreters are followed. One may be a script itself, even the same one.
-const DEPTH: u8 = 4;
+/// How many nested interpreters are checked. An interpreter can be a script, or even name itself.
+const MAX_INTERPRETER_DEPTH: u8 = 4;
 
 /// Fails as the start of this program would: it or its interpreter is missing or not executable.
 pub(in crate::run) fn check_program(name: &OsStr) -> io::Result<()> {
-    search(name, DEPTH)
+    search(name, MAX_INTERPRETER_DEPTH)
 }
 
 /// The same for the program with which a shell's text begins, if all of the text depends on it. The
@@ -45,6 +45,7 @@ fn search(name: &OsStr, depth: u8) -> io::Result<()> {
         return check_file(name.as_ref(), depth);
     }
     let Some(path) = env::var_os("PATH") else { return Ok(()) };
+
     let mut failure = io::Error::from(Errno::NOENT);
     let files = env::split_paths(&path).map(|folder| folder.join(name));
     for file in files.filter(|file| !name.is_empty() && file.exists()) {
@@ -63,18 +64,20 @@ fn check_file(file: &Path, depth: u8) -> io::Result<()> {
     if accessat(CWD, file, Access::EXEC_OK, AtFlags::EACCESS) == Err(Errno::ACCESS) {
         return Err(Errno::ACCESS.into());
     }
+
     let (Some(depth), Some(line)) = (depth.checked_sub(1), interpreter_line(file)) else {
         return Ok(());
     };
     let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty());
     let Some(interpreter) = words.next() else { return Ok(()) };
-    let of = |name: &str, error: io::Error| {
+
+    let in_interpreter = |name: &str, error: io::Error| {
         io::Error::new(error.kind(), format!("its interpreter {name}: {error}"))
     };
-    check_file(interpreter.as_ref(), depth).map_err(|error| of(interpreter, error))?;
+    check_file(interpreter.as_ref(), depth).map_err(|error| in_interpreter(interpreter, error))?;
     match (interpreter.ends_with("/env"), words.next(), words.next()) {
         (true, Some(name), None) if !name.starts_with('-') && !name.contains('=') => {
-            search(name.as_ref(), depth).map_err(|error| of(name, error))
+            search(name.as_ref(), depth).map_err(|error| in_interpreter(name, error))
         }
         _ => Ok(()),
     }
@@ -83,7 +86,7 @@ fn check_file(file: &Path, depth: u8) -> io::Result<()> {
 /// What follows `#!` in the first line of a script. A carriage return is a part of it.
 fn interpreter_line(file: &Path) -> Option<String> {
     let mut start = Vec::new();
-    File::open(file).ok()?.take(FIRST_LINE).read_to_end(&mut start).ok()?;
+    File::open(file).ok()?.take(MAX_SHEBANG_LENGTH).read_to_end(&mut start).ok()?;
     let line = &start[..start.iter().position(|byte| *byte == b'\n')?];
     String::from_utf8(line.strip_prefix(b"#!")?.to_vec()).ok()
 }
@@ -95,15 +98,17 @@ fn first_program(text: &str) -> Option<&str> {
     if rest.contains([';', '&', '\n', '(', '`']) || rest.contains("||") {
         return None;
     }
+
     let name = text.split([' ', '\t']).find(|word| !matches!(*word, "" | "exec"))?;
-    let is_plain = name.chars().all(|it| it.is_alphanumeric() || "/._-+".contains(it));
+    let is_plain =
+        name.chars().all(|character| character.is_alphanumeric() || "/._-+".contains(character));
     (is_plain && !name.starts_with('-')).then_some(name)
 }
 
 /// Whether a shell has no command of this name either. One that does not follow POSIX says no.
 fn is_unknown_to(shell: &OsStr, name: &str) -> bool {
-    let mut asking = Command::new(shell);
-    asking.args(["-c", &format!("command -v export && ! command -v {name}")]);
-    let asked = asking.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    asked.is_ok_and(|status| status.success())
+    let mut lookup = Command::new(shell);
+    lookup.args(["-c", &format!("command -v export && ! command -v {name}")]);
+    let status = lookup.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    status.is_ok_and(|status| status.success())
 }

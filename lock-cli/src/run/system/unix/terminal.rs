@@ -1,7 +1,7 @@
-//! The terminal's requests to stop this process.
+//! Job control: handles the signals with which a terminal suspends this process.
 //!
-//! A stopped process renews nothing. So while a command runs, a request is only noted, and the
-//! [process tree](super::process_tree) stops the whole command first.
+//! A suspended process can't renew its lease. So while a command runs, the handlers only record the
+//! request, and the [process tree](super::process_tree) suspends the whole command first.
 
 use std::{
     io,
@@ -20,9 +20,9 @@ use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 /// background reads from it, sets it up, or writes to it.
 pub(super) const STOPPING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
-/// What the handlers of these signals share with this process.
+/// The state shared with the handlers of the [`STOPPING`] signals.
 #[derive(Clone, Default)]
-pub(super) struct Stops {
+pub(super) struct StopHandlers {
     signals: Vec<i32>,
     /// While this is set, a signal stops this process as it does any other.
     obeyed: Arc<AtomicBool>,
@@ -30,13 +30,14 @@ pub(super) struct Stops {
     by_access: Arc<AtomicBool>,
 }
 
-impl Stops {
+impl StopHandlers {
     /// Handles these of the [`STOPPING`] signals.
     pub(super) fn handle(signals: impl Iterator<Item = i32>) -> io::Result<Self> {
         // No shell could continue the group of the session's leader, so no terminal stops it.
         let can_be_stopped = getsid(None) != Ok(getpgrp());
         let signals = signals.filter(|_| can_be_stopped).collect();
         let stops = Self { signals, obeyed: Arc::new(true.into()), ..Self::default() };
+
         for &signal in &stops.signals {
             let is_key = signal == Signal::TSTP.as_raw();
             flag::register_conditional_default(signal, Arc::clone(&stops.obeyed))?;
@@ -49,24 +50,25 @@ impl Stops {
     }
 
     /// Until the returned value is dropped, the terminal does not stop this process.
-    pub(super) fn defer(&self) -> io::Result<Requests> {
-        let streams = self.signals.iter().map(|it| signal(SignalKind::from_raw(*it)));
+    pub(super) fn defer(&self) -> io::Result<StopRequests> {
+        let streams = self.signals.iter().map(|number| signal(SignalKind::from_raw(*number)));
         let requests =
-            Requests { streams: streams.collect::<io::Result<_>>()?, stops: self.clone() };
+            StopRequests { streams: streams.collect::<io::Result<_>>()?, stops: self.clone() };
+
         requests.forget();
         self.obeyed.store(false, SeqCst);
         Ok(requests)
     }
 }
 
-/// The requests to stop that were not followed yet.
-pub(super) struct Requests {
-    stops: Stops,
+/// Pending requests to suspend this process.
+pub(super) struct StopRequests {
+    stops: StopHandlers,
     /// These only wake the task.
     streams: Vec<Stream>,
 }
 
-impl Requests {
+impl StopRequests {
     /// Ready when a request has arrived.
     pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let any = self.streams.iter_mut().any(|stream| stream.poll_recv(context).is_ready());
@@ -88,7 +90,7 @@ impl Requests {
     }
 }
 
-impl Drop for Requests {
+impl Drop for StopRequests {
     fn drop(&mut self) {
         self.stops.obeyed.store(true, SeqCst);
     }

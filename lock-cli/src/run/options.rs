@@ -1,5 +1,5 @@
-//! How a lease is acquired and held. Flags win over the environment, and both over the defaults of
-//! the command.
+//! Resolves the options of `run` and `elect`. Flags override environment variables, which override
+//! the CLI's defaults.
 
 use std::{path::Path, time::Duration};
 
@@ -10,22 +10,22 @@ use leasehold::{
 
 use crate::{
     args::{Elect, Lease, Program, Run},
-    server::{Kind, LOCKER, given},
+    server::{Kind, LOCKER_PREFIX, env_value},
     status::{Failure, HELD, USAGE},
 };
 
-/// The time from TERM to KILL, if the ttl is long enough.
-const KILL_AFTER: Duration = Duration::from_secs(5);
+/// The default delay between TERM and KILL. A short TTL reduces it.
+const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
 
-/// How long `run` tries to reach the server.
-const SERVER_WAIT: Duration = Duration::from_secs(90);
+/// How long `run` retries an unreachable server by default.
+const DEFAULT_SERVER_WAIT: Duration = Duration::from_secs(90);
 
-/// How long a single try waits for a slow answer, if the ttl is long enough.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// How long a non-blocking attempt waits for a slow response. A short TTL reduces it.
+const MAX_RESPONSE_WAIT: Duration = Duration::from_secs(10);
 
-/// How to acquire a lease, and how to hold it.
+/// The resolved options for acquiring and holding a lease.
 #[derive(Clone, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct LockOptions {
     pub(crate) key: LockKey,
     /// Has the ttl and the label. Its `expiring_before` is `kill_after`.
     pub(crate) config: Config,
@@ -35,11 +35,11 @@ pub(crate) struct Terms {
     pub(crate) min_hold: Duration,
     /// The time from TERM to KILL.
     pub(crate) kill_after: Duration,
-    /// How long the server may be away before the command starts.
+    /// How long to retry an unreachable server before the command starts.
     pub(crate) server_wait: Duration,
     /// How long the wait for server and key may take together, if `--wait` bounds both.
     pub(crate) whole_wait: Option<Duration>,
-    /// How long the server may be away when the command has ended.
+    /// How long to retry the release after the command has exited.
     pub(crate) release_wait: Duration,
     /// Whether the key is kept for what the command leaves in the background.
     pub(crate) wait_for_all: bool,
@@ -47,25 +47,29 @@ pub(crate) struct Terms {
     pub(crate) conflict: u8,
     pub(crate) verbose: bool,
     /// Whether to wait for the key again after a loss.
-    pub(crate) again: bool,
+    pub(crate) reacquire: bool,
 }
 
-impl Terms {
-    pub(crate) fn of_run(args: &Run, server: Option<Kind>) -> Result<Self, Failure> {
+impl LockOptions {
+    pub(crate) fn for_run(args: &Run, server: Option<Kind>) -> Result<Self, Failure> {
         let mode = match args.limit {
             Some(limit) => Mode::Shared { limit: Limit::new(limit)? },
             None if args.shared => Mode::READ,
             None => Mode::Exclusive,
         };
+
         // With a minimum hold, the default is not to wait. Otherwise each host would wait until the
         // hold is over, and run the command again.
-        let once = args.nonblock || !args.min_hold.is_zero() && args.wait.is_none();
-        let wait = if once { Some(Duration::ZERO) } else { args.wait };
+        let is_nonblocking = args.nonblock || !args.min_hold.is_zero() && args.wait.is_none();
+        let wait = if is_nonblocking { Some(Duration::ZERO) } else { args.wait };
         let (config, kill_after) = config(&args.lease, &args.program, wait, server)?;
         let wait = config.wait();
+
         // All hosts ask at about the same time, and would all skip the job for a restart.
-        let patience = if wait.is_zero() && mode.is_exclusive() { args.min_hold / 2 } else { wait };
-        let server_wait = args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(patience));
+        let max_outage =
+            if wait.is_zero() && mode.is_exclusive() { args.min_hold / 2 } else { wait };
+        let server_wait = args.server_wait.unwrap_or_else(|| DEFAULT_SERVER_WAIT.min(max_outage));
+
         Ok(Self {
             key: LockKey::new(&args.key)?,
             config: if wait.is_zero() { for_one_try(config, server_wait)? } else { config },
@@ -75,26 +79,26 @@ impl Terms {
             kill_after,
             server_wait,
             whole_wait: (args.server_wait.is_none() && !wait.is_zero()).then_some(wait),
-            release_wait: args.server_wait.unwrap_or(SERVER_WAIT),
+            release_wait: args.server_wait.unwrap_or(DEFAULT_SERVER_WAIT),
             wait_for_all: args.program.wait_for_all,
             conflict: args.conflict_exit_code,
             verbose: args.lease.verbose,
-            again: false,
+            reacquire: false,
         })
     }
 
-    /// Whether hosts with these terms skip the command if this one has had the key.
+    /// Whether other hosts with the same options skip the command once this one acquires the key.
     pub(crate) fn makes_others_skip(&self) -> bool {
         self.key_wait.is_zero() || !self.min_hold.is_zero()
     }
 
-    /// How long a request that does not wait for its key waits for a slow answer. Zero for others.
-    pub(crate) fn answer_wait(&self) -> Duration {
-        if self.key_wait.is_zero() { answer_wait(&self.config) } else { Duration::ZERO }
+    /// How long a non-blocking request waits for a slow response. Zero for other requests.
+    pub(crate) fn response_wait(&self) -> Duration {
+        if self.key_wait.is_zero() { response_wait(&self.config) } else { Duration::ZERO }
     }
 
-    /// The terms of a candidate. It waits for ever, since it may be needed later.
-    pub(crate) fn of_elect(args: &Elect, server: Option<Kind>) -> Result<Self, Failure> {
+    /// The options of a candidate, which waits indefinitely because it may be needed later.
+    pub(crate) fn for_elect(args: &Elect, server: Option<Kind>) -> Result<Self, Failure> {
         let (config, kill_after) = config(&args.lease, &args.program, Some(Duration::MAX), server)?;
         Ok(Self {
             key: LockKey::new(&args.name)?,
@@ -105,49 +109,52 @@ impl Terms {
             kill_after,
             server_wait: Duration::MAX,
             whole_wait: None,
-            release_wait: SERVER_WAIT,
+            release_wait: DEFAULT_SERVER_WAIT,
             wait_for_all: args.program.wait_for_all,
             conflict: HELD,
             verbose: args.lease.verbose,
-            again: true,
+            reacquire: true,
         })
     }
 }
 
-/// The settings of the library, and the time from TERM to KILL. `wait` is what flags say of it.
+/// Returns the locker's configuration and the delay between TERM and KILL. `wait` is the wait that
+/// the flags set, if any.
 fn config(
     lease: &Lease,
     program: &Program,
     wait: Option<Duration>,
     server: Option<Kind>,
 ) -> Result<(Config, Duration), Failure> {
-    let set = settings(lease, program, wait, server)?;
-    let ttl = set.ttl().get();
+    let config = settings(lease, program, wait, server)?;
+
+    let ttl = config.ttl().get();
     let quarter = ttl / 4;
-    let kill_after = lease.kill_after.unwrap_or_else(|| KILL_AFTER.min(quarter));
+    let kill_after = lease.kill_after.unwrap_or_else(|| DEFAULT_KILL_AFTER.min(quarter));
     if kill_after > quarter {
         let line = format!(
             "--kill-after can be {quarter:?} at most, a quarter of the ttl: one late renewal would end the command"
         );
         return Err(Failure::new(USAGE, line));
     }
+
     let before = kill_after.max(Duration::from_millis(1));
-    Ok((ConfigBuilder::from(set).expiring_before(before).build()?, kill_after))
+    Ok((ConfigBuilder::from(config).expiring_before(before).build()?, kill_after))
 }
 
-/// Lets a single try wait for a slow answer. If its grant were thrown away, the other hosts would
-/// have skipped a job that nobody runs. The backend itself gives up on a silent server.
+/// Lets a non-blocking attempt wait for a slow response. If its grant were discarded, the other
+/// hosts would skip a job that nobody runs. The backend still gives up on an unresponsive server.
 fn for_one_try(config: Config, server_wait: Duration) -> Result<Config, Error> {
     // To a try with a minimum hold, this `wait` is the time for the server.
     let config = ConfigBuilder::from(config).wait(server_wait).build()?;
-    let timeout = answer_wait(&config);
+    let timeout = response_wait(&config);
     Ok(with_min_try_timeout(config, timeout))
 }
 
-fn answer_wait(config: &Config) -> Duration {
-    match given(LOCKER, "OP_TIMEOUT") {
+fn response_wait(config: &Config) -> Duration {
+    match env_value(LOCKER_PREFIX, "OP_TIMEOUT") {
         Some(_) => config.op_timeout(),
-        None => ANSWER_WAIT.min(config.ttl().get() / 3),
+        None => MAX_RESPONSE_WAIT.min(config.ttl().get() / 3),
     }
 }
 
@@ -164,15 +171,17 @@ fn settings(
         "WAIT" => wait.is_some(),
         _ => matches!(name, "KEEP_ALIVE" | "EXPIRING_BEFORE"),
     };
+
     // On Redis, the longest ttl is by default the one that the settings of the connection allow.
     let variable_of = |name: &str| {
-        let of_redis = server.filter(|it| *it == Kind::Redis && name == "MAX_TTL");
-        let mut prefixes = [LOCKER].into_iter().chain(of_redis.map(Kind::prefix));
-        let given = |prefix| Some((prefix, given(prefix, name)?));
-        prefixes.find_map(given).filter(|_| !is_replaced(name))
+        let of_redis = server.filter(|kind| *kind == Kind::Redis && name == "MAX_TTL");
+        let mut prefixes = [LOCKER_PREFIX].into_iter().chain(of_redis.map(Kind::prefix));
+        let with_value = |prefix| Some((prefix, env_value(prefix, name)?));
+        prefixes.find_map(with_value).filter(|_| !is_replaced(name))
     };
     let lookup = |name: &str| Some(variable_of(name)?.1);
-    let refuse = |error: Error| {
+
+    let reject = |error: Error| {
         let name = error.argument().unwrap_or_default().to_uppercase();
         match variable_of(&name) {
             Some((prefix, _)) => Failure::setting(&error.with_variable_under(prefix)),
@@ -181,15 +190,16 @@ fn settings(
         }
     };
 
-    let label = lease.label.clone().unwrap_or_else(|| name(program));
+    let label = lease.label.clone().unwrap_or_else(|| default_label(program));
     let flags = Config::builder().keep_alive(true).wait(wait.unwrap_or(Duration::MAX)).label(label);
-    let mut builder = crate::log::with_warnings(|| flags.variables(lookup)).map_err(refuse)?;
+    let mut builder = crate::log::with_warnings(|| flags.variables(lookup)).map_err(reject)?;
+
     if let Some(ttl) = lease.ttl {
-        let most = setting::read("max_ttl", &lookup)?.unwrap_or(Ttl::MAX.get());
-        if ttl > most {
+        let max_ttl = setting::read("max_ttl", &lookup)?.unwrap_or(Ttl::MAX.get());
+        if ttl > max_ttl {
             let why = variable_of("MAX_TTL").map(|(prefix, _)| format!(" ({prefix}MAX_TTL)"));
             let line = format!(
-                "--ttl can be {most:?} at most{}, not {ttl:?}. The command may take longer: its \
+                "--ttl can be {max_ttl:?} at most{}, not {ttl:?}. The command may take longer: its \
                  lease is renewed",
                 why.unwrap_or_default()
             );
@@ -197,11 +207,13 @@ fn settings(
         }
         builder = builder.ttl(ttl);
     }
-    builder.build().map_err(refuse)
+
+    builder.build().map_err(reject)
 }
 
-/// What others see as the holder: never arguments, which may be secret.
-fn name(program: &Program) -> String {
+/// The default holder label: the command's file name. Arguments are omitted because they may
+/// contain secrets.
+fn default_label(program: &Program) -> String {
     let first = program.command.first().map_or("sh".as_ref(), |command| Path::new(command));
     let name = first.file_name().unwrap_or(first.as_os_str()).to_string_lossy();
     let visible: String = name.chars().filter(|c| !c.is_control()).take(64).collect();

@@ -1,9 +1,9 @@
-//! A second process, which ends the command if `leasehold` can't: at once if that is killed, and at
-//! the end of the lease if it stands still.
+//! The watchdog process, `leasehold-guard`. It terminates the command immediately if `leasehold` is
+//! killed, and when the lease expires if `leasehold` is frozen.
 //!
-//! It starts before the command, so that no moment is unguarded. The two share a socket, to which
-//! `leasehold` writes [`Message`]s. The guardian writes one byte before it kills the command at the
-//! end of the lease.
+//! It starts first, so the command is never unsupervised. `leasehold` sends it [`Message`]s over a
+//! socket pair. The watchdog writes one byte back before it kills a command whose lease has
+//! expired.
 
 use std::{
     env,
@@ -26,18 +26,18 @@ use rustix::{
 
 use super::processes::{self, Process};
 use crate::{
-    args::Guard,
+    args,
     run::{
         command::{KEY, TOKEN},
-        watching::LOOK,
+        supervisor::POLL_INTERVAL,
     },
-    status::{self, say},
+    status::{self, print_stderr},
 };
 
-/// How often KILL is sent at most, since a process that is being started can escape it.
-const KILLS: usize = 50;
+/// How many times KILL is sent at most. A process that is just being forked can escape one attempt.
+const MAX_KILL_ATTEMPTS: usize = 50;
 
-/// What `leasehold` tells its guardian.
+/// A message from `leasehold` to its watchdog.
 enum Message {
     /// When the lease ends, on the [`shared_clock`]. This is sent again and again.
     Deadline(Duration),
@@ -46,7 +46,7 @@ enum Message {
 }
 
 impl Message {
-    /// A process or 0, and a time.
+    /// Encodes a process id (0 for a deadline) and a time.
     fn encode(self) -> [u8; 16] {
         let (pid, time) = match self {
             Self::Deadline(at) => (0, u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)),
@@ -58,33 +58,40 @@ impl Message {
     #[expect(clippy::cast_possible_truncation, reason = "each cast takes one part")]
     fn decode(bytes: [u8; 16]) -> Self {
         let both = u128::from_le_bytes(bytes);
-        let (pid, time) = (Pid::from_raw((both >> 64) as i32), both as u64);
+        let pid = Pid::from_raw((both >> 64) as i32);
+        let time = both as u64;
         pid.map_or(Self::Deadline(Duration::from_nanos(time)), |pid| Self::First(pid, time))
     }
 }
 
-/// The guardian of a command. Dropping this ends it. If this process is killed, nothing is dropped,
-/// and the guardian ends the command.
-pub(super) struct Guardian {
-    /// `None` once somebody has ended it. Its number may belong to another process then.
+/// A handle that kills the watchdog when dropped. If this process is killed, no destructor runs, so
+/// the watchdog survives and terminates the command.
+pub(super) struct Watchdog {
+    /// `None` once the watchdog has been reaped, since its process id may then be reused.
     process: Option<Box<dyn ChildWrapper>>,
     socket: UnixStream,
 }
 
-impl Guardian {
-    /// Starts the guardian of `command`, which will run in a group of its own if `grouped`.
-    pub(super) fn of(command: &Command, grouped: bool, kill_after: Duration) -> io::Result<Self> {
-        let mut guardian = Command::new(own_program()?);
-        guardian.arg0(Guard::NAME).arg(format!("{}ms", kill_after.as_millis()));
-        guardian.args(grouped.then_some("--grouped"));
-        let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+impl Watchdog {
+    /// Starts the watchdog for `command`, which will run in its own process group if `grouped`.
+    pub(super) fn spawn(
+        command: &Command,
+        grouped: bool,
+        kill_after: Duration,
+    ) -> io::Result<Self> {
+        let mut watchdog = Command::new(own_program()?);
+        watchdog.arg0(args::Watchdog::NAME).arg(format!("{}ms", kill_after.as_millis()));
+        watchdog.args(grouped.then_some("--grouped"));
+
+        let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let (socket, its_socket) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        guardian.envs(set).stdin(OwnedFd::from(its_socket)).stdout(Stdio::null());
+        watchdog.envs(variables).stdin(OwnedFd::from(its_socket)).stdout(Stdio::null());
+
         // In a session of its own, no signal to the group of this process reaches it. This also
         // starts it by `fork`, with this process's handlers. After a `vfork`, Ctrl-Z could stop it
         // before its `exec`, and this process would wait for that for ever.
-        let process = CommandWrap::from(guardian).wrap(ProcessSession).spawn()?.into_inner();
+        let process = CommandWrap::from(watchdog).wrap(ProcessSession).spawn()?.into_inner();
         Ok(Self { process: Some(process), socket })
     }
 
@@ -100,13 +107,15 @@ impl Guardian {
     /// Has the command killed when the time that is `left` is over, unless this is called again.
     pub(super) fn set_deadline(&mut self, left: impl FnOnce() -> Duration) {
         // In this order, so that a pause in between makes the deadline earlier.
-        let (now, left) = (shared_clock(), left());
+        let now = shared_clock();
+        let left = left();
         self.send(Message::Deadline(now + left));
     }
 
     /// Names the command's first process. Until then, the command is known by its variables alone.
     pub(super) fn set_first(&mut self, first: Pid) {
-        self.send(Message::First(first, Process::read(first).map_or(0, |it| it.started)));
+        let started = Process::read(first).map_or(0, |process| process.started);
+        self.send(Message::First(first, started));
     }
 
     fn send(&mut self, message: Message) {
@@ -124,7 +133,7 @@ fn shared_clock() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
-impl Drop for Guardian {
+impl Drop for Watchdog {
     fn drop(&mut self) {
         // It is waited for, or a `leasehold` around this one would take it for a part of its
         // command.
@@ -139,11 +148,13 @@ fn own_program() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { env::current_exe() }
 }
 
-/// What the second process does.
-pub(crate) async fn guard(args: &Guard) -> u8 {
+/// The main function of the watchdog process.
+pub(crate) async fn run_watchdog(args: &args::Watchdog) -> u8 {
     let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() else { return status::SYSTEM };
-    let (mut socket, runtime) = (UnixStream::from(socket), Runtime::tokio());
+    let mut socket = UnixStream::from(socket);
+    let runtime = Runtime::tokio();
     let mut command = Orphans::new(args.grouped);
+
     if deadline_passes(&mut socket, &mut command) {
         if command.signal(None) {
             let _it_has_ended = socket.write_all(&[0]);
@@ -151,33 +162,38 @@ pub(crate) async fn guard(args: &Guard) -> u8 {
         }
         return 0;
     }
+
     if command.known.is_empty() {
         // Its variables show a moment after its `exec` has closed the socket.
-        runtime.sleep(LOOK).await;
+        runtime.sleep(POLL_INTERVAL).await;
     }
     if !command.signal(Some(Signal::TERM)) {
         return 0;
     }
+
     let end = runtime.now() + args.kill_after;
     // A paused command must go on in order to end.
     command.signal(Some(Signal::CONT));
     while runtime.now() < end && command.signal(None) {
-        runtime.sleep(LOOK).await;
+        runtime.sleep(POLL_INTERVAL).await;
     }
     command.kill(&runtime).await;
+
     // Last, since stderr may be a pipe that nobody reads.
-    say("killed, so its command is stopped");
+    print_stderr("killed, so its command is stopped");
     0
 }
 
 /// Waits until the latest deadline has passed. Returns `false` if `leasehold` ends before.
 fn deadline_passes(socket: &mut UnixStream, command: &mut Orphans) -> bool {
-    let (mut deadline, mut message) = (Duration::MAX, [0; 16]);
+    let mut deadline = Duration::MAX;
+    let mut message = [0; 16];
     loop {
         // Even after the deadline, a later one may wait to be read. Long timeouts of a socket end
         // up to an eighth too late, so the last one is short.
         let left = deadline.saturating_sub(shared_clock());
         let timeout = (left / 2).clamp(Duration::from_millis(1), Duration::from_secs(60));
+
         match socket.set_read_timeout(Some(timeout)).and_then(|()| socket.read_exact(&mut message))
         {
             Ok(()) => match Message::decode(message) {
@@ -216,11 +232,11 @@ impl Orphans {
     }
 
     async fn kill(&mut self, runtime: &Runtime) {
-        for _ in 0..KILLS {
+        for _ in 0..MAX_KILL_ATTEMPTS {
             if !self.signal(Some(Signal::KILL)) {
                 break;
             }
-            runtime.sleep(LOOK).await;
+            runtime.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -234,12 +250,14 @@ impl Orphans {
                     || self.known.contains(&(process.pid, process.started))
                     || process.has_variables(&self.variables))
         });
+
         if let Some(signal) = signal {
             let _nobody_is_left = self.group.map(|group| kill_process_group(group, signal));
             for process in listed.iter().flatten().filter(|process| !in_group(process)) {
                 let _it_has_ended = kill_process(process.pid, signal);
             }
         }
+
         let Some(listed) = listed else { return self.group.is_some() };
         self.known = listed.iter().map(|process| (process.pid, process.started)).collect();
         listed.iter().any(|process| !process.ended)

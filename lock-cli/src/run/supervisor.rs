@@ -1,0 +1,205 @@
+//! Supervises a running command: waits for it to exit, or terminates it before its lease expires.
+
+use std::{io, process::ExitStatus, time::Duration};
+
+use leasehold::{Guard, Loss, Runtime, Timestamp};
+
+use super::{
+    options::LockOptions,
+    system::{ProcessTree, ReceivedSignal, Signals},
+};
+use crate::status::{self, print_stderr_in_background};
+
+/// The polling interval for processes whose exit can't be awaited.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// After this long, the remaining processes are reported, and polling slows to this interval.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A command that survives a HUP for this long has treated it as a request to reload.
+const RELOAD_WINDOW: Duration = Duration::from_secs(5);
+
+/// How a command ended.
+#[derive(Debug)]
+pub(super) enum CommandOutcome {
+    /// It exited on its own, or because of a forwarded signal.
+    Exited {
+        status: ExitStatus,
+        /// The processes of the command that still run.
+        left: Vec<String>,
+    },
+    /// It was stopped, because the lease was about to end or had ended.
+    Stopped {
+        /// How the lease was lost. `None` if it was still valid.
+        loss: Option<Loss>,
+        /// Whether it is certain that no process of the command is left.
+        completely: bool,
+    },
+}
+
+/// Keeps a running command from outliving its lease.
+pub(super) struct Supervisor<'a> {
+    processes: ProcessTree,
+    guard: &'a Guard,
+    signals: &'a mut Signals,
+    options: &'a LockOptions,
+    runtime: &'a Runtime,
+    /// The last signal that has asked the command to end.
+    exit_signal: Option<ReceivedSignal>,
+    /// The last HUP, and when it came. It has asked for the end only if the command ends soon.
+    hangup: Option<(ReceivedSignal, Timestamp)>,
+}
+
+impl<'a> Supervisor<'a> {
+    pub(super) const fn new(
+        processes: ProcessTree,
+        guard: &'a Guard,
+        signals: &'a mut Signals,
+        options: &'a LockOptions,
+        runtime: &'a Runtime,
+    ) -> Self {
+        Self { processes, guard, signals, options, runtime, exit_signal: None, hangup: None }
+    }
+
+    /// Waits until the command ends, and stops it if its lease is about to end. Also returns the
+    /// signal that had asked the command to end, if one had.
+    pub(super) async fn until_end(
+        mut self,
+    ) -> io::Result<(CommandOutcome, Option<ReceivedSignal>)> {
+        let lost = self.guard.lost();
+        let expiring = self.guard.expiring();
+
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.exited() => match outcome? {
+                _ if self.processes.was_overdue() => self.stop().await?,
+                outcome => outcome,
+            },
+            _loss = lost => self.stop().await?,
+            () = expiring => self.stop().await?,
+        };
+        Ok((outcome, self.exit_signal))
+    }
+
+    async fn exited(&mut self) -> io::Result<CommandOutcome> {
+        let status = self.first_ended().await?;
+        let recent = self.hangup.filter(|(_, at)| self.runtime.now().since(*at) < RELOAD_WINDOW);
+        self.exit_signal = self.exit_signal.or(recent.map(|(hangup, _)| hangup));
+
+        // After a normal exit, background processes were left on purpose, such as a daemon. After
+        // an interruption they are unfinished work, which still needs the lock.
+        let interrupted = self.exit_signal.is_some() || status::is_of_signal(status::of(status));
+        if interrupted || self.options.wait_for_all {
+            let key = &self.options.key;
+            let line = format!("`{key}` stays locked until the rest of the command has ended");
+            self.rest_ended(|_| {}, interrupted.then_some(line)).await;
+        }
+
+        Ok(CommandOutcome::Exited { status, left: self.processes.still_running() })
+    }
+
+    /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or
+    /// the lease is over.
+    async fn stop(&mut self) -> io::Result<CommandOutcome> {
+        if !self.guard.loss().is_some_and(leaves_no_time) {
+            self.processes.stop();
+
+            let time_is_up = self.runtime.sleep(self.options.kill_after);
+            let expired = expired(self.guard);
+            let all_ended = async {
+                self.first_ended().await?;
+                self.rest_ended(|_| {}, None).await;
+                io::Result::Ok(())
+            };
+            tokio::select! {
+                biased;
+                () = expired => {}
+                () = time_is_up => {}
+                ended = all_ended => ended?,
+            }
+        }
+
+        self.processes.kill();
+        let key = &self.options.key;
+        let line =
+            format!("the lock on `{key}` is lost, but a part of the command can't be stopped");
+        self.rest_ended(ProcessTree::kill, Some(line)).await;
+        self.first_ended().await?;
+
+        Ok(CommandOutcome::Stopped {
+            loss: self.guard.loss(),
+            completely: self.processes.knows_all(),
+        })
+    }
+
+    /// Waits for the end of the first process.
+    async fn first_ended(&mut self) -> io::Result<ExitStatus> {
+        loop {
+            if let Some(status) = self.processes.status()? {
+                // A signal to both may have ended the command before this process has looked.
+                while let Some(received) = self.signals.take() {
+                    self.forward(received);
+                }
+                return Ok(status);
+            }
+            self.next_event().await;
+        }
+    }
+
+    /// Waits until no process is left, and calls `on_poll` while some are. If that takes long,
+    /// prints `line` with their names.
+    async fn rest_ended(&mut self, on_poll: fn(&mut ProcessTree), mut line: Option<String>) {
+        let slow_from = self.runtime.now() + SLOW_POLL_INTERVAL;
+        loop {
+            let left = self.processes.still_running();
+            if left.is_empty() {
+                return;
+            }
+            on_poll(&mut self.processes);
+
+            let is_slow = self.runtime.now() >= slow_from;
+            if let Some(line) = line.take_if(|_| is_slow) {
+                print_stderr_in_background(format!("{line}: {}", left.join(", ")));
+            }
+
+            let pause =
+                self.runtime.sleep(if is_slow { SLOW_POLL_INTERVAL } else { POLL_INTERVAL });
+            tokio::select! { () = self.next_event() => {}, () = pause => {} }
+        }
+    }
+
+    /// Waits until a process may have ended, until a signal was passed on to the command, or until
+    /// the processes must be looked after again.
+    async fn next_event(&mut self) {
+        let pause = self.runtime.sleep(self.processes.supervise(self.guard, self.runtime));
+        tokio::select! {
+            biased;
+            received = self.signals.for_command() => self.forward(received),
+            () = self.processes.changed() => {}
+            () = pause => {}
+        }
+    }
+
+    fn forward(&mut self, received: ReceivedSignal) {
+        self.processes.forward(received);
+        if received.may_be_reload() {
+            self.hangup = Some((received, self.runtime.now()));
+        } else if received.is_ending() {
+            self.exit_signal = Some(received);
+        }
+    }
+}
+
+/// Whether this loss lets the server grant the key again from now on, so that only an immediate
+/// KILL prevents an overlap.
+const fn leaves_no_time(loss: Loss) -> bool {
+    matches!(loss, Loss::Expired | Loss::Unconfirmed)
+}
+
+/// Completes when the lease is lost in a way that [`leaves_no_time`]. After a revocation the key
+/// may already have a new holder, so the command keeps its grace period.
+async fn expired(guard: &Guard) {
+    if !leaves_no_time(guard.lost().await) {
+        std::future::pending::<()>().await;
+    }
+}
