@@ -4,52 +4,55 @@ use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
 
-/// Runs a command while no other host does.
+/// Run a command under a distributed lock.
 ///
-/// Waits for KEY, runs COMMAND, and frees KEY. The lease of KEY is renewed while COMMAND runs. If
-/// it can't be renewed, COMMAND is stopped before anybody else can have KEY.
+/// Acquires KEY, runs COMMAND, and releases KEY. The lease is renewed while COMMAND runs. If it
+/// can't be renewed, COMMAND is terminated before the lease expires.
 #[derive(Debug, Args)]
-#[command(after_help = STATUSES, override_usage = "\
+#[command(after_help = STATUSES, after_long_help = [STATUSES, SIGNALS, FAILED_STARTS].join("\n\n"))]
+#[command(override_usage = "\
     leasehold run [OPTIONS] <KEY> [--] <COMMAND>...\n       \
     leasehold run [OPTIONS] <KEY> -c <STRING>")]
 pub(crate) struct Run {
-    /// What is locked: any text, the same on every host
+    /// The name of the lock: any string, the same on every host
     pub(crate) key: String,
 
     #[command(flatten)]
     pub(crate) program: Program,
 
-    /// Don't wait if KEY is held
+    /// Fail instead of waiting if KEY is held
     #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
 
-    /// Wait for KEY for so long at most; 0 is --nonblock [default: for ever, with --min-hold 0]
+    /// Maximum time to wait for KEY; 0 means --nonblock [default: unlimited, or 0 with --min-hold]
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = time)]
     pub(crate) wait: Option<Duration>,
 
-    /// The exit status if KEY is held and nothing was run
+    /// The exit status to use if KEY is held
     #[arg(short = 'E', long, value_name = "STATUS", default_value_t = crate::status::HELD)]
     pub(crate) conflict_exit_code: u8,
 
-    /// Exclusive: nobody else holds KEY. The default
+    /// Take an exclusive (write) lock; this is the default
     #[arg(short = 'x', short_alias = 'e', long, conflicts_with_all = ["shared", "limit"])]
     pub(crate) exclusive: bool,
 
-    /// Shared: others who say the same hold KEY too
+    /// Take a shared (read) lock
     #[arg(short, long, conflicts_with = "limit")]
     pub(crate) shared: bool,
 
-    /// At most N hold KEY at once; the same N on every host
+    /// Use KEY as a semaphore with up to N holders; N must be the same on every host
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u32>,
 
-    /// Keep KEY taken for so long from the start, also if COMMAND ends sooner: hosts whose clocks
-    /// differ by less run it once
+    /// Keep KEY locked for at least this long, even if COMMAND exits sooner, so that a host with a
+    /// late clock doesn't run the job again
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0")]
     pub(crate) min_hold: Duration,
 
-    /// For how long to try again while the server is away or restarts [default: 90, but within -w,
-    /// and with -n only for half of --min-hold and to free KEY]
+    /// How long to retry while the server is unavailable
+    ///
+    /// The default is 90 seconds, capped by --wait. With --nonblock, only an exclusive lock is
+    /// retried by default, for up to half of --min-hold. These caps don't apply to releasing KEY.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) server_wait: Option<Duration>,
 
@@ -80,28 +83,30 @@ impl Run {
     }
 }
 
-/// Runs a command on one host for as long as there is one that can.
+/// Keep a command running on one of several hosts (leader election).
 ///
-/// Of the hosts that say the same NAME one runs COMMAND. If that host dies, or can't renew its
-/// lease, another one does. This waits for ever, also for a server that is away, and stands again
-/// after a loss. The exit status is that of COMMAND.
+/// Of all hosts that use the same NAME, only the leader runs COMMAND. If the leader dies or can't
+/// renew its lease, another host takes over. Candidates wait indefinitely, even while the server is
+/// unreachable, and campaign again after losing the lease. When COMMAND exits, leasehold exits with
+/// the same status.
 #[derive(Debug, Args)]
-#[command(after_help = STATUSES, mut_arg("command", |arg| arg.required_unless_present("listen")), override_usage = "\
+#[command(after_help = STATUSES, after_long_help = [STATUSES, SIGNALS].join("\n\n"))]
+#[command(mut_arg("command", |arg| arg.required_unless_present("listen")), override_usage = "\
     leasehold elect [OPTIONS] <NAME> [--] <COMMAND>...\n       \
     leasehold elect [OPTIONS] <NAME> -c <STRING>\n       \
     leasehold elect --listen [--json] <NAME>")]
 pub(crate) struct Elect {
-    /// The election: a key like that of `run`
+    /// The name of the election, which is used as the lock's key
     pub(crate) name: String,
 
     #[command(flatten)]
     pub(crate) program: Program,
 
-    /// Run nothing: print who leads, and each change from then on
+    /// Print the leader and every change of leader instead of running a command
     #[arg(short, long, conflicts_with_all = ["command", "shell"])]
     pub(crate) listen: bool,
 
-    /// With --listen, print an object a line for programs
+    /// With --listen, print one JSON object per line
     #[arg(long, requires = "listen")]
     pub(crate) json: bool,
 
@@ -109,27 +114,28 @@ pub(crate) struct Elect {
     pub(crate) lease: Lease,
 }
 
-/// What is run.
+/// The command to run.
 #[derive(Debug, Args)]
 pub(crate) struct Program {
-    /// Run this text by $SHELL, or /bin/sh
+    /// Run STRING with $SHELL, or with /bin/sh if that is unset
     #[arg(short = 'c', long = "command", value_name = "STRING", conflicts_with = "command")]
     pub(crate) shell: Option<OsString>,
 
-    /// What is run, with its arguments
+    /// The command to run, and its arguments
     #[arg(required_unless_present = "shell", trailing_var_arg = true)]
     pub(crate) command: Vec<OsString>,
 
-    /// Give COMMAND the lease id too, as LEASEHOLD_OWNER. It is a secret: who has it can free KEY
+    /// Pass the lease id to COMMAND as LEASEHOLD_OWNER. Keep it secret: anyone who has it can
+    /// release the lock
     #[arg(long)]
     pub(crate) pass_lease_id: bool,
 
-    /// Keep KEY until what COMMAND leaves in the background has ended too
+    /// Hold the lock until COMMAND's background processes have also exited
     #[arg(long)]
     pub(crate) wait_for_all: bool,
 
-    /// Pass signals on to the first process of COMMAND alone, so that a service can reload or drain
-    /// its workers. A lost lease still ends all of them
+    /// Forward signals only to COMMAND's main process, so that a service can reload or drain its
+    /// workers. Losing the lease still terminates all processes
     #[arg(long)]
     pub(crate) signal_first: bool,
 }
@@ -137,20 +143,20 @@ pub(crate) struct Program {
 /// How the lease is held.
 #[derive(Debug, Args)]
 pub(crate) struct Lease {
-    /// For how long KEY stays taken if this host dies [default: 30]
+    /// The lease's TTL: how long the lock stays held if this host dies [default: 30]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
 
-    /// When COMMAND is stopped: from TERM to KILL; at most a quarter of the ttl [default: 5, or a
-    /// quarter of the ttl]
+    /// The delay between SIGTERM and SIGKILL when COMMAND is terminated; at most a quarter of the
+    /// TTL [default: 5, or a quarter of the TTL if that is less]
     #[arg(short, long, value_name = "TIME", value_parser = time)]
     pub(crate) kill_after: Option<Duration>,
 
-    /// What others see as the holder [default: the file name of COMMAND]
+    /// The holder's label, as shown by inspect and list [default: the file name of COMMAND]
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 
-    /// Say on stderr who is waited for, what was held for how long, and what the library warns of
+    /// Print the current holder, the time the lock was held, and library warnings to stderr
     #[arg(long)]
     pub(crate) verbose: bool,
 }
@@ -174,22 +180,55 @@ impl Watchdog {
 }
 
 const STATUSES: &str = "\
-TIME is seconds (1.5), or has a unit (300ms, 5m).
+TIME is a number of seconds (1.5) or a duration with a unit (300ms, 5m).
 
-COMMAND finds LEASEHOLD_KEY, LEASEHOLD_TOKEN and LEASEHOLD_FENCE_NAME in its environment.
+COMMAND receives the environment variables LEASEHOLD_KEY, LEASEHOLD_TOKEN (the fencing token) and \
+LEASEHOLD_FENCE_NAME.
 
 Exit status:
-  of COMMAND; 128+N if signal N ended it
-  75   KEY is held, nothing was run (-E)
-  69   the server is away, nothing was run
-  79   the lease was lost, COMMAND was stopped
-  64   bad usage
-  70   an error of leasehold itself
-  71   the system refused something, such as a process
-  77   a login or a certificate was refused
-  78   the server or a setting is not fit
-  126  COMMAND can't be run
+  COMMAND's own status, 128+N if it was killed by signal N, or:
+  64   usage error
+  69   the server is unavailable; COMMAND was not run
+  70   internal error
+  71   operating system error
+  75   the lock is held; COMMAND was not run (see run -E)
+  77   credentials or a certificate were rejected
+  78   unsuitable server or invalid setting
+  79   the lease was lost; COMMAND was terminated
+  126  COMMAND could not be executed
   127  COMMAND was not found";
+
+const SIGNALS: &str = "\
+Signals:
+
+SIGTERM, SIGHUP, SIGINT and SIGQUIT are forwarded to all processes of COMMAND, and the lock is \
+held until the last one exits. If the signal kills COMMAND, leasehold exits with the same signal. \
+A SIGHUP that COMMAND survives counts as a reload. SIGUSR1, SIGUSR2 and SIGWINCH are also \
+forwarded. If a signal kills only the main process, the lock is held until the others exit.
+
+Ctrl-C reaches COMMAND once, and also aborts the calling script unless COMMAND exits with status 0.
+
+Ctrl-Z, or terminal access from the background, suspends both COMMAND and leasehold. Resume them \
+with fg before the lease expires, or COMMAND is killed. A command that ignores Ctrl-Z keeps \
+running and keeps its lock.
+
+If leasehold is killed or frozen, the watchdog process leasehold-guard terminates COMMAND. On \
+Linux, it identifies orphans outside COMMAND's process group by LEASEHOLD_KEY and LEASEHOLD_TOKEN, \
+so leave these in their environment.";
+
+const FAILED_STARTS: &str = "\
+Commands that fail to start:
+
+With --nonblock or --min-hold, leasehold checks that the program and its #! interpreter exist and \
+are executable before it requests KEY. With -c it checks the first word of STRING, unless another \
+command would run anyway, such as one after ; or ||. Nothing is checked on Windows.
+
+If the check passes but the program fails to start, KEY is released without its minimum hold, \
+except with --shared or --limit.
+
+Once COMMAND has started, the minimum hold applies whatever its exit status. This includes a \
+wrapper that can't find the real program, a program with a missing shared library, and a binary \
+for another architecture, which the system passes to sh.";
 
 /// Seconds, as `flock` and `timeout` take them, or a time with its unit.
 fn time(text: &str) -> Result<Duration, String> {

@@ -1,4 +1,4 @@
-//! The command line. `--help`, the man pages and the completions are made from it.
+//! Defines the command line, from which `--help`, the man pages and the completions are generated.
 
 mod holding;
 
@@ -10,10 +10,10 @@ pub(crate) use holding::{Elect, Lease, Program, Run};
 
 use crate::server::Server;
 
-/// Locks over many hosts, for cron, scripts and operators.
+/// Distributed locks for cron jobs, scripts and operators.
 ///
-/// The locks are those of the library Leasehold, on a Redis, Valkey or PostgreSQL server: what a
-/// program of yours holds, a script waits for.
+/// Locks are stored in Redis, Valkey or PostgreSQL. They are shared with the Leasehold library, so
+/// a script can wait for a lock that one of your services holds.
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, max_term_width = 100, after_help = SETTINGS)]
 // The options of the server can stand before and after the command.
@@ -26,8 +26,12 @@ pub(crate) struct Cli {
     pub(crate) server: Server,
 }
 
-const SETTINGS: &str = "The server is $LEASEHOLD_REDIS_URL, $LEASEHOLD_POSTGRES_URL or --url. Every setting of the library works as a \
-variable: LEASEHOLD_TTL, LEASEHOLD_REDIS_PREFIX, LEASEHOLD_POSTGRES_LOCK_SCHEMA, …";
+const SETTINGS: &str = "\
+Choose the server with --url, LEASEHOLD_REDIS_URL or LEASEHOLD_POSTGRES_URL.
+
+The library's settings are read from environment variables, such as LEASEHOLD_TTL, \
+LEASEHOLD_REDIS_PREFIX and LEASEHOLD_POSTGRES_LOCK_SCHEMA. If Redis is sharded behind one address, \
+use a hash tag as the prefix: LEASEHOLD_REDIS_PREFIX='{lh}'.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -58,89 +62,90 @@ impl Cli {
     }
 }
 
-/// Shows who holds a key, and who waits for it.
+/// Show the holders and waiters of a key.
 ///
-/// Nothing is printed for a free key.
+/// Prints nothing if the key is free.
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
-    /// The key
+    /// The key to inspect
     pub(crate) key: String,
 
-    /// Print nothing: the exit status is 0 if KEY is held, 1 if it is free
+    /// Print nothing; exit with status 0 if KEY is held and 1 if it is free
     #[arg(short, long, conflicts_with = "json")]
     pub(crate) quiet: bool,
 
-    /// Print an object for programs
+    /// Print a JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// Lists the keys in use.
+/// List the keys in use.
 ///
-/// In no order, as the server finds them. On Redis it needs the permission for SCAN.
+/// The output is not sorted. On Redis, this requires permission to run SCAN.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only keys that begin with this text; no character in it is a pattern
+    /// List only keys with this literal prefix (no wildcards)
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
 
-    /// Print an object a line for programs
+    /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// Takes a key away from whoever holds it.
+/// Forcibly release a key, whoever holds it.
 ///
-/// Prints the number of revoked leases; the exit status is 1 if nobody held it. `leasehold run`
-/// ends its command then, but it may work on for a moment beside the next holder: only what checks
-/// the fencing token is safe from it.
+/// Prints the number of revoked leases, and exits with status 1 if there were none. A `leasehold
+/// run` that held the key terminates its command, but that command may briefly overlap with the
+/// next holder. Only resources that check the fencing token are protected from this.
 #[derive(Debug, Args)]
 pub(crate) struct Revoke {
-    /// The key
+    /// The key to revoke
     pub(crate) key: String,
 }
 
-/// Checks whether the server is fit for locks.
+/// Check whether the server is suitable for locks.
 ///
-/// Prints what was found, the worst first, each with a remedy. The exit status is 1 if the server
-/// is not fit. No setting and no lock is changed.
+/// Prints each finding with a remedy, most severe first, and exits with status 1 if the server is
+/// unsuitable. Does not change any setting or lock.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// Exit with 1 for warnings too
+    /// Also exit with status 1 on warnings
     #[arg(long)]
     pub(crate) strict: bool,
 
-    /// Print an object a line for programs
+    /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// Prints the SQL that installs Leasehold in a PostgreSQL database.
+/// Print the SQL that installs Leasehold in PostgreSQL.
 ///
-/// For a migration, or for psql. Other commands install it themselves if they may. The schema is
-/// $LEASEHOLD_POSTGRES_LOCK_SCHEMA, or else leasehold.
+/// Add the output to a migration, or pipe it to psql. `run` and `elect` install the schema
+/// automatically if they have the privileges. Its name is $LEASEHOLD_POSTGRES_LOCK_SCHEMA, or
+/// leasehold by default.
 #[derive(Debug, Args)]
 pub(crate) struct Schema {
-    /// Only the function fence, for locks that are kept elsewhere
+    /// Install only the fence function, for locks that are stored on another server
     #[arg(long)]
     pub(crate) fence: bool,
 }
 
-/// Prints the script that completes command lines.
+/// Print a shell completion script.
 ///
 /// For bash: leasehold completions bash > /etc/bash_completion.d/leasehold
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
-    /// The shell
+    /// The shell to generate completions for
     pub(crate) shell: clap_complete::Shell,
 }
 
-/// Prints a man page.
+/// Print a man page.
 ///
-/// For that of `run`: leasehold man run > /usr/local/share/man/man1/leasehold-run.1
+/// For example: leasehold man run > /usr/local/share/man/man1/leasehold-run.1
 #[derive(Debug, Args)]
 pub(crate) struct Man {
-    /// A command of leasehold; the page that lists all of them unless given
+    /// The subcommand to document; omit it for the main page
     pub(crate) command: Option<String>,
 }
 

@@ -30,27 +30,27 @@ pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct Server {
-    /// The server: redis://host:port, rediss://…, redis+unix:///socket,
-    /// postgres://user@host/database, or 'host=… user=… dbname=…'. Without a password, which
-    /// everybody could see in the list of processes [default: $LEASEHOLD_REDIS_URL or
+    /// The server URL: redis://host:port, rediss://…, redis+unix:///socket,
+    /// postgres://user@host/database, or 'host=… user=… dbname=…'. Must not contain a password,
+    /// which would be visible in the process list [default: $LEASEHOLD_REDIS_URL or
     /// $LEASEHOLD_POSTGRES_URL]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
 
-    /// A file with nothing but the url, which may have a password
+    /// Read the URL from a file; this URL may contain a password
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
-    /// For TLS, the certificate that signs the server's, or a Redis server's own, in PEM form
-    /// [default: the system's and the web's roots]
+    /// The CA certificate for TLS, or a Redis server's own certificate, in PEM format [default: the
+    /// system and public web root certificates]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 
-    /// For TLS, the client certificate that is shown to the server, in PEM form
+    /// The client certificate for mutual TLS, in PEM format
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
 
-    /// The private key of --cert, in PEM form
+    /// The private key for --cert, in PEM format
     #[arg(long = "key", value_name = "FILE")]
     client_key: Option<PathBuf>,
 }
