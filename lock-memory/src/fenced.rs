@@ -7,10 +7,9 @@ use leasehold::{
     fenced::{Admission, Fence, FenceGate, FencedAccess, FencedStore, checked_name},
 };
 
-/// A [`FencedStore`] in this process, for tests and for programs of one process.
+/// An in-memory [`FencedStore`], for unit tests and single-process programs.
 ///
-/// The store keeps the fence of each name for as long as it lives, even after the value was
-/// removed.
+/// The store remembers the fence of each name until it is dropped, even if the value is removed.
 #[derive(Debug, Default)]
 pub struct FencedMemory(DashMap<String, Slot>);
 
@@ -21,7 +20,7 @@ struct Slot {
 }
 
 impl FencedMemory {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

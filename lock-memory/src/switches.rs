@@ -18,14 +18,15 @@ use tokio::sync::Notify;
 
 use crate::MemoryBackend;
 
-/// A call that a [`MemoryBackend`] received. `Display` gives the operation and its keys:
-/// `acquire report`.
+/// A call recorded by a [`MemoryBackend`].
+///
+/// It displays as the operation followed by its keys, such as `acquire report`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Call {
     /// The name of the backend's method, such as `try_acquire`, `acquire`, `extend` or `release`.
     pub operation: &'static str,
-    /// The keys that it named.
+    /// The keys that the call operated on.
     pub keys: Vec<LockKey>,
 }
 
@@ -142,8 +143,10 @@ impl Switches {
     }
 }
 
-/// Switches for tests. All are off at first. They hold for all clones and hosts, but those of a
-/// [host](Self::new_host) hold only for that host.
+/// Fault injection and call recording, for tests.
+///
+/// Everything is off by default. These settings apply to all clones and hosts, unless you set them
+/// on a single [host](Self::new_host).
 ///
 /// ```
 /// use leasehold::Locker;
@@ -165,57 +168,61 @@ impl Switches {
 /// # Ok(()) }
 /// ```
 impl MemoryBackend {
-    /// Makes the next call fail with this error, whether it comes from your code or from a
-    /// locker's renewals and releases. Call it again to fail the call after that too.
+    /// Makes the next backend call fail with `error`.
     ///
-    /// If the error's effect is [`Unknown`](Effect::Unknown), the call is carried out first, as
-    /// when a reply is lost. Otherwise it changes nothing.
+    /// Background renewals and releases count as calls too. Call this repeatedly to queue several
+    /// failures.
+    ///
+    /// If the error's effect is [`Unknown`](Effect::Unknown), the call is executed first, which
+    /// simulates a lost response. Otherwise the call has no effect.
     pub fn fail_next(&self, error: Error) {
         self.switches().settings().failures.push_back(error);
     }
 
-    /// An outage like that of a server: while the backend is unreachable, no call is answered.
+    /// Simulates a server outage, during which no call gets a response.
     ///
-    /// A wait for a key goes on, and fails as [`Unavailable`](ErrorKind::Unavailable) only at its
-    /// deadline. Any other call fails so after the locker's `op_timeout`, or after 4 s if that is
-    /// sooner. A call that has not failed yet is carried out when the backend is back. Leases stay,
-    /// and run out as usual.
+    /// A request that waits for a key fails with [`Unavailable`](ErrorKind::Unavailable) at its
+    /// deadline. Other calls fail the same way after the locker's `op_timeout` or 4 s, whichever is
+    /// shorter. Calls that are still pending run when the outage ends. Leases are kept and expire
+    /// as usual.
     pub fn set_unreachable(&self, unreachable: bool) {
         self.switches().settings().unreachable = unreachable;
         self.switches().comeback.notify_waiters();
     }
 
-    /// While the backend is down, every call fails at once as
-    /// [`Unavailable`](ErrorKind::Unavailable). Leases stay, and run out as usual. A call that
-    /// already waits for a key fails if the backend is down when that wait ends.
+    /// Makes every call fail immediately with [`Unavailable`](ErrorKind::Unavailable).
     ///
-    /// No server fails a wait at once. To test an outage, use
-    /// [`set_unreachable`](Self::set_unreachable).
+    /// Leases are kept and expire as usual. A request that is already waiting for a key fails if
+    /// the backend is down when its wait ends.
+    ///
+    /// A real outage does not fail waiting requests immediately, so use
+    /// [`set_unreachable`](Self::set_unreachable) for a realistic test.
     pub fn set_down(&self, down: bool) {
         self.switches().settings().down = down;
     }
 
-    /// Makes every call take this long on the backend's clock before it takes effect.
+    /// Delays every call by `latency` on the backend's clock before it takes effect.
     ///
-    /// Without latency a call is answered in its first poll, so that `join!(pay(), pay())` runs
-    /// the two one after the other, and hides a race that a server would show.
+    /// By default, calls complete in their first poll. `join!(pay(), pay())` then runs
+    /// sequentially, which hides races that a real server would expose.
     pub fn set_latency(&self, latency: Duration) {
         self.switches().settings().latency = latency;
     }
 
-    /// Starts a new list of [`calls`](Self::calls).
+    /// Starts recording [`calls`](Self::calls), and discards any recorded so far.
     pub fn record_calls(&self) {
         self.switches().settings().calls = Some(Vec::new());
     }
 
-    /// The calls since [`record_calls`](Self::record_calls), in order, also those that failed.
+    /// Returns all calls since [`record_calls`](Self::record_calls) in order, including failed
+    /// ones.
     ///
-    /// The release of a dropped guard comes from a background task. On paused time, any sleep lets
-    /// that task run. On several threads a yield is not enough, so await
-    /// [`Locker::shutdown`](leasehold::Locker::shutdown) before you look for the release.
+    /// A dropped guard is released by a background task. With paused time, any sleep lets that task
+    /// run. On a multi-threaded runtime, yielding is not enough: await
+    /// [`Locker::shutdown`](leasehold::Locker::shutdown) before you check for the release.
     ///
     /// # Panics
-    /// If `record_calls` was never called.
+    /// Panics if `record_calls` was never called.
     #[must_use]
     #[track_caller]
     pub fn calls(&self) -> Vec<Call> {

@@ -25,28 +25,26 @@ use crate::{
     switches::{Call, Switches},
 };
 
-/// A backend that keeps its leases in this process: for programs of one process, and for tests.
+/// An in-memory backend, for unit tests and single-process programs.
 ///
-/// A program makes one with [`new`](Self::new), and a test with [`paused`](Self::paused). Cloning
-/// is cheap, and clones are the same backend.
+/// Create one with [`new`](Self::new), or with [`paused`](Self::paused) in a test. Clones are cheap
+/// and share the same locks.
 ///
 /// # Guarantees
-/// This backend does all that [`LockBackend`] specifies, except the order of requests for several
-/// keys. Expiry is exact: a lease is dead at the very instant of its end. The operation that frees
-/// a key grants it to the next waiter before it returns. When a lease expires, the first waiter
-/// wakes up by its own timer, and is granted the key. No task is spawned. Tokens grow for as long
-/// as the backend lives. A new backend starts with small ones.
+/// This backend implements the whole [`LockBackend`] contract, with one exception: an [`acquire`]
+/// of *several* keys is not fair (guarantee G6). It retries with jittered backoff instead of
+/// queueing, and takes all keys or none, so single-key waiters can starve it.
 ///
-/// # Not guaranteed
-/// [`acquire`] of *several* keys does not wait in their queues. It tries
-/// again with jittered backoff, and takes all keys or none. Waiters for one of the keys may
-/// overtake it, so guarantee G6 (order) does not hold for it.
+/// Leases expire exactly on time. An operation that frees a key grants it to the next waiter before
+/// returning, and waiters detect expiry with their own timers, so no task is spawned. Fencing
+/// tokens increase for the lifetime of the backend, but a new backend starts from a low value.
 ///
 /// # Cancellation safety
-/// A dropped [`acquire`] leaves its queue before the drop returns. If it had
-/// just been granted the key, it releases the lease, whatever its minimum hold, and the next waiter
-/// gets the key. The id of a dropped acquire can't be used again. Every other operation is done in
-/// one poll, unless a [latency](Self::set_latency) or an [outage](Self::set_unreachable) is set.
+/// Dropping an [`acquire`] removes it from the queue immediately. If it had just been granted the
+/// key, the lease is released regardless of its minimum hold. Its lease id can't be reused.
+///
+/// Every other operation completes in one poll, unless you inject [latency](Self::set_latency) or
+/// an [outage](Self::set_unreachable).
 ///
 /// [`LockBackend`]: leasehold::LockBackend
 /// [`acquire`]: leasehold::LockBackend::acquire
@@ -87,21 +85,22 @@ macro_rules! switched {
 use switched;
 
 impl MemoryBackend {
-    /// A backend on tokio's time, with the machine's time of day.
+    /// Creates a backend that uses tokio's timers and the system's wall clock.
     ///
-    /// It follows paused time too. But in a test, prefer [`paused`](Self::paused): there the
-    /// periods of a job don't depend on when the test runs, and days pass much faster.
+    /// This also works with paused time, but prefer [`paused`](Self::paused) in tests. It makes job
+    /// periods independent of when the test runs, and skips long intervals much faster.
     #[must_use]
     pub fn new() -> Self {
         Self::with_runtime(Runtime::tokio())
     }
 
-    /// A backend for unit tests, on tokio's paused time. Its calendar begins at midnight UTC on
-    /// 1 January 2026, and its randomness has a fixed seed.
+    /// Creates a backend for unit tests that runs on tokio's paused time.
     ///
-    /// Leases, jobs and your own `sleep` and `timeout` share this one clock. Let time pass with
-    /// `tokio::time::sleep`, because `tokio::time::advance` jumps over renewals, and leases are
-    /// lost. To read the calendar, call `locker.runtime().clock().system_time()`.
+    /// Its wall clock starts at midnight UTC on 1 January 2026, and its random seed is fixed. Read
+    /// the wall clock with `locker.runtime().clock().system_time()`.
+    ///
+    /// Leases, jobs and your own `sleep` and `timeout` calls share one clock. Advance it with
+    /// `tokio::time::sleep`: `tokio::time::advance` skips renewals, so leases would expire.
     ///
     /// ```
     /// use std::time::Duration;
@@ -120,18 +119,18 @@ impl MemoryBackend {
     /// ```
     ///
     /// # Panics
-    /// Unless tokio's time is paused, as under `#[tokio::test(start_paused = true)]`. That takes
-    /// tokio's feature `test-util`.
+    /// Panics if tokio's time is not paused. Use `#[tokio::test(start_paused = true)]`, which
+    /// requires tokio's `test-util` feature.
     #[must_use]
     #[track_caller]
     pub fn paused() -> Self {
         Self::paused_at(UNIX_EPOCH + DEFAULT_START)
     }
 
-    /// As [`paused`](Self::paused), with a calendar that begins at `start`.
+    /// Like [`paused`](Self::paused), but the wall clock starts at `start`.
     ///
     /// # Panics
-    /// Unless tokio's time is paused, or if `start` is before 1970.
+    /// Panics if tokio's time is not paused, or if `start` is before 1970.
     #[must_use]
     #[track_caller]
     pub fn paused_at(start: SystemTime) -> Self {
@@ -147,9 +146,10 @@ impl MemoryBackend {
         Self::with_runtime(Runtime::new(Arc::new(clock), Arc::new(entropy), Arc::new(TokioSpawn)))
     }
 
-    /// For tests: a handle to the same locks with switches of its own, like one more host that is
-    /// connected to a server. Its clones are the same host. The switches of the original backend
-    /// hold for all hosts.
+    /// Returns a handle that simulates another host connected to the same server.
+    ///
+    /// Faults injected into the handle affect only that host, which includes its clones. Faults
+    /// injected into the original backend affect all hosts.
     ///
     /// ```
     /// use leasehold::Locker;
@@ -167,8 +167,8 @@ impl MemoryBackend {
     /// # Ok(()) }
     /// ```
     ///
-    /// A host that is cut off is not notified of revocations. It keeps its places in queues, so it
-    /// can be granted a key that then stays taken for a ttl.
+    /// A partitioned host is not notified of revocations. Its waiters stay queued, so it can be
+    /// granted a key, which then stays locked for one TTL.
     #[must_use]
     pub fn new_host(&self) -> Self {
         let host = Arc::new(Host::default());
@@ -176,15 +176,15 @@ impl MemoryBackend {
         Self { shared: Arc::clone(&self.shared), route: Route::Host(host) }
     }
 
-    /// A backend that takes its time and randomness from this runtime. It spawns no tasks, so any
-    /// executor will do.
+    /// Creates a backend that takes time and randomness from `runtime`.
+    ///
+    /// The backend spawns no tasks, so it works on any executor.
     #[must_use]
     pub fn with_runtime(runtime: Runtime) -> Self {
         Self::with_retention(runtime, Retention::default())
     }
 
-    /// A backend with this [`Retention`], which says how long the ids of released leases and
-    /// given-up requests are remembered.
+    /// Creates a backend with a custom [`Retention`] for released and cancelled lease ids.
     #[must_use]
     pub fn with_retention(runtime: Runtime, retention: Retention) -> Self {
         Self::with_keys(runtime, Keys::new(retention))
@@ -200,11 +200,11 @@ impl MemoryBackend {
         Self { shared: Arc::new(shared), route: Route::Server }
     }
 
-    /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
-    /// behave the same.
+    /// Creates a backend with a clock that you advance manually.
     ///
-    /// This clock does not move tokio's timers, and its calendar begins in 1970. If the code under
-    /// test calls tokio's `sleep` or `timeout`, use [`paused`](Self::paused).
+    /// Runs with the same seed behave identically. The clock starts in 1970 and does not drive
+    /// tokio's timers, so use [`paused`](Self::paused) if the code under test calls tokio's `sleep`
+    /// or `timeout`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -228,10 +228,10 @@ impl MemoryBackend {
         (Self::with_runtime(runtime), clock)
     }
 
-    /// Another backend with a copy of this one's state: the same leases, tokens and given-up ids,
-    /// but no waiters or switches. Later operations on one backend do not affect the other.
+    /// Creates an independent backend from a snapshot of this one.
     ///
-    /// For tests of a failover to a replica that lacks the last writes.
+    /// Leases, tokens and released ids are copied, but waiters and injected faults are not. Use it
+    /// to test a failover to a replica that has missed the latest writes.
     #[must_use]
     #[doc(alias = "copy")]
     pub fn fork(&self) -> Self {
@@ -247,19 +247,20 @@ impl MemoryBackend {
         self.fork()
     }
 
-    /// How many keys the backend keeps in memory: those that are held, waited for, or were used not
-    /// long ago. For tests and gauges.
+    /// Returns the number of keys in memory: those that are held, have waiters, or were used
+    /// recently.
     #[must_use]
     pub fn keys(&self) -> usize {
         self.shared.keys.len()
     }
 
-    /// For tests: ends the leases of this key now, as if they had run out, and returns how many
-    /// there were. Unlike a revocation it notifies nobody: a holder learns of its loss at its next
-    /// renewal or release.
+    /// Expires all leases on `key` immediately, and returns how many there were.
+    ///
+    /// This is meant for tests. Unlike a revocation it notifies nobody, so a holder discovers the
+    /// loss at its next renewal or release.
     ///
     /// # Errors
-    /// [`Invalid`](leasehold::ErrorKind::Invalid) if `key` is no valid key.
+    /// Returns [`Invalid`](leasehold::ErrorKind::Invalid) if `key` is not a valid key.
     pub fn expire(&self, key: impl IntoLockKey) -> Result<usize> {
         Ok(self.end_leases(&key.into_lock_key()?).len())
     }

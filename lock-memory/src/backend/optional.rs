@@ -54,8 +54,7 @@ impl AdminBackend for MemoryBackend {
         Ok(Revoked { leases: revoked.len() })
     }
 
-    /// Lists the keys in order, each once. Every page but the last has as many keys as the request
-    /// asks for.
+    /// Lists the keys in sorted order, without duplicates. Every page except the last is full.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         switched!(self.list(request), []);
 

@@ -27,8 +27,10 @@ pub(super) enum IdStatus {
 }
 
 impl State {
-    /// Tries once, as [`LockBackend::try_acquire`](leasehold::LockBackend::try_acquire) says, for
-    /// this one key. A request whose id is in the queue gets the key only if it is the first there.
+    /// Tries to acquire the key without waiting, like
+    /// [`LockBackend::try_acquire`](leasehold::LockBackend::try_acquire).
+    ///
+    /// A request whose id is already queued succeeds only at the head of the queue.
     pub fn try_acquire(
         &mut self,
         now: Timestamp,
@@ -60,14 +62,10 @@ impl State {
         (Ok(outcome), wake_ups)
     }
 
-    /// Asks for the lease. If the key is not free, the request joins the queue, and can stay there
-    /// until `deadline`. A free key is granted even if the deadline has passed. A request that is
-    /// repeated under the same id keeps its place.
+    /// Acquires the key, or queues the request until `deadline`.
     ///
-    /// The [`Turn`] says whether the request has the lease, waits, or has timed out.
-    ///
-    /// If the id was released and its minimum hold still runs, the request is refused at once: a
-    /// released id is never granted again.
+    /// A free key is granted even if the deadline has passed. A retry with the same id keeps its
+    /// position in the queue. A released id is rejected immediately, even during its minimum hold.
     pub fn acquire(
         &mut self,
         now: Timestamp,
@@ -94,13 +92,13 @@ impl State {
         self.resume(now, request, deadline)
     }
 
-    /// Checks again on a request that [`acquire`](Self::acquire) left in the queue. First, the key
-    /// is granted to the next waiters, as by [`tick`](Self::tick). A request that still has no
-    /// lease at its deadline leaves the queue, and has timed out.
+    /// Polls a request that [`acquire`](Self::acquire) has queued.
     ///
-    /// If the lease was granted and has expired since, this asks for a new one, as `acquire` does.
-    /// A request whose id was given up with [`release`](Self::release) or [`leave`](Self::leave) is
-    /// refused.
+    /// This first grants waiters as [`tick`](Self::tick) does. If the request still has no lease at
+    /// its deadline, it leaves the queue and times out. If it was granted a lease that has since
+    /// expired, it requests a new one.
+    ///
+    /// An id that was passed to [`release`](Self::release) or [`leave`](Self::leave) is rejected.
     pub fn resume(
         &mut self,
         now: Timestamp,

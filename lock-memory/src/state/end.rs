@@ -7,7 +7,7 @@ use leasehold::{
 use super::{Refusal, State, WakeUp};
 
 impl State {
-    /// Makes the lease of `id` end no earlier than `ttl` from now, if it is live and was not
+    /// Extends the lease of `id` to at least `ttl` from now, unless it has expired or been
     /// released.
     pub fn extend(&mut self, now: Timestamp, id: LeaseId, ttl: Ttl) -> (Extension, Vec<WakeUp>) {
         let Some(lease) = self.leases.find_unreleased(now, id) else {
@@ -17,9 +17,10 @@ impl State {
         (Extension::Extended, self.tick(now))
     }
 
-    /// Makes the exclusive lease of `id` a read lock with the same token and end, and grants the
-    /// waiters that fit beside it. A read lock stays as it is. A lease of a semaphore's permits is
-    /// refused.
+    /// Downgrades the exclusive lease of `id` to a read lock, and grants compatible waiters.
+    ///
+    /// The token and expiry stay the same. A read lock is left unchanged, and a semaphore lease is
+    /// rejected.
     pub fn downgrade(
         &mut self,
         now: Timestamp,
@@ -40,8 +41,10 @@ impl State {
         (Ok(Downgrade::Downgraded), self.tick(now))
     }
 
-    /// Reduces the shared lease of `id` to this number of permits, and grants the waiters that fit
-    /// beside it. Refused for an exclusive lease, and for a lease that has fewer permits.
+    /// Reduces the shared lease of `id` to the given number of permits, and grants waiters that now
+    /// fit.
+    ///
+    /// An exclusive lease, or one with fewer permits, is rejected.
     pub fn keep_permits(
         &mut self,
         now: Timestamp,
@@ -72,9 +75,10 @@ impl State {
         Raise::Raised
     }
 
-    /// Gives up the lease of `id`, or its place in the queue. Even an id that has neither is never
-    /// granted again. If the minimum hold of the lease still runs, the key stays blocked until the
-    /// hold is over, but nobody holds it.
+    /// Releases the lease of `id`, or removes it from the queue.
+    ///
+    /// The id can't be granted afterwards, even if it was unknown. If the lease's minimum hold has
+    /// not elapsed, the key stays blocked until then, without a holder.
     pub fn release(&mut self, now: Timestamp, id: LeaseId) -> (Release, Vec<WakeUp>) {
         let waited = self.queue.remove(id);
         let Some(lease) = self.leases.find_unreleased(now, id) else {
@@ -90,11 +94,10 @@ impl State {
         (Release::Released, self.tick(now))
     }
 
-    /// Gives up an acquisition whose caller won't use its outcome: its place in the queue, or the
-    /// lease it was just granted.
+    /// Cancels an acquisition, whether it is queued or has just been granted.
     ///
-    /// Unlike a [`release`](Self::release), this ends a lease with a minimum hold at once: the hold
-    /// never began.
+    /// Unlike [`release`](Self::release), this ignores the minimum hold, because the caller never
+    /// received the lease.
     pub fn leave(&mut self, now: Timestamp, id: LeaseId) -> Vec<WakeUp> {
         let held = self.leases.find_unreleased(now, id).is_some();
         if held {
@@ -106,8 +109,9 @@ impl State {
         if held || waited { self.tick(now) } else { Vec::new() }
     }
 
-    /// Ends every live lease, minimum holds included, and grants the next waiters. Returns the ids
-    /// of the ended leases. The next token is still greater than theirs.
+    /// Revokes all live leases, including minimum holds, and grants the next waiters.
+    ///
+    /// Returns the ids of the revoked leases. Later tokens are still greater than theirs.
     pub fn revoke(&mut self, now: Timestamp) -> (Vec<LeaseId>, Vec<WakeUp>) {
         let revoked = self.leases.live(now).map(|lease| lease.claim.id).collect();
         self.leases.clear();

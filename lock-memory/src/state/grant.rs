@@ -52,9 +52,10 @@ impl State {
         grant
     }
 
-    /// Removes expired leases, and grants the key to the first waiters of the queue, up to one that
-    /// does not fit. A waiter whose deadline has passed is removed instead. Call this at
-    /// [`next_wake`](Self::next_wake).
+    /// Removes expired leases, and grants waiters in FIFO order until one conflicts.
+    ///
+    /// Waiters whose deadline has passed are removed instead. Call this at the time that
+    /// [`next_wake`](Self::next_wake) returns.
     pub fn tick(&mut self, now: Timestamp) -> Vec<WakeUp> {
         self.leases.purge(now);
 

@@ -8,12 +8,14 @@ use leasehold::{
 use super::{Refusal, State, acquire::IdStatus, lease::Claim};
 
 impl State {
-    /// Replaces a live exclusive lease with a new one, as
-    /// [`HandoverBackend::resume`](leasehold::backend::HandoverBackend::resume) says. Nobody else
-    /// is granted the key, but [`next_wake`](Self::next_wake) may change.
+    /// Replaces a live exclusive lease with a new one, like
+    /// [`HandoverBackend::resume`](leasehold::backend::HandoverBackend::resume).
+    ///
+    /// No waiter is granted the key, but [`next_wake`](Self::next_wake) may change.
     ///
     /// # Errors
-    /// [`Refusal::IdReused`] if the new id was given up, waits, or has a shared lease.
+    /// Returns [`Refusal::IdReused`] if the new id was released or cancelled, is queued, or holds a
+    /// shared lease.
     pub fn take_over(
         &mut self,
         now: Timestamp,

@@ -5,8 +5,10 @@ use leasehold::{KeyState, KeySummary, LeaseInfo, Timestamp, WaiterInfo};
 use super::{State, lease::Lease, queue::Waiter};
 
 impl State {
-    /// The live leases and the waiters at this instant. The call changes nothing: a key whose lease
-    /// has expired shows as free, with its waiters, until the next [`tick`](Self::tick).
+    /// Returns the live leases and the waiters at `now`.
+    ///
+    /// This is read-only, so after a lease expires, the key appears free with its waiters still
+    /// queued until the next [`tick`](Self::tick).
     #[must_use]
     pub fn inspect(&self, now: Timestamp) -> KeyState {
         KeyState {
@@ -15,8 +17,7 @@ impl State {
         }
     }
 
-    /// What [`inspect`](Self::inspect) shows, in brief: the exclusive lease, or how many permits
-    /// are taken, and their limit.
+    /// Returns a summary of the key: its exclusive lease, or the permits in use and their limit.
     #[must_use]
     pub fn summary(&self, now: Timestamp) -> KeySummary {
         let mut summary = KeySummary::default();

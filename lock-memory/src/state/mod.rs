@@ -1,10 +1,9 @@
-//! The state machine of one key: pure, synchronous and total.
+//! A pure, synchronous state machine for a single key.
 //!
-//! A [`State`] is all that is known of a key: its live leases, its queue, the ids that were given
-//! up, and its last token. Each operation is a function of the state, the present instant and its
-//! arguments. It returns its outcome, and the waiters that it granted the key. Nothing here reads a
-//! clock, spawns, locks or draws a random number, so a test, a fuzzer or a model checker can drive
-//! it directly.
+//! A [`State`] contains a key's live leases, wait queue, released ids and last fencing token. Each
+//! operation takes the current time and returns its outcome, together with any waiters that were
+//! granted the key. Nothing here uses a clock, a task, a mutex or randomness, so a test, fuzzer or
+//! model checker can drive it directly.
 //!
 //! ```
 //! use std::time::Duration;
@@ -26,12 +25,15 @@
 //! ```
 //!
 //! # Time
-//! A lease granted at `t` with ttl `d` is live in the half-open `[t, t + d)`. Every operation sees
-//! the key as it is at `now`, so it ignores expired leases. An operation that *changes* the key
-//! also removes them, and grants the key to the first waiters of the queue, up to one that does not
-//! fit. An operation that changes nothing ([`inspect`](State::inspect), a try that is held, an
-//! unknown id) grants the key to nobody. A waiter can also become the owner because time passes:
-//! [`next_wake`](State::next_wake) returns the next such instant. Call [`tick`](State::tick) then.
+//! A lease granted at `t` with TTL `d` is live during the half-open interval `[t, t + d)`. Every
+//! operation ignores leases that have expired by `now`.
+//!
+//! An operation that *changes* the key also removes expired leases, and grants waiters in FIFO
+//! order until one conflicts. An operation that changes nothing grants nothing. Examples are
+//! [`inspect`](State::inspect), a failed attempt, and an operation on an unknown id.
+//!
+//! The passage of time alone can also unblock a waiter, so call [`tick`](State::tick) at the time
+//! that [`next_wake`](State::next_wake) returns.
 
 mod acquire;
 mod end;
@@ -54,7 +56,7 @@ pub use tombstones::Retention;
 
 use self::{lease::Leases, queue::Queue, tombstones::Tombstones};
 
-/// One key: its live leases, its queue, the ids given up, and its last token.
+/// The state of one key: its live leases, wait queue, released ids and last fencing token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     leases: Leases,
@@ -66,7 +68,7 @@ pub struct State {
 /// A waiter that was granted the key, and must be woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WakeUp {
-    /// The id that it waited under.
+    /// The waiter's lease id.
     pub id: LeaseId,
     /// The lease that it was granted.
     pub grant: Grant,
@@ -75,21 +77,22 @@ pub struct WakeUp {
 /// The state of a request that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// It has the lease.
+    /// The lease was granted.
     Granted(Grant),
-    /// It waits in the queue.
+    /// The request is queued.
     Waiting,
-    /// Its deadline has come: it holds nothing and waits no more.
+    /// The deadline has passed. The request holds nothing and has left the queue.
     TimedOut(Contention),
 }
 
-/// Why a request is invalid, whether or not the key is free. An invalid request changes nothing.
+/// The reason for rejecting a request, whether or not the key is free. A rejected request has no
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The id is in use on other terms (mode, limit, permits, keys), or it was released or given up
-    /// before.
+    /// The id was already released or cancelled, or is in use with a different mode, limit, number
+    /// of permits or set of keys.
     IdReused,
-    /// A live lease or a waiter has another finite limit.
+    /// A live lease or a waiter uses a different semaphore limit.
     LimitMismatch,
 }
 
@@ -110,25 +113,23 @@ impl From<Refusal> for Error {
 }
 
 impl State {
-    /// A key that was never granted. `retention` says how long it remembers ids that were released
-    /// or given up.
+    /// Creates the state of an unused key, which remembers released and cancelled ids according to
+    /// `retention`.
     #[must_use]
     pub fn new(retention: Retention) -> Self {
         Self { tombstones: Tombstones::new(retention), ..Self::default() }
     }
 
-    /// The same key without its waiters, as after a failover to a replica: waiters are gone with
-    /// their connections.
+    /// Returns a copy without the waiters, as after a failover that closed their connections.
     #[must_use]
     pub fn without_waiters(&self) -> Self {
         Self { queue: Queue::default(), ..self.clone() }
     }
 
-    /// The next instant at which a waiter may become the owner because time passes: call
-    /// [`tick`](Self::tick) then. `None` while nobody waits.
+    /// Returns when to call [`tick`](Self::tick) next, or `None` if there are no waiters.
     ///
-    /// Each grant, extension or early end of a lease can change this instant, so ask again after
-    /// every operation.
+    /// Granting, extending or releasing a lease can change this time, so query it after every
+    /// operation.
     #[must_use]
     pub fn next_wake(&self) -> Option<Timestamp> {
         let first = self.queue.first()?;
@@ -144,16 +145,17 @@ impl State {
         self.last_token
     }
 
-    /// Whether a key that is forgotten now and made again later would behave as this one: no lease
-    /// is live, nobody waits, no id is remembered, and the clock alone makes every new token
-    /// greater than the last one.
+    /// Returns whether this state can be discarded without affecting later operations.
+    ///
+    /// That requires that it has no live leases, waiters or remembered ids, and that the clock
+    /// alone makes the next token greater than the last one.
     #[must_use]
     pub fn is_forgettable(&self, now: Timestamp) -> bool {
         self.queue.is_empty() && self.forgettable_at() <= now
     }
 
-    /// The first instant at which the key can be forgotten, if nothing happens to it until then and
-    /// nobody waits.
+    /// Returns the earliest time at which this state can be discarded, assuming no waiters and no
+    /// further operations.
     #[must_use]
     pub fn forgettable_at(&self) -> Timestamp {
         let leases = self.leases.latest_end().unwrap_or(Timestamp::ORIGIN);

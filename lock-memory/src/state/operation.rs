@@ -14,16 +14,16 @@ pub enum Operation {
     TryAcquire(AcquireRequest),
     /// [`State::acquire`].
     Acquire {
-        /// What is asked for, and under which id.
+        /// The request, including its lease id.
         request: AcquireRequest,
-        /// When the wait ends.
+        /// When the request times out.
         deadline: Timestamp,
     },
     /// [`State::extend`].
     Extend {
         /// The id of the lease.
         id: LeaseId,
-        /// The lease ends no earlier than `ttl` from now.
+        /// The minimum remaining lifetime after the extension.
         ttl: Ttl,
     },
     /// [`State::downgrade`].
@@ -38,7 +38,7 @@ pub enum Operation {
     },
     /// [`State::leave`].
     Leave {
-        /// The id of the acquisition that is given up.
+        /// The id of the acquisition to cancel.
         id: LeaseId,
     },
     /// [`State::revoke`].
@@ -52,26 +52,26 @@ pub enum Operation {
 /// What an [`Operation`] returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Of [`Operation::TryAcquire`].
+    /// The result of [`Operation::TryAcquire`].
     TryAcquire(Result<TryAcquire, Refusal>),
-    /// Of [`Operation::Acquire`].
+    /// The result of [`Operation::Acquire`].
     Acquire(Result<Turn, Refusal>),
-    /// Of [`Operation::Extend`].
+    /// The result of [`Operation::Extend`].
     Extend(Extension),
-    /// Of [`Operation::Downgrade`].
+    /// The result of [`Operation::Downgrade`].
     Downgrade(Result<Downgrade, Refusal>),
-    /// Of [`Operation::Release`].
+    /// The result of [`Operation::Release`].
     Release(Release),
-    /// Of [`Operation::Leave`] and [`Operation::Tick`], which have no result.
+    /// Returned by [`Operation::Leave`] and [`Operation::Tick`], which have no result.
     Done,
-    /// Of [`Operation::Revoke`].
+    /// The result of [`Operation::Revoke`].
     Revoke(Revoked),
-    /// Of [`Operation::Inspect`].
+    /// The result of [`Operation::Inspect`].
     Inspect(KeyState),
 }
 
 impl State {
-    /// Does one operation. Returns its outcome, and the waiters that it granted the key.
+    /// Applies an operation, and returns its outcome and the waiters that were granted the key.
     pub fn apply(&mut self, now: Timestamp, operation: &Operation) -> (Outcome, Vec<WakeUp>) {
         match operation {
             Operation::TryAcquire(request) => {

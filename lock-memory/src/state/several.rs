@@ -7,16 +7,16 @@ use leasehold::{
 
 use super::{Refusal, State, acquire::IdStatus, grant::mint, lease::Claim};
 
-/// Tries once for all of these keys: either every key is granted, with one token that is greater
-/// than the last token of each key, or no key changes.
+/// Tries to acquire several keys atomically, without waiting.
 ///
-/// If the request's id has a live lease with one token on every key, the request is granted again
-/// with that token. If the id has a lease on some of the keys only, the answer is
-/// [`IdReused`](Refusal::IdReused): a part of the earlier grant is lost. The request joins no queue
-/// and grants no waiter.
+/// Either no key changes, or all are granted with one token that is greater than the last token of
+/// each. The request is never queued, and no waiter is granted.
+///
+/// A retry returns the same token if its id still holds that lease on every key. If it holds only
+/// some of the keys, part of the grant was lost, and the result is [`IdReused`](Refusal::IdReused).
 ///
 /// # Errors
-/// The first refusal among the keys, in their order.
+/// Returns the [`Refusal`] of the first key that rejects the request.
 pub fn try_acquire_all(
     now: Timestamp,
     request: &AcquireRequest,

@@ -6,22 +6,22 @@ use foldhash::fast::FixedState;
 use hashbrown::hash_table::{Entry as Place, HashTable};
 use leasehold::{LeaseId, Timestamp};
 
-/// How long the ids that were released or given up are remembered, and how many of them on each
-/// key.
+/// Limits on how many released or cancelled lease ids a key remembers, and for how long.
 ///
-/// A late duplicate of an acquire is refused while its id is remembered. A duplicate that arrives
-/// after that can get a lease that nobody uses, and that blocks the key until its ttl is over.
+/// A delayed duplicate of an acquire is rejected while its id is remembered. After that, it can
+/// create an orphaned lease that blocks the key for one TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How long: at least twice the longest time that an operation may be under way.
+    /// How long an id is remembered. Use at least twice the time that an operation can be in
+    /// flight.
     pub time: Duration,
-    /// How many ids on one key. If there are more, the oldest are forgotten early, so that a busy
-    /// key stays small.
+    /// The maximum number of ids per key. The oldest are evicted first, which bounds the memory of
+    /// a hot key.
     pub ids: usize,
 }
 
 impl Default for Retention {
-    /// 10 seconds, at most 4096 ids on a key.
+    /// Remembers up to 4096 ids per key, for 10 seconds.
     fn default() -> Self {
         Self { time: Duration::from_secs(10), ids: 4096 }
     }
