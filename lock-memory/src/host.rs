@@ -1,4 +1,4 @@
-//! One host's connection to the backend, which a test can cut.
+//! A simulated host, which a test can partition from the backend.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use leasehold::{
     backend::{RevocationListener, RevocationListeners},
 };
 
-use crate::switches::Switches;
+use crate::faults::FaultInjector;
 
 #[derive(Debug, Default)]
 pub(crate) struct Host {
-    /// A call passes these before it comes to the switches of the whole backend.
-    pub(crate) switches: Switches,
+    /// Applied to each call before the faults of the whole backend.
+    pub(crate) faults: FaultInjector,
     /// The lockers of this host.
     pub(crate) listeners: RevocationListeners,
 }
 
 impl Host {
-    fn notify_unless_cut_off(&self, notify: impl FnOnce(&RevocationListeners)) {
-        if !self.switches.has_outage() {
+    fn notify_if_reachable(&self, notify: impl FnOnce(&RevocationListeners)) {
+        if !self.faults.has_outage() {
             notify(&self.listeners);
         }
     }
@@ -27,14 +27,14 @@ impl Host {
 
 impl RevocationListener for Host {
     fn revoked(&self, id: LeaseId) {
-        self.notify_unless_cut_off(|listeners| listeners.notify_revoked(id));
+        self.notify_if_reachable(|listeners| listeners.notify_revoked(id));
     }
 
     fn revoked_on(&self, id: LeaseId, key: &LockKey) {
-        self.notify_unless_cut_off(|listeners| listeners.notify_revoked_on(id, key));
+        self.notify_if_reachable(|listeners| listeners.notify_revoked_on(id, key));
     }
 
     fn clock_stepped(&self, by: Duration, seen: Timestamp) {
-        self.notify_unless_cut_off(|listeners| listeners.notify_clock_stepped(by, seen));
+        self.notify_if_reachable(|listeners| listeners.notify_clock_stepped(by, seen));
     }
 }

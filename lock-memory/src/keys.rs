@@ -1,4 +1,4 @@
-//! The map of keys: finding them, locking them, forgetting them.
+//! The concurrent map of all keys, and the eviction of unused ones.
 
 use std::{
     cmp::Reverse,
@@ -38,21 +38,21 @@ pub(crate) struct Keys {
     several: RwLock<()>,
     /// Each key of the map once, with the instant at which to check whether it can be forgotten.
     /// The earliest comes first.
-    reviews: Mutex<BinaryHeap<Reverse<(Timestamp, LockKey)>>>,
+    eviction_checks: Mutex<BinaryHeap<Reverse<(Timestamp, LockKey)>>>,
     retention: Retention,
     next_waiter: AtomicU64,
 }
 
-/// For each new key, this many others are checked, and forgotten if nothing needs them. More than
-/// one, so that the map shrinks again.
-const REVIEWS_PER_NEW_KEY: usize = 2;
+/// How many keys are checked for eviction when one is added. It is more than one so that the map
+/// can shrink.
+const EVICTION_CHECKS_PER_NEW_KEY: usize = 2;
 
 impl Keys {
     pub(crate) fn new(retention: Retention) -> Self {
         Self {
             map: DashMap::default(),
             several: RwLock::default(),
-            reviews: Mutex::default(),
+            eviction_checks: Mutex::default(),
             retention,
             next_waiter: AtomicU64::new(0),
         }
@@ -68,7 +68,7 @@ impl Keys {
         Self {
             map: keys.collect(),
             several: RwLock::default(),
-            reviews: Mutex::new(locked(&self.reviews).clone()),
+            eviction_checks: Mutex::new(locked(&self.eviction_checks).clone()),
             retention: self.retention,
             next_waiter: AtomicU64::new(0),
         }
@@ -118,7 +118,7 @@ impl Keys {
 
         wakers.wake();
         if is_new {
-            self.review(now, key);
+            self.evict_unused(now, key);
         }
         outcome
     }
@@ -171,7 +171,7 @@ impl Keys {
         drop(writing);
 
         for key in new {
-            self.review(now, key);
+            self.evict_unused(now, key);
         }
         outcome
     }
@@ -187,18 +187,18 @@ impl Keys {
 
     /// Schedules the first check of a new key. Then checks some keys that are due, and forgets
     /// those that nothing needs.
-    fn review(&self, now: Timestamp, new: &LockKey) {
-        let mut reviews = locked(&self.reviews);
+    fn evict_unused(&self, now: Timestamp, new: &LockKey) {
+        let mut eviction_checks = locked(&self.eviction_checks);
         let mut due = Vec::new();
-        while due.len() < REVIEWS_PER_NEW_KEY
-            && let Some(Reverse((at, _))) = reviews.peek()
+        while due.len() < EVICTION_CHECKS_PER_NEW_KEY
+            && let Some(Reverse((at, _))) = eviction_checks.peek()
             && *at <= now
         {
-            due.extend(reviews.pop().map(|Reverse((_at, key))| key));
+            due.extend(eviction_checks.pop().map(|Reverse((_at, key))| key));
         }
 
-        reviews.push(Reverse((now + self.retention.time, new.clone())));
-        drop(reviews);
+        eviction_checks.push(Reverse((now + self.retention.time, new.clone())));
+        drop(eviction_checks);
 
         if due.is_empty() {
             return;
@@ -207,7 +207,7 @@ impl Keys {
             .into_iter()
             .filter_map(|key| Some(Reverse((self.forget(now, &key)?, key))))
             .collect();
-        locked(&self.reviews).extend(again);
+        locked(&self.eviction_checks).extend(again);
     }
 
     /// Forgets the key if nothing needs it. Else returns when to check again.
@@ -229,7 +229,7 @@ impl Keys {
     }
 }
 
-/// Locks the mutex even if it is poisoned: a panic leaves the heap of reviews usable.
+/// Locks the mutex even if it is poisoned: a panic leaves the heap usable.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

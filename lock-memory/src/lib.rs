@@ -1,17 +1,17 @@
 #![doc = include_str!("../README.md")]
 
 mod backend;
+mod faults;
 mod fenced;
 mod host;
 mod keys;
 mod list;
 mod paused;
 pub mod state;
-mod switches;
 mod wait;
 mod waiters;
 
 pub use backend::MemoryBackend;
+pub use faults::Call;
 pub use fenced::FencedMemory;
 pub use leasehold::VirtualClock;
-pub use switches::Call;

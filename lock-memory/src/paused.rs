@@ -1,4 +1,4 @@
-//! The clock for unit tests: tokio's paused time, with a calendar of its own.
+//! The clock for unit tests: tokio's paused time, with a fixed start date.
 #![expect(clippy::disallowed_methods, reason = "this is a clock")]
 
 use std::{

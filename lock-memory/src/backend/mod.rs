@@ -1,5 +1,5 @@
-//! The backend: how it is made, and how a call passes the switches. `operations` and `optional` put
-//! the state machine behind the traits.
+//! Constructs the backend and routes calls through fault injection. `operations` and `optional`
+//! implement the backend traits on top of the state machine.
 
 mod operations;
 mod optional;
@@ -18,11 +18,11 @@ use leasehold::{
 };
 
 use crate::{
+    faults::{Call, FaultInjector},
     host::Host,
     keys::Keys,
     paused::{DEFAULT_START, PausedClock},
     state::Retention,
-    switches::{Call, Switches},
 };
 
 /// An in-memory backend, for unit tests and single-process programs.
@@ -54,14 +54,14 @@ pub struct MemoryBackend {
     route: Route,
 }
 
-/// Which switches the calls of a handle have to pass.
+/// The fault injectors that a handle's calls pass through.
 #[derive(Clone)]
 enum Route {
-    /// Those of one host, and then those of the whole backend.
+    /// The host's injector, and then the backend's.
     Host(Arc<Host>),
-    /// Those of the whole backend.
+    /// Only the backend's injector.
     Server,
-    /// None: the handle does the work of a call that has passed them.
+    /// None, because the call has already passed through them.
     Direct,
 }
 
@@ -70,19 +70,19 @@ struct Shared {
     runtime: Runtime,
     keys: Keys,
     revocation_listeners: RevocationListeners,
-    switches: Switches,
+    faults: FaultInjector,
 }
 
-/// If a switch is in use, returns from the method with what the switches make of this call.
-macro_rules! switched {
+/// If fault injection is enabled, routes the call through it and returns from the enclosing method.
+macro_rules! with_faults {
     ($self:ident.$operation:ident($($argument:expr),*), $keys:expr) => {
-        if $self.is_switched() {
-            let work = |_| async { $self.behind_switches().$operation($($argument),*).await };
-            return $self.switched(stringify!($operation), $keys, None, work).await;
+        if $self.injects_faults() {
+            let work = |_| async { $self.next_hop().$operation($($argument),*).await };
+            return $self.with_faults(stringify!($operation), $keys, None, work).await;
         }
     };
 }
-use switched;
+use with_faults;
 
 impl MemoryBackend {
     /// Creates a backend that uses tokio's timers and the system's wall clock.
@@ -195,7 +195,7 @@ impl MemoryBackend {
             runtime,
             keys,
             revocation_listeners: RevocationListeners::default(),
-            switches: Switches::default(),
+            faults: FaultInjector::default(),
         };
         Self { shared: Arc::new(shared), route: Route::Server }
     }
@@ -274,23 +274,23 @@ impl MemoryBackend {
         ended.unwrap_or_default()
     }
 
-    pub(crate) fn switches(&self) -> &Switches {
+    pub(crate) fn faults(&self) -> &FaultInjector {
         match &self.route {
-            Route::Host(host) => &host.switches,
-            Route::Server | Route::Direct => &self.shared.switches,
+            Route::Host(host) => &host.faults,
+            Route::Server | Route::Direct => &self.shared.faults,
         }
     }
 
-    fn is_switched(&self) -> bool {
+    fn injects_faults(&self) -> bool {
         match self.route {
             Route::Host(_) => true,
-            Route::Server => self.shared.switches.are_used(),
+            Route::Server => self.shared.faults.is_enabled(),
             Route::Direct => false,
         }
     }
 
-    /// The handle that goes on with a call which has passed the switches of this one.
-    fn behind_switches(&self) -> Self {
+    /// The handle that continues a call after it has passed this handle's fault injector.
+    fn next_hop(&self) -> Self {
         let route = match self.route {
             Route::Host(_) => Route::Server,
             Route::Server | Route::Direct => Route::Direct,
@@ -298,10 +298,10 @@ impl MemoryBackend {
         Self { shared: Arc::clone(&self.shared), route }
     }
 
-    /// Passes a call through the switches. The future is boxed, so that the future of a call
-    /// without switches stays small.
+    /// Passes a call through the fault injector. The future is boxed so that calls without fault
+    /// injection keep a small future.
     #[cold]
-    fn switched<'a, 'k, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
+    fn with_faults<'a, 'k, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
         &'a self,
         operation: &'static str,
         keys: impl IntoIterator<Item = &'k LockKey>,
@@ -309,7 +309,7 @@ impl MemoryBackend {
         work: impl FnOnce(bool) -> F + Send + 'a,
     ) -> Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>> {
         let call = Call { operation, keys: keys.into_iter().cloned().collect() };
-        Box::pin(self.switches().pass(&self.shared.runtime, call, deadline, work))
+        Box::pin(self.faults().pass(&self.shared.runtime, call, deadline, work))
     }
 }
 

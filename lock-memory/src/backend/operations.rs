@@ -12,14 +12,14 @@ use leasehold::{
     },
 };
 
-use super::{MemoryBackend, Shared, switched};
+use super::{MemoryBackend, Shared, with_faults};
 use crate::{state, wait::Wait, waiters::Wakers};
 
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for MemoryBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        switched!(self.try_acquire(request), request.keys());
+        with_faults!(self.try_acquire(request), request.keys());
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = if request.keys().len() > 1 {
@@ -40,12 +40,12 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        if self.is_switched() {
+        if self.injects_faults() {
             let work = |will_fail| async move {
                 let deadline = if will_fail { Timestamp::ORIGIN } else { deadline };
-                self.behind_switches().acquire(request, deadline).await
+                self.next_hop().acquire(request, deadline).await
             };
-            return self.switched("acquire", request.keys(), Some(deadline), work).await;
+            return self.with_faults("acquire", request.keys(), Some(deadline), work).await;
         }
 
         if request.keys().len() > 1 {
@@ -56,9 +56,9 @@ impl LockBackend for MemoryBackend {
         let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
 
         // An outage that began during the wait keeps the answer from its caller.
-        if self.is_switched()
+        if self.injects_faults()
             && let Some(error) =
-                Box::pin(self.switches().outage(runtime, Some(deadline), Effect::Unknown)).await
+                Box::pin(self.faults().outage(runtime, Some(deadline), Effect::Unknown)).await
         {
             return Err(error.with_operation("acquire").with_key(request.key()));
         }
@@ -66,7 +66,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        switched!(self.extend(key, id, ttl), [key]);
+        with_faults!(self.extend(key, id, ttl), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
@@ -77,7 +77,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        switched!(self.release(key, id), [key]);
+        with_faults!(self.release(key, id), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         Ok(keys.with(runtime.clock(), key, |entry, now| {
@@ -89,7 +89,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        switched!(self.inspect(key), [key]);
+        with_faults!(self.inspect(key), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let state = keys.with_existing(runtime.clock(), key, |entry, now| {
@@ -99,7 +99,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        switched!(self.summary(key), [key]);
+        with_faults!(self.summary(key), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let summary = keys.with_existing(runtime.clock(), key, |entry, now| {
@@ -138,7 +138,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
-        switched!(self.check_health(), []);
+        with_faults!(self.check_health(), []);
         Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
     }
 

@@ -12,7 +12,7 @@ use leasehold::{
     },
 };
 
-use super::{MemoryBackend, Route, Shared, switched};
+use super::{MemoryBackend, Route, Shared, with_faults};
 use crate::{
     list,
     state::{Refusal, State, WakeUp},
@@ -26,10 +26,10 @@ impl BatchBackend for MemoryBackend {
         leases: &[ExtendRequest],
         deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
-        if self.is_switched() {
-            let work = |_| async { Ok(self.behind_switches().extend_many(leases, deadline).await) };
+        if self.injects_faults() {
+            let work = |_| async { Ok(self.next_hop().extend_many(leases, deadline).await) };
             let keys = leases.iter().map(|lease| &lease.key);
-            let answers = self.switched("extend_many", keys, None, work).await;
+            let answers = self.with_faults("extend_many", keys, None, work).await;
             return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
         }
 
@@ -45,7 +45,7 @@ impl BatchBackend for MemoryBackend {
 #[async_trait]
 impl AdminBackend for MemoryBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        switched!(self.revoke(key), [key]);
+        with_faults!(self.revoke(key), [key]);
 
         let revoked = self.end_leases(key);
         for id in &revoked {
@@ -56,7 +56,7 @@ impl AdminBackend for MemoryBackend {
 
     /// Lists the keys in sorted order, without duplicates. Every page except the last is full.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-        switched!(self.list(request), []);
+        with_faults!(self.list(request), []);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         Ok(list::list(keys, runtime.clock(), request))
@@ -73,12 +73,12 @@ impl AdminBackend for MemoryBackend {
 #[async_trait]
 impl DowngradeBackend for MemoryBackend {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        switched!(self.downgrade(key, id), [key]);
+        with_faults!(self.downgrade(key, id), [key]);
         self.reduce_lease(key, |state, now| state.downgrade(now, id))
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        switched!(self.keep_permits(key, id, permits), [key]);
+        with_faults!(self.keep_permits(key, id, permits), [key]);
         self.reduce_lease(key, |state, now| state.keep_permits(now, id, permits))
     }
 }
@@ -107,7 +107,7 @@ impl MemoryBackend {
 impl VotingBackend for MemoryBackend {
     /// Raises the fencing token of a lease.
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        switched!(self.raise(key, id, token), [key]);
+        with_faults!(self.raise(key, id, token), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
@@ -120,12 +120,12 @@ impl VotingBackend for MemoryBackend {
 #[async_trait]
 impl HandoverBackend for MemoryBackend {
     async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        switched!(self.detach(key, id, ttl), [key]);
+        with_faults!(self.detach(key, id, ttl), [key]);
         self.extend(key, id, ttl).await
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        switched!(self.resume(request), request.to().keys());
+        with_faults!(self.resume(request), request.to().keys());
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let key = request.to().key();

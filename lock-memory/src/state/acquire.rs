@@ -11,8 +11,8 @@ use super::{
     queue::Waiter,
 };
 
-/// How many holders a [`Contention`] names at most.
-const NAMED_HOLDERS: usize = 5;
+/// The maximum number of holders listed in a [`Contention`].
+const MAX_REPORTED_HOLDERS: usize = 5;
 
 /// The state of a request's id on this key.
 pub(super) enum IdStatus {
@@ -186,7 +186,7 @@ impl State {
         Contention {
             reason,
             retry_after: earliest_end.map(|end| end.since(now)),
-            holders: named.take(NAMED_HOLDERS).cloned().collect(),
+            holders: named.take(MAX_REPORTED_HOLDERS).cloned().collect(),
         }
     }
 

@@ -7,7 +7,7 @@ use super::{
     lease::{Claim, Lease},
 };
 
-const FIRST: FencingToken = match FencingToken::new(1) {
+const FIRST_TOKEN: FencingToken = match FencingToken::new(1) {
     Some(token) => token,
     None => panic!("1 is not 0"),
 };
@@ -16,7 +16,7 @@ const FIRST: FencingToken = match FencingToken::new(1) {
 /// greater.
 pub(super) fn mint(now: Timestamp, last: Option<FencingToken>) -> FencingToken {
     let next = last.map_or(1, |last| last.get().saturating_add(1));
-    FencingToken::new(next.max(now.as_nanos() / 1_000)).unwrap_or(FIRST)
+    FencingToken::new(next.max(now.as_nanos() / 1_000)).unwrap_or(FIRST_TOKEN)
 }
 
 /// The instant from which on the clock in µs is greater than this token.

@@ -1,4 +1,4 @@
-//! The waiters of a key: first come, first served.
+//! The FIFO wait queue of a key.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Several keys at once, all or nothing.
+//! Acquires several keys atomically.
 
 use leasehold::{
     FencingToken, Timestamp,

@@ -1,4 +1,4 @@
-//! The ids that were released or given up, and are never granted again.
+//! Remembers released and cancelled ids, so that a delayed acquire is rejected.
 
 use std::{collections::VecDeque, hash::BuildHasher as _, time::Duration};
 
@@ -30,19 +30,19 @@ impl Default for Retention {
 /// The remembered ids of a key, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tombstones {
-    kept: Kept,
+    retention: CompactRetention,
     /// Most held keys were never released before, so this is allocated for the first id.
     ids: Option<Box<Ids>>,
 }
 
-/// A [`Retention`] in few bytes: every key has one.
+/// A smaller representation of [`Retention`], since every key stores one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Kept {
+struct CompactRetention {
     nanos: u64,
     ids: u32,
 }
 
-impl From<Retention> for Kept {
+impl From<Retention> for CompactRetention {
     /// A value that does not fit becomes the greatest that does: five centuries, four thousand
     /// million ids.
     fn from(retention: Retention) -> Self {
@@ -53,7 +53,7 @@ impl From<Retention> for Kept {
     }
 }
 
-impl Default for Kept {
+impl Default for CompactRetention {
     fn default() -> Self {
         Retention::default().into()
     }
@@ -82,7 +82,7 @@ impl Eq for Ids {}
 
 impl Tombstones {
     pub(super) fn new(retention: Retention) -> Self {
-        Self { kept: retention.into(), ids: None }
+        Self { retention: retention.into(), ids: None }
     }
 
     /// Whether the id was given up and is still remembered.
@@ -92,16 +92,16 @@ impl Tombstones {
 
     /// Remembers the id from now on.
     pub(super) fn bury(&mut self, now: Timestamp, id: LeaseId) {
-        if self.kept.ids == 0 {
+        if self.retention.ids == 0 {
             return;
         }
 
-        let until = now + Duration::from_nanos(self.kept.nanos);
+        let until = now + Duration::from_nanos(self.retention.nanos);
         let ids = self.ids.get_or_insert_default();
         ids.forget_past(now);
         ids.remember(until, id);
 
-        if ids.by_age.len() > self.kept.ids as usize {
+        if ids.by_age.len() > self.retention.ids as usize {
             ids.forget_oldest();
         }
     }

@@ -1,4 +1,4 @@
-//! Switches for tests: failures, an outage, latency, and a list of the calls.
+//! Fault injection for tests: errors, outages and latency. Also records calls.
 
 use std::{
     collections::VecDeque,
@@ -38,12 +38,12 @@ impl fmt::Display for Call {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Switches {
-    /// Whether a switch was ever set. Until then a call reads only this.
-    used: AtomicBool,
+pub(crate) struct FaultInjector {
+    /// Whether the settings were ever accessed. Until then, a call reads only this flag.
+    enabled: AtomicBool,
     settings: Mutex<Settings>,
     /// Wakes the calls that wait until the backend can be reached.
-    comeback: Notify,
+    reachability_changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -55,9 +55,9 @@ struct Settings {
     calls: Option<Vec<Call>>,
 }
 
-impl Switches {
-    pub(crate) fn are_used(&self) -> bool {
-        self.used.load(Ordering::Acquire)
+impl FaultInjector {
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.enabled.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_outage(&self) -> bool {
@@ -65,9 +65,9 @@ impl Switches {
         settings.down || settings.unreachable
     }
 
-    /// Locks the settings. From now on every call passes the switches.
+    /// Locks the settings, and enables fault injection for all later calls.
     fn settings(&self) -> MutexGuard<'_, Settings> {
-        self.used.store(true, Ordering::Release);
+        self.enabled.store(true, Ordering::Release);
         self.settings.lock()
     }
 
@@ -81,8 +81,8 @@ impl Switches {
     ) -> Option<Error> {
         let error = |message| Some(Error::new(ErrorKind::Unavailable, effect, message));
         loop {
-            // The wait is registered before the settings are read, so no comeback is missed.
-            let comeback = self.comeback.notified();
+            // Register before reading the settings, so that the end of an outage is not missed.
+            let reachability_changed = self.reachability_changed.notified();
             match *self.settings() {
                 Settings { down: true, .. } => return error("the backend is set down"),
                 Settings { unreachable: false, .. } => return None,
@@ -90,14 +90,14 @@ impl Switches {
             }
 
             let end = *deadline.get_or_insert_with(|| runtime.now() + SILENCE);
-            if timeout_at(runtime.clock(), end, comeback).await.is_none() {
+            if timeout_at(runtime.clock(), end, reachability_changed).await.is_none() {
                 return error("the backend is set unreachable");
             }
         }
     }
 
-    /// Does `work` for this call, as far as the switches let it. Its argument is whether the call
-    /// will fail anyway, so that it should not wait for a key.
+    /// Runs `work` for this call, subject to the injected faults. Its argument is whether the call
+    /// will fail anyway, in which case it should not wait for a key.
     pub(crate) async fn pass<T: Send, F: Future<Output = Result<T>> + Send>(
         &self,
         runtime: &Runtime,
@@ -124,13 +124,13 @@ impl Switches {
         let error = match failure {
             Some(error) if error.effect() == Effect::None => error,
             Some(error) => {
-                let _lost_answer = work(true).await;
+                let _lost_response = work(true).await;
                 error
             }
             None => {
-                let answer = work(false).await;
+                let response = work(false).await;
                 let outage = self.outage(runtime, deadline, Effect::Unknown).await;
-                let Some(error) = outage else { return answer };
+                let Some(error) = outage else { return response };
                 error
             }
         };
@@ -176,7 +176,7 @@ impl MemoryBackend {
     /// If the error's effect is [`Unknown`](Effect::Unknown), the call is executed first, which
     /// simulates a lost response. Otherwise the call has no effect.
     pub fn fail_next(&self, error: Error) {
-        self.switches().settings().failures.push_back(error);
+        self.faults().settings().failures.push_back(error);
     }
 
     /// Simulates a server outage, during which no call gets a response.
@@ -186,8 +186,8 @@ impl MemoryBackend {
     /// shorter. Calls that are still pending run when the outage ends. Leases are kept and expire
     /// as usual.
     pub fn set_unreachable(&self, unreachable: bool) {
-        self.switches().settings().unreachable = unreachable;
-        self.switches().comeback.notify_waiters();
+        self.faults().settings().unreachable = unreachable;
+        self.faults().reachability_changed.notify_waiters();
     }
 
     /// Makes every call fail immediately with [`Unavailable`](ErrorKind::Unavailable).
@@ -198,7 +198,7 @@ impl MemoryBackend {
     /// A real outage does not fail waiting requests immediately, so use
     /// [`set_unreachable`](Self::set_unreachable) for a realistic test.
     pub fn set_down(&self, down: bool) {
-        self.switches().settings().down = down;
+        self.faults().settings().down = down;
     }
 
     /// Delays every call by `latency` on the backend's clock before it takes effect.
@@ -206,12 +206,12 @@ impl MemoryBackend {
     /// By default, calls complete in their first poll. `join!(pay(), pay())` then runs
     /// sequentially, which hides races that a real server would expose.
     pub fn set_latency(&self, latency: Duration) {
-        self.switches().settings().latency = latency;
+        self.faults().settings().latency = latency;
     }
 
     /// Starts recording [`calls`](Self::calls), and discards any recorded so far.
     pub fn record_calls(&self) {
-        self.switches().settings().calls = Some(Vec::new());
+        self.faults().settings().calls = Some(Vec::new());
     }
 
     /// Returns all calls since [`record_calls`](Self::record_calls) in order, including failed
@@ -226,7 +226,7 @@ impl MemoryBackend {
     #[must_use]
     #[track_caller]
     pub fn calls(&self) -> Vec<Call> {
-        let calls = self.switches().settings().calls.clone();
+        let calls = self.faults().settings().calls.clone();
         let Some(calls) = calls else { panic!("no calls are recorded: call `record_calls` first") };
         calls
     }
