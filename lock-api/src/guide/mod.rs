@@ -18,6 +18,7 @@ pages! {
     glossary "glossary",
     guarantees "guarantees",
     history_format "history-format",
+    jobs "jobs",
     migration "migration",
     monitoring "monitoring",
     postgres "postgres",
