@@ -1,18 +1,19 @@
 #![doc = include_str!("../README.md")]
 //!
-//! # Where to look
+//! # Where to start
 //!
-//! | You want | Look at |
+//! | To | See |
 //! |---|---|
-//! | to learn it step by step | the [`guide`] |
-//! | to run work under a lock | [`Locker::lock`], then [`keep_alive`](LockRequest::keep_alive) and [`with`](LockRequest::with) |
-//! | to lock a function | `#[with_lock]` (feature `macros`) |
-//! | a periodic job on one host, or one leader | [`Job`], [`Election`] |
-//! | to see what goes on: metrics, traces | [`observe`] |
-//! | a resource that refuses stale holders | [`fenced`] |
-//! | to write a backend | [`backend`] |
-//! | to know what can go wrong | [`Error`], [`ErrorKind`], [`Effect`] |
-//! | tests without waiting | `leasehold_memory::MemoryBackend::paused`, on tokio's paused time |
+//! | Learn the library step by step | The [`guide`] |
+//! | Run work under a lock | [`Locker::lock`] with [`keep_alive`](LockRequest::keep_alive) and [`with`](LockRequest::with) |
+//! | Lock a whole function | `#[with_lock]` (requires the `macros` feature) |
+//! | Run a periodic job on one host | [`Job`] |
+//! | Elect a leader | [`Election`] |
+//! | Protect data from stale holders | [`fenced`] |
+//! | Handle errors | [`Error`], [`ErrorKind`] and [`Effect`] |
+//! | Collect metrics and traces | [`observe`] |
+//! | Test on tokio's paused time | `leasehold_memory::MemoryBackend::paused` |
+//! | Implement a backend | [`backend`] |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
 

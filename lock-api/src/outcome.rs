@@ -4,33 +4,32 @@ use std::{fmt, time::Duration};
 
 use crate::{Effect, Error, ErrorKind, FencingToken, Holder, Mode, Result, Timestamp, Ttl};
 
-/// A lease was granted.
+/// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// Greater than every token ever granted on each key of the request.
+    /// The fencing token, which is greater than every earlier token for each requested key.
     pub token: FencingToken,
     /// How long the lease lasts from the grant, on the backend's clock.
     pub ttl: Ttl,
-    /// An instant on the local clock that is certainly not after the grant. The lease's validity is
-    /// counted from it.
+    /// A local timestamp no later than the grant. The lease's validity is measured from it.
     pub since: Timestamp,
 }
 
-/// The answer to one try.
+/// The outcome of an attempt to acquire a lease without waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TryAcquire {
-    /// The lease is yours.
+    /// The lease was granted.
     Granted(Grant),
-    /// The key can't be granted now, for the reason in [`Contention`]. Nothing changed.
+    /// The key cannot be granted right now. Nothing was changed.
     Held(Contention),
 }
 
-/// The answer to an acquire that waited.
+/// The outcome of waiting for a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Acquire {
-    /// The lease is yours.
+    /// The lease was granted.
     Granted(Grant),
-    /// The deadline came first: the request holds nothing and has left the queue.
+    /// The deadline passed. The request holds nothing and has left the queue.
     TimedOut(Contention),
 }
 
@@ -41,19 +40,18 @@ pub enum Acquire {
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
-    /// After how long the key can come free without a release, at the soonest; `None` if the
-    /// backend can't say.
+    /// The minimum time until the key can become free without a release, if the backend knows it.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub retry_after: Option<Duration>,
-    /// Who holds the key, as the holders describe themselves; at most a handful, for diagnosis.
+    /// Up to a handful of the current holders, for diagnostics.
     pub holders: Vec<Holder>,
 }
 
-/// The former name of [`Contention`]. It is not a lease that somebody holds.
+/// The former name of [`Contention`].
 pub type Held = Contention;
 
 impl Contention {
-    /// Contention for `reason`, with nothing more known.
+    /// Creates a value with the given reason and no further details.
     #[must_use]
     pub const fn because(reason: ContentionReason) -> Self {
         Self { reason, retry_after: None, holders: Vec::new() }
@@ -73,7 +71,7 @@ impl fmt::Display for Contention {
     }
 }
 
-/// Why a try was not granted.
+/// The reason why a request was not granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 #[cfg_attr(
@@ -83,13 +81,14 @@ impl fmt::Display for Contention {
 )]
 #[doc(alias = "HeldReason")]
 pub enum ContentionReason {
-    /// A live lease is not compatible with the request.
+    /// A live lease conflicts with the request.
     Lease,
-    /// The key may be free, but somebody else waits for it.
+    /// Others are waiting for the key, although it may be free.
     Queue,
-    /// The server may have lost data, or took over from one that did. It grants nothing new until
-    /// the processes that may hold a lease have reconnected, or their leases are over.
-    /// [`holders`](Contention::holders) are the processes that are still missing.
+    /// The server may have lost data, or has taken over from one that did.
+    ///
+    /// It grants no new locks until all potential holders have reconnected or their leases have
+    /// expired. [`holders`](Contention::holders) lists the processes that are still missing.
     Quarantine,
 }
 
@@ -103,63 +102,64 @@ impl fmt::Display for ContentionReason {
     }
 }
 
-/// The answer to an extension.
+/// The outcome of extending a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Extension {
-    /// The lease lasts at least the requested ttl from this operation on. It never ends sooner than
-    /// before.
+    /// The lease now lasts for at least the requested TTL. It is never shortened.
     Extended,
-    /// The lease is over, or never existed. An extension does not bring it back.
+    /// The lease has ended or never existed. An extension cannot revive it.
     Lost,
 }
 
-/// The answer to a downgrade.
+/// The outcome of downgrading a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Downgrade {
-    /// The lease is a read lock now, or has the permits that it was to keep. Its token and its end
-    /// are as before.
+    /// The lease is now a read lock, or holds the requested number of permits. Its token and expiry
+    /// are unchanged.
     Downgraded,
-    /// The lease is over, or never existed. Nothing changed.
+    /// The lease has ended or never existed. Nothing was changed.
     Lost,
 }
 
-/// The answer to [`VotingBackend::raise`](crate::backend::VotingBackend::raise).
+/// The outcome of [`VotingBackend::raise`](crate::backend::VotingBackend::raise).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Raise {
-    /// The token of the lease is at least the one given.
+    /// The lease's token is now at least the requested value.
     Raised,
-    /// No exclusive lease of this id is live; nothing changed.
+    /// The ID has no live exclusive lease. Nothing was changed.
     Lost,
 }
 
-/// The answer to [`HandoverBackend::resume`](crate::backend::HandoverBackend::resume).
+/// The outcome of [`HandoverBackend::resume`](crate::backend::HandoverBackend::resume).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Resume {
-    /// The lease is yours.
+    /// The new lease was granted.
     Granted(Grant),
-    /// No exclusive lease of the old id is live; nothing changed.
+    /// The old ID has no live exclusive lease. Nothing was changed.
     Lost,
 }
 
-/// The answer to a release.
+/// The outcome of releasing a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// The lease was live and is released. With a minimum hold, its key comes free when that is
-    /// over.
+    /// The lease was live and has been released. The key stays locked for any remaining minimum
+    /// hold.
     Released,
-    /// No such lease was live; nothing changed.
+    /// The lease was not live. Nothing was changed.
     NotHeld,
 }
 
 impl Extension {
-    /// Turns [`Lost`](Self::Lost) into an error, for a caller who can't go on without the lease.
+    /// Converts [`Lost`](Self::Lost) into an error, for callers that cannot continue without the
+    /// lease.
     ///
     /// # Errors
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if it is over.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the lease has ended.
     pub fn or_lost(self) -> Result<()> {
         match self {
             Self::Extended => Ok(()),
@@ -169,10 +169,12 @@ impl Extension {
 }
 
 impl Downgrade {
-    /// Turns [`Lost`](Self::Lost) into an error, for a caller who can't go on without the lease.
+    /// Converts [`Lost`](Self::Lost) into an error, for callers that cannot continue without the
+    /// lease.
     ///
     /// # Errors
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if it is over.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the lease has ended.
     pub fn or_lost(self) -> Result<()> {
         match self {
             Self::Downgraded => Ok(()),
@@ -182,12 +184,15 @@ impl Downgrade {
 }
 
 impl Release {
-    /// An error unless the lease was held until its release. To end work under a guard, prefer
-    /// [`Guard::finish`](crate::Guard::finish), which does not fail if only the release does.
+    /// Converts [`NotHeld`](Self::NotHeld) into an error.
+    ///
+    /// With a guard, prefer [`Guard::finish`](crate::Guard::finish), which succeeds if only the
+    /// release itself fails.
     ///
     /// # Errors
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease was over before: somebody else may have
-    /// worked at the same time.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the lease had already ended, in which case
+    /// someone else may have held the lock concurrently.
     pub fn or_lost(self) -> Result<()> {
         match self {
             Self::Released => Ok(()),
@@ -200,65 +205,63 @@ fn lost(message: &'static str) -> Error {
     Error::new(ErrorKind::LeaseLost, Effect::None, message)
 }
 
-/// A reading of one key at one instant.
+/// An atomic snapshot of a key's leases and waiters.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct KeyState {
     /// The live leases, oldest first.
     pub leases: Vec<LeaseInfo>,
-    /// Those who wait, in the order in which they came.
+    /// The waiters, in arrival order.
     pub waiters: Vec<WaiterInfo>,
 }
 
 impl KeyState {
-    /// Whether any lease is live.
+    /// Returns `true` if the key has a live lease.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         !self.leases.is_empty()
     }
 
-    /// Whether anybody holds the key or waits for it.
+    /// Returns `true` if the key has a holder or a waiter.
     #[must_use]
     pub fn is_in_use(&self) -> bool {
         !self.leases.is_empty() || !self.waiters.is_empty()
     }
 }
 
-/// A live lease, as anyone may see it: without its id.
+/// Public information about a live lease, which excludes its secret ID.
 ///
-/// A [foreign](Holder::is_foreign) holder, who uses another library, shows neither a token nor an
-/// age, and perhaps no end. The fields then have placeholders. [`known_token`](Self::known_token),
-/// [`known_age`](Self::known_age) and [`known_remaining`](Self::known_remaining) return `None`
-/// instead of those.
+/// A [foreign](Holder::is_foreign) holder, which uses another lock library, has no token or age,
+/// and may have no expiry. Those fields then contain placeholders. Use
+/// [`known_token`](Self::known_token), [`known_age`](Self::known_age) and
+/// [`known_remaining`](Self::known_remaining) to get `None` instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LeaseInfo {
-    /// The holder, as it describes itself.
+    /// The holder's label, host and process ID.
     pub holder: Holder,
-    /// How it shares the key.
+    /// The lock mode.
     pub mode: Mode,
-    /// How many permits it takes.
+    /// The number of permits held.
     pub permits: u32,
-    /// Its fencing token.
+    /// The fencing token.
     pub token: FencingToken,
-    /// How long it lasts from this reading.
+    /// The time that was left on the lease when it was read.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub remaining: Duration,
-    /// How long ago it was granted.
+    /// The time since the lease was granted.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub age: Duration,
-    /// Whether it was released under a minimum hold. Then nobody holds it any more, and it ends
-    /// when the minimum hold is over.
+    /// Whether the lease has been released, and remains only until its minimum hold has elapsed.
     pub released: bool,
 }
 
 impl LeaseInfo {
-    /// The value of [`remaining`](Self::remaining) for a lease that only its holder can end: a
-    /// hundred years, longer than any ttl.
+    /// The value of [`remaining`](Self::remaining) for a lease that never expires. It is 100 years,
+    /// which exceeds any TTL.
     pub const NO_END: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-    /// The lease of a client that uses another library. `remaining` is how long it lasts, if that
-    /// is known.
+    /// Describes a lock held through another library, with its remaining time if that is known.
     #[must_use]
     pub fn foreign(holder: Holder, remaining: Option<Duration>) -> Self {
         Self {
@@ -272,43 +275,43 @@ impl LeaseInfo {
         }
     }
 
-    /// Its fencing token, if it has one.
+    /// Returns the fencing token, or `None` for a foreign holder.
     #[must_use]
     pub fn known_token(&self) -> Option<FencingToken> {
         (!self.holder.is_foreign()).then_some(self.token)
     }
 
-    /// How long ago it was granted, if that is known.
+    /// Returns the time since the grant, or `None` for a foreign holder.
     #[must_use]
     pub fn known_age(&self) -> Option<Duration> {
         (!self.holder.is_foreign()).then_some(self.age)
     }
 
-    /// How long it lasts from this reading, if it ends without a release.
+    /// Returns the remaining time, or `None` if the lease never expires.
     #[must_use]
     pub fn known_remaining(&self) -> Option<Duration> {
         (self.remaining < Self::NO_END).then_some(self.remaining)
     }
 }
 
-/// Somebody who waits, as anyone may see it.
+/// Information about a queued waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct WaiterInfo {
-    /// The waiter, as it describes itself.
+    /// The waiter's label, host and process ID.
     pub holder: Holder,
-    /// How it would share the key.
+    /// The requested lock mode.
     pub mode: Mode,
-    /// How many permits it wants.
+    /// The number of permits requested.
     pub permits: u32,
-    /// How long it has waited.
+    /// The time spent waiting so far.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub waited: Duration,
 }
 
-/// The answer to a revocation.
+/// The outcome of revoking a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revoked {
-    /// How many live leases were removed.
+    /// The number of live leases that were removed.
     pub leases: usize,
 }

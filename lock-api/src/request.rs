@@ -6,10 +6,10 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::{Error, Holder, LeaseId, LockKey, Mode, Result, Ttl};
 
-/// One acquisition: which keys, under which id, how shared, for how long.
+/// The parameters of one acquisition, as passed to a backend.
 ///
-/// Every value is checked when the request is built, so a backend can rely on the bounds named
-/// here.
+/// All values are validated when the request is built, so backends can rely on the documented
+/// bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcquireRequest {
     keys: KeyList,
@@ -36,21 +36,21 @@ impl PartialEq for Hint {
 pub(crate) type KeyList = SmallVec<[LockKey; 1]>;
 
 impl AcquireRequest {
-    /// The most keys in one request.
+    /// The maximum number of keys in a request.
     pub const MAX_KEYS: usize = 64;
 
-    /// A request for one key: exclusive, one permit, no minimum hold, anonymous.
+    /// Creates an exclusive request for one key, with an anonymous holder and no minimum hold.
     #[must_use]
     pub fn new(key: LockKey, id: LeaseId, ttl: Ttl) -> Self {
         Self::of(smallvec![key], id, ttl)
     }
 
-    /// A request for several keys, all or nothing. The keys are sorted, and a key that is given
-    /// twice counts once.
+    /// Creates an all-or-nothing request for several keys, which are sorted and deduplicated.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for no key, or more than
-    /// [`MAX_KEYS`](Self::MAX_KEYS) different ones.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) unless there are between 1 and
+    /// [`MAX_KEYS`](Self::MAX_KEYS) distinct keys.
     pub fn for_keys(
         keys: impl IntoIterator<Item = LockKey>,
         id: LeaseId,
@@ -92,11 +92,12 @@ impl AcquireRequest {
         Self { id, ..self.clone() }
     }
 
-    /// The same request in this mode, for this many permits.
+    /// Sets the lock mode and the number of permits. The default is exclusive, with one permit.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for 0 permits, for more than the limit,
-    /// and for more than one when exclusive.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `permits` is 0, exceeds the limit, or
+    /// exceeds 1 in exclusive mode.
     pub fn with_mode(mut self, mode: Mode, permits: u32) -> Result<Self> {
         if permits == 0 {
             return Err(Error::invalid("permits", permits, "at least 1"));
@@ -117,12 +118,13 @@ impl AcquireRequest {
         Ok(self)
     }
 
-    /// The same request with a minimum hold: even if the lease is released earlier, its keys stay
-    /// taken until `min_hold` after the grant. The minimum hold may be longer than the ttl. The
-    /// lease of a crashed holder ends with its ttl.
+    /// Keeps the keys locked for `min_hold` after the grant, even if they are released earlier.
+    ///
+    /// The hold may exceed the TTL, but a crashed holder's lease still expires with its TTL.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) above [`Ttl::MAX`].
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `min_hold` exceeds [`Ttl::MAX`].
     pub fn with_min_hold(mut self, min_hold: Duration) -> Result<Self> {
         if min_hold > Ttl::MAX.get() {
             return Err(Error::invalid(
@@ -136,7 +138,7 @@ impl AcquireRequest {
         Ok(self)
     }
 
-    /// The same request by this holder.
+    /// Sets the holder description.
     #[must_use]
     pub fn with_holder(mut self, holder: Holder) -> Self {
         self.holder = holder;
@@ -149,69 +151,71 @@ impl AcquireRequest {
         self
     }
 
-    /// Whether the sender never asks under this id again once it was granted, as a
-    /// [`Locker`](crate::Locker) promises. A backend then need not remember the id after its
-    /// release, unless a call of its own is still on its way.
+    /// Returns `true` if the caller promises not to request this ID again once it is granted.
+    ///
+    /// A [`Locker`](crate::Locker) makes this promise. The backend may then forget the ID on
+    /// release, unless one of its own calls is still in flight.
     #[must_use]
     pub const fn has_single_use_id(&self) -> bool {
         self.single_use_id.0
     }
 
-    /// The same request for other keys: for wrappers that rename keys.
+    /// Returns a copy of the request with each key renamed, for use in wrappers.
     ///
     /// # Errors
-    /// As [`for_keys`](Self::for_keys), and whatever `rename` returns.
+    ///
+    /// Returns any error from `rename` or [`for_keys`](Self::for_keys).
     pub fn map_keys(&self, rename: impl FnMut(&LockKey) -> Result<LockKey>) -> Result<Self> {
         let keys = self.keys.iter().map(rename).collect::<Result<Vec<_>>>()?;
         let renamed = Self::for_keys(keys, self.id, self.ttl)?;
         Ok(Self { keys: renamed.keys, ..self.clone() })
     }
 
-    /// The first key, in order; the only one of most requests.
+    /// Returns the first key in sorted order. Most requests have only one.
     #[must_use]
     #[inline]
     pub fn key(&self) -> &LockKey {
         &self.keys[0]
     }
 
-    /// All keys, in order, each once; never empty.
+    /// Returns all keys, sorted and deduplicated. The slice is never empty.
     #[must_use]
     #[inline]
     pub fn keys(&self) -> &[LockKey] {
         &self.keys
     }
 
-    /// The lease id, which identifies this acquisition.
+    /// Returns the lease ID, which identifies this acquisition.
     #[must_use]
     pub const fn id(&self) -> LeaseId {
         self.id
     }
 
-    /// How the keys are shared.
+    /// Returns the lock mode.
     #[must_use]
     pub const fn mode(&self) -> Mode {
         self.mode
     }
 
-    /// How many permits of each key the lease takes.
+    /// Returns the number of permits requested for each key.
     #[must_use]
     pub const fn permits(&self) -> u32 {
         self.permits
     }
 
-    /// How long the lease lasts from the grant.
+    /// Returns how long the lease lasts after it is granted.
     #[must_use]
     pub const fn ttl(&self) -> Ttl {
         self.ttl
     }
 
-    /// How long the keys stay taken after the grant, even if they are released earlier; never zero.
+    /// Returns the [minimum hold](Self::with_min_hold), if any. It is never zero.
     #[must_use]
     pub const fn min_hold(&self) -> Option<Duration> {
         self.min_hold
     }
 
-    /// Who asks.
+    /// Returns the description of the requester.
     #[must_use]
     pub const fn holder(&self) -> &Holder {
         &self.holder

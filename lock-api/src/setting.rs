@@ -1,14 +1,16 @@
-//! Reads settings as people type and save them. This is for those who write backends and commands:
-//! it is the reader behind [`ConfigBuilder::env`](crate::ConfigBuilder::env).
+//! Lenient parsing of configuration values.
 //!
-//! | Setting | Is written as |
+//! This is the parser behind [`ConfigBuilder::env`](crate::ConfigBuilder::env). It is public for
+//! authors of backends and command-line tools.
+//!
+//! | Type | Accepted syntax |
 //! |---|---|
-//! | any | with or without white space, line ends or quotes around it |
-//! | a duration | seconds (`30`, `1.5`), or with units in any case (`250ms`, `1m 30s`, `2H`) |
-//! | a switch | `true`, `yes`, `on`, `1`; `false`, `no`, `off`, `0`; in any case |
+//! | Any | Surrounding whitespace, line endings and quotes are ignored. |
+//! | Duration | Seconds (`30`, `1.5`), or a value with case-insensitive units (`250ms`, `1m 30s`, `2H`) |
+//! | Boolean | `true`, `yes`, `on` or `1`; `false`, `no`, `off` or `0` (case-insensitive) |
 //!
-//! A duration of 10,000 or more without a unit is logged as a warning: it is read as seconds, but
-//! is often meant as milliseconds.
+//! A duration of 10,000 or more without a unit is parsed as seconds, but logs a warning because
+//! milliseconds were probably intended.
 //!
 //! ```
 //! use std::time::Duration;
@@ -33,23 +35,26 @@ const MAYBE_MILLISECONDS: f64 = 10_000.0;
 /// The largest file that [`read_file`] reads. A system's whole trust store has a fiftieth of it.
 const MAX_FILE_MIB: u64 = 16;
 
-/// A value that can be written as text.
+/// A value that can be parsed from a configuration string.
 pub trait Setting: Sized {
-    /// Reads text that is [trimmed](trim).
+    /// Parses text that has already been [trimmed](trim).
     ///
     /// # Errors
-    /// What the text must be instead, to follow "must be". It does not repeat the text, which may
-    /// be a secret in the wrong place.
+    ///
+    /// Returns a description of the expected format, phrased to follow "must be". It omits the
+    /// input, which could be a misplaced secret.
     fn from_text(text: &str) -> Result<Self, &'static str>;
 
-    /// Why `text`, from which this value was read, may not say what its writer meant.
+    /// Returns a warning if `text`, which parsed to this value, may not mean what its author
+    /// intended.
     fn warning(&self, _text: &str) -> Option<String> {
         None
     }
 }
 
-/// The text without what editors, shells and secret stores leave around a value: a byte order mark,
-/// white space, line ends, and a pair of quotes.
+/// Strips a byte order mark, whitespace, line endings and one pair of quotes from around a value.
+///
+/// Editors, shells and secret stores often add these.
 #[must_use]
 pub fn trim(text: &str) -> &str {
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -57,10 +62,11 @@ pub fn trim(text: &str) -> &str {
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 
-/// Reads one value, and logs its [warning](Setting::warning) if it has one.
+/// Parses a value, and logs its [warning](Setting::warning) if it has one.
 ///
 /// # Errors
-/// As [`Setting::from_text`].
+///
+/// See [`Setting::from_text`].
 pub fn parse<T: Setting>(text: &str) -> Result<T, &'static str> {
     parse_field(None, text)
 }
@@ -74,10 +80,12 @@ pub(crate) fn parse_field<T: Setting>(field: Option<&str>, text: &str) -> Result
     Ok(value)
 }
 
-/// Reads the variable that has the name of `field` in capitals. One that is empty is not set.
+/// Looks up `field` in uppercase and parses its value. An empty value counts as unset.
 ///
 /// # Errors
-/// [`Invalid`](crate::ErrorKind::Invalid) if it can't be read. The error does not show the value.
+///
+/// Returns [`Invalid`](crate::ErrorKind::Invalid) if the value cannot be parsed. The error omits
+/// the value.
 pub fn read<T: Setting>(
     field: &'static str,
     lookup: &impl Fn(&str) -> Option<String>,
@@ -89,11 +97,12 @@ pub fn read<T: Setting>(
     text.map(parse).transpose()
 }
 
-/// Reads a file that a setting names, such as a certificate or a password.
+/// Reads a file that a setting refers to, such as a certificate or a password file.
 ///
 /// # Errors
-/// It can't be read, or is larger than 16 MiB: then the path is wrong, and may be that of a device
-/// without an end.
+///
+/// Returns an error if the file cannot be read or exceeds 16 MiB. The limit catches a wrong path,
+/// such as a device that never ends.
 pub fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     let max_bytes = MAX_FILE_MIB << 20;
@@ -106,7 +115,7 @@ pub fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Looks variables up in the environment of this process, under a prefix.
+/// Returns a lookup function for environment variables that start with `prefix`.
 pub fn environment(prefix: &str) -> impl Fn(&str) -> Option<String> {
     // A value that is not UTF-8 must not count as unset. It is refused like other unreadable text.
     move |name| Some(std::env::var_os(format!("{prefix}{name}"))?.to_string_lossy().into_owned())
@@ -165,12 +174,14 @@ impl Setting for Duration {
     }
 }
 
-/// Reads an optional duration from a serde format (feature `serde`). Name it in
-/// `#[serde(deserialize_with = "…")]`. It must be text: in a file, a number means milliseconds as
-/// often as seconds.
+/// Deserializes an optional duration, for use with `#[serde(deserialize_with = "…")]`.
+///
+/// The value must be a string, because a number in a file could mean either seconds or
+/// milliseconds. Requires the `serde` feature.
 ///
 /// # Errors
-/// That of the format, with what the value must be.
+///
+/// Returns a deserializer error that describes the expected format.
 #[cfg(feature = "serde")]
 pub fn deserialize_duration<'de, D: serde::Deserializer<'de>>(
     deserializer: D,

@@ -2,21 +2,23 @@
 
 use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 
-/// A reading of one key at one instant, in totals. It costs the backend the same however many hold
-/// the key or wait for it. [`KeyState`] lists each of them.
+/// An atomic summary of a key's state.
+///
+/// Reading it costs the same regardless of the number of holders and waiters. [`KeyState`] lists
+/// them individually.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct KeySummary {
     /// The exclusive lease, if one is live.
     pub exclusive: Option<LeaseInfo>,
-    /// How many permits the live shared leases take together.
+    /// The total number of permits held by live shared leases.
     pub permits: u64,
-    /// The finite limit that holders or waiters named; `None` if there is none.
+    /// The finite limit that the holders or waiters use, if any.
     pub limit: Option<Limit>,
 }
 
 impl KeySummary {
-    /// Whether any lease is live.
+    /// Returns `true` if the key has a live lease.
     #[must_use]
     pub const fn is_locked(&self) -> bool {
         self.exclusive.is_some() || self.permits > 0

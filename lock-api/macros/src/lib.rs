@@ -1,5 +1,5 @@
-//! The attribute `#[with_lock]` of Leasehold, which re-exports it:
-//! depend on `leasehold`, not on this crate.
+//! The `#[with_lock]` attribute macro. Depend on `leasehold`, which re-exports it, instead of using
+//! this crate directly.
 
 mod body;
 mod expand;

@@ -7,39 +7,43 @@ use async_trait::async_trait;
 use super::RevocationListener;
 use crate::{KeyPage, ListRequest, LockKey, Result, Revoked};
 
-/// Administration of a backend, reached by [`LockBackend::admin`](crate::LockBackend::admin).
+/// Administrative operations, available through [`LockBackend::admin`](crate::LockBackend::admin).
 #[async_trait]
 pub trait AdminBackend: Send + Sync {
-    /// Removes every live lease of `key`, also one that lasts only because of its minimum hold. The
-    /// next waiter is granted, and the next token is still greater than all before.
+    /// Removes every live lease on `key`, including one that remains only for its minimum hold.
     ///
-    /// The former holders may not have noticed yet: only the token protects the resource from them.
+    /// The key is granted to the next waiter, and tokens keep increasing. Former holders may not
+    /// notice immediately, so only fencing protects the resource from them.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn revoke(&self, key: &LockKey) -> Result<Revoked>;
 
-    /// One page of the keys in use that begin with the request's prefix, taken literally.
+    /// Returns one page of the keys in use that start with the request's literal prefix.
     ///
-    /// Each key is read at one instant, but not all at the same one. A key that is held or waited
-    /// for from the beginning of the first page to the end of the last is on one of them. Nothing
-    /// more is promised: the keys may come in any order, a key may be on several pages, and a page
-    /// may have fewer keys than asked for (even none) or a few more.
+    /// Each key is read atomically, but the listing is not a snapshot. The only guarantee is that a
+    /// key appears on some page if it is held or waited for throughout the listing. Keys may come
+    /// in any order and may appear on several pages. A page may contain fewer keys than requested
+    /// (even none), or slightly more.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a cursor of another backend; or the backend
-    /// failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor belongs to another backend, or
+    /// another error if the backend fails.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage>;
 
-    /// Notifies `listener` of every revocation that reaches this process, and of every forward step
-    /// of the backend's clock that its answers show, until the listener is dropped. This is best
-    /// effort, and as soon as possible. If a notification is lost, the next renewal finds the lease
-    /// lost. Until then the fencing token protects the resource.
+    /// Subscribes `listener` to revocations and forward clock steps until it is dropped.
     ///
-    /// A locker calls this again when its tasks moved to another executor, because the backend's
-    /// subscription may have ended with the old one.
+    /// The backend reports each revocation that reaches this process, and each clock step that it
+    /// detects in a response, as soon as possible. Delivery is best effort. If a notification is
+    /// lost, the next renewal detects the loss, and fencing protects the resource until then.
+    ///
+    /// A locker calls this again after its tasks move to another executor, because the subscription
+    /// may have ended with the old one.
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>);
 }

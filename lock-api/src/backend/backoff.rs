@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::setting::written::WrittenDuration;
 use crate::{Error, Result, runtime::Entropy};
 
-/// Jittered exponential backoff: how often to try, and how long to wait in between.
+/// A retry policy that uses exponential backoff with jitter.
 ///
-/// The `n`-th wait is `first × multiplierⁿ`, at most `cap` (the first one too), and a share
-/// `jitter` of it is random.
+/// The `n`-th delay is `first × multiplierⁿ`, and no delay exceeds `cap`. A fraction of each delay,
+/// given by `jitter`, is randomized.
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,12 +40,14 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits from `first` up to `cap`; doubling, half of each wait random, as many tries as the
-    /// deadline allows.
+    /// Creates a policy whose delays double from `first` up to `cap`.
+    ///
+    /// Half of each delay is randomized, and attempts are limited only by the deadline.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a first wait below 1 ms, or a cap
-    /// below the first wait.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `first` is less than 1 ms, or `cap` is
+    /// less than `first`.
     pub fn new(first: Duration, cap: Duration) -> Result<Self> {
         if first < Duration::from_millis(1) {
             let value = format!("{first:?}");
@@ -59,10 +61,11 @@ impl Backoff {
         Ok(Self::doubling(first, cap))
     }
 
-    /// As [`new`](Self::new), for a constant.
+    /// A `const` version of [`new`](Self::new).
     ///
     /// # Panics
-    /// Where `new` fails. In a constant, that is an error at compile time.
+    ///
+    /// Panics if `new` would return an error. In a constant, this is a compile error.
     #[must_use]
     pub const fn doubling(first: Duration, cap: Duration) -> Self {
         assert!(first.as_millis() >= 1, "the first wait must be at least 1ms");
@@ -70,10 +73,11 @@ impl Backoff {
         Self { first, cap, multiplier: 2.0, jitter: 0.5, attempts: None }
     }
 
-    /// Each wait is this many times the one before.
+    /// Sets the factor by which each delay grows. The default is 2.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) outside of 1 to 100.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) unless `multiplier` is between 1 and 100.
     pub fn with_multiplier(mut self, multiplier: f64) -> Result<Self> {
         if !(1.0..=100.0).contains(&multiplier) {
             return Err(Error::invalid("backoff.multiplier", multiplier, "from 1 to 100"));
@@ -82,11 +86,13 @@ impl Backoff {
         Ok(self)
     }
 
-    /// This share of each wait is random: 0 for none, 1 for anything from nothing to the whole
-    /// wait.
+    /// Sets the fraction of each delay that is randomized. The default is 0.5.
+    ///
+    /// Use 0 to disable jitter, or 1 for anything between no delay and the full delay.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) outside of 0 to 1.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) unless `jitter` is between 0 and 1.
     pub fn with_jitter(mut self, jitter: f64) -> Result<Self> {
         if !(0.0..=1.0).contains(&jitter) {
             return Err(Error::invalid("backoff.jitter", jitter, "from 0 to 1"));
@@ -95,10 +101,11 @@ impl Backoff {
         Ok(self)
     }
 
-    /// At most this many tries, the first included.
+    /// Limits the number of attempts, including the first. By default there is no limit.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for 0.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `attempts` is 0.
     pub fn with_attempts(mut self, attempts: u32) -> Result<Self> {
         if attempts == 0 {
             return Err(Error::invalid("backoff.attempts", attempts, "at least 1"));
@@ -107,14 +114,15 @@ impl Backoff {
         Ok(self)
     }
 
-    /// The waits, one after the other. The iterator ends with the last attempt.
+    /// Returns an iterator over the delays, which ends when the attempts are exhausted.
     #[must_use]
     pub fn delays<'a>(&self, entropy: &'a dyn Entropy) -> BackoffDelays<'a> {
         BackoffDelays { policy: *self, waits: 0, entropy }
     }
 
-    /// The `n`-th wait, counted from 0, for those who count their failures themselves. The limit of
-    /// attempts does not apply.
+    /// Returns the `n`-th delay, counting from 0, for callers that track failures themselves.
+    ///
+    /// The attempt limit does not apply.
     #[must_use]
     pub fn delay(&self, n: u32, entropy: &dyn Entropy) -> Duration {
         self.jittered_delay(n, entropy.unit())
@@ -135,7 +143,7 @@ impl Backoff {
 }
 
 impl Default for Backoff {
-    /// 10 ms to 250 ms, doubling, half of each wait random, no limit of attempts.
+    /// Returns a policy that doubles from 10 ms to 250 ms, with 50% jitter and no attempt limit.
     fn default() -> Self {
         Self::doubling(Duration::from_millis(10), Duration::from_millis(250))
     }
@@ -175,7 +183,7 @@ impl TryFrom<Written> for Backoff {
     }
 }
 
-/// The waits of a [`Backoff`].
+/// An iterator over the delays of a [`Backoff`].
 #[derive(Clone, Debug)]
 pub struct BackoffDelays<'a> {
     policy: Backoff,

@@ -4,39 +4,41 @@ use std::{collections::BTreeSet, fmt, time::Duration};
 
 use crate::Ttl;
 
-/// Something that not every backend can do.
+/// An optional backend feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Capability {
-    /// Waiters have a queue, first come first served (guarantee G6), and a freed key goes to the
-    /// next of them.
+    /// Waiters form a FIFO queue, and a released key goes to the next waiter (guarantee G6).
     Queue,
-    /// Shared leases with permits and limits: semaphores and readers.
+    /// Shared leases with permits and limits, which semaphores and read locks require.
     Shared,
-    /// Several keys in one request, all or nothing.
+    /// One request can acquire several keys atomically.
     SeveralKeys,
-    /// A lease can stay taken for a minimum hold.
+    /// A released key can stay locked until its minimum hold has elapsed.
     MinHold,
     /// The former name of [`Admin`](Self::Admin).
     #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it covers listing, too: use `Admin`")]
     Revoke,
-    /// [`BatchBackend`](crate::backend::BatchBackend).
+    /// The backend implements [`BatchBackend`](crate::backend::BatchBackend).
     Batch,
-    /// [`DowngradeBackend`](crate::backend::DowngradeBackend).
+    /// The backend implements [`DowngradeBackend`](crate::backend::DowngradeBackend).
     Downgrade,
 }
 
 impl Capability {
-    /// Administration: [`AdminBackend`](crate::backend::AdminBackend), with `revoke` and `list`.
+    /// The backend implements [`AdminBackend`](crate::backend::AdminBackend), which provides
+    /// `revoke` and `list`.
     // The variant is the old name, because only a variant can be imported by `use`.
     #[doc(alias = "Revoke")]
     #[expect(non_upper_case_globals, reason = "named like the variants beside it")]
     #[expect(deprecated, reason = "the old name is the variant")]
     pub const Admin: Self = Self::Revoke;
 
-    /// Every capability. A backend must not declare this whole list, but name its own capabilities:
-    /// later versions add more.
+    /// All capabilities.
+    ///
+    /// Later versions will add more, so a backend must list its capabilities explicitly instead of
+    /// declaring this list.
     pub const ALL: &'static [Self] = &[
         Self::Queue,
         Self::Shared,
@@ -47,7 +49,7 @@ impl Capability {
         Self::Downgrade,
     ];
 
-    /// The name of the capability in the conformance suite.
+    /// Returns the name that the conformance suite uses for this capability.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -68,7 +70,7 @@ impl fmt::Display for Capability {
     }
 }
 
-/// What a backend can do, and how precise its expiry is.
+/// The features that a backend supports, and the precision of its lease expiry.
 ///
 /// ```
 /// use std::time::Duration;
@@ -87,8 +89,9 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// For a backend that has only exclusive leases on single keys. A lease is certainly over
-    /// `expiry_resolution` after it ran out.
+    /// Creates the minimal set of capabilities: exclusive leases on single keys.
+    ///
+    /// The backend guarantees that a lease is gone `expiry_resolution` after its TTL has elapsed.
     #[must_use]
     pub const fn new(expiry_resolution: Duration) -> Self {
         Self {
@@ -100,41 +103,42 @@ impl Capabilities {
         }
     }
 
-    /// The same capabilities, and this one.
+    /// Adds a capability.
     #[must_use]
     pub fn with(mut self, capability: Capability) -> Self {
         self.has.insert(capability);
         self
     }
 
-    /// The same capabilities, and all of these.
+    /// Adds several capabilities.
     #[must_use]
     pub fn with_all(mut self, capabilities: impl IntoIterator<Item = Capability>) -> Self {
         self.has.extend(capabilities);
         self
     }
 
-    /// The same capabilities without this one, for a wrapper that takes it away.
+    /// Removes a capability, for example in a wrapper that does not support it.
     #[must_use]
     pub fn without(mut self, capability: Capability) -> Self {
         self.has.remove(&capability);
         self
     }
 
-    /// The same capabilities, for a backend that refuses longer leases than this.
+    /// Declares that the backend rejects any TTL longer than `ttl`.
     #[must_use]
     pub const fn with_longest_ttl(mut self, ttl: Ttl) -> Self {
         self.longest_ttl = Some(ttl);
         self
     }
 
-    /// The same capabilities, for a backend that notices by itself when its server falls silent,
-    /// so that none of its calls hangs.
+    /// Declares that the backend detects an unresponsive server itself, so its calls never hang.
     ///
-    /// A [`Locker`](crate::Locker) then does not give up and repeat the calls that no caller waits
-    /// for, such as renewals. So a slow server costs no lease, and gets no more work. And if a
-    /// request finds the lease of a dropped guard in its way, the locker waits for the answer to
-    /// that release and asks again. So the backend need not keep calls in order when it reconnects.
+    /// A [`Locker`](crate::Locker) then stops timing out and retrying background calls such as
+    /// renewals. As a result, a slow server neither causes lost leases nor receives extra load.
+    ///
+    /// Such a backend does not have to preserve the order of calls when it reconnects. If a request
+    /// conflicts with the lease of a dropped guard, the locker waits for that release to complete
+    /// and retries.
     #[must_use]
     pub const fn with_silence_detection(mut self) -> Self {
         self.detects_silence = true;
@@ -152,25 +156,26 @@ impl Capabilities {
         self.may_reorder
     }
 
-    /// Whether the backend [notices a silent server](Self::with_silence_detection) by itself.
+    /// Returns `true` if the backend [detects an unresponsive
+    /// server](Self::with_silence_detection).
     #[must_use]
     pub const fn detects_silence(&self) -> bool {
         self.detects_silence
     }
 
-    /// Whether the backend has this capability.
+    /// Returns `true` if the backend supports `capability`.
     #[must_use]
     pub fn has(&self, capability: Capability) -> bool {
         self.has.contains(&capability)
     }
 
-    /// How long a lease may still be treated as live after it ran out.
+    /// Returns how long the backend may treat a lease as live after its TTL has elapsed.
     #[must_use]
     pub const fn expiry_resolution(&self) -> Duration {
         self.expiry_resolution
     }
 
-    /// The longest lease that the backend grants, if it has a limit of its own.
+    /// Returns the backend's own maximum TTL, if it has one.
     #[must_use]
     pub const fn longest_ttl(&self) -> Option<Ttl> {
         self.longest_ttl

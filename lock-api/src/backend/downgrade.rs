@@ -9,43 +9,52 @@ pub(crate) fn downgrader_of(inner: &impl LockBackend) -> Result<&dyn DowngradeBa
     inner.downgrader().ok_or_else(|| Error::unsupported("the inner backend can't downgrade"))
 }
 
-/// Turns an exclusive lease into a read lock, or gives back some permits of a shared one, in one
-/// step; reached by [`LockBackend::downgrader`](crate::LockBackend::downgrader).
+/// Atomic downgrades, available through [`LockBackend::downgrader`].
+///
+/// A downgrade turns an exclusive lease into a read lock, or releases some permits of a shared
+/// lease.
 #[async_trait]
 pub trait DowngradeBackend: Send + Sync {
-    /// Makes the live exclusive lease of `id` a read lock: [`Mode::READ`](crate::Mode::READ) with 1
-    /// permit.
+    /// Converts the live exclusive lease `id` to a read lock ([`Mode::READ`](crate::Mode::READ)
+    /// with one permit).
     ///
-    /// The answer is [`Downgraded`](Downgrade::Downgraded) if the lease was live. Its token, its
-    /// end, its age and its minimum hold stay, and nobody else has the key in between. Waiting
-    /// readers at the head of the queue are granted at once. A waiting writer goes on waiting, and
-    /// nobody overtakes it. If the lease is such a read lock already, the answer is `Downgraded`
-    /// too, and nothing changes. So a call whose reply was lost can be repeated.
+    /// Returns [`Downgraded`](Downgrade::Downgraded) if the lease was live. It keeps its token,
+    /// expiry, age and minimum hold, and no one else can acquire the key in between. Readers at the
+    /// head of the queue are granted the key immediately. A waiting writer keeps waiting, and is
+    /// not overtaken.
     ///
-    /// Otherwise the answer is [`Lost`](Downgrade::Lost), and nothing changed: the lease is over,
-    /// never existed, still waits in the queue, or was released under a minimum hold.
+    /// The call is idempotent: if the lease is already such a read lock, it returns `Downgraded`
+    /// and changes nothing. It can therefore be retried after a lost response.
     ///
-    /// From then on, a repeated [`try_acquire`](crate::LockBackend::try_acquire) with this id must
-    /// ask for that read lock. With the mode that it had before, it is
+    /// Returns [`Lost`](Downgrade::Lost) and changes nothing if the lease has ended, never existed,
+    /// is still queued, or was released with a minimum hold.
+    ///
+    /// After a downgrade, a retried [`try_acquire`](LockBackend::try_acquire) with this ID must
+    /// request the read lock. Requesting the original mode fails with
     /// [`IdReused`](crate::ErrorKind::IdReused).
     ///
     /// # Errors
-    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the lease of `id` is shared in
-    /// another way, with a limit or more permits: it was never a writer; or the backend failed.
+    ///
+    /// Returns [`IdReused`](crate::ErrorKind::IdReused), with no effect, if the lease is shared
+    /// with a limit or with several permits, and so was never a write lock. Returns another error
+    /// if the backend fails.
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade>;
 
-    /// Lets the live shared lease of `id` keep `permits`, at least 1, and gives the others back.
-    /// Waiters at the head of the queue for whom there is room now are granted at once. Its token,
-    /// its end and its minimum hold stay.
+    /// Reduces the live shared lease `id` to `permits` (at least 1), and releases the rest.
     ///
-    /// The answer is [`Downgraded`](Downgrade::Downgraded), also if the lease has only that many
-    /// already, so that a call whose reply was lost can be repeated. [`Lost`](Downgrade::Lost), and
-    /// a repeated `try_acquire`, are as for [`downgrade`](Self::downgrade).
+    /// The lease keeps its token, expiry and minimum hold. Waiters at the head of the queue that
+    /// now fit are granted the key immediately.
+    ///
+    /// Returns [`Downgraded`](Downgrade::Downgraded) even if the lease already has that many
+    /// permits, so the call can be retried after a lost response. [`Lost`](Downgrade::Lost) and a
+    /// retried `try_acquire` work as described for [`downgrade`](Self::downgrade).
     ///
     /// # Errors
-    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the lease is exclusive, or has
-    /// fewer permits; [`Unsupported`](crate::ErrorKind::Unsupported) unless the backend implements
-    /// it; or the backend failed.
+    ///
+    /// - [`IdReused`](crate::ErrorKind::IdReused), with no effect, if the lease is exclusive or has
+    ///   fewer permits.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) from the default implementation.
+    /// - Another error if the backend fails.
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
         let (_key, _id, _permits) = (key, id, permits);
         Err(Error::unsupported("this backend can't give back a part of the permits of a lease"))

@@ -13,41 +13,48 @@ pub(crate) fn handover_of(backend: &(impl LockBackend + ?Sized)) -> Result<&dyn 
     backend.handover().ok_or_else(unsupported)
 }
 
-/// Moves the exclusive lease of one key to another holder, without a moment in which the key is
-/// free; reached by [`LockBackend::handover`].
+/// Lease handover between processes, available through [`LockBackend::handover`].
+///
+/// A handover transfers the exclusive lease on one key to another holder without ever unlocking the
+/// key.
 #[async_trait]
 pub trait HandoverBackend: Send + Sync {
-    /// Extends the lease of `id` as [`LockBackend::extend`] does, and with the same answers. Once
-    /// it is extended, this process is no longer its holder: a backend that remembers the leases
-    /// of its process, to store them again or to release them, forgets this one.
+    /// Extends the lease `id` like [`LockBackend::extend`], and detaches it from this process.
+    ///
+    /// After a successful extension, this process is no longer the holder. A backend that tracks
+    /// its process's leases in order to reclaim or release them must forget this one.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension>;
 
-    /// Replaces the live exclusive lease of [`from`](ResumeRequest::from) with a lease for
-    /// [`to`](ResumeRequest::to), in one step. Waiters keep their places.
+    /// Atomically replaces the live exclusive lease [`from`](ResumeRequest::from) with a new lease
+    /// for [`to`](ResumeRequest::to). Waiters keep their queue positions.
     ///
-    /// The answer is [`Granted`](Resume::Granted) if the old lease was live and not released,
-    /// whether or not it was detached. The new lease is a grant like any other: it has a greater
-    /// token, and the id, holder, ttl and minimum hold of `to`, counted from now. So it may end
-    /// sooner than the old one would have. The old id is given up, as by a release.
+    /// Returns [`Granted`](Resume::Granted) if the old lease was live and not released, whether or
+    /// not it was detached. The new lease is an ordinary grant. It has a greater token, and takes
+    /// its ID, holder, TTL and minimum hold from `to`. These durations start now, so it may expire
+    /// earlier than the old lease would have. The old ID is retired as if it had been released.
     ///
-    /// If the lease of the new id is live already, the answer is that of a repeated
-    /// [`try_acquire`](LockBackend::try_acquire): the same token, and an expiry of
-    /// `max(expiry, now + ttl)`. So a call whose reply was lost can be repeated.
+    /// If the new lease is already live, this behaves like a retried
+    /// [`try_acquire`](LockBackend::try_acquire): the token is unchanged, and the expiry becomes
+    /// `max(expiry, now + ttl)`. The call can therefore be retried after a lost response.
     ///
-    /// Otherwise the answer is [`Lost`](Resume::Lost), and nothing changed: the old lease was
-    /// resumed before, is over, never existed, is shared, or was released under a minimum hold.
+    /// Returns [`Lost`](Resume::Lost) and changes nothing if the old lease was already resumed, has
+    /// ended, never existed, is shared, or was released with a minimum hold.
     ///
     /// # Errors
-    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the new id was released or given
-    /// up before; [`Unavailable`](crate::ErrorKind::Unavailable) while the backend grants nothing,
-    /// as in a quarantine; or the backend failed.
+    ///
+    /// - [`IdReused`](crate::ErrorKind::IdReused), with no effect, if the new ID was already
+    ///   released or abandoned.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) while the backend is not granting locks,
+    ///   for example during a quarantine.
+    /// - Another error if the backend fails.
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume>;
 }
 
-/// Which lease is taken over, and on which terms. It is for one key, and exclusive.
+/// A request to take over the exclusive lease on a single key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResumeRequest {
     from: LeaseId,
@@ -55,11 +62,12 @@ pub struct ResumeRequest {
 }
 
 impl ResumeRequest {
-    /// A request to replace the lease of `from` with a lease for `to`.
+    /// Creates a request to replace the lease `from` with a lease for `to`.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if `to` is shared, has several keys, or has the id
-    /// `from`.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `to` is shared, has several keys, or uses
+    /// the ID `from`.
     pub fn new(from: LeaseId, to: AcquireRequest) -> Result<Self> {
         check_movable(&to)?;
         if to.id() == from {
@@ -68,13 +76,13 @@ impl ResumeRequest {
         Ok(Self { from, to })
     }
 
-    /// The id of the lease that is taken over.
+    /// Returns the ID of the lease to take over.
     #[must_use]
     pub const fn from(&self) -> LeaseId {
         self.from
     }
 
-    /// The key, and the terms of the new lease.
+    /// Returns the key and parameters of the new lease.
     #[must_use]
     pub const fn to(&self) -> &AcquireRequest {
         &self.to

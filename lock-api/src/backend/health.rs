@@ -6,37 +6,39 @@ use futures::future::BoxFuture;
 
 use crate::{LockBackend, LockKey, Result};
 
-/// A wait for the end of a backend's [first attempt to connect](LockBackend::first_connection).
+/// A future that waits for a backend's [first connection attempt](LockBackend::first_connection).
 pub type Connecting<'a> = BoxFuture<'a, ()>;
 
-/// What a successful [health check](crate::Locker::health) found.
+/// The result of a successful [health check](crate::Locker::health).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HealthReport {
-    /// How long the answer took.
+    /// The round-trip time of the check.
     pub round_trip: Duration,
-    /// For how much longer, at the most, the server grants no new locks after a restart or a
-    /// failover. Usually zero.
+    /// An upper bound on how much longer the server will withhold new locks after a restart or
+    /// failover. This is usually zero.
     pub quarantine: Duration,
 }
 
 impl HealthReport {
-    /// A report with these values.
+    /// Creates a report.
     #[must_use]
     pub const fn new(round_trip: Duration, quarantine: Duration) -> Self {
         Self { round_trip, quarantine }
     }
 
-    /// Checks a backend that has no check of its own. This is the default of
-    /// [`LockBackend::check_health`]: a wrapper is as healthy as its
-    /// [inner backend](LockBackend::inner_backend), and any other backend if it can read the key
-    /// `leasehold:health`.
+    /// Runs the default health check behind [`LockBackend::check_health`].
+    ///
+    /// A wrapper delegates to its [inner backend](LockBackend::inner_backend). Any other backend is
+    /// healthy if it can read the key `leasehold:health`.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn of(backend: &(impl LockBackend + ?Sized)) -> Result<Self> {
         if let Some(inner) = backend.inner_backend() {
             return inner.check_health().await;

@@ -14,28 +14,29 @@ use crate::{
 /// line wakes few of its waiters.
 const NEAR: u64 = 64;
 
-/// The lines of a backend whose server has a queue: one for each key that this process waits for.
+/// Coalesces the polling of local waiters, for a backend with a server-side queue.
 ///
-/// Every waiter takes its own place in the server's queue, and asks again when a message names it.
-/// Only the first of a line also polls, which must keep the places of the whole line. So the cost
-/// of waiting grows with the keys, not with the tasks.
+/// The waiters of this process for one key form a *line*. Each waiter has its own entry in the
+/// server's queue, and retries when a notification names it. Only the first waiter in a line also
+/// polls, and its poll must keep the entries of the whole line alive. The cost of waiting therefore
+/// grows with the number of keys rather than the number of tasks.
 #[derive(Debug)]
 pub struct Lines {
     waiters: Mutex<BTreeMap<LockKey, State>>,
     ticket: Duration,
 }
 
-/// What the server has answered to a waiter that goes on waiting.
+/// The server's response to a waiter that has to keep waiting.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Standing {
-    /// It has got a place, at the end of the queue.
+    /// The waiter was added to the end of the queue.
     NewPlace(Contention),
-    /// It still has its place.
+    /// The waiter still has its queue position.
     SamePlace(Contention),
-    /// It could not join the queue.
+    /// The waiter could not join the queue.
     NoPlace(Contention),
-    /// The call failed, and may succeed later.
+    /// The call failed, but a retry may succeed.
     Failed(Error),
 }
 
@@ -64,7 +65,7 @@ struct State {
     polled: Option<(u64, Result<Contention>)>,
 }
 
-/// One waiter in the line of its key, until this is dropped.
+/// A waiter's membership in the line for its key. Dropping it leaves the line.
 #[derive(Debug)]
 pub struct Line<'a> {
     lines: &'a Lines,
@@ -78,14 +79,18 @@ pub struct Line<'a> {
 }
 
 impl Lines {
-    /// For a server that keeps a place for `ticket` after a question. The pauses that
-    /// [`Line::answered`] gets should be about a third of that at most.
+    /// Creates the lines for a server that keeps a queue entry for `ticket` after each request.
+    ///
+    /// The poll interval used with [`Line::answered`] should be no more than about a third of
+    /// `ticket`.
     #[must_use]
     pub const fn new(ticket: Duration) -> Self {
         Self { waiters: Mutex::new(BTreeMap::new()), ticket }
     }
 
-    /// Adds a waiter. Call this when its first question was not granted, and pass that answer to
+    /// Adds a waiter to the line for `key`.
+    ///
+    /// Call this when the waiter's first attempt is not granted, and pass that response to
     /// [`Line::answered`].
     pub fn join<'a>(&'a self, key: &'a LockKey, deadline: Timestamp) -> Line<'a> {
         let mut lines = self.waiters.lock();
@@ -129,10 +134,10 @@ impl State {
 }
 
 impl Line<'_> {
-    /// Records the answer to any question of this waiter. The line polls at `ask_again`, or sooner.
+    /// Records a response to this waiter, and schedules the next poll no later than `ask_again`.
     ///
-    /// If a poll finds that its place was lost, the next waiter polls at once. So a lost queue is
-    /// rebuilt in order, one call at a time.
+    /// If a poll finds that its queue entry was lost, the next waiter polls immediately. This
+    /// rebuilds a lost queue in order, one call at a time.
     pub fn answered(&mut self, standing: Standing, ask_again: Timestamp) {
         let mut lines = self.lines.waiters.lock();
         let Some(state) = lines.get_mut(self.key) else { return };
@@ -164,8 +169,10 @@ impl Line<'_> {
         state.wake_front();
     }
 
-    /// Waits until this waiter must poll: it is the first, or the first is late. If the future is
-    /// dropped before it is ready, nothing has changed.
+    /// Waits until this waiter must poll, either because it is first or because the first is
+    /// overdue.
+    ///
+    /// This method is cancel safe.
     pub async fn turn(&mut self, runtime: &Runtime) {
         let late_after = self.lines.ticket / 3;
         loop {
@@ -193,7 +200,7 @@ impl Line<'_> {
         }
     }
 
-    /// If this waiter polls for others too: the latest deadline in the line.
+    /// Returns the latest deadline in the line, if this waiter is polling on behalf of others.
     #[must_use]
     pub fn polls_until(&self) -> Option<Timestamp> {
         let lines = self.lines.waiters.lock();
@@ -202,8 +209,9 @@ impl Line<'_> {
         Some(state.latest_deadline)
     }
 
-    /// What was in this waiter's way, or what failed: by its own last answer, or by a later poll of
-    /// its line. `None` before its first answer.
+    /// Returns the most recent contention or error, or `None` before this waiter's first response.
+    ///
+    /// The result comes from the waiter's own last response, or from a later poll by its line.
     #[must_use]
     pub fn last_answer(&self) -> Option<Result<Contention>> {
         let lines = self.lines.waiters.lock();

@@ -4,10 +4,10 @@ use std::fmt;
 
 use crate::{Error, KeyState, LockKey, Result, value::check_text};
 
-/// Which keys to list: those that begin with a prefix, a page at a time.
+/// A request for one page of the keys that start with a prefix.
 ///
-/// Every value is checked when the request is built, so a backend can rely on the bounds named
-/// here.
+/// All values are validated when the request is built, so backends can rely on the documented
+/// bounds.
 ///
 /// ```
 /// use leasehold::ListRequest;
@@ -25,28 +25,32 @@ pub struct ListRequest {
 }
 
 impl ListRequest {
-    /// How many keys a page has by default.
+    /// The default page size.
     pub const DEFAULT_PAGE: usize = 100;
-    /// The largest page: a server serves nobody else while it searches for one.
+    /// The maximum page size. It is limited because a server blocks other clients while it builds a
+    /// page.
     pub const MAX_PAGE: usize = 1_000;
 
-    /// The first page of the keys that begin with `prefix`, taken literally, byte for byte: no
-    /// character in it is a pattern. The empty prefix matches all.
+    /// Creates a request for the first page of keys that start with `prefix`.
+    ///
+    /// The prefix is matched byte for byte, without wildcards. An empty prefix matches every key.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a prefix that no key can have: longer
-    /// than [`LockKey::MAX_LEN`] bytes, or with a control character.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the prefix is longer than
+    /// [`LockKey::MAX_LEN`] bytes or contains a control character.
     pub fn new(prefix: impl Into<String>) -> Result<Self> {
         let prefix = prefix.into();
         check_text("prefix", &prefix, 0..=LockKey::MAX_LEN)?;
         Ok(Self { prefix, page_size: Self::DEFAULT_PAGE, after: None })
     }
 
-    /// How many keys a page is to have: 1 to [`MAX_PAGE`](Self::MAX_PAGE), by default
-    /// [`DEFAULT_PAGE`](Self::DEFAULT_PAGE).
+    /// Sets the number of keys per page. The default is [`DEFAULT_PAGE`](Self::DEFAULT_PAGE).
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if it is out of these bounds.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) unless `keys` is between 1 and
+    /// [`MAX_PAGE`](Self::MAX_PAGE).
     pub fn page_size(mut self, keys: usize) -> Result<Self> {
         if keys == 0 || keys > Self::MAX_PAGE {
             return Err(Error::invalid("page_size", keys, format_args!("1 to {}", Self::MAX_PAGE)));
@@ -55,26 +59,26 @@ impl ListRequest {
         Ok(self)
     }
 
-    /// The page after the one that returned `cursor`.
+    /// Requests the page after the one that returned `cursor`.
     #[must_use]
     pub fn after(mut self, cursor: Cursor) -> Self {
         self.after = Some(cursor);
         self
     }
 
-    /// What the keys begin with.
+    /// Returns the key prefix.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// How many keys the page is to have.
+    /// Returns the requested page size.
     #[must_use]
     pub const fn page(&self) -> usize {
         self.page_size
     }
 
-    /// Where the page begins; `None` for the first one.
+    /// Returns the cursor to continue from, or `None` for the first page.
     #[must_use]
     pub const fn cursor(&self) -> Option<&Cursor> {
         self.after.as_ref()
@@ -87,28 +91,27 @@ impl ListRequest {
     }
 }
 
-/// Where a listing continues. The text is the backend's own, and valid for the same prefix on the
-/// same backend.
+/// An opaque position in a listing, valid only for the same prefix and backend.
 ///
-/// It can be passed on in a URL or on a command line.
+/// A cursor can be passed in a URL or on a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Cursor(String);
 
 impl Cursor {
-    /// A cursor with the backend's own text for the place where the page ended.
+    /// Creates a cursor from the backend's own encoding of a position.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text.
+    /// Returns the cursor as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The error for a cursor that this backend never returned.
+    /// Creates the error that a backend returns for a cursor it did not issue.
     #[must_use]
     pub fn refused(&self) -> Error {
         Error::invalid("cursor", format_args!("{:?}", self.0), "one that this backend gave")
@@ -125,19 +128,19 @@ impl fmt::Display for Cursor {
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct KeyPage {
-    /// Keys in use, each read at its own instant.
+    /// The keys in use. Each was read at a different time.
     pub keys: Vec<ListedKey>,
-    /// Where the next page begins; `None` if this is the last. A page without keys need not be the
-    /// last.
+    /// The cursor for the next page, or `None` on the last page. An empty page is not necessarily
+    /// the last.
     pub next: Option<Cursor>,
 }
 
-/// A key in use: held, or waited for.
+/// A key that is held or waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ListedKey {
     /// The key.
     pub key: LockKey,
-    /// Who holds it and who waits, in one atomic reading.
+    /// An atomic snapshot of the key's holders and waiters.
     pub state: KeyState,
 }

@@ -1,5 +1,7 @@
-//! For authors of backends and wrappers: the trait [`LockBackend`], its requests and answers, and
-//! parts to build it from, such as [`poll_acquire`].
+//! Traits and building blocks for implementing backends and wrappers.
+//!
+//! Start with [`LockBackend`]. This module also contains its request and response types, and
+//! helpers such as [`poll_acquire`].
 
 mod admin;
 mod backoff;
@@ -46,57 +48,65 @@ pub use crate::{
     request::AcquireRequest,
 };
 
-/// A place where leases are kept.
+/// A store for leases.
 ///
-/// This is for those who write backends and wrappers; users hold a [`Locker`](crate::Locker). Ten
-/// methods have no default, because a wrapper that forgot one would silently lose what its inner
-/// backend does. The others were added later, and have one so that older backends still compile.
+/// Implement this trait to write a backend or a wrapper. Applications use a
+/// [`Locker`](crate::Locker) instead.
+///
+/// Ten methods are required, so that a wrapper cannot silently lose a feature of its inner backend
+/// by forgetting to forward it. The other methods have defaults for backward compatibility.
 ///
 /// # Contract
-/// The sequential specification, which the conformance suite of `leasehold-testkit` checks:
 ///
-/// - Time is the backend's own clock, never the caller's. A lease granted or extended at `t` with
-///   ttl `d` is certainly live in `[t, t + d)` and certainly dead at `t + d + r`, where `r` is the
+/// The conformance suite in `leasehold-testkit` checks this sequential specification:
+///
+/// - **Time.** The backend uses its own clock, never the caller's. A lease granted or extended at
+///   `t` with TTL `d` is live throughout `[t, t + d)` and gone at `t + d + r`, where `r` is the
 ///   declared [`expiry_resolution`](Capabilities::expiry_resolution). Every operation first removes
-///   the leases that have run out. Only a restart or a failover of the server may make a lease
-///   last longer, by up to its ttl.
-/// - Each operation takes effect in one step, whatever ends or arrives while it runs. A restart
-///   changes no lease and revives none, though it may forget the ids that were given up. A server
-///   that can lose leases grants nothing until they are stored again or must have ended. A lease
-///   that was detached, or has lost one of several keys, need not be stored again.
-/// - A request is *compatible* with a key in two cases: no lease of the key is live, or the request
-///   and all live leases are shared, and their permits together stay within the smallest limit
-///   among them.
-/// - Tokens of a key are unique and grow in grant order, also after a release, an expiry or a
+///   expired leases. Only a server restart or failover may prolong a lease, by up to its TTL.
+/// - **Atomicity.** Each operation takes effect atomically, regardless of what expires or arrives
+///   while it runs.
+/// - **Restarts.** A restart neither changes nor revives a lease, although it may forget abandoned
+///   IDs. A server that can lose leases grants nothing until they have been restored or must have
+///   expired. A lease that was detached, or has lost one of several keys, does not have to be
+///   restored.
+/// - **Compatibility.** A request is *compatible* with a key that has no live lease. It is also
+///   compatible if it and all live leases are shared, and their total permits do not exceed the
+///   smallest of their limits.
+/// - **Tokens.** A key's tokens are unique and increase in grant order, even across releases,
+///   expiries and revocations.
+/// - **Errors.** Contention and loss are ordinary outcomes. An `Err` means that the backend failed,
+///   and reports whether the operation may have taken effect.
+/// - **Retries.** After a lost response, a backend may retry an operation only if a delayed
+///   duplicate is harmless. This is true of operations that name a lease ID, and never of a
 ///   revocation.
-/// - Contention and loss are outcomes. An `Err` means that the backend failed, and says whether the
-///   operation may have taken effect. If an answer is lost, a backend may only repeat an operation
-///   that is harmless even if a copy arrives late: one that names a lease id, never a revocation.
-/// - Waiters of a key are granted in the order in which they came. Those at the head of the queue
-///   that are compatible are granted together. After a restart they may queue in another order.
-/// - A server may grant a waiter an *offer*, so that a dead waiter does not keep the key: a lease
-///   that ends before its ttl, though no sooner than after a second. [`acquire`](Self::acquire)
-///   extends an offer to the whole ttl before it returns the grant. A waiter whose offer has ended
-///   queues again.
-/// - A backend refuses a request that needs a [`Capability`] which it has not declared, such as a
-///   shared lease or a minimum hold, with [`Unsupported`](crate::ErrorKind::Unsupported) and
-///   without any effect. A [`Locker`](crate::Locker) passes such requests on, because a mock
-///   declares nothing.
-/// - A backend has no policy: it does not renew leases, does not try again after a refusal, and
-///   sets no defaults.
+/// - **Fairness.** Waiters are granted a key in FIFO order, and compatible waiters at the head of
+///   the queue are granted it together. The order may change after a restart.
+/// - **Offers.** To stop a dead waiter from blocking a key, a server may grant it an *offer*: a
+///   lease that expires before its TTL, but lasts at least one second. [`acquire`](Self::acquire)
+///   extends an offer to the full TTL before returning it. A waiter whose offer has expired rejoins
+///   the queue.
+/// - **Capabilities.** A request that needs an undeclared [`Capability`], such as a shared lease or
+///   a minimum hold, fails with [`Unsupported`](crate::ErrorKind::Unsupported) and has no effect. A
+///   [`Locker`](crate::Locker) does not filter out such requests, because a mock declares nothing.
+/// - **No policy.** A backend does not renew leases, retry rejected requests or apply defaults.
 ///
-/// The suite can't see whose clock a backend reads, since all its clients share one. Nor does it
-/// cause failovers or partitions.
+/// The suite cannot tell whose clock a backend reads, because all of its clients share one. It also
+/// does not cause failovers or partitions.
 ///
 /// # Cancellation safety
-/// Every future may be dropped at any await. An operation that was sent may still take effect then,
-/// so the caller gives its id up with [`release`](Self::release). That release may overtake the
-/// operation: the backend remembers the id for at least 5 s, and refuses the late acquire. A
-/// dropped [`acquire`](Self::acquire) leaves the queue even without a release, and the next waiter
-/// gets the turn that it leaves.
 ///
-/// # Example
-/// `Arc<dyn LockBackend>`, `Arc<T>` and `Box<T>` are backends too:
+/// Any future may be dropped at any `.await`. An operation that was already sent may still take
+/// effect, so the caller abandons its ID by calling [`release`](Self::release). That release may
+/// overtake the operation. The backend must therefore remember the ID for at least 5 s and reject
+/// the late acquire.
+///
+/// A dropped [`acquire`](Self::acquire) must leave the queue even without a release, and pass its
+/// turn to the next waiter.
+///
+/// # Examples
+///
+/// The trait is also implemented for `Arc<dyn LockBackend>`, `Arc<T>` and `Box<T>`:
 ///
 /// ```
 /// use std::sync::Arc;
@@ -109,147 +119,174 @@ pub use crate::{
 /// ```
 #[async_trait]
 pub trait LockBackend: Any + Debug + Send + Sync {
-    /// Tries once, without waiting.
+    /// Attempts to acquire a lease without waiting.
     ///
-    /// The answer is [`Granted`](TryAcquire::Granted) if the request is compatible on each of its
-    /// keys and nobody waits ahead. If the lease of the id is live already, with the same mode,
-    /// limit and permits, it is granted with the *same* token, and its expiry becomes
-    /// `max(expiry, now + ttl)`. So a call whose reply was lost can be repeated.
+    /// Returns [`Granted`](TryAcquire::Granted) if the request is compatible with each of its keys
+    /// and no waiter is ahead of it. If the ID already has a live lease with the same mode, limit
+    /// and permits, it is granted again with the *same* token, and its expiry becomes
+    /// `max(expiry, now + ttl)`. The call can therefore be retried after a lost response.
     ///
-    /// Otherwise the answer is [`Held`](TryAcquire::Held), and nothing changed. The reason is
-    /// [`Queue`](crate::ContentionReason::Queue) whenever somebody else waits. An id that was
-    /// released under a minimum hold is `Held` until that hold is over, and never revived.
+    /// Otherwise, returns [`Held`](TryAcquire::Held) and changes nothing. The reason is
+    /// [`Queue`](crate::ContentionReason::Queue) whenever someone else is waiting. An ID that was
+    /// released with a minimum hold gets `Held` until the hold has elapsed, and is never revived.
     ///
-    /// Take a new id for each acquisition. A backend must remember a released id for as long as an
-    /// acquire of it may be under way, but may forget it after that.
+    /// Use a new ID for each acquisition. A backend must remember a released ID while an acquire
+    /// for it may still be in flight, but may forget it afterwards.
     ///
     /// # Errors
-    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the id is live with another mode,
-    /// limit or permits, or was released or given up before, or holds only some of the request's
-    /// keys, which you must then release; [`LimitMismatch`](crate::ErrorKind::LimitMismatch)
-    /// (effect none) if a live lease or a waiter has another finite limit;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) (effect none) if the request needs a
-    /// capability that the backend lacks; or the backend failed.
+    ///
+    /// Besides backend failures, this returns the following errors, all with no effect:
+    ///
+    /// - [`IdReused`](crate::ErrorKind::IdReused) if the ID is live with a different mode, limit or
+    ///   permit count, or was already released or abandoned. This is also returned if the ID holds
+    ///   only some of the requested keys, which the caller must then release.
+    /// - [`LimitMismatch`](crate::ErrorKind::LimitMismatch) if a live lease or a waiter uses a
+    ///   different finite limit.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) if the request needs a capability that the
+    ///   backend lacks.
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire>;
 
-    /// Waits in the key's queue until it is granted or `deadline` comes, on the clock of
-    /// [`runtime`](Self::runtime).
+    /// Waits in the key's queue until the lease is granted or `deadline` passes.
     ///
-    /// A free key is granted at once, even if the deadline has passed. At the deadline the request
-    /// leaves the queue, and the answer is [`TimedOut`](Acquire::TimedOut). The request then holds
-    /// nothing, and its id is never granted again. The same is true of an id that is released while
-    /// it waits: its wait ends with [`IdReused`](crate::ErrorKind::IdReused).
+    /// The deadline is measured on the clock of the backend's [`runtime`](Self::runtime). A free
+    /// key is granted immediately, even after the deadline.
     ///
-    /// A wait outlasts every error that [may pass](crate::Error::is_retryable), such as a server
-    /// that is away or refuses for a time. Such an error is returned only at the deadline.
+    /// At the deadline, the request leaves the queue and returns [`TimedOut`](Acquire::TimedOut).
+    /// It then holds nothing, and its ID is never granted again. The same applies to an ID that is
+    /// released while waiting, except that the call fails with
+    /// [`IdReused`](crate::ErrorKind::IdReused).
     ///
-    /// A backend without a queue returns [`poll_acquire(self, request, deadline)`](poll_acquire).
+    /// The call keeps waiting through [retryable](crate::Error::is_retryable) errors, such as a
+    /// server that is unreachable or temporarily rejects requests. It returns such an error only at
+    /// the deadline.
+    ///
+    /// A backend without a queue implements this as
+    /// [`poll_acquire(self, request, deadline)`](poll_acquire).
     ///
     /// # Errors
-    /// As [`try_acquire`](Self::try_acquire).
+    ///
+    /// See [`try_acquire`](Self::try_acquire).
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire>;
 
-    /// Makes the lease of `id` end no earlier than `ttl` from now.
+    /// Extends the lease `id` so that it lasts at least `ttl` from now.
     ///
-    /// The answer is [`Extended`](Extension::Extended) if the lease is live and was not released
-    /// under a minimum hold. Its expiry becomes `max(expiry, now + ttl)`. Otherwise the answer is
-    /// [`Lost`](Extension::Lost), even if nobody else has taken the key.
+    /// Returns [`Extended`](Extension::Extended) if the lease is live and was not released with a
+    /// minimum hold. Its expiry becomes `max(expiry, now + ttl)`. Otherwise, returns
+    /// [`Lost`](Extension::Lost), even if no one else has acquired the key.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension>;
 
-    /// Releases the lease of `id`. If the id holds nothing (yet), it is given up, and never granted
-    /// later.
+    /// Releases the lease `id`, or abandons the ID if it holds nothing, so that it is never
+    /// granted.
     ///
-    /// The answer is [`Released`](Release::Released) if the lease was live, and the key goes to the
-    /// next waiter. With a minimum hold the expiry becomes `max(now, granted + min_hold)` instead,
-    /// and the lease can be neither extended nor revived. But if the backend knows that no caller
-    /// got the grant, the lease ends at once.
+    /// Returns [`Released`](Release::Released) if the lease was live, and passes the key to the
+    /// next waiter. If the lease has a minimum hold, its expiry becomes
+    /// `max(now, granted + min_hold)` instead, and it can no longer be extended or revived. The
+    /// hold is skipped if the backend knows that no caller received the grant.
     ///
-    /// If no lease of `id` was live, the answer is [`NotHeld`](Release::NotHeld). The leases of
-    /// other ids are never touched. Repeating a release is harmless.
+    /// Returns [`NotHeld`](Release::NotHeld) if `id` has no live lease. Other leases are never
+    /// affected, so a release is safe to retry.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release>;
 
-    /// Reads the key at one instant: live leases and waiters. This grants the key to nobody.
+    /// Returns an atomic snapshot of the key's live leases and waiters. This never grants the key.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn inspect(&self, key: &LockKey) -> Result<KeyState>;
 
-    /// What this backend can do, and how precise its expiry is.
+    /// Returns the backend's features and expiry precision.
     fn capabilities(&self) -> Capabilities;
 
-    /// The clock, randomness and tasks that this backend uses. A [`Locker`](crate::Locker) uses the
-    /// same ones, so that both have the same time.
+    /// Returns the backend's clock, entropy source and task spawner.
+    ///
+    /// A [`Locker`](crate::Locker) uses the same runtime, so that both agree on the time.
     fn runtime(&self) -> &Runtime;
 
-    /// Several operations in one round trip, if the backend can.
+    /// Returns the interface for batching operations into one round trip, if supported.
     fn batch(&self) -> Option<&dyn BatchBackend>;
 
-    /// Administration, if the backend can.
+    /// Returns the interface for listing and revoking leases, if supported.
     fn admin(&self) -> Option<&dyn AdminBackend>;
 
-    /// Making a writer a reader, and giving some permits back, if the backend can.
+    /// Returns the interface for downgrading write locks and releasing some permits, if supported.
     fn downgrader(&self) -> Option<&dyn DowngradeBackend>;
 
-    /// Reads the key at one instant, in totals, at a constant cost. This grants the key to nobody.
-    /// By default it calls [`inspect`](Self::inspect), and costs as much.
+    /// Returns an atomic summary of the key at constant cost. This never grants the key.
+    ///
+    /// The default implementation calls [`inspect`](Self::inspect), and has the same cost as that
+    /// method.
     ///
     /// # Errors
-    /// The backend failed.
+    ///
+    /// Returns an error if the backend fails.
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         Ok(KeySummary::from(&self.inspect(key).await?))
     }
 
-    /// Checks whether a lock can be taken now, for [`Locker::health`](crate::Locker::health). It
-    /// changes nothing. The default is [`HealthReport::of`].
+    /// Checks whether locks can currently be acquired, without changing anything.
+    ///
+    /// This implements [`Locker::health`](crate::Locker::health). The default is
+    /// [`HealthReport::of`].
     ///
     /// # Errors
-    /// The error that an acquire would fail with. A quarantine is no error.
+    ///
+    /// Returns the error that an acquire would fail with. A quarantine is not an error.
     async fn check_health(&self) -> Result<HealthReport> {
         HealthReport::of(self).await
     }
 
-    /// `Some` for as long as a backend that connects lazily has not been connected, and so has sent
-    /// no operation: since it was made, or since it closed an idle connection. The future waits a
-    /// bounded time for the attempt to connect, whatever comes of it. A [`Locker`](crate::Locker)
-    /// awaits it before it starts the timeout of an operation. By default that of the
-    /// [inner backend](Self::inner_backend).
+    /// Returns a future for the connection attempt, if a lazy backend has not connected yet.
+    ///
+    /// `Some` means that the backend has sent no operation since it was created, or since it closed
+    /// an idle connection. The future waits a bounded time for the attempt to succeed or fail. A
+    /// [`Locker`](crate::Locker) awaits it before starting an operation's timeout.
+    ///
+    /// The default implementation delegates to the [inner backend](Self::inner_backend).
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.inner_backend()?.first_connection()
     }
 
-    /// The name under which a resource checks the tokens of this key: the same for all who contend
-    /// for the lock, and another for each other lock on this server. By default it is that of the
-    /// [`inner_backend`](Self::inner_backend), or else the key.
+    /// Returns the name under which a resource checks this key's fencing tokens.
+    ///
+    /// The name must be the same for everyone who contends for the lock, and different for every
+    /// other lock on the server. The default implementation delegates to the
+    /// [`inner_backend`](Self::inner_backend), or returns the key if there is none.
     fn fence_name(&self, key: &LockKey) -> String {
         self.inner_backend().map_or_else(|| key.as_str().to_owned(), |inner| inner.fence_name(key))
     }
 
-    /// Leaves the backend: this process is about to end. A backend that keeps a list of possible
-    /// holders removes the process from it, if it holds nothing. This ends no lease, since another
-    /// locker may use the same backend. Called by [`Locker::shutdown`](crate::Locker::shutdown). By
-    /// default it does nothing.
+    /// Deregisters this process before it exits. Called by
+    /// [`Locker::shutdown`](crate::Locker::shutdown).
+    ///
+    /// A backend that tracks potential holders removes the process from its list, provided that it
+    /// holds nothing. This does not end any lease, because another locker may share the backend.
+    /// The default implementation does nothing.
     async fn sign_off(&self) {}
 
-    /// The operation that a node of a [quorum](crate::wrap::QuorumBackend) needs, if the backend
-    /// has it. By default it has not.
+    /// Returns the interface that a [quorum](crate::wrap::QuorumBackend) node needs, if supported.
+    /// The default is `None`.
     fn voter(&self) -> Option<&dyn VotingBackend> {
         None
     }
 
-    /// Moving a lease to another process, if the backend can. By default it can't.
+    /// Returns the interface for handing a lease to another process, if supported. The default is
+    /// `None`.
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 
-    /// The backend that this one wraps, if it is a wrapper around a single one. By default it is
-    /// not. This is how [`QuorumBackend::nodes`](crate::wrap::QuorumBackend::nodes) reaches a
-    /// server behind wrappers.
+    /// Returns the wrapped backend, if this is a wrapper around exactly one. The default is `None`.
+    ///
+    /// [`QuorumBackend::nodes`](crate::wrap::QuorumBackend::nodes) uses this to find a server
+    /// behind wrappers.
     fn inner_backend(&self) -> Option<&dyn LockBackend> {
         None
     }

@@ -9,17 +9,20 @@ use crate::{
     time::{timeout, timeout_at},
 };
 
-/// Waits by trying again with jittered backoff, for backends without a queue: their
-/// [`acquire`](LockBackend::acquire) is a call to this. Waiters are not served in order, so
-/// guarantee G6 does not hold.
+/// Implements [`acquire`](LockBackend::acquire) by polling with jittered backoff, for backends
+/// without a queue.
+///
+/// Polling is not fair, so guarantee G6 (FIFO order) does not hold.
 ///
 /// # Errors
-/// Those of [`try_acquire`](LockBackend::try_acquire). An error ends the wait at once if another
-/// try can't help. After one that [`is_retryable`](Error::is_retryable) the wait goes on, and an
-/// error is returned only if the last try fails. A try without an answer within the ttl has failed.
+///
+/// Returns the errors of [`try_acquire`](LockBackend::try_acquire). A
+/// [retryable](Error::is_retryable) error is returned only if the last attempt fails, and any other
+/// error immediately. An attempt that gets no response within the TTL counts as failed.
 ///
 /// # Cancellation safety
-/// Nothing stays behind but what a dropped `try_acquire` leaves.
+///
+/// Dropping the future has the same effect as dropping a call to `try_acquire`.
 pub async fn poll_acquire(
     backend: &(impl LockBackend + ?Sized),
     request: &AcquireRequest,
@@ -28,10 +31,11 @@ pub async fn poll_acquire(
     poll_acquire_with(backend, request, deadline, &Backoff::default()).await
 }
 
-/// As [`poll_acquire`], with this policy.
+/// Like [`poll_acquire`], but with a custom backoff policy.
 ///
 /// # Errors
-/// As [`poll_acquire`].
+///
+/// See [`poll_acquire`].
 pub async fn poll_acquire_with(
     backend: &(impl LockBackend + ?Sized),
     request: &AcquireRequest,
@@ -41,15 +45,18 @@ pub async fn poll_acquire_with(
     poll_acquire_woken(backend, request, deadline, policy, pending::<()>).await
 }
 
-/// As [`poll_acquire_with`], for a backend that may be notified when a key becomes free: the next
-/// try comes when the future of `woken` is ready, or after the policy's delay if that is sooner.
+/// Like [`poll_acquire_with`], but also retries when notified that the key may be free.
 ///
-/// `woken` is called before each try. The future that it returns must also be ready if the
-/// notification came between that call and the first poll, so that none is missed during the try.
-/// [`Notify::notified`](tokio::sync::Notify::notified) returns such a future.
+/// The next attempt starts when the future returned by `woken` completes, or after the backoff
+/// delay, whichever comes first.
+///
+/// `woken` is called before each attempt. To avoid missed notifications, its future must complete
+/// even if the notification arrives before the first poll.
+/// [`Notify::notified`](tokio::sync::Notify::notified) behaves this way.
 ///
 /// # Errors
-/// As [`poll_acquire`].
+///
+/// See [`poll_acquire`].
 pub async fn poll_acquire_woken<W: Future<Output = ()>>(
     backend: &(impl LockBackend + ?Sized),
     request: &AcquireRequest,

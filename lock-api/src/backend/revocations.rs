@@ -5,69 +5,76 @@ use std::{fmt::Debug, sync::Weak, time::Duration};
 
 use crate::{LeaseId, LockKey, Timestamp, mutex::Mutex};
 
-/// Is notified at once when leases end early. Each [`Locker`](crate::Locker) has such a listener.
+/// Receives notifications as soon as leases end early. Every [`Locker`](crate::Locker) registers
+/// one.
 pub trait RevocationListener: Debug + Send + Sync {
-    /// The lease of `id` was revoked. Called for ids the listener may not know; must not block.
+    /// Called when the lease `id` is revoked. The ID may be unknown to the listener.
+    ///
+    /// This method must not block.
     fn revoked(&self, id: LeaseId);
 
-    /// As [`revoked`](Self::revoked), for a backend that knows which of the lease's keys was
-    /// revoked. By default it calls `revoked`.
+    /// Like [`revoked`](Self::revoked), but identifies which of the lease's keys was revoked.
+    ///
+    /// The default implementation calls `revoked`.
     fn revoked_on(&self, id: LeaseId, _key: &LockKey) {
         self.revoked(id);
     }
 
-    /// The lease of `id` can't be relied on: the server is out of reach, and a replica may take
-    /// over without it. It still has to be released. By default this calls
-    /// [`revoked`](Self::revoked).
+    /// Called when the server is unreachable, and a replica may take over without the lease `id`.
+    ///
+    /// The lease can no longer be relied on, but must still be released. The default implementation
+    /// calls [`revoked`](Self::revoked).
     fn unconfirmed(&self, id: LeaseId) {
         self.revoked(id);
     }
 
-    /// The backend's clock stepped forward, by `by` at the most. The answer to a request that was
-    /// sent at `seen` showed it. A lease that was granted or extended by a request sent before
-    /// `seen` ends `by` sooner than the backend had said. Must not block.
+    /// Called when the backend's clock has stepped forward by at most `by`.
+    ///
+    /// The step was detected in the response to a request sent at `seen`. A lease that was granted
+    /// or extended by an earlier request expires `by` sooner than the backend reported. This method
+    /// must not block.
     fn clock_stepped(&self, by: Duration, seen: Timestamp);
 
-    /// Revocations before this call may have been missed: the backend receives them only from now
-    /// on, or again after an interruption. A locker then asks at once whether its leases are still
-    /// held. Must not block. By default it does nothing.
+    /// Called when the backend starts or resumes receiving revocations, and may have missed some.
+    ///
+    /// A locker responds by checking immediately that its leases are still held. This method must
+    /// not block. The default implementation does nothing.
     fn may_have_missed(&self) {}
 }
 
-/// The listeners of a backend. The backend keeps this list, and calls one of its `notify` methods
-/// for each event.
+/// A backend's set of revocation listeners.
+///
+/// Call the matching `notify_*` method for each event.
 #[derive(Debug, Default)]
 pub struct RevocationListeners(Mutex<Vec<Weak<dyn RevocationListener>>>);
 
 impl RevocationListeners {
-    /// Notifies `listener` from now on, until it is dropped. A listener that is added twice is
-    /// notified once.
+    /// Subscribes `listener` until it is dropped. Adding the same listener again has no effect.
     pub fn add(&self, listener: Weak<dyn RevocationListener>) {
         let mut listeners = self.0.lock();
         listeners.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&listener));
         listeners.push(listener);
     }
 
-    /// Notifies all listeners that the lease of `id` was revoked.
+    /// Notifies all listeners that the lease `id` was revoked.
     #[doc(alias = "tell")]
     pub fn notify_revoked(&self, id: LeaseId) {
         self.each(|listener| listener.revoked(id));
     }
 
-    /// Notifies all listeners that the lease of `id` was revoked on this key.
+    /// Notifies all listeners that the lease `id` was revoked on `key`.
     #[doc(alias = "tell_on")]
     pub fn notify_revoked_on(&self, id: LeaseId, key: &LockKey) {
         self.each(|listener| listener.revoked_on(id, key));
     }
 
-    /// Notifies all listeners of a forward step of the clock; see
-    /// [`RevocationListener::clock_stepped`].
+    /// Notifies all listeners of a forward clock step. See [`RevocationListener::clock_stepped`].
     #[doc(alias = "tell_step")]
     pub fn notify_clock_stepped(&self, by: Duration, seen: Timestamp) {
         self.each(|listener| listener.clock_stepped(by, seen));
     }
 
-    /// Notifies all listeners that revocations may have been missed before.
+    /// Notifies all listeners that earlier revocations may have been missed.
     #[doc(alias = "tell_missed")]
     pub fn notify_may_have_missed(&self) {
         self.each(|listener| listener.may_have_missed());

@@ -12,9 +12,11 @@ const NOISE: Duration = Duration::from_millis(10);
 /// How often the clocks are compared.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(100);
 
-/// For a backend: compares its server's clock with ours, from the answers on all connections. If
-/// another server takes over, leases end by its clock. So a difference between the clocks of both
-/// servers is a step too. The server's time is in microseconds.
+/// Detects steps in a server's clock by comparing it with the local clock.
+///
+/// A backend feeds it the server time, in microseconds, from responses on all connections. After a
+/// failover, leases expire by the new server's clock, so skew between the two servers also counts
+/// as a step.
 #[derive(Debug, Default)]
 pub struct ServerClock {
     last: Mutex<Option<Reading>>,
@@ -41,8 +43,8 @@ enum Step {
 }
 
 impl ServerClock {
-    /// How much faster or slower than ours the server's clock may run, in millionths. A greater
-    /// difference is a step.
+    /// The tolerated drift between the server and local clocks, in parts per million. Anything
+    /// larger counts as a step.
     pub const DRIFT_PPM: u32 = 10_000;
 
     /// Claims the next comparison for the call that was sent at `sent`, if one is due. Only one
@@ -54,8 +56,10 @@ impl ServerClock {
             && self.due.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// Takes the server's time from an answer to a call that was sent at `sent`. A step is logged
-    /// and counted. After one forward, leases end early, so `holders` are notified.
+    /// Records the server time from the response to a request sent at `sent`.
+    ///
+    /// Any step is logged and counted in the metrics. A forward step makes leases expire early, so
+    /// it is also reported to `holders`.
     pub fn compare(
         &self,
         sent: Timestamp,
@@ -81,8 +85,9 @@ impl ServerClock {
         }
     }
 
-    /// The earliest time that the server's clock can show at `now`, unless it has stepped back.
-    /// `None` before the first answer.
+    /// Returns a lower bound on the server's time at `now`, assuming that it has not stepped back.
+    ///
+    /// Returns `None` before the first response.
     #[must_use]
     pub fn certainly(&self, now: Timestamp) -> Option<u64> {
         let last = *self.last.lock();

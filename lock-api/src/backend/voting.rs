@@ -4,23 +4,25 @@ use async_trait::async_trait;
 
 use crate::{FencingToken, LeaseId, LockKey, Result, backend::Raise};
 
-/// What a backend needs to be a node of a [quorum](crate::wrap::QuorumBackend), reached by
+/// Support for acting as a [quorum](crate::wrap::QuorumBackend) node, available through
 /// [`LockBackend::voter`](crate::LockBackend::voter).
 ///
-/// Each node grants a token of its own. The greatest of them is the token of the lease, and is
-/// written back to the nodes. So every later majority has a node that grants only greater tokens.
+/// Each node issues its own token. The greatest becomes the lease's token and is written back to
+/// the nodes, so every later majority includes a node that issues only greater tokens.
 #[async_trait]
 pub trait VotingBackend: Send + Sync {
-    /// Makes the token of the live exclusive lease of `id` at least `token`. Every later token of
-    /// the key is greater.
+    /// Raises the token of the live exclusive lease `id` to at least `token`.
     ///
-    /// The answer is [`Raised`](Raise::Raised) if the lease was live. Its end, its age and its
-    /// minimum hold stay. A lease whose token is greater already keeps it, so that a call whose
-    /// reply was lost can be repeated. Otherwise the answer is [`Lost`](Raise::Lost), and nothing
-    /// changed: the lease is over, never existed, is shared, or was released under a minimum hold.
+    /// Returns [`Raised`](Raise::Raised) if the lease was live, and all later tokens for the key
+    /// will be greater. The lease keeps its expiry, age and minimum hold. A token that is already
+    /// greater stays unchanged, so the call can be retried after a lost response.
+    ///
+    /// Returns [`Lost`](Raise::Lost) and changes nothing if the lease has ended, never existed, is
+    /// shared, or was released with a minimum hold.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a token that is greater than the backend can
-    /// store; or the backend failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the token is too large for the backend to
+    /// store, or another error if the backend fails.
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise>;
 }

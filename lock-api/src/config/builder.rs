@@ -5,11 +5,14 @@ use std::time::Duration;
 use super::{Config, validate};
 use crate::{Backoff, DriftAllowance, Error, Holder, Result};
 
-/// Fills a [`Config`]; what is not set keeps its default. Nothing is checked before
+/// A builder for [`Config`].
+///
+/// Unset options keep their defaults. Values are not validated until you call
 /// [`build`](Self::build).
 ///
-/// With the feature `serde` it can be read from any format and written to it, durations as text:
-/// `ttl = "30s"`, `wait = "1m 30s"`, `keep_alive = true`. Unknown names are refused.
+/// With the `serde` feature, the builder can be serialized and deserialized in any format, with
+/// durations as strings: `ttl = "30s"`, `wait = "1m 30s"`, `keep_alive = true`. Unknown fields are
+/// rejected.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[cfg_attr(
     feature = "serde",
@@ -64,95 +67,121 @@ impl PartialEq for Origin {
 }
 
 impl ConfigBuilder {
-    /// How long a lease lasts unless the call says otherwise. At least `op_timeout` + drift, at
-    /// most `max_ttl`.
+    /// Sets how long a lease lasts, unless a request overrides it.
+    ///
+    /// The default is 30 s, or `max_ttl` if that is lower. The value must be at least `op_timeout`
+    /// plus the drift allowance, and at most `max_ttl`.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// The longest ttl a call may ask for; at most [`Ttl::MAX`](crate::Ttl::MAX), which is the
-    /// default. It limits for how long a crashed holder keeps its key.
+    /// Sets the longest TTL that a request may use.
+    ///
+    /// This limits how long a crashed holder can block a key. The default and maximum is
+    /// [`Ttl::MAX`](crate::Ttl::MAX).
     pub const fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = Some(max_ttl);
         self
     }
 
-    /// How long `acquire` waits unless the call says otherwise; zero is fail-fast.
+    /// Sets how long to wait for a lock, unless a request overrides it.
+    ///
+    /// The default is 10 s. With zero, requests fail immediately if the key is contended.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
     }
 
-    /// How long a caller waits for one operation of the backend; from 1 ms to 1 minute. The backend
-    /// may have its own, shorter limit (`response_timeout` in leasehold-redis).
+    /// Sets how long a caller waits for a single backend operation.
+    ///
+    /// The default is 1 s, and the value must be between 1 ms and 1 minute. The backend may have a
+    /// shorter timeout of its own, such as `response_timeout` in `leasehold-redis`.
     pub const fn op_timeout(mut self, op_timeout: Duration) -> Self {
         self.op_timeout = Some(op_timeout);
         self
     }
 
-    /// What is subtracted from a ttl to get the time for which the holder can rely on the lease:
-    /// millionths of the ttl, and a fixed part.
+    /// Sets the [clock drift allowance](DriftAllowance), which is subtracted from the TTL to get a
+    /// lease's validity.
+    ///
+    /// The allowance is `rate_ppm` millionths of the TTL plus `fixed`. The default is 1% plus 2 ms,
+    /// and `rate_ppm` must be less than 500,000.
     pub const fn drift(mut self, rate_ppm: u32, fixed: Duration) -> Self {
         self.drift_rate_ppm = Some(rate_ppm);
         self.drift_fixed = Some(fixed);
         self
     }
 
-    /// Whether leases are renewed until their guard is gone.
+    /// Sets whether leases are renewed automatically while their guard exists. The default is
+    /// `false`.
     pub const fn keep_alive(mut self, keep_alive: bool) -> Self {
         self.keep_alive = Some(keep_alive);
         self
     }
 
-    /// How long after a grant or renewal the next renewal is sent: at least 1 ms, and below half of
-    /// the ttl without drift. If a call's ttl is too short for this, the interval is a third of
-    /// that ttl.
+    /// Sets the time from a grant or renewal to the next renewal.
+    ///
+    /// The value must be at least 1 ms, and less than half the validity (the TTL minus the drift
+    /// allowance). The default is a third of the TTL, which also applies to any request whose TTL
+    /// is too short for the configured value.
     pub const fn renew_interval(mut self, interval: Duration) -> Self {
         self.renew_interval = Some(interval);
         self
     }
 
-    /// How long one renewal may take; at least 1 ms. Never longer than `op_timeout` and a sixth of
-    /// the ttl, so that there is time to repeat it. Leave it unset on Redis and PostgreSQL: a
-    /// renewal there waits for a slow server, and is repeated if the server is silent.
+    /// Sets the timeout for a single renewal, which must be at least 1 ms.
+    ///
+    /// The timeout is capped at `op_timeout` and at a sixth of the TTL, to leave time for a retry.
+    ///
+    /// Leave this unset on Redis and PostgreSQL. These backends wait for a slow server, and retry
+    /// the renewal if the server is unresponsive.
     pub const fn renew_timeout(mut self, timeout: Duration) -> Self {
         self.renew_timeout = Some(timeout);
         self
     }
 
-    /// How long before its end a lease counts as expiring: at least 1 ms, and below the ttl without
-    /// drift. If a call's ttl is too short for this, a quarter of that ttl is used.
+    /// Sets how long before expiry [`Lease::expiring`](crate::Lease::expiring) completes.
+    ///
+    /// The value must be at least 1 ms, and less than the validity (the TTL minus the drift
+    /// allowance). The default is a quarter of the TTL, which also applies to any request whose TTL
+    /// is too short for the configured value.
     pub const fn expiring_before(mut self, before: Duration) -> Self {
         self.expiring_before = Some(before);
         self
     }
 
-    /// After this long a lease is not renewed any more; at least the ttl. That is no time limit
-    /// for the work: the lease then lasts for up to one more ttl.
+    /// Sets the age at which a lease stops being renewed.
+    ///
+    /// The value must be at least the TTL. By default there is no limit. This is not a timeout for
+    /// your work, because the lease lasts for up to one more TTL.
     pub const fn max_lifetime(mut self, lifetime: Duration) -> Self {
         self.max_lifetime = Some(lifetime);
         self
     }
 
-    /// What this process calls itself in every lease it holds; see [`Holder`].
+    /// Sets the label that identifies this process in its leases. See [`Holder`].
+    ///
+    /// The default is the name of the program. A label is 1 to 256 bytes without control
+    /// characters.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// Polls with this policy instead of waiting in the backend's queue.
+    /// Makes requests poll with `policy` instead of waiting in the backend's queue.
     pub const fn backoff(mut self, policy: Backoff) -> Self {
         self.backoff = Some(policy);
         self
     }
 
-    /// Checks everything.
+    /// Validates the settings and builds the configuration.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for the first setting out of its bound,
-    /// naming it, its value and the bound, and the environment variable if [`env`](Self::env) read
-    /// one for it.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) for the first setting that is out of bounds.
+    /// The error names the setting, its value and the bound, as well as the environment variable if
+    /// it came from [`env`](Self::env).
     pub fn build(mut self) -> Result<Config> {
         let environment = self.environment.0.take();
         self.checked().map_err(|error| match environment {
@@ -200,8 +229,8 @@ impl ConfigBuilder {
     }
 }
 
-/// A builder for the same configuration. Only its host and process can differ: they become those of
-/// the process that calls `build`.
+/// Creates a builder with the same settings. The host and process ID are replaced with those of the
+/// process that calls `build`.
 impl From<Config> for ConfigBuilder {
     fn from(config: Config) -> Self {
         let Config { ttl, max_ttl, wait, op_timeout, drift, keep_alive, .. } = config;

@@ -7,11 +7,12 @@ use crate::{
 };
 
 impl ConfigBuilder {
-    /// Fills from the process's environment: `<prefix>TTL=30s`, `<prefix>KEEP_ALIVE=true`, and so
-    /// on. The names are `TTL`, `MAX_TTL`, `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`, `DRIFT_FIXED`,
-    /// `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`, `MAX_LIFETIME` and
-    /// `LABEL`. What is not set, or is empty, is left as it is; variables under the prefix that
-    /// name no setting are ignored. [`setting`] says how values are written.
+    /// Reads settings from environment variables such as `<prefix>TTL=30s`.
+    ///
+    /// The supported names are `TTL`, `MAX_TTL`, `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`,
+    /// `DRIFT_FIXED`, `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`,
+    /// `MAX_LIFETIME` and `LABEL`. An unset or empty variable leaves its setting unchanged, and
+    /// other variables with the prefix are ignored. See [`setting`] for the value syntax.
     ///
     /// ```
     /// use leasehold::Config;
@@ -22,8 +23,9 @@ impl ConfigBuilder {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a value that can't be read, naming the
-    /// setting and not the value, which may be a secret in the wrong place.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if a value cannot be parsed. The error names
+    /// the setting but omits the value, which could be a misplaced secret.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
@@ -31,10 +33,11 @@ impl ConfigBuilder {
         Ok(filled)
     }
 
-    /// As [`env`](Self::env), from any source: `lookup` is asked for `TTL`, `KEEP_ALIVE`, …
+    /// Like [`env`](Self::env), but calls `lookup` with each name (`TTL`, `KEEP_ALIVE` and so on).
     ///
     /// # Errors
-    /// As [`env`](Self::env).
+    ///
+    /// See [`env`](Self::env).
     pub fn variables(mut self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         self.ttl = read("ttl", &lookup)?.or(self.ttl);
         self.max_ttl = read("max_ttl", &lookup)?.or(self.max_ttl);

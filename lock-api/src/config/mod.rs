@@ -11,24 +11,26 @@ pub use builder::ConfigBuilder;
 
 use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 
-/// The defaults and bounds of a [`Locker`](crate::Locker). It is always valid:
-/// [`ConfigBuilder::build`] checks the values, also those that come from `serde` (feature `serde`,
-/// for a field of your own settings) or from [`ConfigBuilder::env`].
+/// The defaults and limits of a [`Locker`](crate::Locker).
+///
+/// A `Config` is always valid. [`ConfigBuilder::build`] validates all values, including those from
+/// [`ConfigBuilder::env`]. With the `serde` feature you can embed it in your own configuration, and
+/// it is validated during deserialization.
 ///
 /// | Setting | Default | Meaning |
 /// |---|---|---|
-/// | `ttl` | 30 s | how long a lease lasts unless the call says otherwise |
-/// | `max_ttl` | 30 days | the longest ttl a call may ask for |
-/// | `wait` | 10 s | how long `acquire` waits unless the call says otherwise |
-/// | `op_timeout` | 1 s | how long a caller waits for one operation of the backend |
-/// | `drift` | 1 % + 2 ms | what is subtracted from a ttl, because clocks run at different rates |
-/// | `keep_alive` | off | whether leases are renewed until their guard is gone |
-/// | `renew_interval` | a third of the ttl | how long after a grant or renewal the next renewal is sent |
-/// | `renew_timeout` | none on Redis and PostgreSQL; else a sixth of the ttl, at most `op_timeout` | how long one renewal may take |
-/// | `expiring_before` | a quarter of the ttl | how long before its end a lease counts as expiring |
-/// | `max_lifetime` | none | after this long a lease is not renewed any more |
-/// | `backoff` | none | poll with this policy instead of waiting in the backend's queue |
-/// | `label` | none | what this process calls itself, for people to read; host and process are always named |
+/// | `ttl` | 30 s | How long a lease lasts, unless a request overrides it |
+/// | `max_ttl` | 30 days | The longest TTL that a request may use |
+/// | `wait` | 10 s | How long to wait for a lock, unless a request overrides it |
+/// | `op_timeout` | 1 s | How long a caller waits for a single backend operation |
+/// | `drift` | 1% + 2 ms | The allowance for clock drift, subtracted from the TTL |
+/// | `keep_alive` | off | Whether leases are renewed while their guard exists |
+/// | `renew_interval` | TTL / 3 | The time from a grant or renewal to the next renewal |
+/// | `renew_timeout` | none on Redis and PostgreSQL; otherwise TTL / 6, at most `op_timeout` | The timeout for a single renewal |
+/// | `expiring_before` | TTL / 4 | How long before expiry a lease counts as expiring |
+/// | `max_lifetime` | none | The age at which renewals stop |
+/// | `backoff` | none | A polling policy to use instead of the backend's queue |
+/// | `label` | the program's name | A human-readable name, shown with the host and process ID |
 ///
 /// ```
 /// use std::time::Duration;
@@ -68,48 +70,48 @@ pub struct Config {
 }
 
 impl Config {
-    /// Starts from the defaults.
+    /// Creates a builder with the default settings.
     pub fn builder() -> ConfigBuilder {
         ConfigBuilder::default()
     }
 
-    /// How long a lease lasts unless the call says otherwise.
+    /// Returns the default TTL of a lease.
     #[must_use]
     pub const fn ttl(&self) -> Ttl {
         self.ttl
     }
 
-    /// The longest ttl a call may ask for.
+    /// Returns the longest TTL that a request may use.
     #[must_use]
     pub const fn max_ttl(&self) -> Ttl {
         self.max_ttl
     }
 
-    /// How long `acquire` waits unless the call says otherwise.
+    /// Returns how long a request waits for a lock by default.
     #[must_use]
     pub const fn wait(&self) -> Duration {
         self.wait
     }
 
-    /// How long a caller waits for one operation of the backend.
+    /// Returns how long a caller waits for a single backend operation.
     #[must_use]
     pub const fn op_timeout(&self) -> Duration {
         self.op_timeout
     }
 
-    /// What is subtracted from a ttl to get the time for which the holder can rely on the lease.
+    /// Returns the drift allowance, which is subtracted from the TTL to get a lease's validity.
     #[must_use]
     pub const fn drift(&self) -> DriftAllowance {
         self.drift
     }
 
-    /// Whether leases are renewed until their guard is gone, unless the call says otherwise.
+    /// Returns `true` if leases are renewed automatically by default.
     #[must_use]
     pub const fn keep_alive(&self) -> bool {
         self.keep_alive
     }
 
-    /// How long after a grant or renewal of a lease of `ttl` the next renewal is sent.
+    /// Returns the renewal interval for a lease with the given TTL.
     #[must_use]
     pub fn renew_interval(&self, ttl: Ttl) -> Duration {
         let half = self.drift.rest_of(ttl) / 2;
@@ -117,16 +119,19 @@ impl Config {
         set.unwrap_or_else(|| half.min(ttl.get() / 3))
     }
 
-    /// How long one renewal of a lease of `ttl` may take. Unless it was set, this does not apply to
-    /// a backend that [detects silence](Capabilities::with_silence_detection).
+    /// Returns the renewal timeout for a lease with the given TTL.
+    ///
+    /// On a backend that [detects an unresponsive server](Capabilities::with_silence_detection),
+    /// the timeout applies only if it was set explicitly.
     #[must_use]
     pub fn renew_timeout(&self, ttl: Ttl) -> Duration {
         let sixth = ttl.get() / 6;
         self.renew_timeout.map_or(sixth, |timeout| timeout.min(sixth)).min(self.op_timeout)
     }
 
-    /// How long before its end a lease of `ttl` counts as expiring: what was set, if that is short
-    /// enough for this ttl.
+    /// Returns how long before expiry a lease with the given TTL counts as expiring.
+    ///
+    /// The configured value is used only if it is short enough for this TTL.
     #[must_use]
     pub fn expiring_before(&self, ttl: Ttl) -> Duration {
         let valid = self.drift.rest_of(ttl);
@@ -134,19 +139,19 @@ impl Config {
         set.unwrap_or_else(|| (valid / 2).min(Duration::from_nanos(ttl.as_micros() * 250)))
     }
 
-    /// After this long a lease is not renewed any more.
+    /// Returns the age at which a lease stops being renewed, if there is a limit.
     #[must_use]
     pub const fn max_lifetime(&self) -> Option<Duration> {
         self.max_lifetime
     }
 
-    /// The polling policy that replaces the backend's queue, if one does.
+    /// Returns the polling policy that is used instead of the backend's queue, if any.
     #[must_use]
     pub const fn backoff(&self) -> Option<&Backoff> {
         self.backoff.as_ref()
     }
 
-    /// How this process describes itself as a holder, for people to read.
+    /// Returns the human-readable description of this process that its leases carry.
     #[must_use]
     pub const fn holder(&self) -> &Holder {
         &self.holder

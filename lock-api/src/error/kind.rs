@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-/// The kind of a failure, which says what the caller must do about it.
+/// The category of an [`Error`](crate::Error), which determines how to handle it.
 ///
-/// The most common one is the constant [`Contended`](Self::Contended): somebody else has the key.
+/// The most common kind is [`Contended`](Self::Contended), which means that someone else holds the
+/// key. It is an associated constant, so it is listed after the variants.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -12,45 +13,65 @@ pub enum ErrorKind {
     #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
     Timeout,
-    /// The lease ended before the work did. Stop now: only the fencing token protects the resource
-    /// from what was already sent.
+    /// The lease ended before the work finished.
+    ///
+    /// Stop the work, and check how much of it was done before you retry. Only fencing protects the
+    /// resource from requests that were already sent.
     LeaseLost,
-    /// The backend could not be reached or could not serve: back off, then try again.
+    /// The server is unreachable, overloaded, or in quarantine after a restart or failover.
+    ///
+    /// Retry with backoff, or after [`Error::retry_after`](crate::Error::retry_after) if it is
+    /// known. Never continue without the lock, because every other process would do the same.
     Unavailable,
-    /// The server refused the credentials or a command: correct the configuration or the
-    /// permissions.
+    /// Authentication failed, or the server denied permission for a command.
+    ///
+    /// Fix the URL, the credentials or the permissions.
     Denied,
-    /// Another program's data is stored under the key's name: choose another prefix. That data is
-    /// left unchanged.
+    /// Another application stores data under the key's name.
+    ///
+    /// That data is left untouched. Choose a different prefix.
     Foreign,
-    /// The lease id was used before, for another request or for a lease that is over: generate a
-    /// new one.
+    /// The lease ID was already used for a different request, or for a lease that has ended.
+    ///
+    /// This happens when a lease is revoked before its caller receives it, or when code that calls
+    /// a backend directly reuses an ID. Retry with a new ID, which a [`Locker`](crate::Locker)
+    /// generates for every request.
     IdReused,
-    /// Two clients use different limits on one key: make them agree.
+    /// Two clients use different limits for the same semaphore.
+    ///
+    /// Configure the same limit everywhere, or use a [`resizable`](crate::Semaphore::resizable)
+    /// semaphore.
     LimitMismatch,
-    /// The server granted a lower token than before for this key, so it lost data. The lease was
-    /// released.
+    /// The server granted a token lower than one already seen for this key.
+    ///
+    /// The locker rejects and releases that lease. The server has lost data, so investigate why.
     FenceRegressed,
-    /// An argument or a setting is out of bounds: correct the call. Nothing was sent.
+    /// An argument or setting is out of bounds. Nothing was sent to the server.
+    ///
+    /// Fix the value that the error names.
     Invalid,
-    /// The backend or the build can't do this: see [`Capabilities`](crate::Capabilities).
+    /// The backend or this build does not support the operation. See
+    /// [`Capabilities`](crate::Capabilities).
     Unsupported,
-    /// The locker was shut down.
+    /// The locker was shut down, or was inherited from the parent process across a `fork`.
     Closed,
-    /// An unexpected reply, or a bug of Leasehold: report it. [`Job::once`](crate::Job::once)
-    /// also has this kind for a panic of your work that it [caught](crate::Job::catch_panics).
+    /// The server sent an unexpected response, or Leasehold has a bug. Please report it.
+    ///
+    /// [`Job::once`](crate::Job::once) also uses this kind for a panic that it
+    /// [caught](crate::Job::catch_panics) in your work.
     Internal,
 }
 
 impl ErrorKind {
-    /// Someone else had the key for all of the wait, or at the only try of a fail-fast request:
-    /// give up, or try later. [`held`](crate::Error::held) says who. It can be matched like a
-    /// variant; its [`name`](Self::name) is `timeout`.
+    /// The key stayed contended until the wait timed out, or was contended in a fail-fast request.
+    ///
+    /// Give up or retry later. [`Error::held`](crate::Error::held) identifies the holder. This
+    /// constant can be matched like a variant, and its [`name`](Self::name) is `timeout`.
     #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
     #[doc(alias = "Timeout")]
     pub const Contended: Self = Self::Timeout;
 
-    /// A short name, fit for a metric's label.
+    /// Returns a short name that is suitable as a metric label.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -69,13 +90,14 @@ impl ErrorKind {
         }
     }
 
-    /// Whether someone else had the key.
+    /// Returns `true` if this is [`Contended`](Self::Contended).
     #[must_use]
     pub const fn is_contended(self) -> bool {
         matches!(self, Self::Contended)
     }
 
-    /// Whether the same call may succeed later, without a change by the caller.
+    /// Returns `true` if retrying the same call may succeed: for [`Contended`](Self::Contended) and
+    /// [`Unavailable`](Self::Unavailable).
     #[must_use]
     pub const fn is_retryable(self) -> bool {
         matches!(self, Self::Contended | Self::Unavailable)

@@ -8,27 +8,27 @@ pub use kind::ErrorKind;
 
 use crate::{Contention, LockKey};
 
-/// The result of an operation on locks.
+/// A specialized `Result` type for lock operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Whether a failed operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// The operation certainly had no effect.
+    /// The operation is guaranteed to have had no effect.
     None,
-    /// The operation may have taken effect, or may still do so: its reply was lost or came too
-    /// late.
+    /// The response was lost or timed out, so the operation may have taken effect, or may still do
+    /// so.
     Unknown,
 }
 
-/// A failure: its kind, its effect, and the key and operation it belongs to.
+/// The error type for lock operations.
 ///
-/// [`Display`](fmt::Display) prints one line, without the [`source`](StdError::source). Walk the
-/// chain of sources for the causes.
+/// An error has a [`kind`](Self::kind) and an [`effect`](Self::effect), and identifies the key and
+/// operation involved. [`Display`](fmt::Display) prints a single line without the underlying cause.
+/// Follow the [`source`](StdError::source) chain to get it.
 ///
-/// A *backend* reports contention and loss as outcomes, never as errors. The
-/// [`Locker`](crate::Locker) turns them into [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`]
-/// where the caller asked for a guard.
+/// Backends report contention and loss as ordinary outcomes. The [`Locker`](crate::Locker) converts
+/// them to [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`] when the caller expects a guard.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -51,14 +51,16 @@ struct Inner {
 }
 
 impl Error {
-    /// What kind of failure it is.
+    /// Returns the category of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Whether someone else had the key for all of the wait. A server that does not answer in time
-    /// is [`Unavailable`](ErrorKind::Unavailable).
+    /// Returns `true` if the request failed because the key was contended.
+    ///
+    /// A server that does not respond in time causes [`Unavailable`](ErrorKind::Unavailable)
+    /// instead.
     #[must_use]
     #[doc(alias = "is_timeout")]
     pub fn is_contended(&self) -> bool {
@@ -73,19 +75,19 @@ impl Error {
         self.is_contended()
     }
 
-    /// Whether the lease ended before the work did.
+    /// Returns `true` if the lease ended before the work finished.
     #[must_use]
     pub fn is_lease_lost(&self) -> bool {
         self.kind() == ErrorKind::LeaseLost
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns `true` if retrying the same call may succeed. See [`ErrorKind::is_retryable`].
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.kind().is_retryable()
     }
 
-    /// Whether the operation may have taken effect.
+    /// Returns whether the operation may have taken effect.
     #[must_use]
     pub fn effect(&self) -> Effect {
         self.0.effect
@@ -96,38 +98,41 @@ impl Error {
         &self.0.message
     }
 
-    /// The key that the error is about, if any.
+    /// Returns the key involved, if any.
     #[must_use]
     pub fn key(&self) -> Option<&LockKey> {
         self.0.key.as_ref()
     }
 
-    /// The argument or setting that was refused, if the kind is [`Invalid`](ErrorKind::Invalid).
+    /// Returns the name of the rejected argument or setting, for an [`Invalid`](ErrorKind::Invalid)
+    /// error.
     #[must_use]
     pub fn argument(&self) -> Option<&'static str> {
         self.0.argument
     }
 
-    /// The operation that failed.
+    /// Returns the name of the operation that failed.
     #[must_use]
     pub fn operation(&self) -> Option<&'static str> {
         self.0.operation
     }
 
-    /// The code the server gave, such as `READONLY`.
+    /// Returns the server's error code, such as `READONLY`.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.0.code.as_deref()
     }
 
-    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a
-    /// server that grants nothing yet after a restart or a failover.
+    /// Returns why the key was not granted, and who held it.
+    ///
+    /// This is set for [`ErrorKind::Contended`], and when the server is in quarantine after a
+    /// restart or failover.
     #[must_use]
     pub fn held(&self) -> Option<&Contention> {
         self.0.held.as_ref()
     }
 
-    /// After how long another try makes sense at the soonest, as far as the backend knows.
+    /// Returns the suggested minimum delay before a retry, if the backend knows it.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.held().and_then(|held| held.retry_after)
@@ -149,7 +154,7 @@ impl Error {
 
 /// Constructors, for backends, wrappers and tests.
 impl Error {
-    /// An error of this kind. `message` is lower case and says what happened.
+    /// Creates an error. By convention, `message` is lowercase and describes what happened.
     #[must_use]
     pub fn new(kind: ErrorKind, effect: Effect, message: impl Into<Cow<'static, str>>) -> Self {
         Self(Box::new(Inner {
@@ -168,7 +173,8 @@ impl Error {
         }))
     }
 
-    /// A refused argument: the field, its value, and the bound it broke (`at least 1ms`).
+    /// Creates an [`Invalid`](ErrorKind::Invalid) error from a field, its value, and the violated
+    /// bound, such as `at least 1ms`.
     #[must_use]
     pub fn invalid(
         field: &'static str,
@@ -181,8 +187,9 @@ impl Error {
         error
     }
 
-    /// A setting that is given as text, such as an environment variable, and can't be read. The
-    /// text is not shown: it may be a secret in the wrong place.
+    /// Creates an error for a setting that cannot be parsed, such as an environment variable.
+    ///
+    /// The message omits `text`, which could be a misplaced secret.
     #[must_use]
     pub fn unreadable(field: &'static str, text: &str, bound: impl fmt::Display) -> Self {
         if text.is_empty() {
@@ -191,7 +198,7 @@ impl Error {
         Self::invalid(field, format_args!("{} bytes, not shown", text.len()), bound)
     }
 
-    /// The error for a request whose limit is not the one in use.
+    /// Creates an error for a request whose limit differs from the one in use.
     #[must_use]
     pub fn limit_mismatch(in_use: u32) -> Self {
         let message = format!(
@@ -200,20 +207,20 @@ impl Error {
         Self::new(ErrorKind::LimitMismatch, Effect::None, message)
     }
 
-    /// The backend did not answer within `timeout`: it may still carry out the operation.
+    /// Creates an error for an operation that timed out, and may still take effect.
     #[must_use]
     pub fn no_answer(operation: &'static str, timeout: Duration) -> Self {
         let message = format!("no answer within {timeout:?}");
         Self::new(ErrorKind::Unavailable, Effect::Unknown, message).with_operation(operation)
     }
 
-    /// A request for something that the backend or the build can't do.
+    /// Creates an error for something that the backend or this build does not support.
     #[must_use]
     pub fn unsupported(what: impl Into<Cow<'static, str>>) -> Self {
         Self::new(ErrorKind::Unsupported, Effect::None, what)
     }
 
-    /// The same error, for this key.
+    /// Sets the key involved.
     #[must_use]
     pub fn with_key(mut self, key: &LockKey) -> Self {
         self.0.key = Some(key.clone());
@@ -225,30 +232,33 @@ impl Error {
         if self.key().is_none() { self.with_key(key) } else { self }
     }
 
-    /// The same error, from this operation (`acquire`, `extend`, …).
+    /// Sets the name of the failed operation, such as `acquire` or `extend`.
     #[must_use]
     pub fn with_operation(mut self, operation: &'static str) -> Self {
         self.0.operation = Some(operation);
         self
     }
 
-    /// The same error, with another effect. For example, a failed try proves nothing about an
-    /// earlier one that got no answer.
+    /// Overrides the effect.
+    ///
+    /// For example, a retry that fails cleanly still has an unknown effect if an earlier attempt
+    /// got no response.
     #[must_use]
     pub fn with_effect(mut self, effect: Effect) -> Self {
         self.0.effect = effect;
         self
     }
 
-    /// The same error, with `context` and a colon before its message.
+    /// Prepends `context` and a colon to the message.
     #[must_use]
     pub fn with_context(mut self, context: impl fmt::Display) -> Self {
         self.0.message = format!("{context}: {}", self.0.message).into();
         self
     }
 
-    /// The same error, with the name of the environment variable that set the refused value, if one
-    /// did: `LEASEHOLD_TTL` for `ttl` and the prefix `LEASEHOLD_`.
+    /// Adds the name of the environment variable for the rejected setting, if that variable is set.
+    ///
+    /// For example, the setting `ttl` and the prefix `LEASEHOLD_` give `LEASEHOLD_TTL`.
     #[must_use]
     pub fn with_variable_under(mut self, prefix: &str) -> Self {
         let variable = self.argument().map(|field| format!("{prefix}{}", field.to_uppercase()));
@@ -256,14 +266,14 @@ impl Error {
         self
     }
 
-    /// The same error, with the code the server gave (`READONLY`, `OOM`, `LOADING`, …).
+    /// Sets the server's error code, such as `READONLY`, `OOM` or `LOADING`.
     #[must_use]
     pub fn with_code(mut self, code: impl Into<String>) -> Self {
         self.0.code = Some(code.into());
         self
     }
 
-    /// The same error, with who or what kept the key from the caller.
+    /// Attaches the reason why the key was not granted.
     #[must_use]
     pub fn with_held(mut self, held: Contention) -> Self {
         self.0.held = Some(held);
@@ -282,7 +292,7 @@ impl Error {
         self
     }
 
-    /// The same error, with its cause.
+    /// Sets the underlying cause.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.0.source = Some(Arc::from(source.into()));
@@ -318,7 +328,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Leaves out what is not set: this is what a `?` in `main` prints.
+/// Omits unset fields, so that an error returned from `main` stays readable.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Inner {
@@ -345,8 +355,8 @@ impl StdError for Error {
     }
 }
 
-/// For functions that return an [`io::Result`]: [`get_ref`](io::Error::get_ref) returns the error
-/// itself.
+/// Wraps the error for use in an [`io::Result`]. Use [`get_ref`](io::Error::get_ref) to retrieve
+/// it.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {

@@ -3,22 +3,23 @@
 use super::StaleFence;
 use crate::{Error, FencingToken, LeaseId, Result};
 
-/// What a holder shows to a resource: its token, and whose it is.
+/// The fencing token and lease ID that a holder presents to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fence {
     /// The lease's token.
     pub token: FencingToken,
-    /// The lease's id. Two sides of a split brain can grant equal tokens: then the resource accepts
-    /// only the lease that it sees first.
+    /// The lease's ID. The two sides of a split brain can issue equal tokens, in which case the
+    /// resource accepts only the lease that it sees first.
     pub owner: LeaseId,
-    /// Whether others may hold the key at the same time: readers, and those who have a permit.
+    /// Whether others may hold the key concurrently, as with read locks and semaphore permits.
     pub shared: bool,
 }
 
 impl Fence {
-    /// The same fence, to write with: refused if others may hold the key at the same time. Two
-    /// readers who both read a value, change it and write it back would lose one of the changes,
-    /// and no token tells them apart.
+    /// Checks that this fence is exclusive, and may therefore be used for a write.
+    ///
+    /// If two shared holders each did a read-modify-write, one update could be lost, and their
+    /// tokens could not prevent it.
     ///
     /// ```
     /// # use leasehold::{FencingToken, LeaseId, fenced::Fence};
@@ -30,7 +31,8 @@ impl Fence {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if it is [`shared`](Self::shared).
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the fence is [`shared`](Self::shared).
     pub fn for_writing(self) -> Result<Self> {
         if self.shared {
             let bound = "that of an exclusive lease to write: others may hold the key beside a read lock or a permit";
@@ -40,19 +42,21 @@ impl Fence {
     }
 }
 
-/// Whether a fence may pass.
+/// The result of [`FenceGate::admit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Admission {
-    /// The fence may pass: the resource has seen no newer one.
+    /// The access is allowed, because the resource has not seen a newer fence.
     Admitted,
-    /// The fence may not pass: the resource has seen a newer one.
+    /// The access is rejected, because the resource has seen a newer fence.
     Refused(StaleFence),
 }
 
-/// Remembers the newest fence and refuses older ones: a greater token passes, an equal one only
-/// from the same owner. A shared fence is refused only after a newer exclusive one, not after a
-/// newer shared one. So a resource must take writes only from [`Fence::for_writing`].
+/// Tracks the newest fence and rejects stale ones, so that you can fence your own resource.
+///
+/// A greater token is admitted, and an equal token only if it has the same owner. A shared fence is
+/// made stale only by a newer exclusive fence, not by another shared one. A resource must therefore
+/// also check writes with [`Fence::for_writing`].
 ///
 /// ```
 /// use leasehold::{FencingToken, LeaseId, fenced::{Admission, Fence, FenceGate}};
@@ -81,7 +85,7 @@ pub struct FenceGate {
 }
 
 impl FenceGate {
-    /// Lets `fence` pass and remembers it, or refuses it.
+    /// Admits and records `fence`, or rejects it if it is stale.
     pub fn admit(&mut self, fence: Fence) -> Admission {
         let bound = if fence.shared { self.newest_exclusive } else { self.newest };
         if let Some(newer) = bound.filter(|seen| !is_current(fence, *seen)) {
@@ -97,7 +101,7 @@ impl FenceGate {
         Admission::Admitted
     }
 
-    /// The newest fence seen.
+    /// Returns the newest fence seen so far.
     #[must_use]
     pub const fn newest(&self) -> Option<Fence> {
         self.newest

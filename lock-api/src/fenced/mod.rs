@@ -1,19 +1,18 @@
-//! Resources that refuse a holder whose lease is over: the last line of defence, and the only exact
-//! one.
+//! Fencing: resources that reject a holder whose lease has been superseded.
 //!
-//! A lease expires, and a holder can be paused between its last check of the clock and its write.
-//! What makes that harmless is a resource that compares fencing tokens itself. It must do so on
-//! *read and write*. If only writes are checked, an update can be lost: the new holder reads, the
-//! stale one writes, and the new one overwrites that. So every access raises the fence, which is
-//! the greatest token that the resource has seen. A read raises it, too.
+//! A process can pause between checking its lease and writing, and the lease can expire in the
+//! meantime. The only complete protection is a resource that compares fencing tokens itself.
 //!
-//! Holders that share a key, with read locks or permits, don't refuse each other, so they can't
-//! write. After a writer's access the resource refuses older shared holders, and after the access
-//! of a shared holder it refuses older writers.
+//! The resource must check *both reads and writes*. Otherwise an update can be lost: the new holder
+//! reads, the stale holder writes, and the new holder overwrites that write. Every access therefore
+//! raises the fence, which is the greatest token that the resource has seen.
 //!
-//! [`FencedStore`] is such a resource: a key-value store. [`FenceGate`] is the comparison without a
-//! store, for a resource of your own. In SQL, the comparison is a `WHERE` clause, as the
-//! `fenced_sql` example shows.
+//! Holders of read locks or semaphore permits do not fence each other out, so they may not write.
+//! An access by a writer fences out older shared holders, and an access by a shared holder fences
+//! out older writers.
+//!
+//! [`FencedStore`] is a key-value store that follows these rules, and [`FenceGate`] implements them
+//! for your own resource. In SQL, use a `WHERE` clause, as in the `fenced_sql` example.
 
 mod gate;
 
@@ -25,21 +24,22 @@ pub use gate::{Admission, Fence, FenceGate};
 
 use crate::{Result, value::check_length};
 
-/// What a fenced resource answers.
+/// The result of accessing a fenced resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "a refused access did nothing"]
 pub enum FencedAccess<T> {
-    /// The fence was the newest: this is the result.
+    /// The fence was current, and the access produced this value.
     Done(T),
-    /// The resource has seen a newer lease: nothing was read or written.
+    /// The resource has seen a newer lease, so nothing was read or written.
     Stale(StaleFence),
 }
 
 impl<T> FencedAccess<T> {
-    /// Turns [`Stale`](Self::Stale) into an error, for a caller who can't go on without the result.
+    /// Returns the value, or converts [`Stale`](Self::Stale) into an error.
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the fence was stale.
+    ///
+    /// Returns [`LeaseLost`](crate::ErrorKind::LeaseLost) if the fence was stale.
     pub fn or_lost(self) -> Result<T> {
         match self {
             Self::Done(value) => Ok(value),
@@ -48,10 +48,10 @@ impl<T> FencedAccess<T> {
     }
 }
 
-/// A fence that came too late.
+/// The error for a fence that a newer one has superseded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StaleFence {
-    /// The token that was shown.
+    /// The token that was presented.
     pub shown: crate::FencingToken,
     /// The newest token that the resource has seen.
     pub newest: crate::FencingToken,
@@ -71,11 +71,10 @@ impl From<StaleFence> for crate::Error {
     }
 }
 
-/// A key-value store that takes part in fencing: every access shows the fence of the lease it is
-/// made under.
+/// A key-value store that checks the caller's fence on every access.
 ///
-/// Values are bytes, names any text of 1 to 512 bytes. The store should live where the data lives;
-/// it is independent of the backend that grants the leases.
+/// Values are byte strings, and names are any text of 1 to 512 bytes. The store is independent of
+/// the lock backend, and should be located with your data.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -99,34 +98,38 @@ impl From<StaleFence> for crate::Error {
 // With `track_caller` here, the testkit's store can name its caller also behind a `dyn`.
 #[async_trait]
 pub trait FencedStore: fmt::Debug + Send + Sync + 'static {
-    /// Reads a value and raises the fence to this one.
+    /// Reads a value, and raises its fence to `fence`.
     ///
     /// # Errors
-    /// The store failed, or refused the token as implausibly great.
+    ///
+    /// Returns an error if the store fails, or rejects the token as implausibly large.
     #[track_caller]
     async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>>;
 
-    /// Writes a value and raises the fence to this one.
+    /// Writes a value, and raises its fence to `fence`.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if others may hold the key too, as
-    /// [`Fence::for_writing`] says; else as [`read`](Self::read). If the effect is unknown, the
-    /// value may have been written.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the fence is shared (see
+    /// [`Fence::for_writing`]), and otherwise fails like [`read`](Self::read). If the effect is
+    /// unknown, the value may have been written.
     #[track_caller]
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>>;
 
-    /// Removes a value; the fence stays.
+    /// Removes a value, but keeps its fence.
     ///
     /// # Errors
-    /// As [`write`](Self::write).
+    ///
+    /// See [`write`](Self::write).
     #[track_caller]
     async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>>;
 }
 
-/// Checks the name of a value.
+/// Validates the name of a stored value.
 ///
 /// # Errors
-/// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if it is empty or longer than 512 bytes.
+///
+/// Returns [`Invalid`](crate::ErrorKind::Invalid) if the name is empty or longer than 512 bytes.
 pub fn checked_name(name: &str) -> Result<&str> {
     check_length("name", name, 1..=512)?;
     Ok(name)

@@ -3,14 +3,15 @@
 use crate::{IntoLockKey, LockBackend, LockRequest, Locker, Mode};
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Starts a request to read what `key` protects: beside other readers, never beside a writer.
+    /// Creates a request for a read lock, which is shared with other readers and excludes writers.
     ///
-    /// **By default the lease is not renewed**: add [`keep_alive`](LockRequest::keep_alive).
+    /// **The lease is not renewed by default.** Add [`keep_alive`](LockRequest::keep_alive) to
+    /// renew it.
     ///
-    /// Each reader has its own lease, so a crashed reader keeps writers out for its ttl at the
-    /// most. A reader that comes after a waiting writer waits behind it, so that writers don't
-    /// starve. Therefore a holder of a read lock that asks for a second one can wait for itself;
-    /// see [`ReentrantScope`](crate::ReentrantScope).
+    /// Each reader has its own lease, so a crashed reader blocks writers for at most its TTL. To
+    /// prevent writer starvation, new readers queue behind a waiting writer. A task that requests a
+    /// second read lock on the same key can therefore block on itself, unless it uses a
+    /// [`ReentrantScope`](crate::ReentrantScope).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -30,11 +31,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).mode(Mode::READ)
     }
 
-    /// Starts a request to write what `key` protects. It is [`lock`](Self::lock) by another name:
-    /// it excludes [readers](Self::read) and all others who lock the key.
+    /// Creates a request for a write lock, which excludes [readers](Self::read) and other writers.
     ///
-    /// A writer that from now on only reads can let other readers in, but no writer, with
-    /// [`downgrade`](crate::Guard::downgrade):
+    /// This is an alias for [`lock`](Self::lock). When you have finished writing,
+    /// [`downgrade`](crate::Guard::downgrade) admits readers while still excluding writers:
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {

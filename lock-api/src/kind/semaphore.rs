@@ -9,16 +9,18 @@ use crate::{
     Result,
 };
 
-/// At most `limit` permits of a key are held at the same time, over all processes. Made by
-/// [`Locker::semaphore`].
+/// A distributed counting semaphore, created by [`Locker::semaphore`].
 ///
-/// Each request gets its permits as one lease, which is renewed, lost and released independently of
-/// all others. The permits of a crashed holder come back after its ttl. Waiters are served in
-/// order, and nobody overtakes one who waits for many permits.
+/// At most `limit` permits are held at a time across all processes. Each request receives its
+/// permits as one lease, which is renewed, lost and released independently of the others. A crashed
+/// holder's permits become available when its TTL expires.
 ///
-/// All processes must name the same limit. While one limit is in use, requests with another are
-/// refused ([`LimitMismatch`](crate::ErrorKind::LimitMismatch)). A [`resizable`](Self::resizable)
-/// semaphore accepts different limits at the same time.
+/// The semaphore is fair. Waiters are served in FIFO order, so small requests cannot starve a large
+/// one.
+///
+/// All processes must use the same limit. While one limit is in use, requests with another fail
+/// with [`LimitMismatch`](crate::ErrorKind::LimitMismatch). Use a [`resizable`](Self::resizable)
+/// semaphore to allow different limits at the same time.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -52,8 +54,9 @@ const BACKEND_LIMIT: u32 = 3_491_888_400;
 const MAX_RESIZABLE: u32 = 50_000;
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// A semaphore of `limit` permits. A bad key or a limit of 0 is reported when the semaphore is
-    /// used.
+    /// Creates a semaphore with `limit` permits.
+    ///
+    /// An invalid key or a limit of 0 is reported when the semaphore is used.
     #[must_use]
     pub fn semaphore(&self, key: impl IntoLockKey, limit: u32) -> Semaphore<B> {
         let key = key.into_lock_key();
@@ -63,22 +66,25 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Semaphore<B> {
-    /// Starts a request for one lease with this many permits, at least 1 and at most the limit.
-    /// Add [`keep_alive`](LockRequest::keep_alive) to have it renewed. Then run your work in
-    /// [`with`](LockRequest::with), or await the request for a [`Guard`].
+    /// Creates a request for `permits` permits, which must be between 1 and the limit.
+    ///
+    /// The permits are held as one lease. Add [`keep_alive`](LockRequest::keep_alive) to renew it,
+    /// and then either pass your work to [`with`](LockRequest::with) or await the request to get a
+    /// [`Guard`].
     #[doc(alias = "acquire_many")]
     pub fn permits(&self, permits: u32) -> LockRequest<B> {
         self.request(permits).unwrap_or_else(|error| self.locker.request(Err(error)))
     }
 
-    /// The same semaphore, whose limit can be changed in a rolling deployment: processes with
-    /// different limits share it, and there are never more holders than the largest of these limits
-    /// allows. Every process must call this, from the first deployment on. If some don't, requests
-    /// fail with [`LimitMismatch`](crate::ErrorKind::LimitMismatch). The limit is 50,000 at the
-    /// most.
+    /// Allows the limit to change during a rolling deployment.
     ///
-    /// At the backend, such a semaphore always has the same large number of permits. One permit
-    /// takes half of them with a limit of 2, and a quarter with a limit of 4.
+    /// Processes with different limits can share a resizable semaphore, and the number of holders
+    /// never exceeds the largest of their limits. The maximum limit is 50,000. Every process must
+    /// call this method from the first deployment on, or requests fail with
+    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch).
+    ///
+    /// The backend stores a large, fixed number of permits, and each of your permits takes a
+    /// fraction of them: half with a limit of 2, or a quarter with a limit of 4.
     /// [`inspect`](Locker::inspect) shows the backend's numbers.
     ///
     /// ```
@@ -131,43 +137,51 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         Ok((converted, Limit::new(BACKEND_LIMIT)?))
     }
 
-    /// Waits for a permit with the defaults. **By default the lease is not renewed**, and its guard
-    /// does not stop your work when it runs out. Prefer [`permits`](Self::permits) with
-    /// [`keep_alive`](LockRequest::keep_alive).
+    /// Acquires one permit with the default settings.
+    ///
+    /// **The lease is not renewed by default**, and the guard does not cancel your work when it
+    /// expires. Prefer [`permits`](Self::permits) with [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
-    /// As [`LockRequest::acquire`]; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while
-    /// another limit is in use; [`Invalid`](crate::ErrorKind::Invalid) for a limit of 0.
+    ///
+    /// Returns [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while a different limit is in
+    /// use, and [`Invalid`](crate::ErrorKind::Invalid) if the limit is 0. See
+    /// [`LockRequest::acquire`] for other errors.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn acquire(&self) -> impl Future<Output = Result<Guard<B>>> + use<B> {
         self.permits(1).acquire()
     }
 
-    /// Waits for one lease with this many permits, with the defaults.
+    /// Acquires `permits` permits as one lease, with the default settings.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire); [`Invalid`](crate::ErrorKind::Invalid) for none, or more than
-    /// the limit.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `permits` is 0 or exceeds the limit. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     #[cfg_attr(not(semver), doc(hidden))]
     pub fn acquire_many(&self, permits: u32) -> impl Future<Output = Result<Guard<B>>> + use<B> {
         self.permits(permits).acquire()
     }
 
-    /// Waits for a permit, runs `body` under it, gives it back, and returns what the body returned;
-    /// see [`Locker::with`]. **By default the lease is not renewed**, so the body is stopped when
-    /// the ttl is over.
+    /// Runs `body` while holding one permit, and returns its output. See [`Locker::with`].
+    ///
+    /// **The lease is not renewed by default**, so the body is cancelled when the TTL expires.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire); [`LeaseLost`](crate::ErrorKind::LeaseLost) if the body was
-    /// stopped.
+    ///
+    /// Returns [`LeaseLost`](crate::ErrorKind::LeaseLost) if the body was cancelled. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the permit given back in the background.
+    ///
+    /// Dropping the future drops the body and releases the permit in the background.
     pub fn with<T, F, Fut>(&self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
     where
         F: FnOnce(Lease<B>) -> Fut,
@@ -176,28 +190,36 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         self.permits(1).with(body)
     }
 
-    /// Tries once for a permit with the defaults: `None` if there is none, or somebody waits ahead.
-    /// **By default the lease is not renewed.**
+    /// Attempts to acquire one permit with the default settings, without waiting.
+    ///
+    /// Returns `None` if no permit is available or others are waiting. **The lease is not renewed
+    /// by default.**
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn try_acquire(&self) -> impl Future<Output = Result<Option<Guard<B>>>> + use<B> {
         self.permits(1).try_acquire()
     }
 
-    /// How many permits nobody holds at this moment. It may change before you read the answer, and
-    /// those who wait come first: to use a permit, take it.
+    /// Returns the number of permits that are not currently held.
+    ///
+    /// This does not reserve anything. The result may be stale by the time you use it, and existing
+    /// waiters are served first.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key or a limit of 0;
-    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while another limit is in use; else the
-    /// backend failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the key is invalid or the limit is 0, and
+    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while a different limit is in use.
+    /// Backend errors are passed through.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn available(&self) -> Result<u32> {
         let Self { locker, key, limit, resizable } = self.clone();
         Semaphore { locker: locker.erased(), key, limit, resizable }.available_boxed().await

@@ -13,22 +13,22 @@ use crate::{Effect, Error, ErrorKind, LockKey, Ttl};
     serde(rename_all = "snake_case")
 )]
 pub enum Loss {
-    /// It ran out on the holder's own clock: no extension was confirmed in time.
+    /// The lease expired on the holder's clock, because no extension was confirmed in time.
     Expired,
-    /// The backend said that the lease is over.
+    /// The backend reported that the lease has ended.
     Refused,
-    /// An administrator revoked it. Or the server lost it with its data, and granted the key again.
+    /// An administrator revoked the lease, or the server lost its data and may have granted the key
+    /// again.
     Revoked,
-    /// The locker was shut down, and its guard was still alive near the end of the shutdown's
-    /// timeout.
+    /// The locker was shut down, and the guard still existed shortly before the shutdown timeout.
     Shutdown,
-    /// The backend's server was out of reach before its replicas had confirmed the lease. One of
-    /// them may take over without it.
+    /// The server became unreachable before its replicas confirmed the lease, so a replica may take
+    /// over without it.
     Unconfirmed,
 }
 
 impl Loss {
-    /// A short name, fit for a metric's label.
+    /// Returns a short name that is suitable as a metric label.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -67,7 +67,7 @@ impl fmt::Display for Loss {
 
 impl StdError for Loss {}
 
-/// For work that was stopped because of the loss.
+/// Creates a [`LeaseLost`](ErrorKind::LeaseLost) error for work that was interrupted by the loss.
 impl From<Loss> for Error {
     fn from(loss: Loss) -> Self {
         // The work may be done in part.
@@ -75,7 +75,8 @@ impl From<Loss> for Error {
     }
 }
 
-/// For the loss that [`LeaseSet::lost`](crate::LeaseSet::lost) returns.
+/// Creates a [`LeaseLost`](ErrorKind::LeaseLost) error from the output of
+/// [`LeaseSet::lost`](crate::LeaseSet::lost).
 impl From<(LockKey, Loss)> for Error {
     fn from((key, loss): (LockKey, Loss)) -> Self {
         Self::from(loss).with_key(&key)

@@ -28,13 +28,15 @@ fn resume(background: &Weak<dyn Background>) {
     }
 }
 
-/// Ready once the lease is lost; never if it is released. Made by
-/// [`Lease::lost`](crate::Lease::lost).
+/// The future returned by [`Lease::lost`](crate::Lease::lost).
 ///
-/// Each poll reads the clock, so a holder that was paused beyond the end of its lease learns of the
-/// loss before it does anything else. If the clock can wait on this thread, the future has its own
-/// timer, and needs no other task. If the tasks that renew leases ended with their executor, each
-/// poll starts them again. Cancel safe.
+/// It completes when the lease is lost, and never completes if the lease is released. It is cancel
+/// safe.
+///
+/// Every poll checks the clock, so a holder that was paused past its lease's expiry sees the loss
+/// immediately. If timers are available on the current thread, the future sets its own and does not
+/// depend on another task. Polling it also restarts the renewal tasks if their executor has shut
+/// down.
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost {
     record: Arc<Record>,
@@ -97,10 +99,10 @@ impl std::fmt::Debug for Lost {
     }
 }
 
-/// Ready when the lease is about to run out, or is over. Made by
-/// [`Lease::expiring`](crate::Lease::expiring).
+/// The future returned by [`Lease::expiring`](crate::Lease::expiring).
 ///
-/// As [`Lost`], it sets its own timer. Cancel safe.
+/// It completes when the lease is about to expire or has ended. Like [`Lost`], it sets its own
+/// timer and is cancel safe.
 #[must_use = "futures do nothing unless polled"]
 pub struct Expiring {
     background: Weak<dyn Background>,

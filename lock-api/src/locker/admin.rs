@@ -12,9 +12,10 @@ use crate::{
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Checks whether a lock can be taken now, in one round trip. A readiness probe can call it
-    /// every second. Don't use it as a liveness probe: restarting this process would not repair the
-    /// server.
+    /// Checks whether locks can currently be acquired.
+    ///
+    /// The check takes one round trip, so a readiness probe can call it every second. Do not use it
+    /// as a liveness probe, because restarting this process will not fix the server.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -28,79 +29,100 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// ```
     ///
     /// # Errors
-    /// The error that an acquire would fail with: the server can't be reached, does not answer
-    /// within the `op_timeout`, or is not fit for locks; or [`Closed`](crate::ErrorKind::Closed)
-    /// once a shutdown has begun. During a quarantine it succeeds, and
-    /// [`HealthReport::quarantine`] is how long new locks still wait.
+    ///
+    /// Returns the error that an acquire would fail with, for example if the server is unreachable,
+    /// does not respond within `op_timeout`, or is unsuitable for locking. Returns
+    /// [`Closed`](crate::ErrorKind::Closed) once a shutdown has started.
+    ///
+    /// A quarantine is not an error. [`HealthReport::quarantine`] reports how much longer new locks
+    /// are delayed.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn health(&self) -> Result<HealthReport> {
         self.erased().health_boxed().await
     }
 
-    /// Reads who holds a key, and who waits for it. A lease of this locker whose guard was dropped
-    /// before is no longer shown.
+    /// Returns the holders and waiters of `key`.
+    ///
+    /// The result excludes leases whose guards this locker has already dropped.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key; else the backend failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the key is invalid. Backend errors are
+    /// passed through.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn inspect(&self, key: impl IntoLockKey) -> Result<KeyState> {
         let key = key.into_lock_key()?;
         self.erased().inspect_boxed(key).await
     }
 
-    /// Reads who holds a key exclusively, or how many of its permits are taken. This costs the same
-    /// however many hold the key or wait for it, so it suits frequent calls.
+    /// Returns the exclusive holder of `key`, or the number of permits in use.
+    ///
+    /// The cost does not depend on the number of holders and waiters, so this is suitable for
+    /// frequent calls.
     ///
     /// # Errors
-    /// As [`inspect`](Self::inspect).
+    ///
+    /// See [`inspect`](Self::inspect).
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn summary(&self, key: impl IntoLockKey) -> Result<KeySummary> {
         let key = key.into_lock_key()?;
         self.erased().summary_boxed(key).await
     }
 
-    /// Whether any lease of `key` is live at this moment. It may change before you read the answer:
-    /// to work on the key, take it.
+    /// Returns `true` if `key` currently has a live lease.
+    ///
+    /// The result may be stale by the time you use it, so it is no substitute for acquiring the
+    /// lock.
     ///
     /// # Errors
-    /// As [`inspect`](Self::inspect).
+    ///
+    /// See [`inspect`](Self::inspect).
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn is_locked(&self, key: impl IntoLockKey) -> Result<bool> {
         let key = key.into_lock_key();
         Ok(self.summary(key?).await?.is_locked())
     }
 
-    /// Ends every lease of `key`: all readers, and all permits of a semaphore. This is for
-    /// administrators. A former holder may work on until it notices, and until then only the
-    /// fencing token protects the resource. To free a single stuck permit, end its process: the
-    /// permit comes back after its ttl.
+    /// Forcibly ends every lease on `key`, including all read locks and semaphore permits.
+    ///
+    /// This is an administrative operation. A former holder may keep working until it notices, and
+    /// only fencing protects the resource until then. To free a single stuck permit, stop its
+    /// process instead, and wait for its TTL to expire.
     ///
     /// # Errors
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; else as
-    /// [`inspect`](Self::inspect).
+    ///
+    /// Returns [`Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
+    /// revocation. See [`inspect`](Self::inspect) for other errors.
     ///
     /// # Cancellation safety
-    /// It may have taken effect.
+    ///
+    /// If the future is dropped, the revocation may still take effect.
     pub async fn revoke(&self, key: impl IntoLockKey) -> Result<Revoked> {
         let key = key.into_lock_key()?;
         self.erased().revoke_boxed(key).await
     }
 
-    /// Every key in use that begins with `prefix`, in order and each once, with who holds it and
-    /// who waits for it. The prefix is taken literally, so `*` is no wildcard. The empty prefix
-    /// matches all. A lease of this locker whose guard was dropped before is no longer shown.
+    /// Lists the keys in use that start with `prefix`, with their holders and waiters.
     ///
-    /// The keys are read one after the other: the list as a whole is not of one instant. A key that
-    /// is held or waited for during the whole call is in it. For many keys,
-    /// [`list_page`](Self::list_page) needs less memory.
+    /// The keys are sorted and unique. The prefix is literal, so `*` is not a wildcard, and an
+    /// empty prefix matches every key. The result excludes leases whose guards this locker has
+    /// already dropped.
+    ///
+    /// The list is not an atomic snapshot, but it includes every key that is held or waited for
+    /// throughout the call. Use [`list_page`](Self::list_page) to limit memory use when there are
+    /// many keys.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -117,25 +139,29 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a prefix that no key can have;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't list; else the backend
-    /// failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if no valid key can have this prefix, and
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support listing.
+    /// Backend errors are passed through.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn list(&self, prefix: impl Into<String>) -> Result<Vec<ListedKey>> {
         self.erased().list_boxed(prefix.into()).await
     }
 
-    /// One page of what [`list`](Self::list) returns; see [`AdminBackend::list`] for what pages
-    /// together promise.
+    /// Returns one page of a [`list`](Self::list). See [`AdminBackend::list`] for the guarantees
+    /// across pages.
     ///
     /// # Errors
-    /// As [`list`](Self::list), and [`Invalid`](crate::ErrorKind::Invalid) for a cursor of another
-    /// backend.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor belongs to another backend. See
+    /// [`list`](Self::list) for other errors.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn list_page(&self, request: &ListRequest) -> Result<KeyPage> {
         self.erased().list_page_boxed(request).await
     }

@@ -6,14 +6,14 @@ use super::{Guard, Lease, LockRequest, Locker};
 use crate::{Config, IntoLockKey, LockBackend, Result};
 
 impl Locker {
-    /// A locker over any backend, with the default [`Config`].
+    /// Creates a locker with the default [`Config`].
     #[doc(alias = "typed")]
     #[must_use]
     pub fn new(backend: impl LockBackend) -> Self {
         Self::with_config(backend, Config::default())
     }
 
-    /// A locker over any backend, with your own defaults and bounds.
+    /// Creates a locker with a custom configuration.
     #[must_use]
     pub fn with_config(backend: impl LockBackend, config: Config) -> Self {
         Self::over(Arc::new(backend), config)
@@ -22,7 +22,7 @@ impl Locker {
 
 #[cfg_attr(not(semver), doc(hidden))]
 impl<B: LockBackend> Locker<B> {
-    /// As [`Locker::new`], with the backend's type as a label.
+    /// Like [`Locker::new`], but keeps the backend's type as a marker.
     #[must_use]
     pub fn typed(backend: B) -> Self {
         Self::over(Arc::new(backend), Config::default())
@@ -30,8 +30,10 @@ impl<B: LockBackend> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Starts a request for `key`. Run work under it with [`with`](LockRequest::with), or await it
-    /// for a [`Guard`]. A bad key is reported when the request is awaited.
+    /// Creates a request for an exclusive lock on `key`.
+    ///
+    /// Pass your work to [`with`](LockRequest::with), or await the request to get a [`Guard`]. An
+    /// invalid key is reported when the request is awaited.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -51,12 +53,14 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         LockRequest::new(Arc::clone(&self.core), target)
     }
 
-    /// Runs `body` under `key` with the defaults. **By default the lease is not renewed**, so a
-    /// body that takes longer than the ttl is stopped. Prefer [`lock`](Self::lock) with
-    /// [`keep_alive`](LockRequest::keep_alive) and [`with`](LockRequest::with).
+    /// Runs `body` while holding `key`, with the default settings.
     ///
-    /// The future owns all it needs, so it can be spawned, unless the key or the body borrows
-    /// something.
+    /// **The lease is not renewed by default**, so a body that outlasts the TTL is cancelled.
+    /// Prefer [`lock`](Self::lock) with [`keep_alive`](LockRequest::keep_alive) and
+    /// [`with`](LockRequest::with).
+    ///
+    /// The future does not borrow the locker, so it can be spawned unless the key or the body
+    /// borrows something.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -67,10 +71,12 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// ```
     ///
     /// # Errors
-    /// As [`LockRequest::with`].
+    ///
+    /// See [`LockRequest::with`].
     ///
     /// # Cancellation safety
-    /// The body is dropped and the lease released in the background.
+    ///
+    /// Dropping the future drops the body and releases the lock in the background.
     pub fn with<K, T, F, Fut>(
         &self,
         key: K,
@@ -84,16 +90,19 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).with(body)
     }
 
-    /// Waits for `key` with the defaults. **By default the lease is not renewed**, and its guard
-    /// does not stop your work when it runs out. Prefer [`lock`](Self::lock) with
-    /// [`keep_alive`](LockRequest::keep_alive).
+    /// Acquires `key` with the default settings.
+    ///
+    /// **The lease is not renewed by default**, and the guard does not cancel your work when it
+    /// expires. Prefer [`lock`](Self::lock) with [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
-    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait;
-    /// else as [`LockRequest::acquire`].
+    ///
+    /// Returns [`Contended`](crate::ErrorKind::Contended) if the key was held until the wait timed
+    /// out. See [`LockRequest::acquire`] for other errors.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn acquire<K: IntoLockKey>(
         &self,
         key: K,
@@ -101,18 +110,22 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).acquire()
     }
 
-    /// Tries `key` once with the defaults: `None` if it is held, or if others wait for it. **By
-    /// default the lease is not renewed.**
+    /// Attempts to acquire `key` with the default settings, without waiting.
     ///
-    /// `None` is no error: after `try_acquire(key).await?` the code goes on without the lock. For
-    /// work that needs the lock, use `lock(key).keep_alive().fail_fast().await?`: it fails if the
-    /// key is held, and the compiler warns if its guard is not kept.
+    /// Returns `None` if the key is held or others are waiting for it. **The lease is not renewed
+    /// by default.**
+    ///
+    /// Because `None` is not an error, code after `try_acquire(key).await?` runs even without the
+    /// lock. If the work requires the lock, use `lock(key).keep_alive().fail_fast().await?`. That
+    /// fails on contention, and the compiler warns if you discard the guard.
     ///
     /// # Errors
-    /// As [`LockRequest::try_acquire`].
+    ///
+    /// See [`LockRequest::try_acquire`].
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn try_acquire<K: IntoLockKey>(
         &self,
         key: K,

@@ -11,18 +11,18 @@ use crate::{
     observe,
 };
 
-/// Holds a lease; dropping it releases the lease in the background, without blocking.
+/// An RAII guard for a lease. Dropping it releases the lease in the background without blocking.
 ///
-/// A guard does not stop your work when its lease is lost: [`with`](crate::LockRequest::with) does.
-/// It derefs to the [`Lease`], which has the token, the validity, and the futures that report a
-/// loss.
+/// A guard does not cancel your work when its lease is lost. Use [`with`](crate::LockRequest::with)
+/// for that. The guard dereferences to [`Lease`], which provides the token, the validity and loss
+/// notifications.
 ///
-/// | To end the lease | |
+/// | To give up the guard | Behavior |
 /// |---|---|
-/// | [`finish`](Self::finish) | when the work is done: fails if the lease ended before the work did |
-/// | [`release`](Self::release) | waits until the key is released, but does not fail if the lease was lost |
-/// | [`detach`](Self::detach) | keeps the key locked, for another process to resume |
-/// | drop the guard | does not wait. With a [background](crate::Runtime::background) runtime, as on Redis, the end of `main` waits a moment for the release |
+/// | [`finish`](Self::finish) | Releases the key, and fails if the lease ended before the work finished. |
+/// | [`release`](Self::release) | Releases the key, but does not fail if the lease was lost. |
+/// | [`detach`](Self::detach) | Keeps the key locked so that another process can resume the lease. |
+/// | `drop` | Releases the key without waiting. With a [background](crate::Runtime::background) runtime, as on Redis, the process waits briefly for the release when `main` returns. |
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -53,93 +53,135 @@ impl<B: ?Sized> Guard<B> {
         Guard { lease, needs_release, release_tried: self.release_tried }
     }
 
-    /// Ends the work under the lease, and releases it. This fails only if the lease was over
-    /// before: then somebody else may have worked at the same time.
+    /// Releases the lease, and checks that it was held until now.
     ///
-    /// A failed release is no error here, because it says nothing about the work. It is logged and
-    /// tried again in the background, and the lease ends with its ttl at the latest.
+    /// This is the recommended way to end work under a guard. It fails only if the lease had
+    /// already ended, in which case someone else may have held the lock concurrently.
+    ///
+    /// A failed release is not an error, because it says nothing about the work. If the server is
+    /// unreachable or does not respond within `op_timeout`, the result depends only on whether the
+    /// guard was still valid. The release is logged and retried in the background, and at worst the
+    /// lease expires with its TTL.
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call: always
-    /// after [`Revoked`](crate::Loss::Revoked) or [`Refused`](crate::Loss::Refused), and after
-    /// another [`loss`](Lease::loss) unless the backend says that it still had the lease.
+    ///
+    /// Returns [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease had already ended:
+    ///
+    /// - After [`Loss::Revoked`], [`Loss::Refused`] or a release by a shutdown, this always fails,
+    ///   regardless of the server's response.
+    /// - After any other [`loss`](Lease::loss), it fails unless the backend reports that it still
+    ///   had the lease.
+    /// - On Redis, it also fails if the release is the first call to reach a server that was
+    ///   flushed.
+    ///
+    /// With `PlainRedis`, this can report a loss that did not happen: if the response is lost in a
+    /// restart without persistence, and another lock library then takes the key, the result is
+    /// indistinguishable from two concurrent holders.
     ///
     /// # Cancellation safety
-    /// As [`release`](Self::release).
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<()> {
         self.retype().finish_boxed().await
     }
 
-    /// Releases the lease and waits for the answer. **A lost lease is no error here**, so
-    /// `release().await?` hides that somebody else may have had the key. To end work, use
+    /// Releases the lease and returns the server's response.
+    ///
+    /// **A lost lease is not an error here.** It returns [`Release::NotHeld`], so
+    /// `release().await?` hides that someone else may have held the key. Prefer
     /// [`finish`](Self::finish).
     ///
-    /// The answer is [`Release::NotHeld`] if the lease had ended before. Keep-alive stops before
-    /// the release is sent.
+    /// Automatic renewal stops before the release is sent.
+    ///
+    /// # Accuracy on Redis
+    ///
+    /// In two cases, Redis can return [`Release::Released`] for a lease that had already ended:
+    ///
+    /// 1. The release was delayed past the lease's expiry, and no one acquired the key in the
+    ///    meantime.
+    /// 2. The release was retried after a lost response, and Redis no longer knows the lease. The
+    ///    client then assumes that the first attempt succeeded. This is wrong if the lease was
+    ///    deleted manually, or was lost in a restart that its holder missed.
+    ///
+    /// The client does not make that assumption when configured with `without_quarantine()`, or if
+    /// the server's clock has moved ahead by a TTL. The retry then returns `NotHeld`.
     ///
     /// # Errors
-    /// The backend failed. If the effect is unknown, the lease may still be held. If the error
-    /// [`is_retryable`](Error::is_retryable), or the server has refused a login that it accepted
-    /// before, the release is tried again in the background.
+    ///
+    /// Returns an error if the backend fails. If the effect is unknown, the lease may still be
+    /// held. The release is retried in the background if the error is
+    /// [retryable](Error::is_retryable), or if the server rejected credentials that it had accepted
+    /// before.
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn release(self) -> Result<Release> {
         self.retype().release_boxed().await
     }
 
-    /// The view to hand to the code that works under the lease.
+    /// Returns the lease handle to pass to the protected code.
     #[must_use]
     pub const fn lease(&self) -> &Lease<B> {
         &self.lease
     }
 
-    /// Turns a write lock into a [`read`](crate::Locker::read) lock. The lease keeps its token, its
-    /// validity and its keep-alive. Nobody can write in between, so this holder still reads what it
-    /// wrote.
+    /// Atomically converts a write lock into a [`read`](crate::Locker::read) lock.
     ///
-    /// Waiting readers get the key at once, up to the first waiting writer. The answer is
-    /// [`Downgrade::Lost`] if the lease is over; after [`valid_until`](Lease::valid_until) the
-    /// backend is not asked. A read lock stays as it is. To write again, release the lease and
-    /// acquire the key once more: two readers that both wait to become the writer would wait for
-    /// ever.
+    /// The lease keeps its token, validity and automatic renewal. No other writer can get in
+    /// between, so you will still read what you wrote. Queued readers ahead of the first waiting
+    /// writer acquire the key immediately. Downgrading a read lock has no effect.
+    ///
+    /// Returns [`Downgrade::Lost`] if the lease has ended. After
+    /// [`valid_until`](Lease::valid_until), it does so without contacting the backend.
+    ///
+    /// There is no upgrade, because two readers that both tried to upgrade would deadlock. To write
+    /// again, release the lease and acquire a new one.
     ///
     /// # Errors
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't;
-    /// [`Invalid`](crate::ErrorKind::Invalid) for permits of a semaphore; or the backend failed. If
-    /// the effect is unknown, the lease may be a read lock already: only read, and call this again.
+    ///
+    /// Returns [`Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
+    /// downgrades, and [`Invalid`](crate::ErrorKind::Invalid) for semaphore permits. Backend errors
+    /// are passed through. If the effect is unknown, the lease may already be a read lock, so stop
+    /// writing and retry.
     ///
     /// # Cancellation safety
-    /// The lease may be a read lock already. Releasing it still ends it.
+    ///
+    /// If the future is dropped, the lease may already be a read lock. It can still be released as
+    /// usual.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
         self.erased().downgrade_boxed().await
     }
 
-    /// Keeps only `permits` of the [`semaphore`](crate::Locker::semaphore) permits that this lease
-    /// has, and gives the others back. Waiters for whom there is room now get the key at once. The
-    /// answer is [`Downgrade::Lost`] if the lease is over.
+    /// Keeps `permits` of this lease's [`semaphore`](crate::Locker::semaphore) permits, and
+    /// releases the rest.
     ///
-    /// A lease can't take more permits: two holders that both wait for the rest would wait for
-    /// ever.
+    /// Waiters that now fit acquire their permits immediately. Returns [`Downgrade::Lost`] if the
+    /// lease has ended.
+    ///
+    /// A lease cannot gain permits, because two holders that both waited for more could deadlock.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// let gpus = locker.semaphore("gpu", 4);
     /// let mut training = gpus.permits(4).keep_alive().await?;
-    /// // … and to write the result one is enough.
+    /// // After training, one permit is enough to write the result.
     /// training.keep_permits(1).await?.or_lost()?;
     /// assert_eq!(gpus.available().await?, 3);
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for 0 permits, or more than the lease has;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; or the backend failed.
-    /// If the effect is unknown, the lease may have only `permits` left: call this again.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `permits` is 0 or more than the lease
+    /// holds, and [`Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
+    /// this. Backend errors are passed through. If the effect is unknown, the other permits may
+    /// already have been released, so retry the call.
     ///
     /// # Cancellation safety
-    /// The lease may have only `permits` left.
+    ///
+    /// If the future is dropped, the other permits may already have been released.
     pub async fn keep_permits(&mut self, permits: u32) -> Result<Downgrade> {
         self.erased().keep_permits_boxed(permits).await
     }

@@ -15,13 +15,15 @@ use crate::{
 };
 
 impl<B: ?Sized> Guard<B> {
-    /// Gives the lock up in this process without freeing the key, so that another process can
+    /// Detaches the lease without unlocking the key, so that another process can
     /// [`resume`](Locker::resume) it.
     ///
-    /// The lease is extended by its ttl once more, and nobody renews it after that: it must be
-    /// resumed within that time. For a longer way, [`extend`](crate::Lease::extend) it first. From
-    /// here on neither a shutdown nor the end of this process touches it. What is left of a minimum
-    /// hold goes along.
+    /// The lease is extended by one TTL and is then no longer renewed, so it must be resumed within
+    /// that time. Call [`extend`](crate::Lease::extend) first if delivery can take longer. A
+    /// detached lease is unaffected when this process shuts down or exits. Any remaining minimum
+    /// hold is carried over, and counts from the `resume`.
+    ///
+    /// If you cannot deliver the [`Handover`], resume and release it yourself.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -32,19 +34,24 @@ impl<B: ?Sized> Guard<B> {
     ///
     /// // In the worker, which got the message:
     /// let guard = worker.resume(message.parse()?).keep_alive().await?;
-    /// // A second delivery of the message gets nothing.
+    /// // A second delivery of the message is rejected.
     /// assert!(worker.resume(message.parse()?).await.unwrap_err().is_lease_lost());
     /// guard.finish().await?;
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease is over; [`Invalid`](ErrorKind::Invalid)
-    /// for a read lock or a permit; [`Unsupported`](ErrorKind::Unsupported) if the backend can't;
-    /// or the backend failed. After any error the lease is released, as that of a dropped guard.
+    ///
+    /// - [`LeaseLost`](ErrorKind::LeaseLost) if the lease has ended.
+    /// - [`Invalid`](ErrorKind::Invalid) for a read lock or a semaphore permit.
+    /// - [`Unsupported`](ErrorKind::Unsupported) if the backend does not support handovers.
+    ///
+    /// Backend errors are passed through. After any error, the lease is released as if the guard
+    /// had been dropped.
     ///
     /// # Cancellation safety
-    /// The lease is released in the background.
+    ///
+    /// Dropping the future releases the lease in the background.
     pub async fn detach(self) -> Result<Handover> {
         self.retype().detach_boxed().await
     }
@@ -99,18 +106,31 @@ fn lease_is_over() -> Error {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Starts a request for the lock that another process has [detached](Guard::detach); await it
-    /// for a [`Guard`], or run work under it with [`with`](LockRequest::with).
+    /// Creates a request to take over a lock that another process has [detached](Guard::detach).
     ///
-    /// Of all requests with one handover, one succeeds. Its lease has a greater token than the
-    /// giver had, and the ttl, label and keep-alive of this request. Nobody who waits for the key
-    /// gets in between. The request waits only for a server that is away or in quarantine, for as
-    /// long as its [`wait`](LockRequest::wait) says.
+    /// Await the request to get a [`Guard`], or pass your work to [`with`](LockRequest::with). Both
+    /// processes must use the same server, and the same prefix or schema.
     ///
-    /// Besides the errors of [`LockRequest::acquire`], it fails with
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if the handover was resumed before or its lease is over,
-    /// and with [`Unsupported`](ErrorKind::Unsupported) if the backend can't hand locks over. If it
-    /// is dropped, or fails with an unknown effect, the lock may have been resumed and released.
+    /// The new lease has a greater token than the old one, and takes its TTL, label and keep-alive
+    /// setting from this request. No waiter can acquire the key in between. The request's
+    /// [`wait`](LockRequest::wait) applies only while the server is unreachable or in quarantine.
+    ///
+    /// A handover can be resumed only once. The exception is a Redis that loses its data within
+    /// about 3 s of the `detach`, which can allow a second `resume` with a greater token. Fence the
+    /// work or make it idempotent if that matters.
+    ///
+    /// # Errors
+    ///
+    /// In addition to the errors of [`LockRequest::acquire`], the request fails with:
+    ///
+    /// - [`LeaseLost`](ErrorKind::LeaseLost) if the handover was already resumed, or its lease has
+    ///   expired, was revoked, or was lost with the server's data.
+    /// - [`Unsupported`](ErrorKind::Unsupported) if the backend does not support handovers.
+    ///
+    /// # Cancellation safety
+    ///
+    /// If the request is dropped, or fails with an unknown effect, the lock may have been resumed
+    /// and then released.
     #[must_use = "a request does nothing until it is awaited"]
     pub fn resume(&self, handover: Handover) -> LockRequest<B> {
         self.lock(handover.key()).resuming(handover)

@@ -14,15 +14,17 @@ use crate::{
     observe,
 };
 
-/// A view of a lease, without its [`Guard`](crate::Guard): what the body of
-/// [`with`](LockRequest::with) gets. Cloning is cheap, and a clone does not keep the
-/// lease from being released.
+/// A handle to a lease, which provides its fencing token, validity and loss notifications.
+///
+/// The body of [`with`](LockRequest::with) receives one, and a [`Guard`](crate::Guard) dereferences
+/// to one. It is cheap to clone, and holding a clone does not prevent the lease from being
+/// released.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
 /// # async fn debit(_account: u32, _token: u64) {}
-/// // Send the token with every read and write: the resource refuses a lower one than it has seen.
+/// // Send the token with every read and write, so that the resource can reject stale holders.
 /// let lock = locker.lock("account:7").keep_alive();
 /// lock.with(async |lease| debit(7, lease.token().get()).await).await?;
 /// # Ok(()) }
@@ -49,19 +51,19 @@ impl<B: ?Sized> Lease<B> {
         self.clone().retype()
     }
 
-    /// The fencing token, for the resource to check.
+    /// Returns the fencing token to send to the protected resource.
     #[must_use]
     pub const fn token(&self) -> FencingToken {
         self.token
     }
 
-    /// What is locked; the first of several keys.
+    /// Returns the locked key, or the first one if the lease covers several.
     #[must_use]
     pub fn key(&self) -> &LockKey {
         &self.record.keys()[0]
     }
 
-    /// All that is locked, in order: several if they were taken in one step.
+    /// Returns the locked keys in sorted order. There are several if they were acquired atomically.
     #[must_use]
     pub fn keys(&self) -> &[LockKey] {
         self.record.keys()
@@ -91,18 +93,21 @@ impl<B: ?Sized> Lease<B> {
         self.record.is_renewed(self.core.runtime().now() + duration)
     }
 
-    /// The lease's id, which proves possession. It prints only its first bytes.
+    /// Returns the lease ID, which proves ownership. Formatting it shows only its first bytes.
     #[must_use]
     pub fn id(&self) -> LeaseId {
         self.record.id()
     }
 
-    /// The name to pass to a fence with the token, such as `leasehold.fence` in PostgreSQL: the
-    /// [`key`](Self::key) with the prefixes of the backend. All who contend for the lock have the
-    /// same name, also if their keys differ by a [`Prefix`](crate::wrap::Prefix).
+    /// Returns the name to pass to a fence along with the token, such as to `leasehold.fence` in
+    /// PostgreSQL.
     ///
-    /// **Of a lease on several keys, this names only the first.** Under `lock_all`, fence each key
-    /// by [`LeaseSet::fence_name`](crate::LeaseSet::fence_name).
+    /// The name is the [`key`](Self::key) including the backend's prefixes. Everyone who contends
+    /// for the lock gets the same name, even if their keys differ by a
+    /// [`Prefix`](crate::wrap::Prefix).
+    ///
+    /// **If the lease covers several keys, this names only the first.** With `lock_all`, fence each
+    /// key using [`LeaseSet::fence_name`](crate::LeaseSet::fence_name).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -121,36 +126,39 @@ impl<B: ?Sized> Lease<B> {
         self.core.backend().fence_name(key)
     }
 
-    /// Token and id together, for a resource that checks both; see [`fenced`](crate::fenced).
+    /// Returns the token and lease ID, for resources that check both. See
+    /// [`fenced`](crate::fenced).
     #[must_use]
     pub fn fence(&self) -> Fence {
         Fence { token: self.token, owner: self.id(), shared: self.record.is_shared() }
     }
 
-    /// Until when the lease is certainly held, on the clock of
-    /// [`Locker::runtime`](crate::Locker::runtime): its ttl, counted from before the request was
-    /// sent, minus the drift allowance. Once the lease is over, this is the clock's origin.
+    /// Returns the time until which the lease is valid, on the clock of
+    /// [`Locker::runtime`](crate::Locker::runtime).
+    ///
+    /// This is the TTL minus the drift allowance, measured from before the request was sent. Once
+    /// the lease has ended, this returns the clock's origin.
     #[must_use]
     pub fn valid_until(&self) -> Timestamp {
         self.record.valid_until()
     }
 
-    /// How long the lease is still valid without a renewal; zero once it is over.
+    /// Returns how long the lease stays valid without a renewal, or zero if it has ended.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.valid_until().since(self.core.runtime().now())
     }
 
-    /// Whether the lease is certainly still held, by the clock at this call.
+    /// Returns `true` if the lease is still valid by the local clock.
     ///
-    /// Your process can pause between this answer and what you do with it. Only the fencing token
-    /// protects the resource then.
+    /// Your process can pause right after this check. Only fencing protects the resource in that
+    /// case.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.record.is_valid(self.core.runtime().now())
     }
 
-    /// Why the lease was lost, if it was.
+    /// Returns the reason if the lease has been lost.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.record.tick_loss(self.core.runtime().now());
@@ -162,19 +170,21 @@ impl<B: ?Sized> Lease<B> {
         self.record.lost_key()
     }
 
-    /// Ready once the lease is lost; never if it is released. A loss is reported at
-    /// [`valid_until`](Self::valid_until) at the latest (plus the scheduler's delay), even if the
-    /// server does not answer. Cancel safe.
+    /// Waits until the lease is lost, and returns the reason.
+    ///
+    /// A loss is reported no later than [`valid_until`](Self::valid_until) plus scheduling delay,
+    /// even if the server does not respond. The future never completes if the lease is released. It
+    /// is cancel safe.
     pub fn lost(&self) -> Lost {
         let core = Arc::downgrade(&self.core);
         Lost::new(Arc::clone(&self.record), self.core.runtime().clone(), core)
     }
 
-    /// A token that is cancelled when the lease is lost, for code that takes one. A release does
-    /// not cancel it.
+    /// Returns a cancellation token that is cancelled when the lease is lost, but not on release.
     ///
-    /// A task of the locker cancels it. If that is on an executor of yours which can end while this
-    /// lease is held (many tests that share one locker), wait for [`lost`](Self::lost) instead.
+    /// The token is cancelled by one of the locker's tasks. If that task runs on an executor that
+    /// can shut down while the lease is held, as when many tests share a locker, use
+    /// [`lost`](Self::lost) instead.
     #[must_use]
     pub fn lost_token(&self) -> CancellationToken {
         self.record.lost().child_token()
@@ -187,25 +197,31 @@ impl<B: ?Sized> Lease<B> {
         shared.map(CancellationToken::child_token).unwrap_or_default()
     }
 
-    /// Ready some time before the lease runs out (`expiring_before` of the
-    /// [`Config`](crate::Config)) unless it is renewed first, and at once if it is over. Cancel
-    /// safe.
+    /// Waits until the lease is about to expire.
+    ///
+    /// The future completes [`expiring_before`](crate::ConfigBuilder::expiring_before) ahead of the
+    /// expiry, unless the lease is renewed first. It completes immediately if the lease has ended,
+    /// and is cancel safe.
     pub fn expiring(&self) -> Expiring {
         let core = Arc::downgrade(&self.core);
         Expiring::new(Arc::clone(&self.record), self.core.runtime().clone(), core)
     }
 
-    /// Makes the lease last at least `ttl` from now. This never shortens the lease, and never
-    /// brings a lost one back: after [`valid_until`](Self::valid_until) the answer is
-    /// [`Extension::Lost`], and the backend is not asked.
+    /// Extends the lease so that it lasts at least `ttl` from now.
+    ///
+    /// This never shortens a lease or revives a lost one. After [`valid_until`](Self::valid_until),
+    /// it returns [`Extension::Lost`] without contacting the backend.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a ttl out of bounds; or the backend failed. If
-    /// the effect is unknown, the lease may have been extended, but
-    /// [`valid_until`](Self::valid_until) stays as it was.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `ttl` is out of bounds. Backend errors are
+    /// passed through. If the effect is unknown, the lease may have been extended on the server,
+    /// but [`valid_until`](Self::valid_until) is unchanged.
     ///
     /// # Cancellation safety
-    /// The lease may have been extended; releasing it still ends it.
+    ///
+    /// If the future is dropped, the lease may have been extended. It can still be released as
+    /// usual.
     pub async fn extend(&self, ttl: Duration) -> Result<Extension> {
         self.erased().extend_boxed(ttl).await
     }

@@ -49,10 +49,10 @@ use crate::LockBackend;
 /// them.
 pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 
-/// Takes locks on a backend.
+/// A client for acquiring distributed locks from a backend.
 ///
-/// Ask for a key with [`lock`](Self::lock), have its lease renewed with
-/// [`keep_alive`](LockRequest::keep_alive), and pass the work to [`with`](LockRequest::with).
+/// Request a key with [`lock`](Self::lock), enable automatic renewal with
+/// [`keep_alive`](LockRequest::keep_alive), and pass your work to [`with`](LockRequest::with).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -62,33 +62,35 @@ pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 ///
 /// let locker = Locker::new(MemoryBackend::new());
 ///
-/// // If the lease is lost, `with` stops the work at its next await and returns an error.
+/// // If the lease is lost, `with` cancels the work at its next await and returns an error.
 /// let payment = locker.lock("payment:order-123").keep_alive();
 /// payment.with(async |lease| println!("paying with token {}", lease.token())).await?;
 ///
-/// // A guard does not stop the work, but `finish` fails if the lease was lost meanwhile.
+/// // A guard does not cancel the work, but `finish` fails if the lease was lost meanwhile.
 /// let guard = locker.lock("report:daily").keep_alive().wait(Duration::from_secs(5)).await?;
 /// println!("writing with token {}", guard.token());
 /// guard.finish().await?;
 /// # Ok(()) }
 /// ```
 ///
-/// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task
-/// that releases dropped ones, and the [shutdown](Self::shutdown). Write the type as `Locker`,
-/// which holds any backend. Its parameter is only a label.
+/// A locker is cheap to clone. Clones share the background tasks that renew and release leases, and
+/// are [shut down](Self::shutdown) together. Guards keep working after the last clone is dropped.
+///
+/// The plain type `Locker` works with any backend. Its type parameter is only a marker.
 ///
 /// # Cancellation safety
-/// Every future of a locker may be dropped at any await. An acquisition that is dropped leaves
-/// nothing behind: a lease that it may have got is released in the background. Drop a request
-/// that you no longer poll: until then it can be granted the key, and keep it for a ttl.
 ///
-/// # Dropping
-/// The last clone may be dropped while guards live; they keep working.
+/// Any future returned by a locker can be dropped at any `.await`. If a dropped request was already
+/// granted a lease, that lease is released in the background.
+///
+/// Drop requests that you no longer poll. Until then, they can still be granted the key and block
+/// it for a full TTL.
 ///
 /// # Panics
-/// Outside of a tokio runtime, because its operations start tasks and set timers, unless the
-/// backend has a [`Runtime`](crate::Runtime) for another executor, or the
-/// [background](crate::Runtime::background) one, as Redis has by default.
+///
+/// Operations spawn tasks and set timers, so they panic outside a tokio runtime. This does not
+/// apply if the backend uses the [background runtime](crate::Runtime::background), as Redis and
+/// PostgreSQL do by default, or a [`Runtime`](crate::Runtime) for another executor.
 pub struct Locker<B: LockBackend + ?Sized = dyn LockBackend> {
     core: Arc<Core>,
     backend: Typed<B>,

@@ -6,25 +6,25 @@ use super::{Locker, core::Core};
 use crate::{Capabilities, Config, LockBackend, Runtime};
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// What the backend can do.
+    /// Returns the features that the backend supports.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {
         self.core.backend().capabilities()
     }
 
-    /// The defaults and bounds.
+    /// Returns the locker's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         self.core.config()
     }
 
-    /// The clock, randomness and tasks of the backend, which the locker uses too.
+    /// Returns the runtime that the locker shares with its backend.
     #[must_use]
     pub fn runtime(&self) -> &Runtime {
         self.core.runtime()
     }
 
-    /// A locker over a shared backend.
+    /// Creates a locker from a shared backend.
     #[must_use]
     pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
         // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.

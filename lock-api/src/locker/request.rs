@@ -16,14 +16,16 @@ use crate::{
     lease::{KeepAlive, Terms, record::Record},
 };
 
-/// A request for a lock. Its methods set what differs from the defaults of the
-/// [`Config`](crate::Config); then it is awaited. Nothing is checked or sent before. The request is
-/// a future that owns all it needs: it can be spawned, joined with others, or given a tracing span.
+/// A builder for a lock request, which is also the future that acquires the lock.
 ///
-/// Most work needs [`keep_alive`](Self::keep_alive), without which the lease by default ends after
-/// its ttl, and [`with`](Self::with), which stops the work if the lease is lost.
+/// Its methods override the defaults in the [`Config`](crate::Config). Nothing is validated or sent
+/// until the request is awaited. It does not borrow the locker, so it can be spawned, joined with
+/// other futures, or instrumented with a tracing span.
 ///
-/// `T` is what it locks: a key, several keys, or a key within a
+/// Most work should use [`keep_alive`](Self::keep_alive), since by default the lease expires after
+/// its TTL, and [`with`](Self::with), which cancels the work if the lease is lost.
+///
+/// `T` is the target: one key, several keys, or a key in a
 /// [`ReentrantScope`](crate::ReentrantScope).
 #[must_use = "a request does nothing until it is awaited"]
 pub struct LockRequest<B: ?Sized = dyn LockBackend, T = LockKey> {
@@ -44,55 +46,63 @@ impl<B: ?Sized, T> LockRequest<B, T> {
         Self { core, target, options: Options::new(), sent: Sent::not_yet(), backend: PhantomData }
     }
 
-    /// Renews the lease until its guard is gone.
+    /// Renews the lease automatically for as long as its guard exists.
     ///
-    /// A task of the locker renews it. With a server, that task is on a
-    /// [thread of its own](Runtime::background), so work that blocks keeps its lease, and so does
-    /// work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
-    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one
-    /// blocked thread can stop all renewals.
+    /// On Redis and PostgreSQL, renewals run on a [dedicated thread](Runtime::background), so
+    /// blocking work keeps its lease. So does work that hangs, which you can limit with
+    /// [`max_lifetime`](Self::max_lifetime).
+    ///
+    /// With the in-memory backend or [`Runtime::tokio`], renewals run on the executor that first
+    /// used the locker. A single blocked thread there can stall all renewals.
     pub const fn keep_alive(mut self) -> Self {
         self.options.keep_alive = Some(true);
         self
     }
 
-    /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at
-    /// most the configuration's `max_ttl`. For long work, keep it short and use `keep_alive`: a ttl
-    /// above 60 s doubles what a lock costs a Redis.
+    /// Sets how long the lease lasts after it is granted. The default is the locker's `ttl`.
+    ///
+    /// The TTL must be greater than the drift allowance, and at most the locker's `max_ttl`. For
+    /// long-running work, use a short TTL with [`keep_alive`](Self::keep_alive). On Redis, a TTL
+    /// above 60 s doubles the server's cost per lock.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self
     }
 
-    /// How long to wait at the most; zero is fail-fast, `Duration::MAX` is for ever. By default the
-    /// configuration's `wait` applies, but an exclusive request with a [`min_hold`](Self::min_hold)
-    /// is tried once.
+    /// Sets the maximum time to wait for the lock.
     ///
-    /// The request also waits while the server can't be reached. After an error that
-    /// [`is_retryable`](crate::Error::is_retryable), another try may succeed. If the caller's task
-    /// is paused until a grant has run out, the request asks again while it has time left.
+    /// Zero fails fast, and `Duration::MAX` waits indefinitely. The default is the locker's `wait`,
+    /// except that an exclusive request with a [`min_hold`](Self::min_hold) makes a single attempt.
+    ///
+    /// The request also waits while the server is unreachable. If it fails with a
+    /// [retryable](crate::Error::is_retryable) error, a new request may succeed.
+    ///
+    /// If a grant expires before the caller receives it, for example because the task was paused,
+    /// it is released like a dropped guard, and its minimum hold still applies. The request then
+    /// waits for the remaining time under a new lease ID. The effect of a later error refers only
+    /// to that new ID.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
     }
 
-    /// Fails at once if the key is held, or if others wait for it.
+    /// Fails immediately if the key is held or others are waiting for it.
     pub const fn fail_fast(self) -> Self {
         self.wait(Duration::ZERO)
     }
 
-    /// Waits for as long as it takes.
+    /// Waits for the lock without a timeout.
     pub const fn wait_forever(self) -> Self {
         self.wait(Duration::MAX)
     }
 
-    /// How the lease shares its key; by default exclusive.
+    /// Sets the lock mode. The default is [`Mode::Exclusive`].
     pub const fn mode(mut self, mode: Mode) -> Self {
         self.options.mode = mode;
         self
     }
 
-    /// How many permits of a shared lease; by default 1.
+    /// Sets the number of permits for a shared lease. The default is 1.
     pub const fn permits(mut self, permits: u32) -> Self {
         self.options.permits = permits;
         self
@@ -105,56 +115,64 @@ impl<B: ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// Keeps the key taken until this long after the grant, even if the holder releases it earlier.
-    /// This is for jobs that must not run twice in a period, even if the clocks of their hosts
-    /// differ. The minimum hold may be longer than the ttl and `max_ttl`, and is 30 days at most.
-    /// If the holder crashes, the key comes free after its ttl, and another process can do the job.
+    /// Keeps the key locked for at least `min_hold` after the grant, even if it is released
+    /// earlier.
     ///
-    /// An exclusive request with a minimum hold fails at once if the key is held, unless
-    /// [`wait`](Self::wait) is set: a process that waited for the end of the hold would do the job
-    /// again. Permits and read locks wait as usual. So a semaphore of 5 whose permits have a
-    /// minimum hold of a second is a rate limit of 5 a second.
+    /// This prevents work from running twice in a period, even if the hosts' clocks differ. The
+    /// hold can exceed the TTL and `max_ttl`, up to 30 days. By default there is none.
     ///
-    /// An exclusive request that does not wait for the key still waits for one answer, so that a
-    /// restart of the server skips no job: for the configuration's `wait`, and at most for half of
-    /// the hold.
+    /// The hold takes effect on release. If the holder crashes or the release is lost, the key is
+    /// freed when the TTL expires, and another process can repeat the work. To prevent that, set a
+    /// [`ttl`](Self::ttl) as long as the hold. For periodic work, prefer
+    /// [`Locker::job`](crate::Locker::job), which does not need a long TTL.
     ///
-    /// The hold takes effect with the release. To keep the key also if that is lost, set a
-    /// [`ttl`](Self::ttl) as long as the hold. For a periodic job, prefer
-    /// [`Locker::job`](crate::Locker::job), which needs no long ttl.
+    /// # Waiting
+    ///
+    /// An exclusive request with a minimum hold fails immediately if the key is held, unless you
+    /// set [`wait`](Self::wait). Otherwise it would wait out the hold and run the work again. It
+    /// does still wait for the server to respond, so that a restart does not skip a run. That wait
+    /// is limited to the locker's `wait` or half the hold, whichever is shorter.
+    ///
+    /// Semaphore permits and read locks wait as usual. For example, a semaphore with 5 permits and
+    /// a one-second hold acts as a rate limiter of 5 per second.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.options.min_hold = min_hold;
         self
     }
 
-    /// What this holder calls itself, for people to read.
+    /// Sets a human-readable name for the holder. The default is the locker's label.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.options.label = Some(label.into());
         self
     }
 
-    /// Counts this lock under this name in the metrics `leasehold_family_acquisitions_total` and
-    /// `leasehold_family_leases`, too. Use one name for many locks, such as all orders, and never a
-    /// key: each name is another time series.
+    /// Also counts this lock under `name` in the `leasehold_family_acquisitions_total` and
+    /// `leasehold_family_leases` metrics.
+    ///
+    /// Each name creates new time series. Use one name for a whole class of locks, such as all
+    /// orders, and never the key itself.
     pub const fn family(mut self, name: &'static str) -> Self {
         self.options.family = Some(name);
         self
     }
 
-    /// Does not renew the lease, whatever the configuration says.
+    /// Disables automatic renewal, even if the locker's configuration enables it.
     pub const fn without_keep_alive(mut self) -> Self {
         self.options.keep_alive = Some(false);
         self
     }
 
-    /// Stops renewing the lease once it is this old. That limits how long a stuck holder keeps the
-    /// key. It is no time limit for the work: the lease then lasts for up to one more ttl.
+    /// Stops renewing the lease at this age, which limits how long a stuck holder can block the
+    /// key.
+    ///
+    /// The default is the locker's `max_lifetime`. This is not a timeout for your work, because the
+    /// lease lasts for up to one more TTL. Use `tokio::time::timeout` for that.
     pub const fn max_lifetime(mut self, lifetime: Duration) -> Self {
         self.options.max_lifetime = Some(lifetime);
         self
     }
 
-    /// Waits by polling with this policy instead of in the backend's queue.
+    /// Polls with `policy` instead of waiting in the backend's queue.
     pub const fn backoff(mut self, policy: Backoff) -> Self {
         self.options.backoff = Some(policy);
         self
@@ -317,33 +335,44 @@ impl SeveralRequest {
 }
 
 impl<B: ?Sized> LockRequest<B> {
-    /// Waits for the lock. Awaiting the request does the same. The guard does not stop your work if
-    /// the lease is lost, so end it with [`finish`](Guard::finish), which reports that.
+    /// Acquires the lock. This is equivalent to awaiting the request.
+    ///
+    /// The guard does not cancel your work if the lease is lost, so call [`finish`](Guard::finish)
+    /// afterwards to find out.
     ///
     /// # Errors
-    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait,
-    /// with who it was; [`Unavailable`](crate::ErrorKind::Unavailable) if the server was in
-    /// quarantine after a restart for all of the wait, and granted nothing;
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad argument, before anything is sent;
-    /// [`Closed`](crate::ErrorKind::Closed) after a shutdown; or the backend failed.
+    ///
+    /// - [`Contended`](crate::ErrorKind::Contended) if the key was held until the wait timed out.
+    ///   The error identifies the holder.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the server was unreachable or in
+    ///   quarantine for the whole wait.
+    /// - [`Invalid`](crate::ErrorKind::Invalid) if an argument is invalid. Nothing is sent in this
+    ///   case.
+    /// - [`Closed`](crate::ErrorKind::Closed) after a shutdown.
+    ///
+    /// Backend errors are passed through.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn acquire(self) -> Result<Guard<B>> {
         let acquisition = self.retype().acquisition()?;
         acquisition.await.map(Guard::retype)
     }
 
-    /// Tries once: `None` if the key is held, or if others wait for it. The error of a
-    /// [`fail_fast`](Self::fail_fast) request says which.
+    /// Attempts to acquire the lock without waiting.
+    ///
+    /// Returns `None` if the key is held or others are waiting for it. To find out which, use
+    /// [`fail_fast`](Self::fail_fast) and inspect the error.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout; and
-    /// [`Invalid`](crate::ErrorKind::Invalid) if a [`wait`](Self::wait) was set: a single try does
-    /// not wait.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error. Returns
+    /// [`Invalid`](crate::ErrorKind::Invalid) if the request has a non-zero [`wait`](Self::wait).
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn try_acquire(self) -> Result<Option<Guard<B>>> {
         let single_try = self.retype().single_try()?;
         Ok(single_try.await?.map(Guard::retype))

@@ -11,20 +11,20 @@ use crate::{
     time::timeout_at,
 };
 
-/// What a shutdown left behind.
+/// The result of [`Locker::shutdown`].
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[must_use]
 pub struct ShutdownReport {
-    /// Keys whose guards were still alive when the timeout was near. Their holders were notified of
-    /// the loss, and what they did not release themselves by the timeout was released for them.
+    /// The keys whose guards still existed shortly before the timeout. Their holders were notified
+    /// of the loss, and any lease that they did not release in time was released for them.
     pub taken_away: Vec<LockKey>,
-    /// Releases that the backend had not confirmed at the end of the shutdown. Those leases end
-    /// with their ttl.
+    /// The number of releases that the backend had not confirmed when the shutdown finished. Those
+    /// leases expire with their TTL.
     pub unconfirmed: usize,
 }
 
 impl ShutdownReport {
-    /// Whether everything was released, by its own holders, and confirmed.
+    /// Returns `true` if every lease was released by its holder, and every release was confirmed.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         *self == Self::default()
@@ -32,26 +32,29 @@ impl ShutdownReport {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Ends every acquisition, waits until all guards are dropped, and releases what is left.
+    /// Shuts down gracefully: rejects requests, waits for guards, and releases any remaining
+    /// leases.
     ///
-    /// From this call on every acquisition fails with [`Closed`](crate::ErrorKind::Closed), also
-    /// one that waits already. Such a request need not be polled or dropped: the shutdown takes it
-    /// out of its queue, and gives back what it was granted.
+    /// New and pending requests fail with [`Closed`](crate::ErrorKind::Closed). You do not have to
+    /// poll or drop a pending request. The shutdown removes it from its queue and releases anything
+    /// that it was granted.
     ///
-    /// Guards stay valid, and are renewed, until they are dropped or
-    /// `timeout` is near. Then the remaining leases are lost: [`Lease::lost`](crate::Lease::lost)
-    /// notifies their holders, who have half an operation's timeout to stop before the leases are
-    /// released, however short `timeout` is.
+    /// Existing guards stay valid and continue to be renewed until shortly before `timeout`. Any
+    /// remaining leases are then reported as [`lost`](crate::Lease::lost). However short `timeout`
+    /// is, their holders get half of `op_timeout` to stop before the leases are released. Finally,
+    /// the process is deregistered, so that Redis does not wait for it after a restart.
     ///
-    /// The shutdown ends within `timeout` plus one operation's timeout. If nothing is held, it does
-    /// not wait for a server that can't be reached. After it, neither the locker's drop nor the end
-    /// of `main` waits for a release.
+    /// The shutdown completes within `timeout` plus `op_timeout`. If nothing is held, it does not
+    /// wait for an unreachable server. Afterwards, neither dropping the locker nor returning from
+    /// `main` waits for a release.
     ///
-    /// With a clock that a test advances by hand, the waits for guards and for repeated releases
-    /// end only when the test advances it.
+    /// With a manual test clock, the waits for guards and retried releases time out only when the
+    /// test advances the clock.
     ///
     /// # Cancellation safety
-    /// The locker stays closed. Call this again to continue the shutdown.
+    ///
+    /// If the future is dropped, the locker stays closed. Call this method again to continue the
+    /// shutdown.
     pub async fn shutdown(&self, timeout: Duration) -> ShutdownReport {
         self.erased().shutdown_boxed(timeout).await
     }

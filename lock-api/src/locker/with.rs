@@ -12,16 +12,21 @@ use super::{Guard, Lease, LockRequest};
 use crate::{Effect, Error, ErrorKind, LockKey, Loss, Release, Result, Ttl};
 
 impl<B: ?Sized> LockRequest<B> {
-    /// Waits for the lock, runs `body` under it, releases it, and returns what the body returned.
+    /// Acquires the lock, runs `body`, releases the lock, and returns the body's output.
     ///
-    /// If the lease is lost while the body runs, the body is dropped at its next await and the loss
-    /// is returned. A body that has finished is never overruled: you get its output, even if that
-    /// is an error, and even if the release fails afterwards. The body never starts without the
-    /// lock.
+    /// The body never starts without the lock. If the lease is lost while it runs, the body is
+    /// dropped at its next `.await` and an error is returned.
     ///
-    /// Only the body itself is stopped: tasks that it spawned go on. Spawn them on a `JoinSet`,
-    /// which ends with the body, or give them the [`lost_token`](Lease::lost_token). Blocking work
-    /// must check that token.
+    /// Once the body completes, you always get its output, even if that is an error or the release
+    /// fails. A body that blocks can therefore complete after losing its lease, which only logs a
+    /// warning. If you need to detect that, use a guard and [`finish`](Guard::finish).
+    ///
+    /// Tasks spawned by the body are not cancelled with it. Spawn them on a `JoinSet` that the body
+    /// owns, or pass them the [`lost_token`](Lease::lost_token). Blocking work must check that
+    /// token itself.
+    ///
+    /// The output is held until the release completes, so it must be `Send` if this future runs in
+    /// a spawned task.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -31,7 +36,7 @@ impl<B: ?Sized> LockRequest<B> {
     /// assert_eq!(sent, 3);
     /// assert!(!locker.is_locked("report").await?);
     ///
-    /// // Without `keep_alive`, the ttl is a time limit for the work.
+    /// // Without `keep_alive`, the TTL acts as a timeout for the work.
     /// let lost = locker
     ///     .lock("slow:job")
     ///     .ttl(Duration::from_millis(50))
@@ -42,16 +47,14 @@ impl<B: ?Sized> LockRequest<B> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
     ///
-    /// The output of the body is kept until the release is answered, so it must be `Send` if this
-    /// future is awaited in a spawned task.
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the body was cancelled. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the lease released in the background. If this future is dropped
-    /// while it waits for the release, the output of the body is lost. That wait takes the
-    /// `op_timeout` at most.
+    ///
+    /// Dropping the future drops the body and releases the lock in the background. If it is dropped
+    /// while waiting for the release, which takes at most `op_timeout`, the body's output is lost.
     pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(Lease<B>) -> Fut,

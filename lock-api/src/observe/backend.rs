@@ -1,21 +1,22 @@
-//! What only a backend can see, for backends to report.
+//! Functions that backends call to record metrics that only they can observe.
 
 use std::time::Duration;
 
 use super::emit::{self, series};
 
-/// Reports that a waiter joined a key's queue, behind this many others.
+/// Records that a waiter joined a queue behind `ahead` other waiters.
 pub fn queued(ahead: usize) {
     emit::number(series!(QUEUE_AHEAD), u32::try_from(ahead).unwrap_or(u32::MAX));
 }
 
-/// Reports that a waiter was notified that it got a freed key, at most this long after the grant.
+/// Records an upper bound on the latency between granting a key and notifying its waiter.
 pub fn handed_over(latency: Duration) {
     emit::seconds(series!(HANDOFF), latency);
 }
 
-/// Reports the answer of a server that was asked whether it may have lost data. `left` is for how
-/// long it must grant nothing, or zero if it may grant locks.
+/// Records the result of checking a server for data loss.
+///
+/// `left` is the remaining quarantine, or zero if the server may grant locks.
 pub fn quarantine(left: Duration) {
     if !left.is_zero() {
         emit::count(series!(QUARANTINES));
@@ -23,27 +24,26 @@ pub fn quarantine(left: Duration) {
     emit::set_seconds(series!(QUARANTINE), left);
 }
 
-/// Reports for how much longer a server grants nothing, after [`quarantine`] reported its
-/// quarantine.
+/// Updates the remaining time of a quarantine that was reported with [`quarantine`].
 pub fn quarantine_left(left: Duration) {
     emit::set_seconds(series!(QUARANTINE), left);
 }
 
-/// Reports that the quarantine is over.
+/// Records that the quarantine has ended.
 pub fn quarantine_over() {
     emit::set_seconds(series!(QUARANTINE), Duration::ZERO);
 }
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// Commands.
+    /// The connection sends commands.
     Commands,
-    /// Messages from the server.
+    /// The connection receives notifications from the server.
     Subscription,
 }
 
-/// Reports an attempt to make a lost connection again, and whether it succeeded.
+/// Records a reconnection attempt and whether it succeeded.
 pub fn reconnected(link: Link, connected: bool) {
     let series = match (link, connected) {
         (Link::Commands, true) => series!(CONNECTS, "link" => "commands", "outcome" => "connected"),
@@ -58,7 +58,7 @@ pub fn reconnected(link: Link, connected: bool) {
     emit::count(series);
 }
 
-/// Reports that a server's clock stepped, forward or back.
+/// Records a forward or backward step of a server's clock.
 pub fn clock_stepped(forward: bool) {
     let series = match forward {
         true => series!(CLOCK_STEPS, "direction" => "forward"),

@@ -221,28 +221,28 @@ macro_rules! __post {
     };
 }
 
-/// As `tracing::warn!` with fields and a message, but it never blocks a background thread.
+/// Logs fields and a message like `tracing::warn!`, but never blocks a background thread.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __warn {
     ($($event:tt)+) => { $crate::__event!(WARN Warn $($event)+) };
 }
 
-/// As `tracing::info!` with fields and a message, but it never blocks a background thread.
+/// Logs fields and a message like `tracing::info!`, but never blocks a background thread.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __info {
     ($($event:tt)+) => { $crate::__event!(INFO Info $($event)+) };
 }
 
-/// As `tracing::debug!` with fields and a message, but it never blocks a background thread.
+/// Logs fields and a message like `tracing::debug!`, but never blocks a background thread.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __debug {
     ($($event:tt)+) => { $crate::__event!(DEBUG Debug $($event)+) };
 }
 
-/// As `tracing::trace!` with fields and a message, but it never blocks a background thread.
+/// Logs fields and a message like `tracing::trace!`, but never blocks a background thread.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __trace {

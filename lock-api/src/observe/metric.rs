@@ -1,39 +1,38 @@
-//! Every metric there is: names, units, labels, meanings.
+//! The names, units, labels and descriptions of all metrics.
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// It only grows.
+    /// A value that only increases.
     Counter,
-    /// It goes up and down.
+    /// A value that can go up and down.
     Gauge,
-    /// The distribution of values.
+    /// A distribution of values.
     Histogram,
 }
 
 /// The unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricUnit {
-    /// A number of things.
+    /// A dimensionless count.
     Count,
-    /// Seconds, with fractions.
+    /// Fractional seconds.
     Seconds,
 }
 
-/// One metric.
+/// The definition of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// Its name, which begins with `leasehold_`.
+    /// The metric's name, which starts with `leasehold_`.
     pub name: &'static str,
-    /// Its type.
+    /// The metric's type.
     pub kind: MetricKind,
     /// The unit of its values.
     pub unit: MetricUnit,
-    /// Each label with every value that it can have. The values are empty for names that the
-    /// program chooses. A key, a holder or an id is never a label, so the number of series is
-    /// bounded.
+    /// Each label with its possible values. The list is empty if the application chooses the
+    /// values. Keys, holders and IDs are never used as labels, so cardinality is bounded.
     pub labels: &'static [(&'static str, &'static [&'static str])],
-    /// What it means, for people to read.
+    /// A human-readable description.
     pub help: &'static str,
 }
 
@@ -67,7 +66,7 @@ macro_rules! metrics {
                 help: $help,
             };
         )*
-        /// Every metric, in the order of the documentation.
+        /// All metrics, in the order in which they are documented.
         pub const METRICS: &[Metric] = &[$($constant),*];
     };
 }
@@ -125,10 +124,10 @@ metrics! {
         "Start of the period after the job's last success that this process knows of.",
 }
 
-/// Bounds for histograms in seconds: from a fast answer to the longest lease.
+/// Suggested buckets for histograms in seconds, ranging from a fast response to a long lease.
 pub const SECONDS_BUCKETS: &[f64] = &[
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0, 30.0, 60.0,
 ];
-/// Bounds for histograms of counts.
+/// Suggested buckets for histograms of counts.
 pub const COUNT_BUCKETS: &[f64] = &[0.0, 1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 1_000.0];

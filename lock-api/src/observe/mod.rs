@@ -1,49 +1,53 @@
-//! What can be seen of locks: metrics and traces.
+//! Metrics and tracing.
 //!
 //! # Metrics
-//! With the feature `metrics` (on by default) everything in [`METRICS`] goes to the recorder of the
-//! `metrics` crate, if one is installed; without one, next to nothing is done. Labels are words of
-//! a fixed list, or a family that the program names: never a key, a holder or an id.
+//!
+//! With the `metrics` feature (enabled by default), everything in [`METRICS`] is reported to the
+//! recorder installed for the `metrics` crate. Without a recorder, the overhead is negligible.
+//! Label values come from a fixed list, or are family names that you choose. They never contain a
+//! key, holder or ID.
 //!
 //! # Traces
-//! Each acquisition is a span at level `DEBUG` with the key, and at its end the outcome, the token
-//! and the time it took. Each event has the key and, once it is known, the fencing token, but never
-//! a lease id:
 //!
-//! | Level | Message | When |
+//! Each acquisition has a `DEBUG` span that records the key and, on completion, the outcome, token
+//! and elapsed time. Events include the key and, once it is known, the fencing token. They never
+//! include a lease ID.
+//!
+//! | Level | Message | Meaning |
 //! |---|---|---|
-//! | `DEBUG` | `acquired`, `not acquired` | an acquisition ended |
-//! | `DEBUG` | `acquisition cancelled` | the caller dropped it |
-//! | `DEBUG` | `released` | a guard gave its lease up, with how long it was held |
-//! | `WARN` | `lease lost` | with the cause and how long it was held |
-//! | `INFO` | `revoked` | an administrator took a key away through this process |
-//! | `DEBUG` | `effect unknown` | an operation failed that may have taken effect |
-//! | `DEBUG` | `operation failed` | an operation failed without an effect, or a shutdown ended it |
-//! | `WARN` | `over before it was released` | the backend had ended a lease that was still valid by its holder's clock |
-//! | `WARN` | `release unconfirmed` | the release of a lease had no answer, and is not tried again: the ttl ends the lease |
-//! | `WARN` | `left locked` | an executor ended, often with `main`, before dropped guards were released |
-//! | `INFO` | `leading`, `no longer the leader` | a term of this process in an election began, or ended |
-//! | `DEBUG` | `job completed`, `job done elsewhere` | a period of a job has had its run |
-//! | `WARN` | `job failed` | the work of a job returned an error, or was cut off |
-//! | `WARN` | `job missed its period` | this process gave a period up that it has not seen done |
-//! | `WARN` | `job may be repeated` | a run was completed, but the server did not take its mark |
-//! | `WARN` | `job can't log in`, `campaign failed` | a job or a candidate has failed to ask the server, and tries again |
-//! | `WARN` | `job is put off` | the clock was set back to before a period that this process took part in |
-//! | `ERROR` | `job ended`, `candidacy ended` | the loop of a job or an election ended by an error or a panic |
-//! | `WARN` | `asking again` | a waiter's grant had run out when its task took it |
-//! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
-//! | `TRACE` | `renewed` | the keep-alive extended a lease |
-//! | `WARN` | `events were dropped` | the log goes on after it was blocked for too long |
+//! | `DEBUG` | `acquired`, `not acquired` | An acquisition completed. |
+//! | `DEBUG` | `acquisition cancelled` | The caller dropped the request. |
+//! | `DEBUG` | `released` | A guard released its lease. Includes the hold time. |
+//! | `WARN` | `lease lost` | A lease was lost. Includes the cause and the hold time. |
+//! | `INFO` | `revoked` | An administrator revoked a key through this process. |
+//! | `DEBUG` | `effect unknown` | An operation failed, but may have taken effect. |
+//! | `DEBUG` | `operation failed` | An operation failed without effect, or was cancelled by a shutdown. |
+//! | `WARN` | `over before it was released` | The backend had ended a lease that was still valid by its holder's clock. |
+//! | `WARN` | `release unconfirmed` | A release got no response and will not be retried. The lease expires with its TTL. |
+//! | `WARN` | `left locked` | An executor shut down, often at the end of `main`, before dropped guards were released. |
+//! | `INFO` | `leading`, `no longer the leader` | This process started or ended a term as leader. |
+//! | `DEBUG` | `job completed`, `job done elsewhere` | A job has run for this period. |
+//! | `WARN` | `job failed` | A run returned an error or was interrupted. |
+//! | `WARN` | `job missed its period` | This process gave up on a period without seeing it completed. |
+//! | `WARN` | `job may be repeated` | A run completed, but its mark could not be stored. |
+//! | `WARN` | `job can't log in`, `campaign failed` | A request by a job or candidate failed, and will be retried. |
+//! | `WARN` | `job is put off` | The clock was set back to before a period that this process had already taken part in. |
+//! | `ERROR` | `job ended`, `candidacy ended` | A job or election loop stopped because of an error or panic. |
+//! | `WARN` | `asking again` | A grant expired before the waiting task received it. |
+//! | `WARN` | `dropped as the owner` | An election was dropped without resigning its claimed ownership. |
+//! | `TRACE` | `renewed` | A lease was renewed automatically. |
+//! | `WARN` | `events were dropped` | Logging resumed after being blocked for too long. |
 //!
 //! # From a background thread
-//! A [background thread](crate::Runtime::background) never calls a subscriber, a logger or a
-//! recorder, since these may block. Its events and metrics wait in two queues of 32,768 each, and
-//! other threads deliver them: events usually within 5 ms, and metrics within 100 ms. What finds
-//! its queue full is dropped, and counted in [`DROPPED`](metric::DROPPED). [`flush`] waits for the
+//!
+//! A [background thread](crate::Runtime::background) never calls a subscriber, logger or recorder,
+//! because they may block. It puts events and metrics into two queues of 32,768 entries each. Other
+//! threads deliver them, usually within 5 ms for events and 100 ms for metrics. If a queue is full,
+//! new entries are dropped and counted in [`DROPPED`](metric::DROPPED). Call [`flush`] to wait for
 //! delivery.
 //!
-//! The code of a backend or a wrapper runs on that thread, so it logs with [`warn!`], [`info!`],
-//! [`debug!`] and [`trace!`] of this module.
+//! Backends and wrappers run on that thread, so they must log with this module's [`warn!`],
+//! [`info!`], [`debug!`] and [`trace!`] macros.
 
 mod attempt;
 pub mod backend;
@@ -66,17 +70,20 @@ pub use metric::{COUNT_BUCKETS, METRICS, Metric, MetricKind, MetricUnit, SECONDS
 
 use emit::series;
 
-/// Tells the recorder the unit and the meaning of every metric. A [`Locker`](crate::Locker) does it
-/// when it is made; call it yourself if the recorder is installed later.
+/// Registers the unit and description of every metric with the recorder.
+///
+/// Creating a [`Locker`](crate::Locker) does this automatically. Call it yourself if you install
+/// the recorder later.
 pub fn describe() {
     emit::describe();
 }
 
-/// Blocks until the events and metrics that background threads have reported so far are delivered,
-/// and returns whether they are. It waits for `timeout` at most for each of the two.
+/// Blocks until the events and metrics queued so far by background threads have been delivered.
 ///
-/// Call it before `process::exit`, or before a test reads its log. The end of `main` waits a second
-/// by itself.
+/// Waits up to `timeout` for each of the two queues, and returns `false` if either times out.
+///
+/// Call this before `process::exit`, or before a test reads its log. Returning from `main` waits
+/// for up to a second automatically.
 pub fn flush(timeout: Duration) -> bool {
     event::EVENTS.flush(timeout) & emit::flush(timeout)
 }

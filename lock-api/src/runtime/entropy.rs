@@ -10,12 +10,12 @@ use crate::mutex::Mutex;
 
 /// A source of random bytes.
 pub trait Entropy: Debug + Send + Sync + 'static {
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     fn fill(&self, bytes: &mut [u8]);
 }
 
 impl dyn Entropy {
-    /// A number from 0 up to 1, without 1 itself.
+    /// Returns a random number in the range `[0, 1)`.
     #[must_use]
     pub fn unit(&self) -> f64 {
         let mut bytes = [0; 4];
@@ -24,19 +24,18 @@ impl dyn Entropy {
     }
 }
 
-/// Random bytes that a seed decides: the same seed gives the same bytes, in the order they are
-/// drawn.
+/// A deterministic entropy source. The same seed always produces the same sequence of bytes.
 #[derive(Debug)]
 pub struct SeededEntropy(Mutex<StdRng>);
 
 impl SeededEntropy {
-    /// The source with this seed.
+    /// Creates a source with the given seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(StdRng::seed_from_u64(seed)))
     }
 
-    /// A new source, whose seed is drawn from `other`. It is as random, and faster.
+    /// Creates a source seeded from `other`, which is equally random but faster.
     #[must_use]
     pub fn drawn_from(other: &dyn Entropy) -> Self {
         Self(Mutex::new(seeded_from(other)))

@@ -8,31 +8,33 @@ use std::{
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
-/// Runs a task in the background.
+/// A spawner for background tasks.
 pub trait Spawn: Debug + Send + Sync + 'static {
-    /// Starts `task`; it runs until it ends.
+    /// Spawns `task`, which runs to completion.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
-    /// Whether a task can be started from this thread now. With tokio, the thread must be on a
-    /// tokio runtime.
+    /// Returns `true` if the current thread can spawn a task. With tokio, this requires a runtime
+    /// context.
     fn can_spawn(&self) -> bool {
         true
     }
 
-    /// The number of the executor that a task started from this thread would run on, if there are
-    /// several. A task that must outlive an executor is started on each.
+    /// Returns an ID for the executor that the current thread spawns onto, if there can be several.
+    ///
+    /// A task that must outlive any one executor is spawned on each of them.
     fn executor(&self) -> u64 {
         0
     }
 }
 
-/// Tokio's tasks, on the runtime that is current when a task is started.
+/// A spawner that uses whichever tokio runtime is current when a task is spawned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokioSpawn;
 
 impl Spawn for TokioSpawn {
     /// # Panics
-    /// Outside of a tokio runtime.
+    ///
+    /// Panics if called outside a tokio runtime.
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         here().spawn(task);
     }

@@ -25,17 +25,23 @@ use super::{
 };
 use crate::{Clock, Sleep, Timestamp};
 
-/// Tokio's monotonic time, plus the time for which the machine was suspended.
+/// Tokio's monotonic clock, plus any time that the system spent suspended.
 ///
-/// It follows tokio's paused time, so a test with `#[tokio::test(start_paused = true)]` controls
-/// it. In such a test `tokio::time::sleep` stops at each renewal that comes due.
-/// `tokio::time::advance` jumps over the renewals, so leases with keep-alive are lost.
+/// # Paused time
 ///
-/// While this machine is suspended, a lease still runs out on its server, but the monotonic clock
-/// of Linux and macOS stops. Linux and Android have a boot-time clock, so there the suspended time
-/// is added: the first reading after a resume includes it, and a pending wait notices it within a
-/// second. Elsewhere a holder can take its lease for valid for as long as the machine was
-/// suspended. Then the fencing token protects the resource.
+/// This clock follows tokio's paused time, so `#[tokio::test(start_paused = true)]` controls it.
+/// Use `tokio::time::sleep` in such tests, since it stops at each renewal. `tokio::time::advance`
+/// skips over renewals, which loses leases even with keep-alive.
+///
+/// # System suspend
+///
+/// A lease keeps expiring on its server while the client is suspended, but the monotonic clock
+/// stops on Linux and macOS. On Linux and Android, this clock compensates using the boot-time
+/// clock. The first reading after a resume includes the suspended time, and pending sleeps notice
+/// it within a second.
+///
+/// On other platforms, a holder can overestimate its lease's validity by the length of the suspend.
+/// Only fencing protects the resource in that case.
 #[derive(Debug)]
 pub struct SystemClock {
     origin: tokio::time::Instant,
@@ -43,7 +49,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose origin is now.
+    /// Creates a clock whose origin is the current time.
     #[must_use]
     pub fn new() -> Self {
         // The boot-time clock is read before tokio's. A pause between the two then hides no
@@ -83,7 +89,8 @@ impl Clock for SystemClock {
         Handle::try_current().is_ok()
     }
 
-    /// The machine's time of day, moved by as much as tokio's paused time differs from real time.
+    /// Returns the wall-clock time, offset by the difference between tokio's paused time and real
+    /// time.
     fn system_time(&self) -> SystemTime {
         let before = Instant::now();
         let tokios = tokio::time::Instant::now().into_std();
@@ -199,8 +206,9 @@ impl Clock for BackgroundClock {
     }
 }
 
-/// The machine's wall clock, since the beginning of 1970: for reports that compare it with a
-/// server's. No decision depends on it, because it can step at any time.
+/// Returns the wall-clock time since the Unix epoch, for reporting clock skew against a server.
+///
+/// The wall clock can step at any time, so no locking decision depends on it.
 #[must_use]
 pub fn wall_clock() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
@@ -298,7 +306,7 @@ fn boot_ahead_of_monotonic() -> Duration {
     Duration::ZERO
 }
 
-/// The operating system's randomness, read at each call.
+/// An entropy source that reads from the operating system on every call.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEntropy;
 

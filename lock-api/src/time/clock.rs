@@ -12,30 +12,31 @@ use pin_project_lite::pin_project;
 
 use crate::Timestamp;
 
-/// A wait that ends when its deadline has come. Dropping it forgets the timer.
+/// A future that completes at a deadline. Dropping it cancels the timer.
 pub type Sleep = BoxFuture<'static, ()>;
 
-/// A source of time: what now is, and a wait until a later instant.
+/// A monotonic clock with timers.
 ///
-/// `now` never goes back. A wait ends no earlier than its deadline on this same clock; the
-/// scheduler may make it later. Code that must be exact compares `now`, and does not rely on a
+/// `now` never decreases. A sleep never completes before its deadline on the same clock, but
+/// scheduling can delay it. Code that needs exact timing should check `now` instead of relying on a
 /// timer.
 pub trait Clock: Debug + Send + Sync + 'static {
-    /// The present instant.
+    /// Returns the current time.
     fn now(&self) -> Timestamp;
 
-    /// Waits until `deadline`; ready at once if it has passed.
+    /// Waits until `deadline`, or completes immediately if it has passed.
     fn sleep_until(&self, deadline: Timestamp) -> Sleep;
 
-    /// Whether a wait can begin on this thread now. With tokio's timers, the thread must be on a
-    /// tokio runtime.
+    /// Returns `true` if the current thread can start a timer. With tokio, this requires a runtime
+    /// context.
     fn can_sleep(&self) -> bool {
         true
     }
 
-    /// The time of day, by which a [`Job`](crate::Job) counts its periods. It can step at any time,
-    /// so no lease depends on it. By default it is the machine's: a clock for tests should return
-    /// one that moves with [`now`](Self::now).
+    /// Returns the wall-clock time, which a [`Job`](crate::Job) uses to determine its periods.
+    ///
+    /// It can step at any time, so leases never depend on it. The default is the system time. A
+    /// test clock should return a time that advances with [`now`](Self::now).
     #[expect(clippy::disallowed_methods, reason = "everything else takes it from here")]
     fn system_time(&self) -> SystemTime {
         SystemTime::now()
@@ -47,10 +48,9 @@ pub fn sleep(clock: &dyn Clock, duration: Duration) -> Sleep {
     clock.sleep_until(clock.now() + duration)
 }
 
-/// Runs `future` until `deadline`; `None` if the deadline came first, and then the future is
-/// dropped.
+/// Runs `future` until `deadline`. On timeout, drops it and returns `None`.
 ///
-/// The future is polled first, so one that is ready at its deadline still counts.
+/// The future is polled before the timer, so it wins if both are ready.
 pub async fn timeout_at<F: Future>(
     clock: &dyn Clock,
     deadline: Timestamp,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::{Error, Result, Timestamp, Ttl};
 
-/// What is subtracted from a lease's ttl to get the time for which the holder can rely on the
-/// lease: a share of the ttl for clocks that run at different rates, and a fixed part for rounding.
+/// The safety margin that is subtracted from a lease's TTL to get its validity.
 ///
-/// The description of Redlock calls it the clock drift factor. Most libraries take 1 % and 2 ms,
-/// which is the default here, too.
+/// It consists of a fraction of the TTL, for clocks that run at different rates, and a fixed amount
+/// for rounding. Redlock calls this the clock drift factor. As in most libraries, the default is 1%
+/// plus 2 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriftAllowance {
     rate_ppm: u32,
@@ -19,13 +19,15 @@ impl DriftAllowance {
     pub(crate) const DEFAULT_RATE_PPM: u32 = 10_000;
     pub(crate) const DEFAULT_FIXED: Duration = Duration::from_millis(2);
 
-    /// No drift at all: for a backend on the same clock as its holders.
+    /// No allowance, for a backend that shares its clock with the holders.
     pub const NONE: Self = Self { rate_ppm: 0, fixed: Duration::ZERO };
 
-    /// `rate_ppm` millionths of the ttl, and `fixed` on top.
+    /// Creates an allowance of `rate_ppm` millionths of the TTL plus `fixed`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a rate of half the ttl or more.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `rate_ppm` is 500,000 (half the TTL) or
+    /// more.
     pub fn new(rate_ppm: u32, fixed: Duration) -> Result<Self> {
         if rate_ppm >= 500_000 {
             return Err(Error::invalid("drift_rate_ppm", rate_ppm, "below 500000"));
@@ -41,7 +43,7 @@ impl DriftAllowance {
         self.fixed
     }
 
-    /// What is subtracted from this ttl.
+    /// Returns the allowance for the given TTL.
     #[must_use]
     pub fn of(self, ttl: Ttl) -> Duration {
         Duration::from_nanos(self.share_of(ttl)).saturating_add(self.fixed)
@@ -63,7 +65,8 @@ impl DriftAllowance {
         Duration::from_nanos(self.nanos_left_of(ttl))
     }
 
-    /// Until when a lease granted or extended at or after `since` is certainly live.
+    /// Returns the end of validity for a lease that was granted or extended no earlier than
+    /// `since`.
     #[must_use]
     pub fn valid_until(self, since: Timestamp, ttl: Ttl) -> Timestamp {
         Timestamp::from_nanos(since.as_nanos().saturating_add(self.nanos_left_of(ttl)))

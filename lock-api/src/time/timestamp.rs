@@ -2,41 +2,42 @@
 
 use std::{fmt, ops::Add, time::Duration};
 
-/// An instant, in nanoseconds since the origin of the [`Clock`](crate::Clock) that gave it.
+/// A point in time, in nanoseconds since the origin of a [`Clock`](crate::Clock).
 ///
-/// Only instants of one clock can be compared. Arithmetic saturates: a deadline of
-/// `now + Duration::MAX` is simply never reached (it lies some 584 years after the origin).
+/// Only timestamps from the same clock are comparable. Arithmetic saturates about 584 years after
+/// the origin, so a deadline of `now + Duration::MAX` is simply never reached.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
     /// The clock's origin.
     pub const ORIGIN: Self = Self(0);
-    /// The last instant there is.
+    /// The latest representable timestamp.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The instant this many nanoseconds after the origin.
+    /// Creates a timestamp from nanoseconds since the origin.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the origin.
+    /// Returns the number of nanoseconds since the origin.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// How long after `earlier` this is; zero if it is not later.
+    /// Returns the time elapsed from `earlier` to `self`, saturating at zero.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The instant that is `duration` earlier, or the origin if that is later.
+    /// Subtracts `duration`, saturating at the origin.
     ///
-    /// The origin is usually the start of the process, so in a young process the result can be too
-    /// late. To find the end of something that began in the past, add its length first.
+    /// The origin is usually the start of the process, so the result can be later than expected
+    /// shortly after startup. To compute the end of an interval that started in the past, add its
+    /// length before you subtract.
     #[must_use]
     pub fn before(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(duration)))

@@ -15,15 +15,15 @@ use std::{
 use super::{Clock, Sleep, Timestamp, others};
 use crate::{mutex::Mutex, runtime::yielding::yield_now};
 
-/// A clock that is advanced by hand, on any executor.
+/// A manually advanced clock for tests, which works on any executor.
 ///
-/// It does not move tokio's timers. To test code that calls tokio's `sleep` or `timeout`, use
-/// `leasehold_memory::MemoryBackend::paused`.
+/// The clock starts at its origin. [`advance`](Self::advance) stops at every timer deadline and
+/// lets the woken tasks run before it continues. For example, advancing by 30 s renews a lease six
+/// times if its renewal interval is 5 s, whereas a single jump would let it expire. Timers with the
+/// same deadline fire in the order in which they were first polled.
 ///
-/// It starts at its origin. [`advance`](Self::advance) moves it step by step: it stops at every
-/// deadline on the way, and lets the woken tasks run before it goes on. So a lease with a renewal
-/// every five seconds is renewed six times by `advance(30 s)`, where one jump would let it run out.
-/// Waits with the same deadline end in the order in which they were first polled.
+/// This clock does not drive tokio's timers. To test code that uses tokio's `sleep` or `timeout`,
+/// use `leasehold_memory::MemoryBackend::paused`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -71,19 +71,22 @@ const MOST_ROUNDS: usize = 10_000;
 const MOST_WAITS: usize = 2_000;
 
 impl VirtualClock {
-    /// A clock at its origin.
+    /// Creates a clock set to its origin.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Moves time on by `duration`, stopping at every deadline on the way to let the tasks it woke
-    /// run.
+    /// Advances time by `duration`, stopping at each deadline to let the woken tasks run.
     ///
-    /// On a tokio executor with several threads, too, the woken tasks have run before time goes on.
-    /// This does not wait for work elsewhere (`spawn_blocking`, `block_in_place`, another
-    /// executor), nor for a task that is never idle. Cancel safe: time stays where it was when the
-    /// future was dropped.
+    /// This also works on tokio's multi-threaded runtime. It does not wait for work in
+    /// `spawn_blocking`, `block_in_place` or another executor, or for a task that never becomes
+    /// idle.
+    ///
+    /// # Cancellation safety
+    ///
+    /// This method is cancel safe. If the future is dropped, the clock stays at the time it has
+    /// reached.
     pub async fn advance(&self, duration: Duration) {
         let end = self.now() + duration;
         self.settle().await;
@@ -97,8 +100,8 @@ impl VirtualClock {
         self.settle().await;
     }
 
-    /// Lets every task that can run do so, without moving time. It returns even if one of them runs
-    /// for ever.
+    /// Lets all runnable tasks run without advancing time. Returns even if a task never becomes
+    /// idle.
     pub async fn settle(&self) {
         let mut quiet = 0;
         let mut waits = 0;
@@ -122,9 +125,10 @@ impl VirtualClock {
         }
     }
 
-    /// Moves time to `instant` at once and wakes what is due, in the same order as
-    /// [`advance`](Self::advance); for executors that run the woken tasks themselves. Time never
-    /// goes back.
+    /// Jumps directly to `instant`, and fires the due timers in the same order as
+    /// [`advance`](Self::advance).
+    ///
+    /// This is for executors that run the woken tasks themselves. Time never moves backward.
     pub fn jump_to(&self, instant: Timestamp) {
         let mut timers = self.0.timers.lock();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
@@ -143,13 +147,13 @@ impl VirtualClock {
         }
     }
 
-    /// The earliest deadline that anybody waits for.
+    /// Returns the earliest deadline of any pending timer.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.0.timers.lock().pending.keys().next().map(|(deadline, _)| *deadline)
     }
 
-    /// How many waits are pending.
+    /// Returns the number of pending timers.
     #[must_use]
     pub fn timers(&self) -> usize {
         self.0.timers.lock().pending.len()
@@ -179,7 +183,7 @@ impl Clock for VirtualClock {
         Box::pin(Timer { clock: self.clone(), deadline, sequence: None })
     }
 
-    /// The clock's origin is the beginning of 1970.
+    /// Returns the wall-clock time, treating the clock's origin as the Unix epoch.
     fn system_time(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + self.now().since(Timestamp::ORIGIN)
     }

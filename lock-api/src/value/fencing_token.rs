@@ -4,12 +4,12 @@ use std::{fmt, num::NonZeroU64, str::FromStr};
 
 use crate::Error;
 
-/// A number per key that only grows: every grant of a key carries a greater one than all before.
+/// A number that increases with every grant of a key.
 ///
-/// A lease can end while its holder is paused and does not know it. What protects the data then is
-/// the *resource*: it remembers the greatest token it has seen and refuses a smaller one, on read
-/// and on write. Where tokens of two backends or two shared leases can be equal, compare the lease
-/// id too.
+/// A lease can expire while its holder is paused and unaware of it. To stay safe, the protected
+/// resource remembers the greatest token it has seen, and rejects reads and writes with a smaller
+/// one. If tokens can be equal, as with two backends or two shared leases, compare the lease ID as
+/// well.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct FencingToken(NonZeroU64);
@@ -18,7 +18,7 @@ impl FencingToken {
     /// The least token there is.
     pub(crate) const LEAST: Self = Self(NonZeroU64::MIN);
 
-    /// The token with this number; `None` for 0, which means "never granted".
+    /// Creates a token, or returns `None` for 0, which means "never granted".
     #[must_use]
     pub const fn new(number: u64) -> Option<Self> {
         match NonZeroU64::new(number) {
@@ -27,7 +27,7 @@ impl FencingToken {
         }
     }
 
-    /// The number, to send along to the resource.
+    /// Returns the number to send to the protected resource.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0.get()
@@ -40,7 +40,7 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// For a database whose integers are signed, such as PostgreSQL's `bigint`.
+/// Converts the token for databases with signed integers, such as PostgreSQL's `bigint`.
 impl TryFrom<FencingToken> for i64 {
     type Error = Error;
 
@@ -64,7 +64,7 @@ impl TryFrom<u64> for FencingToken {
     }
 }
 
-/// Reads what [`Display`](fmt::Display) writes.
+/// Parses the [`Display`](fmt::Display) format.
 impl FromStr for FencingToken {
     type Err = Error;
 

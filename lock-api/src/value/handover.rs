@@ -8,15 +8,19 @@ use crate::{Error, LeaseId, LockKey, Ttl};
 /// The version of the text form.
 const VERSION: &str = "lh1";
 
-/// A lock on its way to another process: [`Guard::detach`](crate::Guard::detach) makes it, and
-/// [`Locker::resume`](crate::Locker::resume) takes the lock with it, once.
+/// A single-use credential that transfers a lock to another process.
 ///
-/// Send it as text ([`Display`](fmt::Display) and [`FromStr`]), or with the feature `serde` as a
-/// field of your message. The text has only letters, digits and dots, so it needs no quoting in a
-/// url or a shell. Whoever has it can take the lock: keep it out of logs. [`Debug`](fmt::Debug)
-/// does not show the secret.
+/// Create one with [`Guard::detach`](crate::Guard::detach), and redeem it with
+/// [`Locker::resume`](crate::Locker::resume).
 ///
-/// Dropping it releases nothing: the key stays locked until the lease runs out.
+/// Send it as a string using [`Display`](fmt::Display) and [`FromStr`], or as a message field with
+/// the `serde` feature. The string contains only letters, digits and dots, so it needs no escaping
+/// in a URL or shell.
+///
+/// **Keep it out of logs**, because anyone who has it can take the lock. The [`Debug`](fmt::Debug)
+/// output omits the secret.
+///
+/// Dropping a handover does not release the lock. The key stays locked until the lease expires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     feature = "serde",
@@ -37,7 +41,7 @@ impl Handover {
         Self { key, id, hold }
     }
 
-    /// What is locked.
+    /// Returns the locked key.
     #[must_use]
     pub const fn key(&self) -> &LockKey {
         &self.key
@@ -62,7 +66,7 @@ impl Handover {
     }
 }
 
-/// The id comes last and has a fixed length, so that a text that was cut off is never read.
+/// The ID comes last and has a fixed length, so a truncated string never parses.
 impl fmt::Display for Handover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = hex::encode(self.key.as_bytes());
@@ -70,7 +74,7 @@ impl fmt::Display for Handover {
     }
 }
 
-/// White space around the text is ignored.
+/// Surrounding whitespace is ignored.
 impl FromStr for Handover {
     type Err = Error;
 

@@ -5,7 +5,9 @@ use std::{ffi::OsStr, fmt, path::Path, sync::Arc};
 use super::check_text;
 use crate::Error;
 
-/// A description of who holds or waits: label, host and process. For diagnosis; never proof.
+/// The label, host and process ID of a holder or waiter.
+///
+/// This is only for diagnostics, and never proves ownership.
 ///
 /// ```
 /// use leasehold::Holder;
@@ -33,25 +35,26 @@ struct Parts {
 }
 
 impl Holder {
-    /// The longest label and the longest host name, in bytes.
+    /// The maximum length of a label or host name, in bytes.
     pub const MAX_LEN: usize = 256;
 
-    /// A holder without a description.
+    /// Creates a holder without a description.
     #[must_use]
     pub const fn anonymous() -> Self {
         Self(None)
     }
 
-    /// A holder with this label.
+    /// Creates a holder with the given label.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if the label is empty, longer than
-    /// [`MAX_LEN`](Self::MAX_LEN) bytes, or holds a control character.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the label is empty, is longer than
+    /// [`MAX_LEN`](Self::MAX_LEN) bytes, or contains a control character.
     pub fn new(label: impl AsRef<str>) -> Result<Self, Error> {
         Self::anonymous().with_label(label)
     }
 
-    /// This process on this host, with the name of its program for a label.
+    /// Describes the current process and host, using the program's name as the label.
     #[must_use]
     pub fn this_process() -> Self {
         let program = std::env::args_os().next();
@@ -65,66 +68,71 @@ impl Holder {
         Self(Some(Arc::new(Parts { label, host, pid: Some(std::process::id()), foreign: false })))
     }
 
-    /// A client that uses another library. `shown` is what is known of it, such as a part of the
-    /// value that it stored on a server. It becomes the label, if it is valid as one.
+    /// Describes a client that uses another lock library.
+    ///
+    /// `shown` is whatever is known about the client, such as part of the value that it stored. It
+    /// is used as the label if it is a valid one.
     #[must_use]
     pub fn foreign(shown: impl AsRef<str>) -> Self {
         let label = checked("label", shown.as_ref()).ok();
         Self(Some(Arc::new(Parts { label, foreign: true, ..Parts::default() })))
     }
 
-    /// The same holder under another label.
+    /// Sets the label.
     ///
     /// # Errors
-    /// As [`new`](Self::new).
+    ///
+    /// See [`new`](Self::new).
     pub fn with_label(mut self, label: impl AsRef<str>) -> Result<Self, Error> {
         self.parts().label = Some(checked("label", label.as_ref())?);
         Ok(self)
     }
 
-    /// The same holder on this host.
+    /// Sets the host name.
     ///
     /// # Errors
-    /// As [`new`](Self::new), for the host.
+    ///
+    /// The host name is validated like the label in [`new`](Self::new).
     pub fn with_host(mut self, host: impl AsRef<str>) -> Result<Self, Error> {
         self.parts().host = Some(checked("host", host.as_ref())?);
         Ok(self)
     }
 
-    /// The same holder in this process.
+    /// Sets the process ID.
     #[must_use]
     pub fn with_pid(mut self, pid: u32) -> Self {
         self.parts().pid = Some(pid);
         self
     }
 
-    /// What the holder calls itself.
+    /// Returns the label.
     #[must_use]
     pub fn label(&self) -> Option<&str> {
         self.0.as_ref()?.label.as_deref()
     }
 
-    /// The machine.
+    /// Returns the host name.
     #[must_use]
     pub fn host(&self) -> Option<&str> {
         self.0.as_ref()?.host.as_deref()
     }
 
-    /// The process.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.0.as_ref()?.pid
     }
 
-    /// Whether it is a client that uses another library.
+    /// Returns `true` if the holder uses another lock library.
     #[must_use]
     pub fn is_foreign(&self) -> bool {
         self.0.as_ref().is_some_and(|parts| parts.foreign)
     }
 
-    /// One line that [`decode`](Self::decode) reads back: `label`, `host` and `pid`, with tabs
-    /// between, which none of them can contain. Another tab and `foreign` follow if the holder is
-    /// [foreign](Self::is_foreign).
+    /// Encodes the holder as a single line for [`decode`](Self::decode).
+    ///
+    /// The line contains `label`, `host` and `pid` separated by tabs, which the fields cannot
+    /// contain. A [foreign](Self::is_foreign) holder has a fourth field, `foreign`.
     #[must_use]
     pub fn encode(&self) -> String {
         let mut line = String::with_capacity(64);
@@ -132,7 +140,7 @@ impl Holder {
         line
     }
 
-    /// Appends what [`encode`](Self::encode) returns.
+    /// Appends the output of [`encode`](Self::encode) to `text`.
     pub fn encode_to(&self, text: &mut String) {
         // Built without `format!`, which is slower: every acquisition on a server sends this line.
         for part in [self.label(), self.host()] {
@@ -147,8 +155,9 @@ impl Holder {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote. What can't be read is left out: no operation
-    /// should fail because of a description.
+    /// Parses the output of [`encode`](Self::encode).
+    ///
+    /// Invalid fields are skipped, so that a malformed description never fails an operation.
     #[must_use]
     pub fn decode(text: &str) -> Self {
         let mut parts = text.split('\t');

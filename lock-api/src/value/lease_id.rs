@@ -5,17 +5,18 @@ use std::fmt;
 use super::hex;
 use crate::runtime::Entropy;
 
-/// 128 random bits that name one acquisition: the only proof that a lease is yours.
+/// A random 128-bit ID for one acquisition, which is the only proof of owning a lease.
 ///
-/// An id belongs to one acquisition and is never granted again after its release or after its
-/// waiter gave up. Whoever knows an id can extend and release its lease, so it is never printed
-/// whole: [`Display`](fmt::Display) and [`Debug`](fmt::Debug) show the first four bytes. Ids guard
-/// against accidents, not against a peer that may write to the same server.
+/// An ID is never granted again after it is released or its waiter gives up.
+///
+/// Anyone who knows an ID can extend and release its lease, so [`Display`](fmt::Display) and
+/// [`Debug`](fmt::Debug) show only the first four bytes. IDs protect against accidents, not against
+/// a peer with write access to the server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId([u8; 16]);
 
 impl LeaseId {
-    /// Draws a new id.
+    /// Generates a random ID.
     #[must_use]
     pub fn random(entropy: &dyn Entropy) -> Self {
         let mut bytes = [0; 16];
@@ -23,25 +24,26 @@ impl LeaseId {
         Self(bytes)
     }
 
-    /// An id with these bytes, for backends that read ids back and for tests.
+    /// Creates an ID from raw bytes, for tests and for backends that read stored IDs.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The secret itself. For a backend's wire; never for a log.
+    /// Returns the secret bytes for a backend to send to its server. Never log them.
     #[must_use]
     pub const fn expose_bytes(&self) -> [u8; 16] {
         self.0
     }
 
-    /// The secret as 32 hexadecimal digits. For a backend's wire; never for a log.
+    /// Returns the secret as 32 hex digits for a backend to send to its server. Never log it.
     #[must_use]
     pub fn expose_hex(&self) -> String {
         hex::encode(&self.0)
     }
 
-    /// Reads what [`expose_hex`](Self::expose_hex) wrote; `None` if it is anything else.
+    /// Parses the output of [`expose_hex`](Self::expose_hex), and returns `None` for any other
+    /// input.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         Some(Self(hex::decode(text)?.try_into().ok()?))

@@ -12,11 +12,11 @@ use std::{
 use super::check_text;
 use crate::Error;
 
-/// The name of what is locked, such as `payment:order-123`.
+/// The name of a lock, such as `payment:order-123`.
 ///
-/// 1 to [`LockKey::MAX_LEN`] bytes of UTF-8 without control characters. Braces, spaces, glob
-/// characters and any script are fine: a backend encodes what it must. Two spellings that differ in
-/// bytes (for instance in Unicode normalisation) are two keys. Cloning is cheap.
+/// A key is 1 to [`LockKey::MAX_LEN`] bytes of UTF-8 without control characters. Braces, spaces,
+/// glob characters and non-ASCII text are allowed, and backends escape them as needed. Keys are
+/// compared byte for byte, without Unicode normalization, and are cheap to clone.
 ///
 /// ```
 /// use leasehold::LockKey;
@@ -36,30 +36,33 @@ use crate::Error;
 pub struct LockKey(Arc<str>);
 
 impl LockKey {
-    /// The longest key, in bytes.
+    /// The maximum length of a key, in bytes.
     pub const MAX_LEN: usize = 512;
 
-    /// Checks `key` and makes it a lock key.
+    /// Validates `key` and creates a lock key from it.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if it is empty, longer than
-    /// [`MAX_LEN`](Self::MAX_LEN) bytes, or holds a control character.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the key is empty, is longer than
+    /// [`MAX_LEN`](Self::MAX_LEN) bytes, or contains a control character.
     pub fn new(key: impl AsRef<str>) -> Result<Self, Error> {
         let key = key.as_ref();
         check_text("key", key, 1..=Self::MAX_LEN)?;
         Ok(Self(Arc::from(key)))
     }
 
-    /// The key as text.
+    /// Returns the key as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// A new key with `prefix` put before this one, as the prefix wrapper does for tenants.
+    /// Returns a new key with `prefix` prepended, as the [`Prefix`](crate::wrap::Prefix) wrapper
+    /// does.
     ///
     /// # Errors
-    /// As [`LockKey::new`], for the new key.
+    ///
+    /// Fails like [`LockKey::new`] if the result is not a valid key.
     pub fn prefixed(&self, prefix: &str) -> Result<Self, Error> {
         Self::new(format!("{prefix}{self}"))
     }
@@ -77,7 +80,7 @@ impl fmt::Debug for LockKey {
     }
 }
 
-/// A key is text wherever text is wanted.
+/// Allows a key to be used wherever a `&str` is expected.
 impl Deref for LockKey {
     type Target = str;
 
@@ -92,7 +95,7 @@ impl AsRef<str> for LockKey {
     }
 }
 
-/// So that a map with keys of this type can be searched with text.
+/// Allows looking up a `&str` in a map keyed by `LockKey`.
 impl Borrow<str> for LockKey {
     fn borrow(&self) -> &str {
         &self.0
@@ -145,12 +148,14 @@ macro_rules! compared_with {
 
 compared_with!(str, &str, String, Cow<'_, str>);
 
-/// What a [`Locker`](crate::Locker) takes as a key: text, or a [`LockKey`] that was checked before.
+/// A type that a [`Locker`](crate::Locker) accepts as a key: a string, or an already validated
+/// [`LockKey`].
 pub trait IntoLockKey {
-    /// Checks the key.
+    /// Validates the value and converts it into a key.
     ///
     /// # Errors
-    /// As [`LockKey::new`].
+    ///
+    /// See [`LockKey::new`].
     fn into_lock_key(self) -> Result<LockKey, Error>;
 }
 
@@ -172,14 +177,14 @@ impl IntoLockKey for &&LockKey {
     }
 }
 
-/// The result of an earlier check. If that failed, the request for the key fails with its error.
+/// Accepts the result of an earlier validation. If it is an error, the request fails with it.
 impl IntoLockKey for Result<LockKey, Error> {
     fn into_lock_key(self) -> Self {
         self
     }
 }
 
-/// Text that is formatted in the call: `format_args!("order:{id}")`.
+/// Accepts the output of `format_args!`.
 impl IntoLockKey for fmt::Arguments<'_> {
     fn into_lock_key(self) -> Result<LockKey, Error> {
         match self.as_str() {

@@ -4,7 +4,7 @@ use std::{fmt, num::NonZeroU32};
 
 use crate::Error;
 
-/// How a lease shares its key with others.
+/// Whether a lease is exclusive or shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(
     feature = "serde",
@@ -12,41 +12,42 @@ use crate::Error;
     serde(rename_all = "snake_case")
 )]
 pub enum Mode {
-    /// The only lease on its key: a mutex, a write lock, a leader.
+    /// The lease excludes all others, as for a mutex, a write lock or a leader.
     #[default]
     Exclusive,
-    /// Beside other shared leases, while the permits of all stay within the smallest limit among
-    /// them: a semaphore's permit, or with [`Limit::UNLIMITED`] a read lock.
+    /// The lease coexists with other shared leases, as long as their total permits do not exceed
+    /// the smallest of their limits. This is a semaphore, or a read lock with [`Limit::UNLIMITED`].
     Shared {
-        /// How many permits may be live at once.
+        /// The maximum number of permits that can be held at once.
         limit: Limit,
     },
 }
 
 impl Mode {
-    /// A read lock: shared without a limit.
+    /// The mode of a read lock, which is shared without a limit.
     pub const READ: Self = Self::Shared { limit: Limit::UNLIMITED };
 
-    /// Whether the lease is the only one on its key.
+    /// Returns `true` if this is [`Exclusive`](Self::Exclusive).
     #[must_use]
     pub const fn is_exclusive(self) -> bool {
         matches!(self, Self::Exclusive)
     }
 }
 
-/// How many permits of a key may be live at once.
+/// The maximum number of a key's permits that can be held at once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct Limit(Option<NonZeroU32>);
 
 impl Limit {
-    /// No limit, as for readers.
+    /// No limit, as used by read locks.
     pub const UNLIMITED: Self = Self(None);
 
-    /// A limit of `permits`.
+    /// Creates a limit of `permits`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for 0.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `permits` is 0.
     pub fn new(permits: u32) -> Result<Self, Error> {
         match NonZeroU32::new(permits) {
             Some(permits) => Ok(Self(Some(permits))),
@@ -54,13 +55,13 @@ impl Limit {
         }
     }
 
-    /// The number of permits; `None` if there is no limit.
+    /// Returns the number of permits, or `None` if unlimited.
     #[must_use]
     pub fn get(self) -> Option<u32> {
         self.0.map(NonZeroU32::get)
     }
 
-    /// Whether `permits` live at once stay within the limit.
+    /// Returns `true` if `permits` does not exceed the limit.
     #[must_use]
     pub fn allows(self, permits: u64) -> bool {
         self.0.is_none_or(|limit| permits <= u64::from(limit.get()))

@@ -4,10 +4,10 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use crate::Error;
 
-/// How long a lease lasts from its grant or its extension, on the backend's clock.
+/// A lease's time to live (TTL) after a grant or extension, measured on the backend's clock.
 ///
-/// From [`Ttl::MIN`] to [`Ttl::MAX`], in whole microseconds: a finer duration is rounded up, so a
-/// lease is never shorter than what was asked.
+/// A TTL is between [`Ttl::MIN`] and [`Ttl::MAX`]. It is rounded up to whole microseconds, so a
+/// lease is never shorter than requested.
 ///
 /// ```
 /// use std::time::Duration;
@@ -30,16 +30,17 @@ use crate::Error;
 pub struct Ttl(Duration);
 
 impl Ttl {
-    /// The shortest lease: one millisecond.
+    /// The minimum TTL, one millisecond.
     pub const MIN: Self = Self(Duration::from_millis(1));
-    /// The longest lease: 30 days. A [`Config`](crate::Config) or a backend may set a lower bound.
+    /// The maximum TTL, 30 days. A [`Config`](crate::Config) or a backend may set a lower maximum.
     pub const MAX: Self = Self(Duration::from_secs(30 * 24 * 60 * 60));
 
-    /// Checks `ttl` and rounds it up to a whole microsecond.
+    /// Validates `ttl` and rounds it up to a whole microsecond.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) below [`MIN`](Self::MIN) or above
-    /// [`MAX`](Self::MAX).
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) unless `ttl` is between [`MIN`](Self::MIN)
+    /// and [`MAX`](Self::MAX).
     pub fn new(ttl: Duration) -> Result<Self, Error> {
         Self::named("ttl", ttl)
     }
@@ -61,13 +62,13 @@ impl Ttl {
         Self::new(ttl.clamp(Self::MIN.0, Self::MAX.0)).unwrap_or(Self::MAX)
     }
 
-    /// The duration.
+    /// Returns the TTL as a `Duration`.
     #[must_use]
     pub const fn get(self) -> Duration {
         self.0
     }
 
-    /// The duration in microseconds.
+    /// Returns the TTL in microseconds.
     #[must_use]
     pub fn as_micros(self) -> u64 {
         self.0.as_secs() * 1_000_000 + u64::from(self.0.subsec_micros())
@@ -98,7 +99,7 @@ impl From<Ttl> for humantime_serde::Serde<Duration> {
     }
 }
 
-/// Reads a duration in the form of the configuration: `30s`, `1m 30s`.
+/// Parses the same duration syntax as the configuration, such as `30s` or `1m 30s`.
 impl FromStr for Ttl {
     type Err = Error;
 

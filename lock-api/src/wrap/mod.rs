@@ -1,4 +1,4 @@
-//! Backends that wrap any other backend. They can be combined in any order.
+//! Wrappers that add behavior to any backend. They can be combined in any order.
 
 mod prefix;
 mod quorum;

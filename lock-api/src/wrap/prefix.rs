@@ -16,7 +16,7 @@ use crate::{
     value::check_text,
 };
 
-/// Puts a prefix before every key, so that tenants, environments or tests can share one server.
+/// A wrapper that prefixes every key, so that tenants, environments or tests can share a server.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -42,11 +42,12 @@ pub struct Prefix<B> {
 }
 
 impl<B: LockBackend> Prefix<B> {
-    /// Puts `prefix` before every key that goes to `inner`.
+    /// Wraps `inner`, and prepends `prefix` to every key.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if the prefix is empty, has control
-    /// characters, or is so long that no key fits behind it.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the prefix is empty, contains a control
+    /// character, or is too long to leave room for a key.
     pub fn new(inner: B, prefix: impl Into<String>) -> Result<Self> {
         let prefix = prefix.into();
         // A byte is left for the key.

@@ -15,15 +15,17 @@ use crate::{
     },
 };
 
-/// Bounds how long each operation of a backend may take. After that it fails with
-/// [`Unavailable`](crate::ErrorKind::Unavailable) and an unknown effect, because the backend may
-/// still act.
+/// A wrapper that applies a timeout to every backend operation.
 ///
-/// A [`Locker`](crate::Locker) bounds its own operations; this is for those who use a backend
-/// directly, and for layers such as a quorum.
+/// An operation that times out fails with [`Unavailable`](crate::ErrorKind::Unavailable) and an
+/// unknown effect, because the backend may still execute it.
+///
+/// A [`Locker`](crate::Locker) applies its own timeouts. This wrapper is for code that uses a
+/// backend directly, and for layers such as a quorum.
 ///
 /// # Cancellation safety
-/// As the inner backend: an operation that timed out was dropped.
+///
+/// Cancellation behaves as in the inner backend. An operation that times out is dropped.
 #[derive(Clone, Debug)]
 pub struct Timeout<B> {
     inner: B,
@@ -31,11 +33,14 @@ pub struct Timeout<B> {
 }
 
 impl<B: LockBackend> Timeout<B> {
-    /// Lets each operation of `inner` take at most `timeout`; an acquire that waits may take this
-    /// long after its deadline. A caller that polls late gets this time once more.
+    /// Wraps `inner`, and limits each operation to `timeout`.
+    ///
+    /// For a waiting acquire, the timeout starts at its deadline. A caller that polls late is given
+    /// the timeout once more.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a timeout of zero.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `timeout` is zero.
     pub fn new(inner: B, timeout: Duration) -> Result<Self> {
         if timeout.is_zero() {
             return Err(Error::invalid("timeout", "0ns", "above zero"));

@@ -4,12 +4,14 @@ use std::{fmt, ops::Deref, time::Duration};
 
 use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, LockKey, Release, Result};
 
-/// Leads until it is dropped, resigned or lost. Dropping it resigns in the background.
-/// Unlike [`Election::run`](super::Election::run), it does not stop your work at a loss.
+/// A guard that represents leadership of an election. Dropping it resigns in the background.
 ///
-/// It derefs to the [`Lease`]: stop when its [`lost`](Lease::lost) is ready. No other candidate can
-/// lead before that, except after a revocation: then two leaders can overlap, and the resource must
-/// compare their terms.
+/// Unlike [`Election::run`](crate::Election::run), this guard does not cancel your work when the
+/// lease is lost. It dereferences to [`Lease`], so stop when [`lost`](Lease::lost) completes.
+///
+/// No other candidate becomes leader before then, unless the lease ends early on the server, for
+/// example through a revocation. Two leaders can then overlap, so the resource must compare their
+/// terms.
 #[must_use = "dropping a leadership resigns it"]
 pub struct Leadership<B: LockBackend + ?Sized = dyn LockBackend>(
     Guard<B>,
@@ -22,57 +24,66 @@ impl<B: LockBackend + ?Sized> Leadership<B> {
         Self(guard, term)
     }
 
-    /// The term: a number greater than that of every leader before. Send it along, so that
-    /// resources can refuse earlier leaders.
+    /// Returns the term, a fencing token greater than that of every previous leader.
+    ///
+    /// Send it with each request, so that resources can reject previous leaders.
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.0.token()
     }
 
-    /// Whether it certainly still leads, by the clock at this call; see [`Lease::is_valid`].
+    /// Returns `true` if the leadership is still valid by the local clock. See [`Lease::is_valid`].
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.0.is_valid()
     }
 
-    /// The view to hand to the code that works while this candidate leads.
+    /// Returns the lease handle to pass to the leader's work.
     #[must_use]
     pub const fn lease(&self) -> &Lease<B> {
         self.0.lease()
     }
 
-    /// Ends the leader's work and makes room for the next, as [`Guard::finish`].
+    /// Resigns, and checks that the leadership lasted until now. See [`Guard::finish`].
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the leadership was over before this call, so
-    /// that somebody else may have led at the same time.
+    ///
+    /// Returns [`LeaseLost`](crate::ErrorKind::LeaseLost) if the leadership had already ended, in
+    /// which case another candidate may have led concurrently.
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<()> {
         self.0.finish().await
     }
 
-    /// [`resign`](Self::resign) under the name that every guard has for it.
+    /// An alias for [`resign`](Self::resign), for consistency with other guards.
     ///
     /// # Errors
-    /// As [`Guard::release`].
+    ///
+    /// See [`Guard::release`].
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     #[cfg_attr(not(semver), doc(hidden))]
     pub async fn release(self) -> Result<Release> {
         self.resign().await
     }
 
-    /// Makes room for the next leader. Unlike [`finish`](Self::finish), it does not fail if the
-    /// leadership was lost before, but returns the server's answer, such as [`Release::NotHeld`].
+    /// Resigns, so that the next candidate can become leader.
+    ///
+    /// Unlike [`finish`](Self::finish), this does not fail if the leadership was already lost. It
+    /// returns the server's response instead, such as [`Release::NotHeld`].
     ///
     /// # Errors
-    /// As [`Guard::release`].
+    ///
+    /// See [`Guard::release`].
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     #[doc(alias = "release")]
     pub async fn resign(self) -> Result<Release> {
         self.0.release().await
@@ -114,18 +125,18 @@ impl Drop for Term {
     }
 }
 
-/// Who leads, as anyone may see it.
+/// Information about the current leader of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Leader {
-    /// The leader, as it describes itself.
+    /// The leader's label, host and process ID.
     pub holder: Holder,
-    /// Its term.
+    /// The leader's term, which is its fencing token.
     pub term: FencingToken,
-    /// How long it has led.
+    /// How long it has been the leader.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub since: Duration,
-    /// How long its lease lasts from this reading without a renewal.
+    /// The time that was left on its lease when it was read.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub remaining: Duration,
 }

@@ -21,20 +21,25 @@ pub use observe::LeaderChanges;
 use self::owner::Owner;
 use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 
-/// An election: at most one of the candidates leads, and when it stops, the next one does. Made by
-/// [`Locker::election`].
+/// A leader election, created by [`Locker::election`].
 ///
-/// Most programs need only [`run`](Self::run) or [`run_until`](Self::run_until).
+/// At most one candidate leads at a time. The next one takes over when the leader resigns, crashes
+/// or fails to renew its lease. Most programs only need [`run`](Self::run) or
+/// [`run_until`](Self::run_until). If you have no task that could campaign, call
+/// [`claim`](Self::claim) periodically instead.
 ///
-/// The leader holds an exclusive lease, which is renewed for as long as it leads. Its term is the
-/// fencing token: each later leader has a greater one. A leader that can't renew its lease learns
-/// of the loss from its own clock, before anybody else can lead. But its last work can still reach
-/// a resource later. So send the term along, and let the resource refuse older ones (see
-/// [`fenced`](crate::fenced)).
+/// The leader holds an exclusive lease, which is always renewed automatically. Other candidates
+/// wait in the backend's queue, or poll if it has none. If the [`Config`](crate::Config) sets a
+/// `max_lifetime`, renewals stop at that age, and the leadership ends within one more TTL.
 ///
-/// The other candidates wait in the backend's queue, or poll if it has none. After the
-/// `max_lifetime` of the [`Config`](crate::Config) a leader's lease is not renewed any more, and
-/// ends after one ttl at the most.
+/// # Terms and fencing
+///
+/// A leader's *term* is its fencing token, so each leader has a greater term than the last. A
+/// leader that cannot renew its lease detects the loss by its own clock before anyone else can take
+/// over. Its last requests can still arrive late, however, so send the term with each one and have
+/// the resource reject older terms (see [`fenced`](crate::fenced)).
+///
+/// # Examples
 ///
 /// ```no_run
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> anyhow::Result<()> {
@@ -43,7 +48,7 @@ use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 /// # let pool = Pool;
 /// let election = locker.election("relay");
 /// let leading = tokio::spawn(async move {
-///     // The task owns the pool, and each term borrows it. A lost lease stops the work.
+///     // The task owns the pool, and each term borrows it. A lost lease cancels the work.
 ///     let relay = async |lease| {
 ///         while let Some(message) = next_message(&pool).await? {
 ///             send(message, &lease).await?;
@@ -53,7 +58,7 @@ use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 ///     election.run(relay).await?
 /// });
 ///
-/// // Watch the task, so that the service does not go on without its candidate.
+/// // Watch the task, so that the service does not keep running without its candidate.
 /// tokio::select! {
 ///     ended = leading => ended??,
 ///     () = serve_requests() => {}
@@ -73,8 +78,10 @@ pub struct Election<B: LockBackend + ?Sized = dyn LockBackend> {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// The election of this name, which is a key like any other. A bad key is reported when the
-    /// election is used.
+    /// Creates a candidate for the election named `key`.
+    ///
+    /// Elections share their namespace with locks. An invalid key is reported when the election is
+    /// used.
     #[must_use]
     pub fn election(&self, key: impl IntoLockKey) -> Election<B> {
         Election {
@@ -89,17 +96,20 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// How long after a leader's crash the next one leads, at the latest. The leader renews its
-    /// lease after a third of this time.
+    /// Sets the TTL of the leader's lease, which bounds the takeover time after a crash.
+    ///
+    /// The default is the locker's TTL. By default, the lease is renewed after a third of this
+    /// time.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// What this candidate calls itself, which others see in [`leader`](Self::leader) and
-    /// [`owner`](Self::owner()). This makes it a separate candidate: an ownership that it had stays
-    /// with its other clones, and ends if there are none.
+    /// Sets the label that others see in [`leader`](Self::leader) and [`owner`](Self::owner()).
+    ///
+    /// The result is a separate candidate. Any existing ownership stays with the other clones of
+    /// this election, and ends if there are none.
     #[must_use]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
@@ -107,47 +117,61 @@ impl<B: LockBackend + ?Sized> Election<B> {
         self
     }
 
-    /// Shows in the metrics who leads: `leasehold_family_leases` under this name is 1 where the
-    /// leader is, and 0 elsewhere.
+    /// Sets the `family` metric label for this election.
+    ///
+    /// The `leasehold_family_leases` gauge with this label is 1 on the leader and 0 elsewhere.
     #[must_use]
     pub const fn family(mut self, name: &'static str) -> Self {
         self.family = Some(name);
         self
     }
 
-    /// Waits until this candidate leads, however long that takes. Unlike [`run`](Self::run), it
-    /// neither stops your work when the lease is lost, nor campaigns again.
+    /// Waits indefinitely until this candidate becomes the leader.
+    ///
+    /// Unlike [`run`](Self::run), this neither cancels your work nor campaigns again when the lease
+    /// is lost.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key, ttl or label;
-    /// [`Closed`](crate::ErrorKind::Closed) after a shutdown;
-    /// [`Contended`](crate::ErrorKind::Contended) only if the `Config` has a backoff with a number
-    /// of attempts; or the backend failed. [`run`](Self::run) tries again after failures that pass.
+    ///
+    /// - [`Invalid`](crate::ErrorKind::Invalid) if the key, TTL or label is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) after a shutdown.
+    /// - [`Contended`](crate::ErrorKind::Contended), but only if the `Config` has a backoff policy
+    ///   with an attempt limit.
+    ///
+    /// Backend errors are passed through. Use [`run`](Self::run) to retry transient ones.
     ///
     /// # Cancellation safety
-    /// The candidate withdraws, and nothing stays behind.
+    ///
+    /// This method is cancel safe. Dropping the future withdraws the candidate.
     pub fn campaign(&self) -> impl Future<Output = Result<Leadership<B>>> + use<B> {
         self.candidacy().wait_forever().acquire().map_ok(Leadership::new)
     }
 
-    /// Tries once: `None` if somebody leads, or others wait to.
+    /// Attempts to become the leader without waiting.
+    ///
+    /// Returns `None` if there is already a leader, or other candidates are waiting.
     ///
     /// # Errors
-    /// As [`campaign`](Self::campaign).
+    ///
+    /// See [`campaign`](Self::campaign).
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn try_campaign(&self) -> impl Future<Output = Result<Option<Leadership<B>>>> + use<B> {
         self.candidacy().try_acquire().map_ok(|guard| guard.map(Leadership::new))
     }
 
-    /// Who leads at this moment, as the backend sees it. It may change before you read the answer.
+    /// Queries the backend for the current leader. The result may be stale by the time you use it.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key; else the backend failed.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the key is invalid. Backend errors are
+    /// passed through.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn leader(&self) -> Result<Option<Leader>> {
         let summary = self.locker.summary(self.key.clone()).await?;
         Ok(summary.exclusive.and_then(Leader::of))

@@ -20,8 +20,10 @@ use crate::{Error, LockBackend, Result, runtime::Exclusive};
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// The current leader, then each new one: `None` when nobody leads. The leader is read once a
-    /// second, so of several changes within a second only the last is seen.
+    /// Returns a stream that yields the current leader, and then each change of leader.
+    ///
+    /// The item is `None` when there is no leader. The stream polls once per second, so it reports
+    /// only the last of several changes within a second.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -41,10 +43,11 @@ impl<B: LockBackend + ?Sized> Election<B> {
         self.erased().changes(DEFAULT_INTERVAL)
     }
 
-    /// As [`observe`](Self::observe), but the leader is read at this interval: at least 1 ms.
+    /// Like [`observe`](Self::observe), but with a custom polling interval.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) below 1 ms.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `interval` is less than 1 ms.
     pub fn observe_every(&self, interval: Duration) -> Result<LeaderChanges> {
         if interval < Duration::from_millis(1) {
             let value = format!("{interval:?}");
@@ -90,19 +93,22 @@ impl Watch {
     }
 }
 
-/// The changes of a leader, made by [`Election::observe`]: a stream that never ends, not even after
-/// an error.
+/// A stream of leader changes, created by [`Election::observe`].
+///
+/// The stream never ends, even after an error.
 #[must_use = "streams do nothing unless polled"]
 pub struct LeaderChanges(Exclusive<BoxStream<'static, Result<Option<Leader>>>>);
 
 impl LeaderChanges {
-    /// Waits for the next change.
+    /// Waits for the next change of leader.
     ///
     /// # Errors
-    /// As [`Election::leader`].
+    ///
+    /// See [`Election::leader`].
     ///
     /// # Cancellation safety
-    /// No change is lost.
+    ///
+    /// This method is cancel safe. Dropping the future does not lose a change.
     pub async fn next(&mut self) -> Result<Option<Leader>> {
         match self.0.get_mut().next().await {
             Some(change) => change,

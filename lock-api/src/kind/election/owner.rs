@@ -19,14 +19,17 @@ pub(super) struct Owner {
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// Claims the ownership without waiting, and keeps it until
-    /// [`resign_ownership`](Self::resign_ownership), or until this election and all its clones are
-    /// dropped. Returns whether this election is the owner now, also if it was before.
-    /// Unlike [`run`](Self::run), it does not stop your work when the lease is lost.
+    /// Attempts to become the owner without waiting, and returns `true` if this election is now the
+    /// owner.
     ///
-    /// Keep the election in a variable. `locker.election(key).claim().await?` drops it, and with it
-    /// the ownership, before the work begins: every process would do the work. A warning is logged
-    /// when an election is dropped as the owner.
+    /// Ownership is leadership that is stored in the election instead of in a guard. It is renewed
+    /// in the background until you call [`resign_ownership`](Self::resign_ownership), or drop this
+    /// election and all its clones. Claiming again as the owner returns `true`. Unlike
+    /// [`run`](Self::run), this does not cancel your work when the lease is lost.
+    ///
+    /// **Keep the election in a variable.** `if locker.election(key).claim().await? { … }` drops
+    /// the election and resigns before the block starts, so every process would run it. Dropping an
+    /// election that is the owner logs a warning.
     ///
     /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which
     /// otherwise waits for the ownership until its timeout.
@@ -41,7 +44,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// assert!(!other.claim().await?);
     /// assert_eq!(other.owner().await?.unwrap().label(), Some("pod-1"));
     ///
-    /// // On every tick, in every process; an owner sends nothing for it, and when it is gone the next takes over:
+    /// // Every process claims on every tick. This costs the owner no round trip, and lets
+    /// // another process take over once the owner is gone.
     /// for candidate in [&cron, &other] {
     ///     if candidate.claim().await? {
     ///         // send the reports
@@ -55,28 +59,31 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     ///
     /// # Errors
-    /// As [`campaign`](Self::campaign).
+    ///
+    /// See [`campaign`](Self::campaign).
     ///
     /// # Cancellation safety
-    /// Either the election is the owner, or nothing stays behind.
+    ///
+    /// If the future is dropped, the election either is the owner or holds nothing.
     #[doc(alias = "set_owner")]
     pub async fn claim(&self) -> Result<bool> {
         self.erased().claim_boxed().await
     }
 
-    /// Whether this election is certainly the owner, by the clock at this call and without asking
-    /// the backend. Your process can pause between this answer and what you do with it. Only the
-    /// [`term`](Self::owner_term) protects the resource then.
+    /// Returns `true` if this election is the owner, using the local clock without contacting the
+    /// backend.
     ///
-    /// It is the owner after a successful [`claim`](Self::claim), and while it or a clone leads in
-    /// [`run`](Self::run), [`run_until`](Self::run_until) or [`lead`](Self::lead).
+    /// An election is the owner after a successful [`claim`](Self::claim), and while it or a clone
+    /// leads in [`run`](Self::run), [`run_until`](Self::run_until) or [`lead`](Self::lead).
+    ///
+    /// Your process can pause right after this check. Only fencing with the
+    /// [term](Self::owner_term) protects the resource in that case.
     #[must_use]
     pub fn is_owner(&self) -> bool {
         self.owner_term().is_some()
     }
 
-    /// The fencing token of the ownership, for the resource to check; `None` if this election is
-    /// not the owner.
+    /// Returns the ownership's fencing token, or `None` if this election is not the owner.
     #[must_use]
     pub fn owner_term(&self) -> Option<FencingToken> {
         let term = |lease: &Lease| lease.is_valid().then(|| lease.token());
@@ -84,14 +91,15 @@ impl<B: LockBackend + ?Sized> Election<B> {
         claimed.or_else(|| self.owner.running.lock().as_ref().and_then(term))
     }
 
-    /// The current owner, as the backend sees it: the label that the owner gave itself, its host
-    /// and its process.
+    /// Queries the backend for the current owner's label, host and process ID.
     ///
     /// # Errors
-    /// As [`leader`](Self::leader).
+    ///
+    /// See [`leader`](Self::leader).
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    ///
+    /// This method is cancel safe, because it only reads.
     pub async fn owner(&self) -> Result<Option<Holder>> {
         Ok(self.leader().await?.map(|leader| leader.holder))
     }
@@ -99,28 +107,34 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// The former name of [`claim`](Self::claim).
     ///
     /// # Errors
-    /// As there.
+    ///
+    /// See [`claim`](Self::claim).
     ///
     /// # Cancellation safety
-    /// As there.
+    ///
+    /// See [`claim`](Self::claim).
     #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it takes no owner: use `claim`")]
     pub async fn set_owner(&self) -> Result<bool> {
         self.claim().await
     }
 
-    /// Gives the ownership up, and returns whether there was one. If a clone is just
-    /// [claiming](Self::claim) it, this waits for the clone. It never ends the ownership of another
-    /// candidate: [`Locker::revoke`](crate::Locker::revoke) does that. Nor does it end a term of
-    /// [`run`](Self::run) or [`lead`](Self::lead), which ends with its body.
+    /// Resigns a claimed ownership, and returns `true` if this election held it.
+    ///
+    /// If a clone is in the middle of a [`claim`](Self::claim), this waits for it first. It never
+    /// removes another candidate; use [`Locker::revoke`](crate::Locker::revoke) for that. It also
+    /// does not end a term of [`run`](Self::run) or [`lead`](Self::lead), which ends when its body
+    /// does.
     ///
     /// # Errors
-    /// The backend failed. If the effect is unknown, the ownership may last until its ttl. This
-    /// election is no longer the owner in any case.
+    ///
+    /// Returns an error if the backend fails. This election stops being the owner regardless, but
+    /// if the effect is unknown, the key may stay locked until its TTL expires.
     ///
     /// # Cancellation safety
-    /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that,
-    /// the release goes on in the background.
+    ///
+    /// Dropping the future while it waits for a clone has no effect. After that point, the release
+    /// continues in the background.
     #[doc(alias = "remove_owner")]
     pub async fn resign_ownership(&self) -> Result<bool> {
         self.erased().resign_ownership_boxed().await
@@ -129,10 +143,12 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// The former name of [`resign_ownership`](Self::resign_ownership).
     ///
     /// # Errors
-    /// As there.
+    ///
+    /// See [`resign_ownership`](Self::resign_ownership).
     ///
     /// # Cancellation safety
-    /// As there.
+    ///
+    /// See [`resign_ownership`](Self::resign_ownership).
     #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it removes no other owner: use `resign_ownership`")]
     pub async fn remove_owner(&self) -> Result<bool> {

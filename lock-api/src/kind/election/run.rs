@@ -7,14 +7,16 @@ use super::{Election, terms::Terms};
 use crate::{Lease, LockBackend, Result, locker::unless};
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// Campaigns, runs `body` while this candidate leads, resigns, and returns what the body
-    /// returned. If the leadership is lost, the body is dropped at its next await, and the
-    /// candidate campaigns again. It also campaigns again, after a pause, if the backend fails in a
-    /// way that passes. The token of the body's lease is the term.
+    /// Campaigns for leadership, and runs `body` whenever this candidate is the leader.
     ///
-    /// The body borrows what it uses, as here. One that owns or changes what it captures needs
-    /// [`lead`](Self::lead). While it runs, [`is_owner`](Self::is_owner) is true for this election
-    /// and its clones.
+    /// When the body returns, even with an error, the candidate resigns and its output is returned.
+    /// If the leadership is lost first, the body is dropped at its next `.await` and the candidate
+    /// campaigns again. Transient backend errors, such as an outage, are retried with backoff.
+    ///
+    /// The body receives the lease, whose token is the term. While it runs,
+    /// [`is_owner`](Self::is_owner) is `true` for this election and its clones. The body must
+    /// borrow what it uses, as in the example. Use [`lead`](Self::lead) if it owns or mutates its
+    /// captures.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,7 +24,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// let election = locker.election("scheduler").label("node-1");
     /// let queue = vec![7, 8, 9];
     /// let leading = tokio::spawn(async move {
-    ///     // Begins again, under a greater term, whenever this candidate leads again.
+    ///     // Restarts with a greater term each time this candidate is elected.
     ///     election.run(async |lease| run_jobs(&queue, lease.token().get()).await).await
     /// });
     /// assert_eq!(leading.await??, 3);
@@ -31,18 +33,23 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     ///
     /// # Shutdown
-    /// A [`shutdown`](crate::Locker::shutdown) drops the body at its next await, so that the next
-    /// candidate leads at once. To let the body finish its batch, use
+    ///
+    /// A [`shutdown`](crate::Locker::shutdown) drops the body at its next `.await`, so that the
+    /// next candidate can take over immediately. To let the body finish its batch first, use
     /// [`run_until`](Self::run_until).
     ///
     /// # Errors
-    /// Those of [`campaign`](Self::campaign) for which another try can't help: a bad argument,
-    /// a missing permission, a login that has never worked, a shutdown. All but the shutdown are
-    /// also logged as errors. Once the server has accepted this process, a refused login is only a
-    /// warning, and the candidate tries again.
+    ///
+    /// Returns the errors of [`campaign`](Self::campaign) that a retry cannot fix: an invalid
+    /// argument, a missing permission, credentials that have never worked, or a shutdown. All
+    /// except the shutdown are also logged as errors.
+    ///
+    /// Once the server has accepted this process, later authentication failures are logged as
+    /// warnings and retried.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the leadership resigned in the background.
+    ///
+    /// Dropping the future drops the body and resigns in the background.
     pub async fn run<T, F, Fut>(&self, mut body: F) -> Result<T>
     where
         F: FnMut(Lease<B>) -> Fut,
@@ -58,12 +65,14 @@ impl<B: LockBackend + ?Sized> Election<B> {
         }
     }
 
-    /// As [`run`](Self::run), but no term begins once `stop` is cancelled. A follower then returns
-    /// `None` at once. A leader keeps its lease until its body returns, so the body must watch
-    /// `stop` too. If it loses the lease before that, it returns `None`.
+    /// Like [`run`](Self::run), but stops gracefully when `stop` is cancelled.
     ///
-    /// At SIGTERM, cancel `stop`, await this future for a limited time, and then shut the locker
-    /// down. The body runs as a part of this future, so its panic reaches the caller.
+    /// No new term starts after the cancellation, and a follower returns `None` immediately. A
+    /// leader keeps its lease until its body returns, so the body must also watch `stop`. If the
+    /// leader loses its lease before then, it returns `None`.
+    ///
+    /// On SIGTERM, cancel `stop`, await this future with a timeout, and then shut down the locker.
+    /// The body runs inside this future, so a panic propagates to the caller.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -80,10 +89,12 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     ///
     /// # Errors
-    /// As [`run`](Self::run).
+    ///
+    /// See [`run`](Self::run).
     ///
     /// # Cancellation safety
-    /// The body is dropped and the leadership resigned in the background.
+    ///
+    /// Dropping the future drops the body and resigns in the background.
     pub fn run_until<T, F, Fut>(
         &self,
         stop: &CancellationToken,
@@ -107,11 +118,13 @@ impl<B: LockBackend + ?Sized> Election<B> {
         }
     }
 
-    /// As [`run`](Self::run), for an async closure with state of its own, which it keeps from term
-    /// to term. The future owns all it needs, so it can be spawned.
+    /// Like [`run`](Self::run), but takes an async closure that owns state and keeps it across
+    /// terms.
     ///
-    /// Rust can't prove a spawned block `Send` that awaits this future directly ("`AsyncFnMut` is
-    /// not general enough"), so there put [`.boxed()`](futures::FutureExt::boxed) before `.await`.
+    /// The returned future does not borrow the election, so you can pass it directly to
+    /// `tokio::spawn`. If you await it inside a spawned block instead, the compiler cannot prove
+    /// that the block is `Send` ("`AsyncFnMut` is not general enough"). Add
+    /// [`.boxed()`](futures::FutureExt::boxed) before `.await` in that case.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -130,10 +143,12 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     ///
     /// # Errors
-    /// As [`run`](Self::run).
+    ///
+    /// See [`run`](Self::run).
     ///
     /// # Cancellation safety
-    /// The body is dropped and the leadership resigned in the background.
+    ///
+    /// Dropping the future drops the body and resigns in the background.
     pub fn lead<T, F>(&self, mut body: F) -> impl Future<Output = Result<T>> + use<B, T, F>
     where
         F: AsyncFnMut(Lease<B>) -> T,

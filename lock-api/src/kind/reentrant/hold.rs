@@ -119,10 +119,10 @@ impl Hold {
     }
 }
 
-/// One of the guards of a lease that a [`ReentrantScope`](super::ReentrantScope) holds. Dropping
-/// the last one releases the lease in the background.
+/// A guard for a lease held by a [`ReentrantScope`](crate::ReentrantScope).
 ///
-/// It derefs to the [`Lease`].
+/// Several guards can share the lease, and dropping the last one releases it in the background. The
+/// guard dereferences to [`Lease`].
 #[must_use = "a dropped guard lets go of its lease"]
 pub struct ReentrantGuard<B: ?Sized = dyn LockBackend> {
     hold: Arc<Hold>,
@@ -139,53 +139,61 @@ impl<B: ?Sized> ReentrantGuard<B> {
         ReentrantGuard { hold: self.hold, lease: self.lease.retype() }
     }
 
-    /// Ends the work under the lease; the last guard releases it, as [`Guard::finish`] does.
+    /// Consumes this guard. The last guard releases the lease like [`Guard::finish`].
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call, and no
-    /// other guard holds it.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if this is the last guard and the lease had
+    /// already ended.
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<()> {
         self.hold.finish().await
     }
 
-    /// The view to hand to the code that works under the lease.
+    /// Returns the lease handle to pass to the protected code.
     #[must_use]
     pub fn lease(&self) -> &Lease<B> {
         &self.lease
     }
 
-    /// How many guards this lease has, this one included.
+    /// Returns the number of guards for this lease, including this one.
     #[must_use]
     pub fn depth(&self) -> usize {
         Arc::strong_count(&self.hold)
     }
 
-    /// Turns a write lock into a read lock, as [`Guard::downgrade`]. From then on, the key can be
-    /// taken in the scope only to read.
+    /// Converts a write lock into a read lock, like [`Guard::downgrade`].
+    ///
+    /// Afterwards, the scope can re-enter the key only for reading.
     ///
     /// # Errors
-    /// [`Invalid`](ErrorKind::Invalid) while the scope has other guards on the key, under which
-    /// somebody may write; else as [`Guard::downgrade`].
+    ///
+    /// Returns [`Invalid`](ErrorKind::Invalid) if the scope has other guards for the key, since
+    /// their owners may be writing. See [`Guard::downgrade`] for other errors.
     ///
     /// # Cancellation safety
-    /// The lease may be a read lock already, and the scope treats it as one.
+    ///
+    /// If the future is dropped, the lease may already be a read lock, and the scope treats it as
+    /// one.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
         self.hold.downgrade().await
     }
 
-    /// Drops this guard. **A lost lease is no error here**: prefer [`finish`](Self::finish).
+    /// Consumes this guard. The last guard releases the lease and returns the server's response.
     ///
-    /// The last guard releases the lease, and waits for the answer. `None` if other guards still
-    /// hold the lease.
+    /// Returns `None` if other guards remain. **A lost lease is not an error here**, so prefer
+    /// [`finish`](Self::finish).
     ///
     /// # Errors
-    /// As [`Guard::release`].
+    ///
+    /// See [`Guard::release`].
     ///
     /// # Cancellation safety
-    /// The release goes on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn release(self) -> Result<Option<Release>> {
         self.hold.release().await
     }

@@ -16,13 +16,19 @@ use crate::{
     GuardSet, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode, Result,
 };
 
-/// Code that may share leases. Taking a key that the scope already holds gives another guard of the
-/// same lease, which is released when its last guard is dropped.
+/// A scope in which locks are re-entrant, created by [`Locker::reentrant`].
 ///
-/// A scope is a value, not a thread and not a task. You can pass it on across awaits and into
-/// `spawn`. Code without the scope waits like everybody else. Clones are the same scope. If a lease
-/// is lost, the scope can't take its key again while a guard of that lease is left, because the
-/// code that took it first works under the old token.
+/// Locking a key that the scope already holds returns another guard for the same lease. The lease
+/// is released when its last guard is dropped.
+///
+/// A scope is a value, and is not tied to a thread or task. You can hold it across `.await` and
+/// move it into spawned tasks, and clones refer to the same scope. Code without the scope waits for
+/// the lock as usual.
+///
+/// If a lease is lost, the scope cannot acquire its key again until all guards for that lease are
+/// gone, because the outer code is still using the old token.
+///
+/// # Examples
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -30,7 +36,7 @@ use crate::{
 /// # let locker = Locker::new(leasehold_memory::MemoryBackend::new());
 /// async fn close(scope: &ReentrantScope, account: &str) -> leasehold::Result<()> {
 ///     let held = scope.lock(account).keep_alive().await?;
-///     pay_out(scope, account).await?; // takes the same key, and does not wait for itself
+///     pay_out(scope, account).await?; // locks the same key without deadlocking
 ///     held.finish().await
 /// }
 ///
@@ -45,7 +51,7 @@ use crate::{
 /// # Ok(()) }
 /// ```
 ///
-/// A task that gets the scope is the same holder. A task without it is not:
+/// A task counts as the same holder only if it has the same scope:
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -69,7 +75,7 @@ pub struct ReentrantScope<B: LockBackend + ?Sized = dyn LockBackend> {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// A new scope, which holds nothing yet. Pass it to the code that may take the same keys again.
+    /// Creates an empty re-entrant scope. Pass it to any code that may lock the same keys again.
     #[must_use]
     pub fn reentrant(&self) -> ReentrantScope<B> {
         ReentrantScope { locker: self.clone(), slots: Arc::default() }
@@ -77,41 +83,46 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> ReentrantScope<B> {
-    /// Starts a request for `key` within this scope; await it for a [`ReentrantGuard`].
+    /// Creates a request for `key` in this scope. Await it to get a [`ReentrantGuard`].
     ///
-    /// If the scope already holds the key, the request joins that lease. The lease is then extended
-    /// to the request's ttl from now, if the server answers, and renewed if the request asks for
-    /// keep-alive. The lease keeps its label. A longer minimum hold than that of the lease is
-    /// refused. An exclusive lease can be joined in every mode, a shared one only with the same
-    /// mode and permits.
+    /// If the scope already holds the key, the request joins the existing lease:
+    ///
+    /// - The lease is extended to the request's TTL if the server responds, and is renewed from
+    ///   then on if the request uses `keep_alive`.
+    /// - The lease keeps its label. A minimum hold longer than the lease's own is rejected.
+    /// - An exclusive lease can be joined in any mode, but a shared lease only with the same mode
+    ///   and permit count.
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         let key = key.into_lock_key();
         self.locker.request(key.map(|key| InScope::new(self.erased(), key)))
     }
 
-    /// Starts a request to read what `key` protects, as [`Locker::read`]. It can join a read lock
-    /// or an exclusive lock of the scope.
+    /// Creates a request for a read lock, like [`Locker::read`].
+    ///
+    /// The request can join a read lock or an exclusive lock that the scope holds.
     pub fn read(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         self.lock(key).mode(Mode::READ)
     }
 
-    /// Starts a request to write what `key` protects, as [`Locker::write`]: [`lock`](Self::lock) by
-    /// another name.
+    /// Creates a request for a write lock, like [`Locker::write`]. This is an alias for
+    /// [`lock`](Self::lock).
     pub fn write(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         self.lock(key)
     }
 
-    /// Starts a request for a permit of a semaphore, as [`Locker::semaphore`], or for several by
-    /// [`permits`](LockRequest::permits). Another request for the same number within the scope
-    /// joins that lease, and takes no more permits.
+    /// Creates a request for one permit of a [semaphore](Locker::semaphore).
+    ///
+    /// Use [`permits`](LockRequest::permits) to request more. A nested request for the same number
+    /// joins the existing lease instead of acquiring additional permits.
     pub fn semaphore(&self, key: impl IntoLockKey, limit: u32) -> LockRequest<B, InScope<B>> {
         self.lock(key).one_of(Limit::new(limit))
     }
 
-    /// Starts a request for all of `keys` or none, as [`Locker::lock_all`]. If this scope already
-    /// holds one of the keys, or is about to take it, the request fails with
-    /// [`Invalid`](crate::ErrorKind::Invalid), because it would wait for itself. While the keys are
-    /// held, a request of the scope for one of them fails, too: several keys can't be joined.
+    /// Creates an all-or-nothing request for `keys`, like [`Locker::lock_all`].
+    ///
+    /// Multi-key locks are not re-entrant. To avoid blocking on itself, the request fails with
+    /// [`Invalid`](crate::ErrorKind::Invalid) if this scope holds or is acquiring one of the keys.
+    /// While the keys are held, any other request for one of them in this scope also fails.
     #[doc(alias = "acquire_all")]
     pub fn lock_all<K: IntoLockKey>(
         &self,
@@ -121,15 +132,18 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.locker.request(keys.map(|keys| InScope::new(self.erased(), keys)))
     }
 
-    /// Waits for `key` with the defaults. **By default the lease is not renewed**, and its guard
-    /// does not stop your work when it runs out. Prefer [`lock`](Self::lock) with
-    /// [`keep_alive`](LockRequest::keep_alive).
+    /// Acquires `key` with the default settings.
+    ///
+    /// **The lease is not renewed by default**, and the guard does not cancel your work when it
+    /// expires. Prefer [`lock`](Self::lock) with [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
-    /// As [`LockRequest::acquire`] within a scope.
+    ///
+    /// See the scoped version of [`LockRequest::acquire`].
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn acquire<K: IntoLockKey>(
         &self,
         key: K,
@@ -137,14 +151,18 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).acquire()
     }
 
-    /// Tries `key` once with the defaults: `None` if somebody outside of this scope holds it.
-    /// **By default the lease is not renewed.**
+    /// Attempts to acquire `key` with the default settings, without waiting.
+    ///
+    /// Returns `None` if the key is held outside this scope. **The lease is not renewed by
+    /// default.**
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub fn try_acquire<K: IntoLockKey>(
         &self,
         key: K,
@@ -152,16 +170,18 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).try_acquire()
     }
 
-    /// Runs `body` under `key` with the defaults, as [`Locker::with`]. **By default the lease is
-    /// not renewed**, so the body is stopped when the ttl is over.
+    /// Runs `body` while holding `key`, with the default settings. See [`Locker::with`].
     ///
-    /// Functions that the body calls can take the same key again with this scope.
+    /// The body can lock the same key again through this scope. **The lease is not renewed by
+    /// default**, so the body is cancelled when the TTL expires.
     ///
     /// # Errors
-    /// As [`LockRequest::with`] within a scope.
+    ///
+    /// See the scoped version of [`LockRequest::with`].
     ///
     /// # Cancellation safety
-    /// The body is dropped, and its guard with it.
+    ///
+    /// Dropping the future drops the body and its guard.
     pub fn with<K, T, F, Fut>(
         &self,
         key: K,
@@ -175,14 +195,16 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).with(body)
     }
 
-    /// Waits for all of `keys` with the defaults.
+    /// Acquires all of `keys` with the default settings.
     ///
     /// # Errors
-    /// As [`Locker::acquire_all`]; [`Invalid`](crate::ErrorKind::Invalid) if this scope holds one
-    /// of them already.
+    ///
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if this scope already holds one of the keys.
+    /// See [`Locker::acquire_all`] for other errors.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     #[cfg_attr(not(semver), doc(hidden))]
     pub async fn acquire_all<K: IntoLockKey>(
         &self,
@@ -192,13 +214,13 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         request.acquire().await
     }
 
-    /// Whether this scope still has a guard on `key`. The lease of that guard may be lost.
+    /// Returns `true` if this scope has a guard for `key`, even if its lease has been lost.
     #[must_use]
     pub fn holds(&self, key: &str) -> bool {
         self.slots.holds(key)
     }
 
-    /// The locker that the scope takes its leases with.
+    /// Returns the locker that this scope belongs to.
     #[must_use]
     pub const fn locker(&self) -> &Locker<B> {
         &self.locker

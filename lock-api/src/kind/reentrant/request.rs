@@ -22,7 +22,7 @@ use crate::{
     time::timeout_at,
 };
 
-/// What a request within a [`ReentrantScope`] locks: `T`, a key or several.
+/// The target of a request made through a [`ReentrantScope`]. `T` is a key or a list of keys.
 pub struct InScope<B: ?Sized = dyn LockBackend, T = LockKey> {
     scope: ReentrantScope,
     target: T,
@@ -46,15 +46,18 @@ impl<B: ?Sized, C: ?Sized, T> LockRequest<B, InScope<C, T>> {
 }
 
 impl<B: ?Sized> LockRequest<B, InScope<B>> {
-    /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops
-    /// its guard. As without a scope, the body is stopped as soon as the lease is lost.
+    /// Acquires the key or joins the scope's lease, runs `body`, and then drops its guard.
+    ///
+    /// As with an ordinary lock, the body is cancelled as soon as the lease is lost.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the body was cancelled. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// The body is dropped, and its guard with it.
+    ///
+    /// Dropping the future drops the body and its guard.
     pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(Lease<B>) -> Fut,
@@ -65,30 +68,41 @@ impl<B: ?Sized> LockRequest<B, InScope<B>> {
         run_under(guard, body).await
     }
 
-    /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the
-    /// same. The guard does not stop your work when the lease is lost; [`with`](Self::with) does.
+    /// Acquires the key or joins the scope's lease. This is equivalent to awaiting the request.
+    ///
+    /// The guard does not cancel your work when the lease is lost. Use [`with`](Self::with) for
+    /// that.
     ///
     /// # Errors
-    /// [`Contended`](ErrorKind::Contended) if somebody outside of the scope held it for all of the
-    /// wait; [`LeaseLost`](ErrorKind::LeaseLost) if the lease that the scope holds is over;
-    /// [`Invalid`](ErrorKind::Invalid) for a mode that this lease does not cover (a reader can't
-    /// become a writer: it would wait for itself), and for a key that the scope holds as one of
-    /// several; else as for a key without a scope.
+    ///
+    /// In addition to the errors of an ordinary lock, this returns:
+    ///
+    /// - [`Contended`](ErrorKind::Contended) if the key was held outside the scope until the wait
+    ///   timed out.
+    /// - [`LeaseLost`](ErrorKind::LeaseLost) if the scope's lease has ended.
+    /// - [`Invalid`](ErrorKind::Invalid) if the scope holds the key as part of a multi-key lock, or
+    ///   in a mode that does not cover the request. For example, a reader cannot become a writer,
+    ///   because it would block on itself.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind; a lease that was joined may have been extended.
+    ///
+    /// This method is cancel safe, although an existing lease may have been extended.
     pub async fn acquire(self) -> Result<ReentrantGuard<B>> {
         self.untyped().acquire_boxed().await.map(ReentrantGuard::retype)
     }
 
-    /// Tries once: `None` if somebody outside of the scope holds the key, or another task of the
-    /// scope waits for it.
+    /// Attempts to acquire the key or join the scope's lease without waiting.
+    ///
+    /// Returns `None` if the key is held outside the scope, or another task in the scope is waiting
+    /// for it.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error.
     ///
     /// # Cancellation safety
-    /// As [`acquire`](Self::acquire).
+    ///
+    /// This method is cancel safe, although an existing lease may have been extended.
     pub async fn try_acquire(self) -> Result<Option<ReentrantGuard<B>>> {
         Ok(self.untyped().try_acquire_boxed().await?.map(ReentrantGuard::retype))
     }
@@ -183,14 +197,16 @@ async fn join(slot: &SlotRef, request: &LockRequest) -> Result<Option<ReentrantG
 }
 
 impl<B: ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
-    /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
+    /// Acquires all the keys, runs `body`, and releases them, just as outside a scope.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the body was cancelled. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the leases released in the background.
+    ///
+    /// Dropping the future drops the body and releases the lock in the background.
     pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(LeaseSet<B>) -> Fut,
@@ -201,27 +217,33 @@ impl<B: ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
         run_under(guards, body).await
     }
 
-    /// Waits for all of the keys. Awaiting the request does the same.
-    /// The guards don't stop your work when a lease is lost; [`with`](Self::with) does.
+    /// Acquires all the keys. This is equivalent to awaiting the request.
+    ///
+    /// The guard does not cancel your work when a lease is lost. Use [`with`](Self::with) for that.
     ///
     /// # Errors
-    /// As without a scope; [`Invalid`](ErrorKind::Invalid) if the scope holds one of the keys, or
-    /// is about to.
+    ///
+    /// Returns [`Invalid`](ErrorKind::Invalid) if the scope holds or is acquiring one of the keys.
+    /// Other errors are the same as outside a scope.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn acquire(self) -> Result<GuardSet<B>> {
         self.untyped().acquire_boxed().await.map(GuardSet::retype)
     }
 
-    /// Tries once: `None` if somebody outside of the scope holds any of the keys, and then the
-    /// request holds none of them.
+    /// Attempts to acquire all the keys without waiting.
+    ///
+    /// Returns `None`, and acquires nothing, if any key is held outside the scope.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
         Ok(self.untyped().try_acquire_boxed().await?.map(GuardSet::retype))
     }

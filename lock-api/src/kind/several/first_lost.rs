@@ -9,10 +9,10 @@ use futures::FutureExt as _;
 
 use crate::{Lease, LockKey, Loss, Lost};
 
-/// Ready once the first of several leases is lost, with the key that was lost; never if they are
-/// released. Made by [`LeaseSet::first_lost`](crate::LeaseSet::first_lost).
+/// The future returned by [`LeaseSet::first_lost`](crate::LeaseSet::first_lost).
 ///
-/// As [`Lost`], it reads the clock at each poll. Cancel safe.
+/// It completes with the affected key when any lease in the set is lost, and never completes if
+/// they are released. Like [`Lost`], it checks the clock on every poll and is cancel safe.
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct FirstLost(Vec<Lost>);

@@ -32,18 +32,20 @@ use crate::{
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Starts a request for all of `keys` or none; await it for a [`GuardSet`]. A key that is given
-    /// twice counts once. There can be at most
-    /// [`MAX_KEYS`](crate::backend::AcquireRequest::MAX_KEYS) different ones. A bad key is reported
-    /// when the request is awaited.
+    /// Creates an all-or-nothing request for `keys`. Await it to get a [`GuardSet`].
     ///
-    /// If the backend can take several keys in one step, the request asks for all of them at once,
-    /// and gets one lease with one token. If others keep one of the keys busy, it waits in the
-    /// queue of that key, and then has a separate lease for each key that it waited for.
+    /// You can list the keys in any order without risking a deadlock, and duplicates are ignored.
+    /// There must be between 1 and [`MAX_KEYS`](crate::backend::AcquireRequest::MAX_KEYS) distinct
+    /// keys. An empty list is invalid because the work would have no lease or token. Invalid input
+    /// is reported when the request is awaited.
     ///
-    /// Otherwise (also if the keys lie in different slots of a cluster) the keys are taken one by
-    /// one, in order. The leases that the request already has are renewed while it waits for the
-    /// next key. If it can't get all keys, it releases everything.
+    /// If the backend supports it, the keys are acquired atomically, as one lease with one token.
+    /// Under contention, the request polls at first and then queues for one contended key at a
+    /// time, so other requests can overtake it. Each key that it queued for gets a separate lease.
+    ///
+    /// On other backends, or if the keys are in different Redis Cluster slots, they are acquired
+    /// one by one in sorted order, and [`min_hold`](LockRequest::min_hold) is rejected. The request
+    /// renews the leases it has while it waits for the next key, and releases them all if it fails.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -66,14 +68,16 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.request(keys.into_iter().map(IntoLockKey::into_lock_key).collect())
     }
 
-    /// Waits for all of `keys` with the defaults.
+    /// Acquires all of `keys` with the default settings.
     ///
     /// # Errors
-    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait; else as
-    /// [`LockRequest::acquire`].
+    ///
+    /// Returns [`Contended`](ErrorKind::Contended) if a key was held until the wait timed out. See
+    /// [`LockRequest::acquire`] for other errors.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     #[cfg_attr(not(semver), doc(hidden))]
     pub async fn acquire_all<K: IntoLockKey>(
         &self,
@@ -85,16 +89,19 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
-    /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body
-    /// returned; as [`LockRequest::with`] for one key: the body is stopped as soon as any of them
-    /// is lost.
+    /// Runs `body` while holding all the keys, and returns its output.
+    ///
+    /// This works like [`LockRequest::with`] for a single key. The body is cancelled as soon as any
+    /// key is lost.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
+    ///
+    /// Returns [`LeaseLost`](ErrorKind::LeaseLost) if the body was cancelled. See
+    /// [`acquire`](Self::acquire) for other errors.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the leases released in the background.
+    ///
+    /// Dropping the future drops the body and releases the lock in the background.
     pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(LeaseSet<B>) -> Fut,
@@ -105,29 +112,39 @@ impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
         run_under(guards, body).await
     }
 
-    /// Waits for all of the keys. Awaiting the request does the same.
-    /// The guards don't stop your work when a lease is lost; [`with`](Self::with) does.
+    /// Acquires all the keys. This is equivalent to awaiting the request.
+    ///
+    /// The guard does not cancel your work when a lease is lost. Use [`with`](Self::with) for that.
     ///
     /// # Errors
-    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait;
-    /// [`Invalid`](ErrorKind::Invalid) for a bad argument, before anything is sent;
-    /// [`Unsupported`](ErrorKind::Unsupported) for a minimum hold where the keys must be taken one
-    /// by one; [`Unavailable`](ErrorKind::Unavailable) if one was lost while the next was awaited;
-    /// [`Closed`](ErrorKind::Closed) after a shutdown; or the backend failed.
+    ///
+    /// - [`Contended`](ErrorKind::Contended) if a key was held until the wait timed out.
+    /// - [`Invalid`](ErrorKind::Invalid) if an argument is invalid. Nothing is sent in this case.
+    /// - [`Unsupported`](ErrorKind::Unsupported) if a minimum hold is set and the keys must be
+    ///   acquired one by one.
+    /// - [`Unavailable`](ErrorKind::Unavailable) if one key was lost while waiting for the next.
+    /// - [`Closed`](ErrorKind::Closed) after a shutdown.
+    ///
+    /// Backend errors are passed through.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn acquire(self) -> Result<GuardSet<B>> {
         self.retype().acquire_boxed().await.map(GuardSet::retype)
     }
 
-    /// Tries once: `None` if any of the keys is held, and then the request holds none of them.
+    /// Attempts to acquire all the keys without waiting.
+    ///
+    /// Returns `None`, and acquires nothing, if any key is held.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout.
+    ///
+    /// Fails like [`acquire`](Self::acquire), except that contention is not an error.
     ///
     /// # Cancellation safety
-    /// Nothing stays behind.
+    ///
+    /// This method is cancel safe. Anything that was already granted is released in the background.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
         Ok(self.retype().try_acquire_boxed().await?.map(GuardSet::retype))
     }

@@ -16,10 +16,9 @@ use crate::{
     locker::{Hold, lease_lost},
 };
 
-/// Holds several keys; dropping it releases them in the background, without blocking.
+/// A guard for several keys. Dropping it releases them in the background without blocking.
 ///
-/// It derefs to the [`LeaseSet`], which has the tokens, the validity, and the futures that report a
-/// loss.
+/// It dereferences to [`LeaseSet`], which provides the tokens, the validity and loss notifications.
 #[must_use = "a dropped guard releases its leases"]
 pub struct GuardSet<B: ?Sized = dyn LockBackend> {
     // Dropped in this order: `kept` must outlive the guards.
@@ -34,45 +33,55 @@ impl<B: ?Sized> GuardSet<B> {
         GuardSet { guards: self.guards, leases: self.leases.retype(), kept: self.kept }
     }
 
-    /// The view to hand to the code that works under the leases.
+    /// Returns the handle to pass to the protected code.
     #[must_use]
     pub const fn leases(&self) -> &LeaseSet<B> {
         &self.leases
     }
 
-    /// Ends the work under the leases, and releases them. It fails as [`Guard::finish`] does, for
-    /// the first key whose lease was over before.
+    /// Releases all the keys, and checks that they were held until now. See [`Guard::finish`].
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if one of the leases was over before this call.
+    ///
+    /// Returns [`LeaseLost`](crate::ErrorKind::LeaseLost) if any lease had already ended. The error
+    /// is for the first such lease.
     ///
     /// # Cancellation safety
-    /// The releases go on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn finish(self) -> Result<()> {
         self.retype().finish_boxed().await
     }
 
-    /// Turns the write locks on all keys into read locks, as [`Guard::downgrade`]. The answer is
-    /// [`Downgrade::Lost`] if any lease is lost.
+    /// Converts the write locks on all keys into read locks, like [`Guard::downgrade`].
+    ///
+    /// Returns [`Downgrade::Lost`] if any lease is lost.
     ///
     /// # Errors
-    /// As [`Guard::downgrade`], for the first key that failed. The others are still downgraded.
+    ///
+    /// Returns the error from [`Guard::downgrade`] for the first key that fails. The other keys are
+    /// still downgraded.
     ///
     /// # Cancellation safety
-    /// Some of the locks may be read locks already.
+    ///
+    /// If the future is dropped, some of the locks may already be read locks.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
         self.erased().downgrade_boxed().await
     }
 
-    /// Gives all keys up and waits for the answers. **A lost lease is no error here**, but the
-    /// answer [`Release::NotHeld`]: prefer [`finish`](Self::finish).
+    /// Releases all the keys and waits for the responses.
+    ///
+    /// **A lost lease is not an error here**, and returns [`Release::NotHeld`]. Prefer
+    /// [`finish`](Self::finish).
     ///
     /// # Errors
-    /// The backend failed for a key. If the effect is unknown, its lease may last until its ttl.
-    /// The other keys are still released.
+    ///
+    /// Returns an error if the backend fails for a key. If the effect is unknown, that key may stay
+    /// locked until its TTL expires. The other keys are still released.
     ///
     /// # Cancellation safety
-    /// The releases go on in the background.
+    ///
+    /// If the future is dropped, the release continues in the background.
     pub async fn release(self) -> Result<Release> {
         self.retype().release_boxed().await
     }
@@ -137,8 +146,10 @@ impl<B: ?Sized> fmt::Debug for GuardSet<B> {
     }
 }
 
-/// A view of the leases of several keys, without their [`GuardSet`]: one lease over all keys, or
-/// several. A clone does not keep them from being released.
+/// A handle to the leases of a [`GuardSet`].
+///
+/// The keys may be covered by one lease or by several. Holding a clone does not prevent their
+/// release.
 pub struct LeaseSet<B: ?Sized = dyn LockBackend>(Vec<Lease<B>>);
 
 impl<B: ?Sized> LeaseSet<B> {
@@ -150,99 +161,103 @@ impl<B: ?Sized> LeaseSet<B> {
         self.clone().retype()
     }
 
-    /// What is locked, in order.
+    /// Returns the locked keys in sorted order.
     pub fn keys(&self) -> impl Iterator<Item = &LockKey> {
         self.tokens().map(|(key, _)| key)
     }
 
-    /// The lease that holds this key; it may hold others too.
+    /// Returns the lease that covers `key`. It may cover other keys as well.
     #[must_use]
     pub fn lease(&self, key: &str) -> Option<&Lease<B>> {
         self.0.iter().find(|lease| lease.keys().iter().any(|held| held.as_str() == key))
     }
 
-    /// Each key in order, with the fencing token for the resource behind it. Keys that were taken
-    /// in one step share one token.
+    /// Returns each key with its fencing token, in sorted order.
+    ///
+    /// Keys that were acquired in one atomic step share a token.
     pub fn tokens(&self) -> impl Iterator<Item = (&LockKey, FencingToken)> {
         let leases = self.0.iter();
         let tokens = leases.flat_map(|lease| lease.keys().iter().map(|key| (key, lease.token())));
         in_order(tokens.collect()).into_iter()
     }
 
-    /// Token and id of the lease that holds this key, for a resource that checks both; see
-    /// [`fenced`](crate::fenced). `None` for a key that is not in the set.
+    /// Returns the token and lease ID for `key`, or `None` if it is not in the set. See
+    /// [`fenced`](crate::fenced).
     #[must_use]
     pub fn fence(&self, key: &str) -> Option<Fence> {
         self.lease(key).map(Lease::fence)
     }
 
-    /// The [name to fence](Lease::fence_name) for this key; `None` if it is not in the set.
+    /// Returns the [fence name](Lease::fence_name) for `key`, or `None` if it is not in the set.
     ///
-    /// **Don't take the name from [`lease`](Self::lease).** That may hold several keys, and then
-    /// names only the first.
+    /// **Do not get the name through [`lease`](Self::lease).** A lease can cover several keys, and
+    /// then returns only the name of the first.
     #[must_use]
     pub fn fence_name(&self, key: &str) -> Option<String> {
         Some(self.lease(key)?.fence_name_of(&LockKey::new(key).ok()?))
     }
 
-    /// Until when all leases are certainly held; the clock's origin once one is over.
+    /// Returns the time until which all leases are valid, or the clock's origin once any has ended.
     #[must_use]
     pub fn valid_until(&self) -> Timestamp {
         self.0.iter().map(Lease::valid_until).min().unwrap_or(Timestamp::ORIGIN)
     }
 
-    /// How long all leases are still valid without a renewal; zero once one is over.
+    /// Returns how long all leases stay valid without a renewal, or zero once any has ended.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.iter().map(Lease::remaining).min().unwrap_or_default()
     }
 
-    /// Whether all leases are certainly still held, by the clock at this call; see
-    /// [`Lease::is_valid`].
+    /// Returns `true` if all leases are still valid by the local clock. See [`Lease::is_valid`].
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.iter().all(Lease::is_valid)
     }
 
-    /// A key whose lease is lost, and why; the first in order if several are.
+    /// Returns the first key whose lease has been lost, with the reason.
     #[must_use]
     pub fn loss(&self) -> Option<(LockKey, Loss)> {
         self.0.iter().find_map(|lease| Some((lease.lost_key().clone(), lease.loss()?)))
     }
 
-    /// Ready once the first of the leases is lost, with its key and the reason; never if they are
-    /// released. Cancel safe.
+    /// Waits until any lease is lost, and returns its key and the reason.
+    ///
+    /// The future never completes if the leases are released. It is cancel safe.
     pub fn first_lost(&self) -> FirstLost {
         FirstLost::of(&self.0)
     }
 
-    /// The same as [`first_lost`](Self::first_lost) in a box, which can't be shared between
-    /// threads.
+    /// A boxed version of [`first_lost`](Self::first_lost). The returned future is not `Sync`.
     pub fn lost(&self) -> BoxFuture<'static, (LockKey, Loss)> {
         self.first_lost().boxed()
     }
 
-    /// A token that is cancelled when the first of the leases is lost, never by a release; see
-    /// [`Lease::lost_token`].
+    /// Returns a cancellation token that is cancelled when any lease is lost, but not on release.
+    /// See [`Lease::lost_token`].
     #[must_use]
     pub fn lost_token(&self) -> CancellationToken {
         Lease::any_lost_token(&self.0)
     }
 
-    /// Ready some time before the first of the leases runs out, as [`Lease::expiring`]. Cancel
+    /// Waits until any lease is about to expire, like [`Lease::expiring`]. The future is cancel
     /// safe.
     pub fn expiring(&self) -> impl Future<Output = ()> + Send + Sync + use<B> {
         select_all(self.0.iter().map(Lease::expiring)).map(drop)
     }
 
-    /// Makes all leases last at least `ttl` from now, as [`Lease::extend`] does;
-    /// [`Extension::Lost`] if any is lost.
+    /// Extends all leases to last at least `ttl` from now, like [`Lease::extend`].
+    ///
+    /// Returns [`Extension::Lost`] if any lease is lost.
     ///
     /// # Errors
-    /// As [`Lease::extend`], for the first lease that failed. The others are still extended.
+    ///
+    /// Returns the error from [`Lease::extend`] for the first lease that fails. The other leases
+    /// are still extended.
     ///
     /// # Cancellation safety
-    /// Some may have been extended.
+    ///
+    /// If the future is dropped, some of the leases may have been extended.
     pub async fn extend(&self, ttl: Duration) -> Result<Extension> {
         self.erased().extend_boxed(ttl).await
     }

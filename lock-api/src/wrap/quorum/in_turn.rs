@@ -17,14 +17,14 @@ use crate::{
 };
 
 impl QuorumBackend {
-    /// Holds a key on several backends together, to move from one to the other without a gap. A
-    /// lease has the votes of *all* of these backends. They are taken one after the other in this
-    /// order, which must be the same in every process. At each backend, the request waits in that
-    /// backend's own way.
+    /// Creates a backend that holds each lock on *all* of `nodes`, for migrating between backends.
     ///
-    /// A process that uses only one of the backends excludes those that use all. If one backend
-    /// can't be reached, or loses the lease, the lease ends. `leasehold-redis` shows how to move
-    /// from another library's keys to its own records.
+    /// The nodes are locked sequentially in the given order, which must be the same in every
+    /// process. At each node, the request uses that backend's own way of waiting.
+    ///
+    /// A process that uses only one of the backends still excludes those that use all of them, so
+    /// locking is never interrupted. The lease is lost if any backend becomes unreachable or loses
+    /// it. See `leasehold-redis` for how to migrate from another library's keys.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -40,7 +40,8 @@ impl QuorumBackend {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](ErrorKind::Invalid) unless there are 2 to 9.
+    ///
+    /// Returns [`Invalid`](ErrorKind::Invalid) unless there are between 2 and 9 nodes.
     pub fn all<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let nodes: Vec<_> =
             nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>).collect();

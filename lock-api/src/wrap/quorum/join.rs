@@ -32,9 +32,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn LockBackend>>> + Send + Sync>;
 
 impl QuorumBackend {
-    /// Connects to all servers at once, and needs a majority of them. The others are tried again
-    /// every second, and join when they can be reached: so a program can start although some
-    /// servers are down. Each of `servers` is called once for each attempt to connect.
+    /// Connects to all servers concurrently, and succeeds if a majority is reachable.
+    ///
+    /// The remaining servers are retried every second and join once they are reachable, so a
+    /// program can start while some are down. Each closure in `servers` is called once per
+    /// connection attempt.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
@@ -53,10 +55,12 @@ impl QuorumBackend {
     /// ```
     ///
     /// # Errors
-    /// - As [`new`](Self::new).
-    /// - [`Unavailable`](ErrorKind::Unavailable) if no majority can be reached; it names the nodes.
-    /// - The error of a server that refuses for good, for example because of a wrong password or
-    ///   unsafe settings, even if the others are enough.
+    ///
+    /// - Any error from [`new`](Self::new).
+    /// - [`Unavailable`](ErrorKind::Unavailable) if no majority is reachable. The error lists the
+    ///   failed nodes.
+    /// - Any non-retryable error from a server, such as a wrong password or unsafe settings, even
+    ///   if the other servers form a majority.
     pub async fn connect<C, F, B>(servers: impl IntoIterator<Item = C>) -> Result<Self>
     where
         C: Fn() -> F + Send + Sync + 'static,

@@ -41,8 +41,9 @@ const MOST_NODES: usize = 9;
 /// The pauses between the tries of a waiter.
 const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(100));
 
-/// One lock over several independent servers: the client with the votes of a majority holds it, so
-/// the lock survives the loss of a minority.
+/// A Redlock-style backend that holds each lock on a majority of independent servers.
+///
+/// A lock survives the failure of any minority of the servers.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -59,34 +60,39 @@ const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::f
 /// # Ok(()) }
 /// ```
 ///
-/// All nodes are asked at once. While a majority agrees, no call waits for a node that is slow or
-/// can't be reached. A node that does not answer is given up after a tenth of the ttl, 50 ms at the
-/// least and 500 ms at the most. Errors name the nodes by their numbers, counted from 1 in the
-/// order given. Cloning is cheap, and clones are the same backend.
+/// Requests go to all nodes concurrently. As long as a majority agrees, no call waits for a slow or
+/// unreachable node. The timeout for each node is a tenth of the TTL, clamped to between 50 ms and
+/// 500 ms. Errors identify nodes by their position, starting at 1.
+///
+/// The backend is cheap to clone, and clones share their state.
 ///
 /// # Guarantees
-/// Exclusive leases on single keys, as [`LockBackend`] says, with tokens that grow. A lease also
-/// survives if nodes are away or restart without their data, one after the other: each extension
-/// asks the nodes that don't have the lease for their votes.
 ///
-/// # Not guaranteed
-/// Order: a waiter tries again with jittered backoff
-/// ([`poll_acquire`](crate::backend::poll_acquire)).
-/// Permits, several keys in one request, minimum holds, revocation and listing are
-/// [`Unsupported`](crate::ErrorKind::Unsupported).
+/// A quorum provides exclusive leases on single keys with increasing tokens, as specified by
+/// [`LockBackend`]. A lease also survives nodes going down or losing their data one after another,
+/// because each extension restores it on the nodes that lack it.
 ///
-/// # Assumes
-/// - A node that lost its data grants nothing until the leases that it had are over. `RedisBackend`
-///   waits for the processes that it knows to hold leases. That misses a process that can't
-///   reconnect and that no other process remembers. With `RedisConfig::full_quarantine` it misses
-///   none.
-/// - The clocks of the nodes differ by less than the time for which such a node grants nothing.
-///   They need not agree with the clock of this process.
-/// - A lease is extended and released through the backend that acquired it, or a clone.
+/// # Limitations
+///
+/// Waiters poll with jittered backoff (see [`poll_acquire`](crate::backend::poll_acquire)), so they
+/// are not served in FIFO order. Shared leases, atomic multi-key requests, minimum holds,
+/// revocation and listing are [`Unsupported`](crate::ErrorKind::Unsupported).
+///
+/// # Assumptions
+///
+/// - A node that has lost its data grants nothing until its previous leases have ended.
+///   `RedisBackend` waits for the processes that it knows to hold leases. This misses a process
+///   that cannot reconnect and that no other process remembers, unless you use
+///   `RedisConfig::full_quarantine`.
+/// - Clock skew between the nodes is smaller than that quarantine. Their clocks do not have to
+///   agree with the client's.
+/// - A lease is extended and released through the backend that acquired it, or a clone of it.
 ///
 /// # Cancellation safety
-/// As [`LockBackend`] asks: a dropped call may leave votes at the nodes. A
-/// [`release`](LockBackend::release) of its id takes them back; otherwise they end with the ttl.
+///
+/// As [`LockBackend`] allows, a dropped call may leave the key locked on some nodes. Calling
+/// [`release`](LockBackend::release) with its ID cleans them up. Otherwise they expire with the
+/// TTL.
 #[derive(Clone)]
 pub struct QuorumBackend(Arc<Quorum>);
 
@@ -102,17 +108,17 @@ struct Quorum {
 }
 
 impl QuorumBackend {
-    /// A quorum of these servers, in which a majority decides. Its time, randomness and tasks are
-    /// those of the first one.
+    /// Creates a majority quorum from `nodes`, using the first node's runtime.
     ///
-    /// Backends of different types go in as `Arc<dyn LockBackend>`. Every process must be given the
-    /// same servers. If some may be out of reach when a program starts, use
-    /// [`connect`](Self::connect).
+    /// Every process must use the same servers. To mix backend types, pass them as
+    /// `Arc<dyn LockBackend>`. Use [`connect`](Self::connect) if some servers may be unreachable at
+    /// startup.
     ///
     /// # Errors
-    /// - [`Invalid`](crate::ErrorKind::Invalid) unless there are 3, 5, 7 or 9.
-    /// - [`Unsupported`](crate::ErrorKind::Unsupported) for a backend that can't
-    ///   [vote](LockBackend::voter).
+    ///
+    /// - [`Invalid`](crate::ErrorKind::Invalid) unless there are 3, 5, 7 or 9 nodes.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) if a backend does not support
+    ///   [voting](LockBackend::voter).
     pub fn new<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let erased = nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>);
         Self::of(erased.collect())

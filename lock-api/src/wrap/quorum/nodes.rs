@@ -9,14 +9,17 @@ use super::{QuorumBackend, join::Absent};
 use crate::{Error, LockBackend, Result};
 
 impl QuorumBackend {
-    /// How many nodes a lease takes: a majority, or [all](Self::all).
+    /// Returns the number of nodes that must grant a lease: a majority, or [all](Self::all) of
+    /// them.
     #[must_use]
     pub fn needed(&self) -> usize {
         self.0.needed
     }
 
-    /// The nodes in the order given, for what only their own type can do, such as a preflight of
-    /// the server.
+    /// Returns the nodes in their original order, downcast to `B`.
+    ///
+    /// Use this for backend-specific operations such as preflight checks. A `B` is also found
+    /// inside an `Arc`, a `Box` or a [wrapper](LockBackend::inner_backend).
     ///
     /// ```
     /// # fn main() -> leasehold::Result<()> {
@@ -30,9 +33,9 @@ impl QuorumBackend {
     /// ```
     ///
     /// # Errors
-    /// Each node has its own error: why it could not be reached so far, or
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if it is no `B`. A `B` is also found inside
-    /// an `Arc`, a `Box` or a [wrapper](LockBackend::inner_backend).
+    ///
+    /// Each node has its own result. It is the connection error if the node has not been reached
+    /// yet, or [`Unsupported`](crate::ErrorKind::Unsupported) if the node is not a `B`.
     #[must_use]
     pub fn nodes<B: LockBackend>(&self) -> Vec<Result<&B>> {
         self.0.nodes.iter().map(|node| find(&*node.server)).collect()
