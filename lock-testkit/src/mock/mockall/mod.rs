@@ -25,8 +25,33 @@ use leasehold::{
 
 pub use expectations::MockLockBackend as Expectations;
 
-/// A [`LockBackend`] with mockall's expectations: `expect_try_acquire`, `expect_release`, and so
-/// on.
+/// A mock [`LockBackend`] with mockall expectations such as `expect_try_acquire` and
+/// `expect_release`.
+///
+/// # Examples
+///
+/// Grant a lock. A request that waits calls `acquire`, and one that does not calls `try_acquire`.
+///
+/// ```
+/// use leasehold::{FencingToken, Locker, Release, Runtime, backend::{Acquire, Grant}};
+/// use leasehold_testkit::mock::MockLockBackend;
+///
+/// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+/// let (runtime, _clock) = Runtime::manual(7);
+/// let token = FencingToken::new(42).unwrap();
+/// let mut backend = MockLockBackend::on(runtime.clone());
+/// backend.expect_acquire().times(1).returning(move |request, _deadline| {
+///     Ok(Acquire::Granted(Grant { token, ttl: request.ttl(), since: runtime.now() }))
+/// });
+/// backend.expect_release().times(1).returning(|_, _| Ok(Release::Released));
+///
+/// let guard = Locker::new(backend).lock("job").keep_alive().await.unwrap();
+/// assert_eq!(guard.token(), token);
+/// guard.finish().await.unwrap();
+/// # });
+/// ```
+///
+/// Fail a request:
 ///
 /// ```
 /// use leasehold::{Effect, Error, ErrorKind, Locker, Release, Runtime};
@@ -40,7 +65,7 @@ pub use expectations::MockLockBackend as Expectations;
 ///     .withf(|request| request.key().as_str() == "job")
 ///     .times(1)
 ///     .returning(|_| Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "no reply")));
-/// // What may have been granted is given back, in the background.
+/// // The lease may have been granted, so the locker releases it in the background.
 /// backend.expect_release().times(1).returning(|_, _| Ok(Release::NotHeld));
 ///
 /// let error = Locker::new(backend).try_acquire("job").await.unwrap_err();
@@ -49,9 +74,10 @@ pub use expectations::MockLockBackend as Expectations;
 /// ```
 ///
 /// # Panics
-/// When the mock is dropped, if an expected call did not come or an unexpected one did, even from a
-/// background task of a [`Locker`](leasehold::Locker). A locker drops the mock with the last of its
-/// handles (clones and guards), so no task may still have one when the test ends.
+///
+/// Panics on drop if an expected call was not made, or if an unexpected call was made, even by a
+/// background task of a [`Locker`](leasehold::Locker). A locker drops the mock along with its last
+/// clone or guard, so make sure that no task still holds one when the test ends.
 #[derive(Debug, Default)]
 pub struct MockLockBackend {
     /// The expectations while the test sets them.
@@ -65,15 +91,18 @@ pub struct MockLockBackend {
 }
 
 impl MockLockBackend {
-    /// A mock that expects nothing yet. Unless you set expectations for its runtime and
-    /// capabilities, it is as [`on`](Self::on) makes it for tokio's runtime.
+    /// Creates a mock with no expectations.
+    ///
+    /// Unless you set expectations for its runtime and capabilities, this is equivalent to calling
+    /// [`on`](Self::on) with tokio's runtime.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A mock on this runtime with every capability but revocation, batches and downgrades. Its
-    /// operations expect nothing yet.
+    /// Creates a mock that uses `runtime` and expects no operations yet.
+    ///
+    /// It declares every capability except revocation, batching and downgrades.
     #[must_use]
     pub fn on(runtime: Runtime) -> Self {
         let mut mock = Self::new();
