@@ -1,11 +1,13 @@
-//! Fencing in SQL: the same rule as a `WHERE` clause, on read *and* write.
+//! Fencing in SQL, using a `WHERE` clause on both reads and writes.
 //!
-//! `cargo run -p leasehold-memory --example fenced_sql`
+//! ```sh
+//! cargo run -p leasehold-memory --example fenced_sql
+//! ```
 //!
-//! Every row that a lock protects has two more columns, the newest fence: `token` and `owner`. A
-//! holder's first statement raises them, even a read. A statement with an older fence changes no
-//! row, which tells its caller to stop. The rule is for exclusive leases: readers that hold a key
-//! together would refuse each other by it.
+//! Each protected row stores the newest fence in two extra columns, `token` and `owner`. A holder's
+//! first statement updates them, even if it only reads. A statement with a stale fence matches no
+//! rows, which tells the caller to stop. This works only for exclusive leases, because concurrent
+//! readers would fence each other out.
 #![allow(clippy::print_stdout, reason = "a program for people")]
 
 use leasehold::{Locker, fenced::Fence};

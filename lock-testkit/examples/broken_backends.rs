@@ -1,9 +1,13 @@
-//! Tests every broken backend, and prints which check caught its bug.
+//! Tests each deliberately broken backend, and prints which check caught its bug.
 //!
-//! `cargo run --release -p leasehold-testkit --example broken_backends [-- --programs N]`: at most
-//! `N` programs for each hunt (default 4000). One row for each bug: name, guarantee, check, median
-//! number of programs. The exit status is 1 if a bug survives or a correct backend is rejected, 2
-//! for wrong usage.
+//! ```sh
+//! cargo run --release -p leasehold-testkit --example broken_backends [-- --programs N]
+//! ```
+//!
+//! Each attempt to find a bug runs at most `N` generated programs (default 4000). The output has
+//! one row per bug, with its name, guarantee, check and median number of programs.
+//!
+//! Exits with status 1 if a bug survives or a correct backend is rejected, and 2 on a usage error.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

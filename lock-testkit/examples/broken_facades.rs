@@ -1,9 +1,13 @@
-//! Tests every broken façade in the simulator, and prints which check caught its bug.
+//! Simulates each deliberately broken locker, and prints which check caught its bug.
 //!
-//! `cargo run --release -p leasehold-testkit --example broken_facades [-- --plans N]`: at most `N`
-//! fault plans for each hunt (default 1000). One row for each bug: name, guarantee, check, median
-//! number of plans. The exit status is 1 if a bug survives or the correct holder is rejected, 2 for
-//! wrong usage.
+//! ```sh
+//! cargo run --release -p leasehold-testkit --example broken_facades [-- --plans N]
+//! ```
+//!
+//! Each attempt to find a bug runs at most `N` fault plans (default 1000). The output has one row
+//! per bug, with its name, guarantee, check and median number of plans.
+//!
+//! Exits with status 1 if a bug survives or the correct holder is rejected, and 2 on a usage error.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

@@ -1,14 +1,17 @@
-//! Tests three services that use a lock, each in a broken and a right variant: `simulate --service
-//! inventory|payment|store --variant broken|right --seed S [--plans N] [--trace FILE] [--html
-//! FILE]`.
+//! Simulates three services that use a lock, each in a broken and a correct variant.
 //!
-//! Runs one fault plan after another, for the seeds from S on. The first plan that breaks the
-//! service is shrunk and reported. `--trace` writes everything that happened in the reported run
-//! or, if every plan passed, in the last run. `--html` writes the report as a page. The same
-//! arguments give the same output and the same files, byte for byte.
+//! ```sh
+//! simulate --service inventory|payment|store --variant broken|right --seed S \
+//!     [--plans N] [--trace FILE] [--html FILE]
+//! ```
 //!
-//! Exit status: 0 if every plan passed, 1 if one broke the service, 2 for wrong usage or a file
-//! that could not be written.
+//! Runs the fault plans for consecutive seeds, starting at `S`. The first plan that breaks the
+//! service is minimized and reported. `--trace` writes a full trace of the reported run, or of the
+//! last run if all plans passed. `--html` writes the report as a web page. The same arguments
+//! produce byte-identical output and files.
+//!
+//! Exits with status 0 if all plans passed, 1 if one broke the service, and 2 on a usage error or
+//! if a file could not be written.
 
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a command, which tests run too")]
 

@@ -7,13 +7,13 @@
 //! cargo run -p leasehold-testkit --example torture -- --replay 'try a x 20ms; +20ms extend 1 20ms'
 //! ```
 //!
-//! What fails is shrunk as far as possible, and shown with the command that replays it. On a server
-//! a program may fail once and pass the next time: there it is shrunk for at most 20 s, and counts
-//! as failing if one of 12 runs fails; `--replay` runs it as often.
+//! A failing program is minimized and printed with the command that replays it. Failures on a real
+//! server can be intermittent, so shrinking there stops after 20 s, and a program counts as failing
+//! if any of 12 runs fails. `--replay` uses the same number of runs.
 //!
 //! The last line is `torture: programs=… ops=… violations=…`. The exit status is 0 if nothing was
-//! found, 1 for violations, 2 for wrong usage or a server that can't be reached, and 4 for a run
-//! that shows nothing because nobody was ever refused or nothing ever expired.
+//! found, 1 for violations, 2 for a usage error or an unreachable server, and 4 if the run was
+//! inconclusive because no request was ever rejected or no lease ever expired.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

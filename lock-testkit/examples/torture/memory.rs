@@ -1,4 +1,4 @@
-//! In memory, on virtual time.
+//! Runs programs against the in-memory backend, on virtual time.
 
 use std::{
     panic,

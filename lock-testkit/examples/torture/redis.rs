@@ -1,4 +1,4 @@
-//! On a server, in real time.
+//! Runs programs against a Redis server, in real time.
 
 use std::time::Duration;
 
