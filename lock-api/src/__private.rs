@@ -1,7 +1,8 @@
-//! What `#[with_lock]` expands to: not for use by hand, and free to change in any release.
+//! Support code for the expansion of `#[with_lock]`. This is not public API, and can change in any
+//! release.
 //!
-//! No async function here names a type by its trait, such as `F::Output`: with one, the compiler
-//! can't tell that the future of a locked function is `Send` where it is boxed.
+//! The async functions here avoid associated types such as `F::Output`. With one, the compiler
+//! cannot prove that a locked function's future is `Send` when it is boxed.
 
 use std::ops::Deref;
 

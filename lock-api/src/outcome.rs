@@ -1,4 +1,4 @@
-//! What a backend answers: contention and loss are values here, never errors.
+//! The outcomes of backend operations. Contention and loss are values here, not errors.
 
 use std::{fmt, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What an acquisition asks for.
+//! The acquisition request that a backend receives.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a backend can say about a key at a constant cost.
+//! A summary of a key's state that a backend can read at constant cost.
 
 use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 

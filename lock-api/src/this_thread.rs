@@ -1,5 +1,5 @@
-//! What the calling thread may do. Nothing may block on the thread of a background runtime, and a
-//! thread that is ending has lost some of its thread-locals.
+//! Detects restrictions on the current thread. A background thread must not block, and an exiting
+//! thread has already lost some of its thread-locals.
 
 use std::{
     cell::Cell,

@@ -1,4 +1,4 @@
-//! Pages of the manual for rustdoc, where links between Markdown files lead nowhere.
+//! Prepares manual pages for rustdoc by rewriting the links between Markdown files.
 
 use std::{env, fs, io, path::Path};
 

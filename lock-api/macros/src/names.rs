@@ -1,4 +1,4 @@
-//! What a template can name: the arguments of the function.
+//! The function arguments that a template can refer to.
 
 use std::collections::BTreeMap;
 

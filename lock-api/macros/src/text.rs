@@ -1,4 +1,4 @@
-//! A key or a label: a template, or an expression.
+//! Expands the `key` and `label` options, which take a template or an expression.
 
 use proc_macro2::{Ident, Literal, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};

@@ -1,4 +1,4 @@
-//! Durations as the configuration reads them: `"30s"`, `"1m 30s"`.
+//! Parses duration options such as `"30s"` and `"1m 30s"`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What an operator can do with the leases of others.
+//! The backend interface for listing and revoking leases.
 
 use std::sync::Weak;
 

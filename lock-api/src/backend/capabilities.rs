@@ -1,4 +1,4 @@
-//! What a backend can do.
+//! The optional features that a backend can declare.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 

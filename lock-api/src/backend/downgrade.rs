@@ -1,4 +1,4 @@
-//! Lets a live lease leave more room for others.
+//! The backend interface for downgrading write locks and releasing some permits.
 
 use async_trait::async_trait;
 

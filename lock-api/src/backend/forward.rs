@@ -1,4 +1,4 @@
-//! A shared or boxed backend is a backend.
+//! Forwarding implementations of `LockBackend` for `Arc` and `Box`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Whether a backend can grant locks now.
+//! Backend health checks.
 
 use std::time::Duration;
 

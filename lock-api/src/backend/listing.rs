@@ -1,4 +1,4 @@
-//! Which keys are in use, page by page.
+//! Request and response types for paginated key listings.
 
 use std::fmt;
 

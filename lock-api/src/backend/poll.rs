@@ -1,4 +1,4 @@
-//! Waiting without a queue.
+//! Acquisition by polling, for backends without a queue.
 
 use std::{future::pending, pin::pin};
 

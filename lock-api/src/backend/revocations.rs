@@ -1,5 +1,4 @@
-//! Notifies holders whose leases end early: by an administrator, or by a step of the backend's
-//! clock.
+//! Notifies holders when a revocation or a server clock step ends their leases early.
 
 use std::{fmt::Debug, sync::Weak, time::Duration};
 

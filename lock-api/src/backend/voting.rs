@@ -1,4 +1,4 @@
-//! What a server needs to vote in a quorum.
+//! The backend interface for quorum nodes.
 
 use async_trait::async_trait;
 

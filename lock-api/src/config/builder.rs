@@ -1,4 +1,4 @@
-//! Fills a [`Config`]; nothing is checked before `build`.
+//! The builder for [`Config`].
 
 use std::time::Duration;
 

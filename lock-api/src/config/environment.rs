@@ -1,4 +1,4 @@
-//! Fills a configuration from environment variables.
+//! Reads the configuration from environment variables.
 
 use super::{ConfigBuilder, builder::Origin};
 use crate::{

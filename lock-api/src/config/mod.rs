@@ -1,5 +1,5 @@
-//! The defaults of a locker: one set of values, checked in one place, filled by code, by `serde` or
-//! from environment variables.
+//! The locker's configuration. It is validated in one place, whether it comes from code, `serde` or
+//! environment variables.
 
 mod builder;
 mod environment;

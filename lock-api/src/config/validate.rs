@@ -1,5 +1,4 @@
-//! Every bound of the configuration, each with an error that names the field, the value and the
-//! bound.
+//! Validates the configuration. Each error names the field, its value and the bound.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What can go wrong, and whether a failed operation may have taken effect.
+//! The error type, which also records whether a failed operation may have taken effect.
 
 mod kind;
 

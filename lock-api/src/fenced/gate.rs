@@ -1,4 +1,4 @@
-//! The rule of fencing, without a store.
+//! The fencing token comparison, independent of any store.
 
 use super::StaleFence;
 use crate::{Error, FencingToken, LeaseId, Result};

@@ -1,4 +1,4 @@
-//! Sends renewals of many leases at once. Each lease gets its own answer.
+//! Renews leases in batches, with a separate result for each lease.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Releases that failed and are tried again.
+//! The retry queue for failed releases.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Making a locker, and taking one key.
+//! The locker's constructors and single-key methods.
 
 use std::sync::Arc;
 

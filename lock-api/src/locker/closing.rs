@@ -1,4 +1,4 @@
-//! The beginning of a shutdown: all requests end, and nothing is granted from then on.
+//! The first phase of a shutdown, which cancels pending requests and rejects new ones.
 
 use std::{
     sync::{

@@ -1,4 +1,4 @@
-//! Who or what kept an acquisition from its key, in words for its caller.
+//! Builds the errors that explain why a key was not granted.
 
 use futures::future::join_all;
 

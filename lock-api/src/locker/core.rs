@@ -1,4 +1,4 @@
-//! What all clones of a locker share.
+//! The state shared by all clones of a locker.
 
 use std::{future::Future, sync::Arc, time::Duration};
 

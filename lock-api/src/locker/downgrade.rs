@@ -1,5 +1,4 @@
-//! Leaves others more room: a writer becomes a reader, or a holder gives back a part of its
-//! permits.
+//! Downgrades a write lock to a read lock, or releases some of a lease's permits.
 
 use futures::future::{BoxFuture, join_all};
 

@@ -1,4 +1,4 @@
-//! The owner of a held lease.
+//! The RAII guard that owns a lease.
 
 use std::{fmt, ops::Deref, sync::Arc};
 

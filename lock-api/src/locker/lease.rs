@@ -1,4 +1,4 @@
-//! A lease as the code that works under it sees it.
+//! The cloneable lease handle that protected code receives.
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 

@@ -1,10 +1,11 @@
-//! The façade: what users take locks with.
+//! `Locker`, the entry point for acquiring locks.
 //!
 //! # Compiled once
-//! Generic code, and the body of any `async fn`, is compiled in each crate that uses it. So a
-//! public method is a thin shell. It drops the backend's type (`retype`, or `erased` for a clone),
-//! and calls a function that is not generic and returns a `BoxFuture`. `./test generated_code`
-//! bounds what is left for the user's crate.
+//!
+//! Generic code and the body of any `async fn` are compiled in every crate that uses them, so
+//! public methods are thin wrappers. Each erases the backend's type (`retype`, or `erased` for a
+//! clone), and calls a non-generic function that returns a `BoxFuture`. `./test generated_code`
+//! limits how much code is left for the user's crate.
 
 // The API docs list methods in the order of the modules, so what everybody needs comes first.
 mod basics;

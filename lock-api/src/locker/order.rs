@@ -1,9 +1,9 @@
-//! A request does not pass the release of a guard that its locker has dropped. No backend has to
-//! see to that: it is decided here.
+//! Prevents a request from overtaking the release of a guard that the same locker has dropped, so
+//! that backends do not have to.
 //!
-//! The release is always given to the backend first. But a backend with a server may still send the
-//! request before it, because the release waits for a new connection, or among many others. There
-//! the request also waits for the answer to that release, for half of its time at most.
+//! The release is always submitted to the backend first. A server backend may still reorder the
+//! two, if the release is waiting for a new connection or behind many others. On such a backend,
+//! the request also waits for the release to complete, for up to half of its timeout.
 
 use std::time::Duration;
 

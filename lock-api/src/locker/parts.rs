@@ -1,4 +1,4 @@
-//! What a locker is made of: a backend, a configuration and a runtime.
+//! Accessors for a locker's capabilities, configuration and runtime.
 
 use std::{any::Any, marker::PhantomData, sync::Arc};
 

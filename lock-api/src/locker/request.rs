@@ -1,4 +1,4 @@
-//! One request, built step by step.
+//! The lock request builder.
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
-//! A request is a future itself, so that it can be spawned, joined and traced as it is: its first
-//! poll sends it.
+//! Implements `Future` for `LockRequest`, so that it can be spawned, joined and instrumented
+//! directly. The first poll sends the request.
 
 use std::{
     any::Any,

@@ -1,4 +1,4 @@
-//! Ends a locker in bounded time.
+//! Graceful shutdown with a timeout.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 

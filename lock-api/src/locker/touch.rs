@@ -1,4 +1,4 @@
-//! A lease that nobody works under: it is released at once, and leaves only its minimum hold.
+//! Acquires a lease and releases it immediately, leaving only its minimum hold.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! How a value gets to the recorder, if there is one.
+//! Sends metric values to the recorder, if one is installed.
 //!
-//! Names and most labels are constants, so only rare or optional events allocate. Without a
-//! recorder, each call ends when it finds none. A recorder that is installed late, or for one
-//! thread only, is still found. A background thread posts its changes to an outbox.
+//! Names and most labels are constants, so only rare or optional events allocate. The recorder is
+//! looked up on every call, which supports late and thread-local installation. A background thread
+//! posts its updates to an outbox instead.
 
 #[cfg(feature = "metrics")]
 mod enabled {

@@ -1,4 +1,4 @@
-//! One lease that this process holds, from its grant to its end.
+//! Metrics and events for a held lease, from its grant to its release or loss.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! How events and metrics leave a background thread.
+//! Delivers events and metrics from a background thread without blocking it.
 //!
-//! A subscriber or a recorder may block, on a full pipe or a locked stdout. A background thread
-//! must not, since it renews leases and has every timer. So it leaves its reports in a bounded
-//! queue, and another thread delivers them.
+//! A subscriber or recorder may block on a full pipe or a locked stdout. A background thread must
+//! not, because it renews leases and drives every timer. It therefore puts its reports in a bounded
+//! queue, which another thread drains.
 
 use std::{
     mem,

@@ -1,9 +1,9 @@
-//! A timeout for the answer of a backend, which does not blame the server for a late caller.
+//! A response timeout that compensates for callers that poll late.
 //!
-//! An operation may take several round trips, and each begins only when the caller polls. Under
-//! `buffer_unordered`, or beside a future that blocks, the first answer can wait for its caller
-//! until the time is over. So a poll that comes late gets extra time. A further late poll gets it
-//! again only if the operation has made progress, so that a silent server fails every caller.
+//! An operation may take several round trips, each of which starts only when the caller polls.
+//! Under `buffer_unordered`, or next to a future that blocks, the first response can sit unread
+//! until the timeout has passed. A late poll therefore gets extra time. Further late polls get it
+//! only if the operation has made progress, so an unresponsive server still times out.
 
 use std::{
     pin::Pin,

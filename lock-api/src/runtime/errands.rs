@@ -1,6 +1,7 @@
-//! Lets a thread wait at its end for what it has left to the background thread. The process ends
-//! with `main`, and would cut off the releases of the guards that `main` has just dropped, and the
-//! last events.
+//! Makes an exiting thread wait for the work that it handed to the background thread.
+//!
+//! Otherwise, returning from `main` would end the process before the guards that it just dropped
+//! were released, and before the last events were delivered.
 
 use std::{
     cell::Cell,

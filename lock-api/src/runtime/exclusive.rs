@@ -1,4 +1,4 @@
-//! Makes a value `Sync` that only its owner uses.
+//! A wrapper that makes a value `Sync` by allowing only exclusive access.
 
 use std::fmt;
 

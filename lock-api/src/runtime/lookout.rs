@@ -1,7 +1,7 @@
-//! Wakes long sleeps when the machine has been suspended.
+//! Wakes long sleeps after a system suspend.
 //!
-//! Tokio's timers stop during a suspension, and leases don't. So one task looks for a suspension
-//! every second, and the sleepers need not.
+//! Tokio's timers stop during a suspend, but leases keep expiring. One task checks for a suspend
+//! every second, so that individual sleeps do not have to.
 #![expect(clippy::disallowed_methods, reason = "the real clocks are built on this")]
 
 use std::{

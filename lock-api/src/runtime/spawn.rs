@@ -1,4 +1,4 @@
-//! Where background tasks run.
+//! The task spawner trait, and its tokio implementation.
 
 use std::{
     fmt::Debug,

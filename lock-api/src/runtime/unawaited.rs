@@ -1,4 +1,4 @@
-//! Tells a backend that nobody waits for an operation, through whatever wraps that backend.
+//! A thread-local flag that marks an operation as fire-and-forget, visible through any wrappers.
 
 use std::cell::Cell;
 

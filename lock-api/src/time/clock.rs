@@ -1,4 +1,4 @@
-//! Where time comes from.
+//! The clock trait, and sleeps and timeouts built on it.
 
 use std::{
     fmt::Debug,

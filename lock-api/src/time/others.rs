@@ -1,4 +1,5 @@
-//! Whether other threads of the executor are at work.
+//! Detects whether tokio's other worker threads are busy, so that a virtual clock can wait for
+//! them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! An instant on one of the clocks here.
+//! Timestamps relative to a clock's origin.
 
 use std::{fmt, ops::Add, time::Duration};
 

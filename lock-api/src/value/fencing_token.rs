@@ -1,4 +1,4 @@
-//! The number that protects the resource.
+//! Fencing tokens.
 
 use std::{fmt, num::NonZeroU64, str::FromStr};
 

@@ -1,4 +1,4 @@
-//! A lock on its way to another process.
+//! The credential that transfers a lock to another process, and its string format.
 
 use std::{fmt, str::FromStr, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Who holds a lease, for people to read.
+//! The human-readable description of a holder.
 
 use std::{ffi::OsStr, fmt, path::Path, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! The proof of possession.
+//! Lease IDs, which prove ownership of a lease.
 
 use std::fmt;
 

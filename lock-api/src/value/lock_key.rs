@@ -1,4 +1,4 @@
-//! What is locked.
+//! Validated lock keys, and conversions from string types.
 
 use std::{
     borrow::{Borrow, Cow},

@@ -1,4 +1,4 @@
-//! How a lease shares its key.
+//! Lock modes and semaphore limits.
 
 use std::{fmt, num::NonZeroU32};
 

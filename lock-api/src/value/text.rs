@@ -1,4 +1,4 @@
-//! Checks text that people give: its length, and that it has no control characters.
+//! Validates user-supplied strings for length and control characters.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! How long a lease lasts.
+//! A lease's time to live.
 
 use std::{fmt, str::FromStr, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What a leader holds, and what others see of it.
+//! The leader's guard, and the information about the leader that observers get.
 
 use std::{fmt, ops::Deref, time::Duration};
 

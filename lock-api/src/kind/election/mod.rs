@@ -1,7 +1,7 @@
-//! One leader at a time: an exclusive lease that is kept alive, and watched.
+//! Leader election, built on an exclusive lease with automatic renewal.
 //!
-//! [`leadership`] is what the leader holds, [`observe`] what the others see, [`mod@run`] a loop
-//! that campaigns again after a loss, and [`owner`] an election as an owner lock.
+//! [`leadership`] has the leader's guard, [`observe`] the stream of leader changes, [`mod@run`] the
+//! loop that campaigns again after a loss, and [`owner`] the guardless `claim` API.
 
 // First, so that its methods come first in the API docs.
 mod run;

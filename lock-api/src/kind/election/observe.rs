@@ -1,4 +1,4 @@
-//! Seeing one leader follow another.
+//! A stream of leader changes, implemented by polling.
 
 use std::{
     fmt,

@@ -1,5 +1,5 @@
-//! The owner lock: one of many processes is the owner, and each process checks whether it is the
-//! owner before it acts.
+//! Leadership without a guard: the election stores the lease, and each process checks whether it is
+//! the owner before it acts.
 
 use futures::future::BoxFuture;
 use tokio::{sync, task::unconstrained};

@@ -1,5 +1,5 @@
-//! Leading again and again. Only the calls of the body are here, since generic code is compiled in
-//! each user's crate.
+//! The campaign loops. Generic code is compiled in each user's crate, so these only call the body
+//! and leave the rest to `terms`.
 
 use tokio_util::sync::CancellationToken;
 

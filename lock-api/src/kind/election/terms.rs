@@ -1,4 +1,4 @@
-//! The terms of a candidate that campaigns again after each loss.
+//! Starts and ends leadership terms, as the non-generic part of the campaign loops.
 
 use std::{ops::ControlFlow, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What a scope holds.
+//! A re-entrant scope's reference-counted lease, and its guards.
 
 use std::{fmt, ops::Deref, sync::Arc};
 

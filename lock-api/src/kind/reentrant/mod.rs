@@ -1,6 +1,7 @@
-//! Taking a key again that is held already, within a scope that can be passed from task to task.
+//! Re-entrant locking within a scope that can be passed between tasks.
 //!
-//! [`slot`] has the keys of a scope, [`hold`] the leases on them, and [`request`] takes these.
+//! [`slot`] tracks a scope's keys, [`hold`] has the leases on them, and [`request`] acquires or
+//! joins those leases.
 
 mod hold;
 mod request;

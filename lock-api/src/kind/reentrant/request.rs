@@ -1,4 +1,4 @@
-//! How a scope takes a key.
+//! Acquires a key in a re-entrant scope, or joins the scope's existing lease.
 
 use std::{
     fmt,

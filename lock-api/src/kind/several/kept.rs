@@ -1,4 +1,4 @@
-//! What a request for several keys holds while it waits for the others.
+//! The leases that a multi-key request has acquired while it waits for the remaining keys.
 
 use std::{error::Error as _, pin::pin, time::Duration};
 

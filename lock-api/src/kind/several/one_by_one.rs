@@ -1,5 +1,5 @@
-//! Takes several keys from a backend that takes only one at a time: in canonical order. If one
-//! can't be had, all are released.
+//! Acquires several keys one at a time in sorted order, for backends without atomic multi-key
+//! requests. If one fails, all are released.
 
 use super::kept::Kept;
 use crate::{Error, Guard, LockRequest, Result, backend::AcquireRequest, locker::SeveralRequest};

@@ -1,4 +1,4 @@
-//! What the holder of several keys has.
+//! The guard and lease handle of a multi-key lock.
 
 use std::{any::Any, fmt, ops::Deref, sync::Arc, time::Duration};
 

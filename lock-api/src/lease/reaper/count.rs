@@ -1,4 +1,5 @@
-//! Counts releases outside of the reaper's queue, and those that ended without an answer.
+//! Counts the releases that are pending outside the reaper's queue, and those that were never
+//! confirmed.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 

@@ -1,4 +1,4 @@
-//! Releases what was dropped: guards, and acquisitions whose caller is gone.
+//! Releases the leases of dropped guards and cancelled acquisitions in the background.
 
 mod bell;
 mod count;

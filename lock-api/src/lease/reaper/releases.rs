@@ -1,4 +1,4 @@
-//! Releases that nobody has confirmed yet.
+//! The reaper's queue of unconfirmed releases.
 
 use std::{
     collections::{HashMap, VecDeque},

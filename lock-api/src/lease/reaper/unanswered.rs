@@ -1,4 +1,4 @@
-//! The releases of dropped leases that have no answer yet, by their keys.
+//! An index of in-flight background releases by key, so that later requests can wait for them.
 
 use std::{
     collections::HashMap,

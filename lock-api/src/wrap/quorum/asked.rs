@@ -1,4 +1,4 @@
-//! One question to several nodes at once.
+//! Sends a request to several nodes concurrently, and collects their responses.
 
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 

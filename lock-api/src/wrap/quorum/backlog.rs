@@ -1,4 +1,4 @@
-//! Releases that a node has not answered yet.
+//! A node's queue of releases to retry.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Votes of all nodes, taken one after the other.
+//! Acquires a lease on every node sequentially, for `QuorumBackend::all`.
 
 use std::{pin::pin, sync::Arc};
 

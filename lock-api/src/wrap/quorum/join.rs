@@ -1,4 +1,4 @@
-//! Servers that can't be reached when a program starts.
+//! Connects to a quorum, and keeps retrying the servers that are unreachable at startup.
 
 use std::{
     fmt,

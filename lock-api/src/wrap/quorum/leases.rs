@@ -1,4 +1,4 @@
-//! Which votes an acquisition has, or may have.
+//! Tracks the votes that each acquisition holds or may hold.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,4 @@
-//! Combines what the nodes show of a key.
+//! Inspects a key by merging the summaries from all nodes.
 
 use super::{MAX_NODE_TIMEOUT, Quorum, tally::Tally};
 use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};

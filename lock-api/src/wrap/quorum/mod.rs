@@ -1,4 +1,4 @@
-//! Independent servers of which a majority decides.
+//! A backend that holds each lock on a majority of independent servers.
 
 mod asked;
 mod backlog;

@@ -1,4 +1,4 @@
-//! A server as a node of a quorum: the calls about a vote, and how long their answers take.
+//! A single quorum node: its vote operations and its measured round-trip time.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The nodes of a quorum, for what only their own type can do.
+//! Downcasts a quorum's nodes to their concrete type.
 
 use std::{
     any::{Any, type_name},

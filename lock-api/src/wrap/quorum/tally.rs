@@ -1,4 +1,4 @@
-//! Counting what the nodes answer.
+//! Counts the nodes' responses until they decide the outcome.
 
 use std::{fmt::Write as _, time::Duration};
 

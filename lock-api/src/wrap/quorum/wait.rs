@@ -1,4 +1,4 @@
-//! Waiting for a key.
+//! Waits for a contended key by polling the quorum.
 
 use std::{
     future::pending,
