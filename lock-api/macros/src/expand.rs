@@ -13,7 +13,7 @@ use syn::{
 use crate::{
     body::Body,
     names::Names,
-    options::{OnContention, Options, Shares},
+    options::{ModeOption, OnContention, Options},
     text::{is_constant, text},
     times::Times,
 };
@@ -143,11 +143,11 @@ fn request(options: &Options, names: &Names) -> Result<TokenStream> {
 
     match options.mode()? {
         None => {}
-        Some(Shares::Read) => {
+        Some(ModeOption::Read) => {
             append_call("mode", Some(quote_spanned! {mixed=> #krate::Mode::READ }));
         }
-        Some(Shares::As(mode)) => append_call("mode", Some(mode.to_token_stream())),
-        Some(Shares::Semaphore(limit)) => {
+        Some(ModeOption::As(mode)) => append_call("mode", Some(mode.to_token_stream())),
+        Some(ModeOption::Semaphore(limit)) => {
             request = quote_spanned! {mixed=> #krate::__private::semaphore({ #request }, #limit) };
         }
     }

@@ -39,8 +39,8 @@ pub(crate) enum OnContention<'a> {
     Handle(&'a Expr),
 }
 
-/// How the key is shared.
-pub(crate) enum Shares<'a> {
+/// The value of the `mode` option.
+pub(crate) enum ModeOption<'a> {
     /// With other readers.
     Read,
     /// With as many as this limit allows.
@@ -99,11 +99,11 @@ impl Options {
     }
 
     /// How the key is shared, if the option is given.
-    pub(crate) fn mode(&self) -> Result<Option<Shares<'_>>> {
+    pub(crate) fn mode(&self) -> Result<Option<ModeOption<'_>>> {
         let Some(given) = &self.mode else { return Ok(None) };
         if let Some(word) = name(given) {
             if word == "read" {
-                return Ok(Some(Shares::Read));
+                return Ok(Some(ModeOption::Read));
             }
             if word == "write" {
                 return Ok(None);
@@ -115,7 +115,7 @@ impl Options {
                 if name(func).is_some_and(|word| word == "semaphore") =>
             {
                 match args.first() {
-                    Some(limit) if args.len() == 1 => Ok(Some(Shares::Semaphore(limit))),
+                    Some(limit) if args.len() == 1 => Ok(Some(ModeOption::Semaphore(limit))),
                     _ => Err(Error::new_spanned(given, "`semaphore(…)` takes the limit")),
                 }
             }
@@ -124,7 +124,7 @@ impl Options {
                     "invalid mode: must be `read`, `write`, `semaphore(limit)` or a `Mode`";
                 Err(Error::new_spanned(given, message))
             }
-            mode => Ok(Some(Shares::As(mode))),
+            mode => Ok(Some(ModeOption::As(mode))),
         }
     }
 

@@ -9,10 +9,10 @@ use crate::{
     timeout_at,
 };
 
-/// Every waiter checks from time to time whether the first of its line is late. For each `NEAR`
-/// arrivals and answers that it is behind the second, it sleeps one ticket time longer. So a long
-/// line wakes few of its waiters.
-const NEAR: u64 = 64;
+/// Every waiter periodically checks whether the first in its line is overdue. It sleeps one extra
+/// ticket TTL for each step of this many arrivals and responses that it is behind the second
+/// waiter. This keeps wakeups rare in a long line.
+const STAGGER_STEP: u64 = 64;
 
 /// Coalesces the polling of local waiters, for a backend with a server-side queue.
 ///
@@ -129,7 +129,7 @@ impl State {
     /// How much later than the second this waiter looks whether the first is late, in tickets.
     fn distance(&self, position: Position) -> u32 {
         let second = self.waiters.keys().nth(1).map_or(u64::MAX, |second| second.count);
-        u32::try_from(position.count.saturating_sub(second) / NEAR).unwrap_or(u32::MAX)
+        u32::try_from(position.count.saturating_sub(second) / STAGGER_STEP).unwrap_or(u32::MAX)
     }
 }
 

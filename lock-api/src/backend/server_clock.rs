@@ -7,8 +7,8 @@ use std::{
 
 use crate::{Clock, Timestamp, backend::RevocationListeners, mutex::Mutex, observe};
 
-/// Smaller differences between the clocks are taken for rounding.
-const NOISE: Duration = Duration::from_millis(10);
+/// Clock differences below this are treated as rounding errors.
+const STEP_TOLERANCE: Duration = Duration::from_millis(10);
 /// How often the clocks are compared.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -115,13 +115,13 @@ impl ServerClock {
 /// own clock, the round trips and the drift can explain.
 fn step(before: Reading, after: Reading) -> Option<Step> {
     let most = after.received.since(before.sent);
-    let most = most + most * ServerClock::DRIFT_PPM / 1_000_000 + NOISE;
+    let most = most + most * ServerClock::DRIFT_PPM / 1_000_000 + STEP_TOLERANCE;
     let least = at_least(after.sent.since(before.received));
 
     if after.server < before.server {
         let back = Duration::from_micros(before.server - after.server);
         let step = back.saturating_add(least);
-        return (step > NOISE).then_some(Step::Back(step));
+        return (step > STEP_TOLERANCE).then_some(Step::Back(step));
     }
 
     let passed = Duration::from_micros(after.server - before.server);
@@ -136,7 +136,7 @@ fn step(before: Reading, after: Reading) -> Option<Step> {
 
 /// The least time that passes on the server's clock while `passed` passes on ours.
 fn at_least(passed: Duration) -> Duration {
-    (passed - passed * ServerClock::DRIFT_PPM / 1_000_000).saturating_sub(NOISE)
+    (passed - passed * ServerClock::DRIFT_PPM / 1_000_000).saturating_sub(STEP_TOLERANCE)
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::ConfigBuilder;
 use crate::{DriftAllowance, Error, Result, Ttl};
 
-/// The shortest setting for renewals. With less, renewals would follow each other without a pause,
-/// or have no time for an answer.
-const SHORTEST: Duration = Duration::from_millis(1);
+/// The minimum for renewal settings. Anything shorter would make renewals run back to back, or
+/// leave no time for a response.
+const MIN_DURATION: Duration = Duration::from_millis(1);
 
 pub(super) fn max_ttl(max_ttl: Duration) -> Result<Ttl> {
     Ttl::named("max_ttl", max_ttl)
@@ -85,8 +85,8 @@ pub(super) fn renewal(set: &ConfigBuilder, ttl: Ttl, drift: DriftAllowance) -> R
     )
 }
 
-/// Checks that `value`, if it is set, is at least [`SHORTEST`] and `fits`. `bound` says in words
-/// what fits.
+/// Checks that `value`, if set, is at least [`MIN_DURATION`] and `fits`. `bound` describes the
+/// latter condition for the error message.
 fn within(
     field: &'static str,
     value: Option<Duration>,
@@ -94,10 +94,10 @@ fn within(
     bound: impl Fn() -> String,
 ) -> Result<()> {
     match value {
-        Some(value) if value < SHORTEST => Err(Error::invalid(
+        Some(value) if value < MIN_DURATION => Err(Error::invalid(
             field,
             format_args!("{value:?}"),
-            format_args!("at least {SHORTEST:?}"),
+            format_args!("at least {MIN_DURATION:?}"),
         )),
         Some(value) if !fits(value) => {
             Err(Error::invalid(field, format_args!("{value:?}"), bound()))

@@ -20,16 +20,16 @@ use super::{
 };
 use crate::{
     LeaseId, LockBackend, LockKey, Runtime, Timestamp, backend::RevocationListener, mutex::Mutex,
-    observe, runtime::Errand,
+    observe, runtime::ExitGuard,
 };
 
-/// Renewals that are due within this time are sent together. Sending them together, and not the
-/// schedule's data structure, makes keeping 100,000 leases cheap.
-const TICK: Duration = Duration::from_millis(10);
+/// Renewals that fall due within this window are sent as one batch. Batching, rather than the
+/// schedule's data structure, is what makes 100,000 leases cheap to maintain.
+const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
-/// The same on a background thread, where each batch wakes the thread twice. A simulation keeps to
-/// [`TICK`], because stored replay lines depend on the moments of its renewals.
-const THREAD_TICK: Duration = Duration::from_millis(100);
+/// The batch window on a background thread, where each batch costs two wakeups. Simulations use
+/// [`BATCH_WINDOW`], because stored replay lines depend on the timing of renewals.
+const THREAD_BATCH_WINDOW: Duration = Duration::from_millis(100);
 
 /// Watches over every lease of a locker.
 #[derive(Debug, Default)]
@@ -60,8 +60,8 @@ struct Schedule {
     /// Whether the revocation of a held lease may have been missed.
     revocation_missed: bool,
     keeper_dropped: bool,
-    /// Makes the thread that has dropped the keeper wait until the task has let go of the backend.
-    errand: Option<Errand>,
+    /// Makes the thread that dropped the keeper wait until the task has dropped the backend.
+    exit_guard: Option<ExitGuard>,
 }
 
 #[derive(Debug)]
@@ -154,10 +154,10 @@ impl Drop for Keeper {
     fn drop(&mut self) {
         // Without a runtime, the task was never started.
         let Some(runtime) = self.shared.runtime.get() else { return };
-        runtime.with_errand(|errand| {
+        runtime.with_exit_guard(|exit_guard| {
             let mut schedule = self.shared.schedule.lock();
             schedule.keeper_dropped = true;
-            schedule.errand = errand;
+            schedule.exit_guard = exit_guard;
             drop(schedule);
             self.shared.wake.notify_one();
         });
@@ -184,14 +184,14 @@ impl Shared {
 
     /// Handles the events that are due, and returns the leases to renew now.
     fn tick(&self, now: Timestamp, runtime: &Runtime) -> Vec<Arc<Record>> {
-        let mut renewals = self.tick_within(now, TICK);
+        let mut renewals = self.tick_within(now, BATCH_WINDOW);
 
         // A batch that is sent anyway also takes the renewals that are due a little later. Looking
         // that far ahead at every wake would read the same leases again and again.
         if runtime.has_thread()
             && let Some(keep_alive) = renewals.first().and_then(|first| first.terms().keep_alive)
         {
-            renewals.extend(self.tick_within(now, keep_alive.max_lead().min(THREAD_TICK)));
+            renewals.extend(self.tick_within(now, keep_alive.max_lead().min(THREAD_BATCH_WINDOW)));
         }
         renewals
     }
@@ -297,7 +297,7 @@ impl Schedule {
 
     /// Returns when the task must wake for the next event, if there is one.
     fn set_alarm(&mut self, now: Timestamp) -> Option<Timestamp> {
-        let planned = self.alarm.filter(|alarm| *alarm > now + TICK);
+        let planned = self.alarm.filter(|alarm| *alarm > now + BATCH_WINDOW);
         self.alarm = self.first_event().into_iter().chain(planned).min();
         self.alarm
     }
@@ -357,8 +357,8 @@ async fn run(
         }
     }
 
-    let errand = shared.schedule.lock().errand.take();
-    Errand::end_after_drop(errand, (renewals, confirmations));
+    let exit_guard = shared.schedule.lock().exit_guard.take();
+    ExitGuard::end_after_drop(exit_guard, (renewals, confirmations));
 }
 
 /// Groups leases into batches. A batch has one timeout, so it has only leases whose renewals have

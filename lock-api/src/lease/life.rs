@@ -220,7 +220,7 @@ impl Life {
         }
     }
 
-    /// Ends the life; `false` if it had ended before.
+    /// Ends the lease; `false` if it had ended before.
     pub(crate) fn end(&mut self, end: End) -> bool {
         let first = !matches!(self.phase, Phase::Ended(_));
         if first {

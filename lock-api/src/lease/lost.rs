@@ -16,13 +16,13 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::{Loss, record::Record};
 use crate::{LockKey, Runtime, Sleep, runtime::Exclusive};
 
-/// The tasks that look after leases, which end with the executor they were started on.
-pub(crate) trait Background: Send + Sync {
+/// The tasks that renew and release leases. They stop when their executor shuts down.
+pub(crate) trait BackgroundTasks: Send + Sync {
     /// Starts these tasks again, if this is called within an executor.
     fn resume(&self);
 }
 
-fn resume(background: &Weak<dyn Background>) {
+fn resume(background: &Weak<dyn BackgroundTasks>) {
     if let Some(background) = background.upgrade() {
         background.resume();
     }
@@ -41,7 +41,7 @@ fn resume(background: &Weak<dyn Background>) {
 pub struct Lost {
     record: Arc<Record>,
     runtime: Runtime,
-    background: Weak<dyn Background>,
+    background: Weak<dyn BackgroundTasks>,
     cancelled: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A timer for the lease's end. An extension may have moved that end after the timer was set.
     alarm: Exclusive<Option<Sleep>>,
@@ -51,7 +51,7 @@ impl Lost {
     pub(crate) fn new(
         record: Arc<Record>,
         runtime: Runtime,
-        background: Weak<dyn Background>,
+        background: Weak<dyn BackgroundTasks>,
     ) -> Self {
         let cancelled = Box::pin(record.lost().clone().cancelled_owned());
         Self { record, runtime, background, cancelled, alarm: Exclusive::new(None) }
@@ -105,7 +105,7 @@ impl std::fmt::Debug for Lost {
 /// timer and is cancel safe.
 #[must_use = "futures do nothing unless polled"]
 pub struct Expiring {
-    background: Weak<dyn Background>,
+    background: Weak<dyn BackgroundTasks>,
     expires: Exclusive<BoxFuture<'static, ()>>,
 }
 
@@ -113,7 +113,7 @@ impl Expiring {
     pub(crate) fn new(
         record: Arc<Record>,
         runtime: Runtime,
-        background: Weak<dyn Background>,
+        background: Weak<dyn BackgroundTasks>,
     ) -> Self {
         let expires: BoxFuture<'static, ()> = Box::pin(async move {
             loop {

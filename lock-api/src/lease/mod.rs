@@ -1,8 +1,8 @@
-//! A lease's life in this process: registered → held → expiring → lost or released.
+//! A lease's lifecycle in this process: registered → held → expiring → lost or released.
 //!
-//! [`life`] is that state machine, without clock or I/O. [`record`] shares one life between the
-//! guard, the code that works under the lease, and the keeper. [`keeper`] renews leases and reports
-//! their loss. [`reaper`] releases what was dropped, and [`retry`] has the releases that failed.
+//! [`life`] is the state machine, without a clock or I/O. [`record`] shares it between the guard,
+//! the protected code and the keeper. [`keeper`] renews leases and reports their loss. [`reaper`]
+//! releases dropped leases, and [`retry`] queues the releases that failed.
 
 pub(crate) mod keeper;
 mod life;
@@ -16,6 +16,6 @@ mod worker;
 
 pub(crate) use life::{End, KeepAlive, Terms};
 pub use loss::Loss;
-pub(crate) use lost::Background;
+pub(crate) use lost::BackgroundTasks;
 pub use lost::{Expiring, Lost};
 pub(crate) use renewal::extend_all;

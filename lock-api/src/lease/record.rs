@@ -245,7 +245,7 @@ impl Record {
         self.changed.notify_waiters();
     }
 
-    /// Ends the life; `false` if it had ended before.
+    /// Ends the lease; `false` if it had ended before.
     pub(crate) fn end(&self, end: End, now: Timestamp) -> bool {
         let first = self.life.lock().end(end);
         if first {
@@ -254,7 +254,7 @@ impl Record {
         first
     }
 
-    /// Ends the life because the backend says that the lease is over on `key`, which is one of the
+    /// Ends the lease because the backend says that the lease is over on `key`, which is one of the
     /// lease's keys.
     pub(crate) fn lose_on(&self, key: &LockKey, loss: Loss, now: Timestamp) {
         if self.keys().len() > 1 && self.ended().is_none() && self.keys().contains(key) {

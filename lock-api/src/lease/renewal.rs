@@ -22,8 +22,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for a backend that detects a silent server by itself.
 const LONG_CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause before a confirmation without an answer is repeated.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(200);
+/// The delay before retrying a confirmation that got no response.
+const CONFIRM_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Renews these leases, whose tries all have the same timeout, and writes the answers into their
 /// records.
@@ -89,7 +89,7 @@ pub(super) async fn confirm(
             return;
         }
         leases = unanswered;
-        runtime.sleep(CONFIRM_PAUSE).await;
+        runtime.sleep(CONFIRM_RETRY_DELAY).await;
     }
 }
 

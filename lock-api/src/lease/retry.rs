@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use crate::{Backoff, Timestamp};
 
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
+const RETRY_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Releases that wait for their next try. They share one pause, because the cause is not a single
 /// release: the backend can't be reached. The pauses grow until it answers again.
@@ -20,7 +20,7 @@ pub(super) struct Retries<T> {
 impl<T> Retries<T> {
     pub(super) fn push(&mut self, release: T, now: Timestamp) {
         if now >= self.at {
-            self.at = now + PAUSES.longest_delay(self.pauses);
+            self.at = now + RETRY_BACKOFF.longest_delay(self.pauses);
             self.pauses = self.pauses.saturating_add(1);
         }
         self.releases.push_back(release);

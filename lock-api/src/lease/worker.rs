@@ -66,9 +66,9 @@ impl Worker {
         drop(executors);
         self.0.latest.store(known, Ordering::Release);
 
-        let present = Present { shared: Arc::clone(&self.0), executor };
+        let registration = Registration { shared: Arc::clone(&self.0), executor };
         runtime.spawn(Box::pin(async move {
-            let _working = present.shared.lock_work().await;
+            let _working = registration.shared.lock_work().await;
             task.await;
         }));
     }
@@ -98,13 +98,13 @@ impl Drop for WorkGuard<'_> {
     }
 }
 
-/// An executor's task, at work or not.
-struct Present {
+/// Registers an executor as having a task, whether active or on standby, until dropped.
+struct Registration {
     shared: Arc<Shared>,
     executor: u64,
 }
 
-impl Drop for Present {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.shared.executors.lock().retain(|other| *other != self.executor);
 

@@ -14,8 +14,8 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use super::{Guard, LockRequest, Locker, SeveralRequest, parking::Parking, pending::Decision};
 use crate::{Effect, Error, ErrorKind, Result, Runtime};
 
-/// In a replay, a request counts as left if its task has not ended it within this time.
-const LEFT_AFTER: Duration = Duration::from_millis(1);
+/// In a replay, a request counts as abandoned if its task has not ended it within this time.
+const ABANDON_TIMEOUT: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Closing {
@@ -42,7 +42,7 @@ impl Closing {
     /// requests' own tasks, and this is ready only if one of them is not polled.
     pub(super) async fn drop_requests(&self, runtime: &Runtime) {
         if runtime.is_for_replays() {
-            self.acquisitions.still_used_after(LEFT_AFTER, runtime).await;
+            self.acquisitions.still_used_after(ABANDON_TIMEOUT, runtime).await;
         }
 
         self.sets.close();

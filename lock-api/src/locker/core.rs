@@ -6,7 +6,7 @@ use super::{closing::Closing, seen_tokens::SeenTokens};
 use crate::{
     Config, Error, LockBackend, Result, Runtime, Timestamp, Ttl,
     lease::{
-        Background,
+        BackgroundTasks,
         keeper::Keeper,
         reaper::{PendingRelease, Reaper, Unanswered},
         record::Record,
@@ -157,7 +157,7 @@ impl Drop for Core {
     /// locker too, unless releases are left to send.
     fn drop(&mut self) {
         // This drop may be the end of `main`, after which not every system lets its thread wait.
-        self.runtime.wait_for_errands();
+        self.runtime.flush_before_exit();
 
         if !self.runtime.is_for_mocks() {
             return;
@@ -174,7 +174,7 @@ impl Drop for Core {
     }
 }
 
-impl Background for Core {
+impl BackgroundTasks for Core {
     fn resume(&self) {
         let are_running = self.keeper.is_running() && self.reaper.is_running();
         if !are_running && self.runtime.can_spawn() {

@@ -107,7 +107,7 @@ impl Locker {
             timeout_at(core.runtime().clock(), sign_off_deadline, core.backend().sign_off()).await;
         }
 
-        core.reaper.end_errands();
+        core.reaper.drop_exit_guards();
         let unconfirmed =
             core.reaper.pending() as u64 + core.reaper.unconfirmed() - unconfirmed_before;
         ShutdownReport {

@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use tracing::{Span, field::Empty};
 
 use super::{
-    emit::{self, OneMore, series},
+    emit::{self, GaugeGuard, series},
     failed, metric,
 };
 use crate::{Clock, Contention, ContentionReason, Error, FencingToken, LockKey, Timestamp};
@@ -42,7 +42,7 @@ pub(crate) struct AcquisitionReport<'a> {
     waits: bool,
     span: Span,
     ended: bool,
-    _acquiring: OneMore,
+    _acquiring: GaugeGuard,
 }
 
 impl<'a> AcquisitionReport<'a> {
@@ -61,7 +61,7 @@ impl<'a> AcquisitionReport<'a> {
             token = Empty,
             elapsed = Empty
         );
-        let acquiring = OneMore::of(series!(ACQUIRING));
+        let acquiring = GaugeGuard::of(series!(ACQUIRING));
         Self { clock, keys, family, started, waits, span, ended: false, _acquiring: acquiring }
     }
 

@@ -109,7 +109,7 @@ mod enabled {
 
     impl Report for Change {
         const THREAD: &str = "leasehold-stats";
-        const PAUSE: Duration = Duration::from_millis(100);
+        const BATCH_DELAY: Duration = Duration::from_millis(100);
 
         #[inline(always)]
         fn deliver(self) {
@@ -140,11 +140,11 @@ mod enabled {
         metrics::with_recorder(|recorder| recorder.register_gauge(series, &METADATA))
     }
 
-    /// Adds 1 to a gauge until this value is dropped, on the recorder that was installed when the
-    /// value was made. It is made by an acquisition, so on the thread of a caller.
-    pub(crate) struct OneMore(Gauge);
+    /// Increments a gauge until dropped, using the recorder that was installed at creation.
+    /// Acquisitions create these, so that always happens on a caller's thread.
+    pub(crate) struct GaugeGuard(Gauge);
 
-    impl OneMore {
+    impl GaugeGuard {
         pub(crate) fn of(series: Series) -> Self {
             Self::on(series)
         }
@@ -160,7 +160,7 @@ mod enabled {
         }
     }
 
-    impl Drop for OneMore {
+    impl Drop for GaugeGuard {
         fn drop(&mut self) {
             if is_on_background_thread() {
                 // Never dropped, or the gauge would stay too high for ever.
@@ -230,9 +230,9 @@ mod disabled {
         true
     }
 
-    pub(crate) struct OneMore;
+    pub(crate) struct GaugeGuard;
 
-    impl OneMore {
+    impl GaugeGuard {
         pub(crate) const fn of(_: Series) -> Self {
             Self
         }

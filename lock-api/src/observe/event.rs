@@ -63,7 +63,7 @@ pub(super) struct Event {
 
 impl Report for Event {
     const THREAD: &str = "leasehold-log";
-    const PAUSE: Duration = Duration::from_millis(5);
+    const BATCH_DELAY: Duration = Duration::from_millis(5);
 
     fn deliver(self) {
         let _entered = self.parent.0.as_deref().map(Span::enter);

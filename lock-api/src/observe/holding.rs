@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{
-    emit::{self, OneMore, series},
+    emit::{self, GaugeGuard, series},
     metric,
 };
 use crate::{FencingToken, LockKey, Loss, Timestamp, Ttl, mutex::Mutex};
@@ -16,8 +16,8 @@ pub(crate) struct Holding(Mutex<Option<Held>>);
 struct Held {
     since: Timestamp,
     token: FencingToken,
-    _active: OneMore,
-    _of_family: Option<OneMore>,
+    _active: GaugeGuard,
+    _of_family: Option<GaugeGuard>,
 }
 
 impl Holding {
@@ -27,8 +27,8 @@ impl Holding {
         token: FencingToken,
         family: Option<&'static str>,
     ) {
-        let active = OneMore::of(series!(ACTIVE));
-        let of_family = family.map(|family| OneMore::under(&metric::FAMILY_LEASES, &[family]));
+        let active = GaugeGuard::of(series!(ACTIVE));
+        let of_family = family.map(|family| GaugeGuard::under(&metric::FAMILY_LEASES, &[family]));
         *self.0.lock() = Some(Held { since, token, _active: active, _of_family: of_family });
     }
 

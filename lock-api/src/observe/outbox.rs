@@ -18,15 +18,15 @@ const CAPACITY: usize = 32_768;
 /// This many reports end a pause, so that the pause is never why one is dropped.
 const HIGH_WATER: usize = CAPACITY / 32;
 
-/// The thread ends after this time without a report.
-const IDLE: Duration = Duration::from_secs(60);
+/// The delivery thread exits after being idle for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An event, or a change of a metric.
 pub(super) trait Report: Send + 'static {
     /// The name of the thread that delivers these.
     const THREAD: &str;
-    /// The pause after a delivery. Reports gather meanwhile, without a system call for each.
-    const PAUSE: Duration;
+    /// The delay after each delivery, which batches reports and avoids a system call for each.
+    const BATCH_DELAY: Duration;
 
     fn deliver(self);
 
@@ -50,13 +50,13 @@ struct State<R> {
     dropped: u64,
     /// For how long flushes have waited since the last delivery.
     waited_in_vain: Duration,
-    courier: Courier,
+    thread: ThreadState,
     process: Option<forkguard::Guard>,
 }
 
-/// The thread that delivers.
+/// The state of the delivery thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Courier {
+enum ThreadState {
     Absent,
     /// It must be woken for a new report.
     Idle,
@@ -71,7 +71,7 @@ impl<R> State<R> {
         flush_target: 0,
         dropped: 0,
         waited_in_vain: Duration::ZERO,
-        courier: Courier::Absent,
+        thread: ThreadState::Absent,
         process: None,
     };
 }
@@ -104,15 +104,15 @@ impl<R: Report> Outbox<R> {
         state.queue.push(report);
         state.posted += 1;
 
-        match mem::replace(&mut state.courier, Courier::Busy) {
-            Courier::Busy if state.queue.len() == HIGH_WATER => self.has_work.notify_one(),
-            Courier::Busy => {}
-            Courier::Idle => self.has_work.notify_one(),
-            Courier::Absent => {
+        match mem::replace(&mut state.thread, ThreadState::Busy) {
+            ThreadState::Busy if state.queue.len() == HIGH_WATER => self.has_work.notify_one(),
+            ThreadState::Busy => {}
+            ThreadState::Idle => self.has_work.notify_one(),
+            ThreadState::Absent => {
                 let thread = thread::Builder::new().name(R::THREAD.to_owned());
                 if thread.spawn(|| self.deliver()).is_err() {
                     // The next report tries again.
-                    state.courier = Courier::Absent;
+                    state.thread = ThreadState::Absent;
                 }
             }
         }
@@ -164,20 +164,21 @@ impl<R: Report> Outbox<R> {
             self.has_delivered.notify_all();
             state = self.wait_for_work(state);
         }
-        state.courier = Courier::Absent;
+        state.thread = ThreadState::Absent;
     }
 
     /// Pauses so that reports gather, and then waits for one until the thread is to end.
     fn wait_for_work<'a>(&self, state: MutexGuard<'a, State<R>>) -> MutexGuard<'a, State<R>> {
-        let paused = self.has_work.wait_timeout_while(state, R::PAUSE, |state| {
+        let paused = self.has_work.wait_timeout_while(state, R::BATCH_DELAY, |state| {
             state.queue.len() < HIGH_WATER && state.flush_target <= state.delivered
         });
         let (mut state, _) = paused.unwrap_or_else(PoisonError::into_inner);
 
         if state.queue.is_empty() {
-            state.courier = Courier::Idle;
+            state.thread = ThreadState::Idle;
         }
-        let waited = self.has_work.wait_timeout_while(state, IDLE, |state| state.queue.is_empty());
+        let waited =
+            self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, |state| state.queue.is_empty());
         waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
@@ -198,14 +199,14 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Its pause outlasts any test.
     struct Signal(SyncSender<()>);
 
     impl Report for Signal {
         const THREAD: &str = "signals";
-        const PAUSE: Duration = Duration::from_secs(3_600);
+        const BATCH_DELAY: Duration = Duration::from_secs(3_600);
 
         fn deliver(self) {
             self.0.send(()).unwrap();
@@ -221,12 +222,12 @@ mod tests {
         let post = || assert!(OUTBOX.post(Signal(sender.clone())));
         for _ in 0..3 {
             post();
-            assert!(OUTBOX.flush(PATIENCE));
+            assert!(OUTBOX.flush(TEST_TIMEOUT));
             delivered.try_recv().unwrap();
         }
         for _ in 0..2 * CAPACITY / HIGH_WATER {
             (0..HIGH_WATER).for_each(|_| post());
-            (0..HIGH_WATER).for_each(|_| delivered.recv_timeout(PATIENCE).unwrap());
+            (0..HIGH_WATER).for_each(|_| delivered.recv_timeout(TEST_TIMEOUT).unwrap());
         }
     }
 }

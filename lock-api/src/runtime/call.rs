@@ -27,11 +27,11 @@ pub(super) type Commands = mpsc::UnboundedSender<Command>;
 
 pub(super) enum Command {
     Spawn(BoxFuture<'static, ()>),
-    Poll(Arc<dyn Due>),
+    Poll(Arc<dyn ErasedCall>),
 }
 
-/// The thread's side of a call.
-pub(super) trait Due: Send + Sync {
+/// The background thread's type-erased view of a call.
+pub(super) trait ErasedCall: Send + Sync {
     /// Polls the task. If that ends it, this returns the waker of its caller.
     fn poll(self: Arc<Self>) -> Option<Waker>;
 }
@@ -95,7 +95,7 @@ impl<T: Send + 'static> Wake for Call<T> {
     }
 }
 
-impl<T: Send + 'static> Due for Call<T> {
+impl<T: Send + 'static> ErasedCall for Call<T> {
     fn poll(self: Arc<Self>) -> Option<Waker> {
         // A swap, so that the poll sees what was done before each wake that found the call queued.
         self.is_queued.swap(false, Ordering::AcqRel);

@@ -45,7 +45,7 @@ impl Spawn for TokioSpawn {
 
     fn executor(&self) -> u64 {
         let Ok(handle) = Handle::try_current() else { return 0 };
-        let mut number = Number(0);
+        let mut number = IdHasher(0);
         handle.id().hash(&mut number);
         number.0
     }
@@ -61,10 +61,10 @@ pub(super) fn here() -> Handle {
     })
 }
 
-/// A hasher that returns the number in the id that tokio gives to an executor.
-struct Number(u64);
+/// A hasher that extracts the number from a tokio runtime ID.
+struct IdHasher(u64);
 
-impl Hasher for Number {
+impl Hasher for IdHasher {
     fn finish(&self) -> u64 {
         self.0
     }

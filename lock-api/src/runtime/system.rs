@@ -21,7 +21,7 @@ use tokio::{runtime::Handle, task::unconstrained};
 
 use super::{
     Background, Entropy,
-    lookout::{LOOK_EVERY, Lookouts},
+    suspend::{SUSPEND_CHECK_INTERVAL, SuspendWatchers},
 };
 use crate::{Clock, Sleep, Timestamp};
 
@@ -81,7 +81,7 @@ impl Clock for SystemClock {
             let left = || deadline.since(suspension.now(|| origin.elapsed()));
             let Some(first) = first_part(left()) else { return };
             sleep_here(first).await;
-            Box::pin(sleep(left, &suspension.lookouts, super::spawn::here, sleep_here)).await;
+            Box::pin(sleep(left, &suspension.watchers, super::spawn::here, sleep_here)).await;
         })
     }
 
@@ -101,22 +101,22 @@ impl Clock for SystemClock {
     }
 }
 
-/// The part of a sleep that needs no lookout, if there is any. Most sleeps are timeouts, which are
-/// dropped before that is over.
+/// Returns the initial part of a sleep, which needs no suspend watcher. Most sleeps are timeouts
+/// that are dropped before it elapses.
 fn first_part(left: Duration) -> Option<Duration> {
-    (!left.is_zero()).then(|| left.min(LOOK_EVERY))
+    (!left.is_zero()).then(|| left.min(SUSPEND_CHECK_INTERVAL))
 }
 
-/// Sleeps until no time is `left`, with the `timer` of an `executor`, and under a lookout.
+/// Sleeps until no time is `left`, using the `timer` of an `executor` and waking after a suspend.
 async fn sleep<T: Future<Output = ()> + Send>(
     left: impl Fn() -> Duration + Send + Sync,
-    lookouts: &Lookouts,
+    watchers: &SuspendWatchers,
     executor: impl Fn() -> Handle + Send + Sync,
     timer: impl Fn(Duration) -> T + Send + Sync,
 ) {
     while !left().is_zero() {
-        let lookout = lookouts.on(&executor());
-        let resumed = pin!(lookout.notified());
+        let watcher = watchers.on(&executor());
+        let resumed = pin!(watcher.notified());
         select(resumed, pin!(timer(left()))).await;
     }
 }
@@ -149,14 +149,14 @@ struct Readings {
     boot_origin: Option<Timestamp>,
     origin: Instant,
     thread: Arc<Background>,
-    lookouts: Lookouts,
+    watchers: SuspendWatchers,
 }
 
 impl BackgroundClock {
     pub(super) fn new(thread: Arc<Background>) -> Self {
         let boot_origin = boot_time();
-        let lookouts = Lookouts::new(boot_ahead_of_monotonic);
-        Self(Arc::new(Readings { boot_origin, origin: Instant::now(), thread, lookouts }))
+        let watchers = SuspendWatchers::new(boot_ahead_of_monotonic);
+        Self(Arc::new(Readings { boot_origin, origin: Instant::now(), thread, watchers }))
     }
 
     /// Sleeps with a timer of the background thread. In a forked child it ends at once.
@@ -198,10 +198,10 @@ impl Clock for BackgroundClock {
             let Some(first) = first_part(deadline.since(clock.now())) else { return };
             clock.timer(first).await;
 
-            let Readings { thread, lookouts, .. } = &*clock.0;
+            let Readings { thread, watchers, .. } = &*clock.0;
             let left = || deadline.since(clock.now());
             let executor = || Handle::clone(&thread.expect_thread().executor);
-            Box::pin(sleep(left, lookouts, executor, |duration| clock.timer(duration))).await;
+            Box::pin(sleep(left, watchers, executor, |duration| clock.timer(duration))).await;
         })
     }
 }
@@ -221,19 +221,19 @@ struct Suspension {
     boot_at_first: Option<Timestamp>,
     ahead_at_first: Duration,
     total_ns: AtomicU64,
-    lookouts: Lookouts,
+    watchers: SuspendWatchers,
 }
 
 impl Suspension {
-    /// Below this, a difference is the time between the two readings, not a suspension.
-    const NOISE: Duration = Duration::from_millis(1);
+    /// Smaller differences are caused by the delay between two clock readings, not by a suspend.
+    const MIN_SUSPEND: Duration = Duration::from_millis(1);
 
     fn from_now() -> Self {
         Self {
             boot_at_first: boot_time(),
             ahead_at_first: boot_ahead_of_monotonic(),
             total_ns: AtomicU64::new(0),
-            lookouts: Lookouts::new(boot_ahead_of_monotonic),
+            watchers: SuspendWatchers::new(boot_ahead_of_monotonic),
         }
     }
 
@@ -256,7 +256,7 @@ impl Suspension {
     ) -> Duration {
         let known = Duration::from_nanos(self.total_ns.load(Ordering::Relaxed));
         match boot.zip(self.boot_at_first) {
-            Some((boot, first)) if boot.since(first) > elapsed + known + Self::NOISE => {
+            Some((boot, first)) if boot.since(first) > elapsed + known + Self::MIN_SUSPEND => {
                 self.update(ahead())
             }
             Some(_) | None => known,
@@ -266,7 +266,7 @@ impl Suspension {
     /// Records that the boot-time clock is so far `ahead` now, and returns the new total.
     fn update(&self, ahead: Duration) -> Duration {
         let slept = ahead.saturating_sub(self.ahead_at_first);
-        if slept > Self::NOISE {
+        if slept > Self::MIN_SUSPEND {
             let slept = u64::try_from(slept.as_nanos()).unwrap_or(u64::MAX);
             self.total_ns.fetch_max(slept, Ordering::Relaxed);
         }
@@ -328,7 +328,7 @@ mod tests {
             boot_at_first: Some(Timestamp::ORIGIN + SECOND * 100),
             ahead_at_first: SECOND * 5,
             total_ns: AtomicU64::new(0),
-            lookouts: Lookouts::new(boot_ahead_of_monotonic),
+            watchers: SuspendWatchers::new(boot_ahead_of_monotonic),
         }
     }
 
@@ -366,13 +366,13 @@ mod tests {
     async fn a_long_sleep_ends_soon_after_a_suspension_that_has_used_it_up() {
         static SECONDS: AtomicU64 = AtomicU64::new(0);
         let suspended = || Duration::from_secs(SECONDS.load(Ordering::SeqCst));
-        let (began, lookouts) = (tokio::time::Instant::now(), Lookouts::new(suspended));
+        let (began, watchers) = (tokio::time::Instant::now(), SuspendWatchers::new(suspended));
         let left = || (SECOND * 600).saturating_sub(began.elapsed() + suspended());
         let suspending = async {
             tokio::time::sleep(SECOND * 10).await;
             SECONDS.store(590, Ordering::SeqCst);
         };
-        tokio::join!(sleep(left, &lookouts, Handle::current, sleep_here), suspending);
+        tokio::join!(sleep(left, &watchers, Handle::current, sleep_here), suspending);
         assert!(began.elapsed() < SECOND * 12, "{:?}", began.elapsed());
     }
 

@@ -3,9 +3,9 @@
 
 mod clock;
 mod drift;
-mod others;
 mod timestamp;
 mod virtual_clock;
+mod workers;
 
 pub use clock::{Clock, Sleep, sleep, timeout, timeout_at};
 pub use drift::DriftAllowance;

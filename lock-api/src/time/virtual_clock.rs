@@ -12,7 +12,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{Clock, Sleep, Timestamp, others};
+use super::{Clock, Sleep, Timestamp, workers};
 use crate::{mutex::Mutex, runtime::yielding::yield_now};
 
 /// A manually advanced clock for tests, which works on any executor.
@@ -113,10 +113,10 @@ impl VirtualClock {
             }
 
             yield_now().await;
-            while waits < MOST_WAITS && others::at_work() {
+            while waits < MOST_WAITS && workers::at_work() {
                 quiet = 0;
                 waits += 1;
-                others::let_work();
+                workers::let_work();
             }
 
             let activity = self.activity();

@@ -11,10 +11,11 @@ use crate::{
     observe,
 };
 
-/// The pauses after failed campaigns.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
-/// After this long without a failure, the same failure counts as a new one.
-const CALM_TIME: Duration = Duration::from_secs(60);
+/// The backoff between failed campaigns.
+const CAMPAIGN_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
+/// After this long without a failure, the same error is logged as a warning again.
+const WARNING_RESET_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Terms {
     /// The current term. Its end is logged before its guard is dropped.
@@ -121,7 +122,8 @@ async fn campaign(election: &Election) -> Result<Guard> {
 
         let now = runtime.now();
         let is_repeated = last_failure.is_some_and(|(last, at)| {
-            (last.kind(), last.code()) == (error.kind(), error.code()) && now.since(at) <= CALM_TIME
+            (last.kind(), last.code()) == (error.kind(), error.code())
+                && now.since(at) <= WARNING_RESET_INTERVAL
         });
         if is_repeated {
             tracing::debug!(%error, "campaign failed again");
@@ -130,7 +132,7 @@ async fn campaign(election: &Election) -> Result<Guard> {
         }
         last_failure = Some((error, now));
 
-        runtime.sleep(PAUSES.delay(failures, runtime.entropy())).await;
+        runtime.sleep(CAMPAIGN_BACKOFF.delay(failures, runtime.entropy())).await;
         failures = failures.saturating_add(1);
     }
 }

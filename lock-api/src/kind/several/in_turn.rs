@@ -7,16 +7,17 @@
 
 use std::time::Duration;
 
-use super::kept::Kept;
+use super::partial_set::PartialSet;
 use crate::{Guard, Result, Timestamp, backend::AcquireRequest, locker::SeveralRequest};
 
-/// How long the request asks for all keys at once before it waits in a queue. If a quarter of the
-/// whole wait is shorter, that applies.
-const AT_ONCE: Duration = Duration::from_millis(250);
+/// How long the request polls for all keys at once before it joins a queue. This is capped at a
+/// quarter of the total wait.
+const POLL_PHASE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How long the request keeps its keys while it waits for the next one. Then it gives them back and
-/// begins again, with twice the time: the holder of the next key may be waiting for one of these.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the request initially holds its keys while waiting for the next one. It then releases
+/// them and starts over with twice the timeout, because the holder of the next key may be waiting
+/// for one of them.
+const INITIAL_HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before
 /// that key in the canonical order. So two requests never wait for each other.
@@ -24,12 +25,12 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
     let runtime = request.runtime().clone();
     let deadline = request.deadline();
     let after_wait = request.time_wait();
-    let at_once = AT_ONCE.min(deadline.since(runtime.now()) / 4);
+    let poll_phase = POLL_PHASE_TIMEOUT.min(deadline.since(runtime.now()) / 4);
 
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
     let template = request.map_target(|_| Ok(()));
-    let mut kept = Kept::new(&runtime, template.effective_ttl());
-    let mut timeout = FIRST_TIMEOUT;
+    let mut kept = PartialSet::new(&runtime, template.effective_ttl());
+    let mut timeout = INITIAL_HOLD_TIMEOUT;
 
     // Whether `error` only means that a wait until `until` is over, with time left for another.
     // Before `until`, the error is the backend's own decision, and the request ends.
@@ -49,7 +50,7 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
             // Others may wait for the keys that are kept, so the rest is tried only once.
             _ if !kept.guards.is_empty() => now,
             1 => deadline,
-            _ => deadline.min(now + at_once),
+            _ => deadline.min(now + poll_phase),
         };
         let rest = template.clone().map_target(|_| Ok(missing)).wait(until.since(now));
         let contended_key = match kept.while_waiting(rest.acquire_together()).await {

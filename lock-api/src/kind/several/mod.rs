@@ -1,15 +1,14 @@
-//! Several keys, all or nothing.
+//! All-or-nothing locks on several keys.
 //!
-//! If the backend can take several keys in one step, the request gets one lease over all of them,
-//! or a few if others keep one of the keys busy ([`in_turn`]). Otherwise it gets a lease for each
-//! key. It takes those in the canonical order, so that requests never wait for each other in a
-//! circle ([`one_by_one`]). [`set`] is what a holder gets, [`kept`] what a request has while it
-//! waits for the other keys.
+//! If the backend supports atomic multi-key requests, one lease covers all keys, or a few leases do
+//! under contention ([`in_turn`]). Otherwise each key gets its own lease, in sorted order to
+//! prevent deadlocks ([`one_by_one`]). [`set`] has the resulting guard, and [`partial_set`] the
+//! leases that a request holds while it waits for the remaining keys.
 
 mod first_lost;
 mod in_turn;
-mod kept;
 mod one_by_one;
+mod partial_set;
 mod set;
 
 use std::{

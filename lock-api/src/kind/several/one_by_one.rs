@@ -1,7 +1,7 @@
 //! Acquires several keys one at a time in sorted order, for backends without atomic multi-key
 //! requests. If one fails, all are released.
 
-use super::kept::Kept;
+use super::partial_set::PartialSet;
 use crate::{Error, Guard, LockRequest, Result, backend::AcquireRequest, locker::SeveralRequest};
 
 /// Waits for each key in turn, and renews the leases that it already has. If this future is
@@ -10,7 +10,7 @@ pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> 
     let runtime = request.runtime().clone();
     let deadline = request.deadline();
     let after_wait = request.time_wait();
-    let mut kept = Kept::new(&runtime, request.effective_ttl());
+    let mut kept = PartialSet::new(&runtime, request.effective_ttl());
 
     for single in each_key(request)? {
         let next = single.wait(deadline.since(runtime.now())).acquire();
@@ -24,7 +24,7 @@ pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> 
 
 /// Tries each key in turn, until one is held by somebody else.
 pub(super) async fn try_each(request: SeveralRequest) -> Result<Option<Vec<Guard>>> {
-    let mut kept = Kept::new(request.runtime(), request.effective_ttl());
+    let mut kept = PartialSet::new(request.runtime(), request.effective_ttl());
     for single in each_key(request)? {
         match single.try_acquire().await {
             Ok(Some(guard)) => kept.push(guard).await,

@@ -1,9 +1,9 @@
 //! Releases the leases of dropped guards and cancelled acquisitions in the background.
 
-mod bell;
 mod count;
 mod releases;
 mod unanswered;
+mod wake_signal;
 
 use std::{
     future::poll_fn,
@@ -51,8 +51,9 @@ impl Reaper {
     /// Makes sure that the task runs on this executor.
     pub(crate) fn start(&self, runtime: &Runtime, executor: u64) {
         self.worker.ensure(runtime, executor, || {
-            let left = Left { releases: Arc::clone(&self.releases), worker: self.worker.clone() };
-            run(left, runtime.clone())
+            let state =
+                TaskState { releases: Arc::clone(&self.releases), worker: self.worker.clone() };
+            run(state, runtime.clone())
         });
     }
 
@@ -68,25 +69,25 @@ impl Reaper {
     /// task sleeps on until the release wakes it: with its answer, or else through its timeout. A
     /// thread that is ending can't set a timer, and leaves that poll to the task.
     pub(crate) fn hand_over(&self, mut release: PendingRelease, runtime: &Runtime) {
-        let bell = &self.releases.bell;
-        let rings = bell.rings();
-        let mut will_ring = false;
+        let wake_signal = &self.releases.wake_signal;
+        let notifications = wake_signal.notifications();
+        let mut will_notify = false;
 
         if runtime.is_background() && !this_thread::is_ending() {
             let mut releasing = try_once(&release);
-            let waker = Waker::from(Arc::clone(bell));
+            let waker = Waker::from(Arc::clone(wake_signal));
             match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
-                Poll::Pending => will_ring = true,
+                Poll::Pending => will_notify = true,
             }
             release.started = Some(Exclusive::new(releasing));
         }
 
-        runtime.with_errand(|errand| {
-            self.releases.push(release, errand);
+        runtime.with_exit_guard(|exit_guard| {
+            self.releases.push(release, exit_guard);
             // The answer may have come before the release was in the queue.
-            if !will_ring || bell.rings() != rings {
-                bell.ring();
+            if !will_notify || wake_signal.notifications() != notifications {
+                wake_signal.notify();
             }
         });
     }
@@ -129,7 +130,7 @@ impl Reaper {
             let _unanswered = begin(runtime, sending);
         }
         self.releases.forget();
-        self.end_errands();
+        self.drop_exit_guards();
     }
 
     /// Waits until every release has been answered or given up. If nobody held the lease, or it has
@@ -146,9 +147,9 @@ impl Reaper {
         }
     }
 
-    /// From now on, no thread waits at its end for a release.
-    pub(crate) fn end_errands(&self) {
-        self.releases.end_errands();
+    /// Stops threads from waiting for releases when they exit.
+    pub(crate) fn drop_exit_guards(&self) {
+        self.releases.drop_exit_guards();
     }
 
     /// Counts a release as pending until the returned value is dropped. Call this before the keeper
@@ -175,8 +176,8 @@ impl Drop for Reaper {
 }
 
 /// The reaper's task. It ends when the reaper is dropped and no release is left.
-async fn run(left: Left, runtime: Runtime) {
-    let releases = &left.releases;
+async fn run(state: TaskState, runtime: Runtime) {
+    let releases = &state.releases;
     let mut in_flight = FuturesUnordered::new();
 
     loop {
@@ -198,21 +199,21 @@ async fn run(left: Left, runtime: Runtime) {
         let next_tries = next_tries.filter(|_| in_flight.len() < IN_FLIGHT);
         tokio::select! {
             biased;
-            () = releases.bell.rung() => {}
+            () = releases.wake_signal.notified() => {}
             Some(()) = in_flight.next() => {}
             () = alarm(&runtime, next_tries) => {}
         }
     }
 }
 
-/// What the task works on. If the task ends with its executor, and no other task can take over,
-/// dropping this reports how many releases are left.
-struct Left {
+/// The state of the reaper's task. If its executor shuts down and no other task can take over,
+/// dropping this logs how many releases are left.
+struct TaskState {
     releases: Arc<Releases>,
     worker: Worker,
 }
 
-impl Drop for Left {
+impl Drop for TaskState {
     fn drop(&mut self) {
         let left = self.releases.queued();
         if left > 0 && self.worker.is_last() {

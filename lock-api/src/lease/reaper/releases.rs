@@ -14,9 +14,9 @@ use foldhash::fast::RandomState;
 use futures::future::BoxFuture;
 
 use super::{
-    bell::Bell,
     count::Count,
     unanswered::{Entry, Keys},
+    wake_signal::WakeSignal,
 };
 use crate::{
     LeaseId, LockBackend, Release, Result, Runtime, Timestamp,
@@ -24,15 +24,15 @@ use crate::{
     mutex::Mutex,
     observe,
     request::KeyList,
-    runtime::{Errand, Exclusive},
+    runtime::{Exclusive, ExitGuard},
 };
 
 /// The releases that are to be sent, or wait for their answer.
 #[derive(Debug)]
 pub(super) struct Releases {
     queue: Mutex<Queue>,
-    /// Rings when there is something to do.
-    pub(super) bell: Arc<Bell>,
+    /// Signalled when the task has work to do.
+    pub(super) wake_signal: Arc<WakeSignal>,
     closed: AtomicBool,
     pub(super) count: Count,
 }
@@ -50,9 +50,9 @@ struct Queue {
     /// The releases that were taken from the queue, but not sent to the backend yet, with their
     /// keys.
     starting: VecDeque<(LeaseId, KeyList)>,
-    /// Each keeps the process from ending before the first try of a release has.
-    /// `None` after a shutdown.
-    errands: Option<HashMap<LeaseId, Errand, RandomState>>,
+    /// Each guard delays process exit until the first attempt of a release has completed. `None`
+    /// after a shutdown.
+    exit_guards: Option<HashMap<LeaseId, ExitGuard, RandomState>>,
 }
 
 /// An id that is still to be released. This keeps the backend alive until then.
@@ -79,24 +79,24 @@ pub(crate) struct PendingRelease {
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl Releases {
-    /// Adds a release. The caller sees to it that the bell rings.
-    pub(super) fn push(&self, release: PendingRelease, errand: Option<Errand>) {
+    /// Adds a release. The caller must ensure that the task is woken.
+    pub(super) fn push(&self, release: PendingRelease, exit_guard: Option<ExitGuard>) {
         let mut queue = self.queue.lock();
-        if let (Some(errands), Some(errand)) = (&mut queue.errands, errand) {
-            errands.insert(release.id, errand);
+        if let (Some(exit_guards), Some(exit_guard)) = (&mut queue.exit_guards, exit_guard) {
+            exit_guards.insert(release.id, exit_guard);
         }
         queue.ready.push_back(release);
     }
 
-    /// Ends the errands of all releases, also of later ones. The releases go on.
-    pub(super) fn end_errands(&self) {
-        self.queue.lock().errands = None;
+    /// Drops the exit guards of all current and future releases. The releases themselves continue.
+    pub(super) fn drop_exit_guards(&self) {
+        self.queue.lock().exit_guards = None;
     }
 
     /// Notes that no more releases will be handed over.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        self.bell.ring();
+        self.wake_signal.notify();
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -223,9 +223,9 @@ impl Default for Releases {
                 running: 0,
                 running_until: Timestamp::ORIGIN,
                 starting: VecDeque::new(),
-                errands: Some(HashMap::default()),
+                exit_guards: Some(HashMap::default()),
             }),
-            bell: Arc::default(),
+            wake_signal: Arc::default(),
             closed: AtomicBool::new(false),
             count: Count::default(),
         }
@@ -265,10 +265,10 @@ impl Sending<'_> {
     /// Ends the release, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(release) = self.release.take() else { return };
-        let errand = {
+        let exit_guard = {
             let mut queue = self.releases.queue.lock();
             queue.retries.answered();
-            queue.errands.as_mut().and_then(|errands| errands.remove(&self.id))
+            queue.exit_guards.as_mut().and_then(|exit_guards| exit_guards.remove(&self.id))
         };
 
         if answer.is_none() {
@@ -280,7 +280,7 @@ impl Sending<'_> {
             observe::over_before_released(&release.keys[0]);
         }
 
-        Errand::end_after_drop(errand, release);
+        ExitGuard::end_after_drop(exit_guard, release);
     }
 
     /// Plans another try of this release, which failed.
@@ -289,7 +289,7 @@ impl Sending<'_> {
             release.tried = true;
             self.releases.queue.lock().retries.push(release, now);
             // A caller may have sent this try, while the task sleeps without a timer.
-            self.releases.bell.ring();
+            self.releases.wake_signal.notify();
         }
     }
 }
@@ -303,13 +303,13 @@ impl Drop for Sending<'_> {
         queue.running -= 1;
         if let Some(release) = cut_off {
             queue.ready.push_back(release);
-        } else if let Some(errands) = &mut queue.errands {
-            errands.remove(&self.id);
+        } else if let Some(exit_guards) = &mut queue.exit_guards {
+            exit_guards.remove(&self.id);
         }
         drop(queue);
 
         if wake {
-            self.releases.bell.ring();
+            self.releases.wake_signal.notify();
         }
         self.releases.count.one_ended();
     }

@@ -6,7 +6,7 @@ use futures::future::FutureExt as _;
 
 use super::{
     Quorum,
-    asked::Asked,
+    fan_out::FanOut,
     leases::{AcquisitionId, Lease, given_up},
     node_timeout,
     tally::Tally,
@@ -75,16 +75,16 @@ impl<'a> Ballot<'a> {
         // Nodes that vote late get the token, too.
         let late = asked.rest().into_iter().map(|(number, answer)| {
             let (node, vote) = node_and_vote(number);
-            let question = async move {
+            let call = async move {
                 match answer.await? {
                     TryAcquire::Granted(grant) => node.raise(vote, Some(grant.token), token).await,
                     TryAcquire::Held(_) => Ok(Raise::Lost),
                 }
             };
-            (number, question.boxed())
+            (number, call.boxed())
         });
 
-        let mut raising = Asked::new(early.chain(late));
+        let mut raising = FanOut::new(early.chain(late));
         let mut raised = Tally { failed: votes.failed, ..Tally::default() };
         raised.no.extend(votes.no.iter().map(|(node, _)| (*node, ())));
         quorum.count(&mut raised, &mut raising, node_timeout(ttl), raised_or_lost).await;

@@ -5,9 +5,9 @@ use std::{future::pending, sync::Arc};
 use futures::future::{FutureExt as _, ok};
 
 use super::{
-    POLLING, Quorum,
-    asked::{Asked, Question},
+    POLL_BACKOFF, Quorum,
     ballot::raised_or_lost,
+    fan_out::{FanOut, NodeCall},
     leases::{AcquisitionId, Lease},
     node::Node,
     node_timeout,
@@ -85,17 +85,16 @@ impl Quorum {
         lease: &Lease,
         ttl: Ttl,
         tally: &Tally<()>,
-        rest: Vec<Question<Extension>>,
+        rest: Vec<NodeCall<Extension>>,
         deadline: Timestamp,
-    ) -> Asked<Raise> {
+    ) -> FanOut<Raise> {
         let extended = tally.yes.iter().map(|(node, ())| (*node, ok(Extension::Extended).boxed()));
         let lost = tally.no.iter().map(|(node, ())| (*node, ok(Extension::Lost).boxed()));
-        Asked::new(extended.chain(lost).chain(rest).map(|(number, answer)| {
+        FanOut::new(extended.chain(lost).chain(rest).map(|(number, answer)| {
             let node = Arc::clone(&self.nodes[number]);
             let lease = lease.clone();
-            let question =
-                async move { regain_at(node, answer.await?, lease, ttl, deadline).await };
-            (number, question.boxed())
+            let call = async move { regain_at(node, answer.await?, lease, ttl, deadline).await };
+            (number, call.boxed())
         }))
     }
 }
@@ -126,7 +125,8 @@ async fn regain_at(
         Extension::Extended => None,
         Extension::Lost => {
             let ask = || Arc::clone(&node).vote(Arc::clone(&vote), ttl);
-            match try_until(&node.runtime, deadline, &POLLING, pending::<()>, ask).await.last? {
+            match try_until(&node.runtime, deadline, &POLL_BACKOFF, pending::<()>, ask).await.last?
+            {
                 TryAcquire::Granted(grant) => Some(grant.token),
                 TryAcquire::Held(_) => return Ok(Raise::Lost),
             }

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 
 use super::{
     MAX_NODE_TIMEOUT, QuorumBackend,
-    asked::Asked,
+    fan_out::FanOut,
     majority,
     tally::{Tally, unanswered},
 };
@@ -25,8 +25,8 @@ use crate::{
     mutex::Mutex,
 };
 
-/// The pause between two attempts to connect.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The delay between connection attempts.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Connects to one server.
 type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn LockBackend>>> + Send + Sync>;
@@ -76,15 +76,15 @@ impl QuorumBackend {
         Box::pin(async move {
             let count = connects.len();
             let needed = majority(connects.len())?;
-            let mut asked = Asked::new(connects.iter().map(|connect| connect()).enumerate());
+            let mut asked = FanOut::new(connects.iter().map(|connect| connect()).enumerate());
             let mut tally: Tally<Arc<dyn LockBackend>> = Tally::default();
 
             // Once enough servers are connected, the others have only a moment.
-            let mut last_call = None;
+            let mut straggler_deadline = None;
             while tally.yes.len() + tally.failed.len() < count {
-                let answers = match (&last_call, tally.yes.first()) {
-                    (Some(last_call), Some((_, server))) => {
-                        asked.answers(server.runtime(), *last_call).await
+                let answers = match (&straggler_deadline, tally.yes.first()) {
+                    (Some(straggler_deadline), Some((_, server))) => {
+                        asked.answers(server.runtime(), *straggler_deadline).await
                     }
                     _ => asked.next_answers().await,
                 };
@@ -102,8 +102,8 @@ impl QuorumBackend {
                     }
                 }
 
-                if let (None, Some((_, server))) = (last_call, tally.yes.get(needed - 1)) {
-                    last_call = Some(server.runtime().now() + MAX_NODE_TIMEOUT);
+                if let (None, Some((_, server))) = (straggler_deadline, tally.yes.get(needed - 1)) {
+                    straggler_deadline = Some(server.runtime().now() + MAX_NODE_TIMEOUT);
                 }
             }
 
@@ -183,7 +183,7 @@ impl Absent {
 
 async fn keep_connecting(absent: Weak<Absent>, connect: Connect, runtime: Runtime) {
     loop {
-        runtime.sleep(PAUSE).await;
+        runtime.sleep(RECONNECT_DELAY).await;
         if absent.strong_count() == 0 {
             return;
         }

@@ -13,9 +13,9 @@ use crate::{
     Effect, Error, ErrorKind, FencingToken, LeaseId, LockKey, Runtime, Timestamp, mutex::Mutex,
 };
 
-/// How long an id is remembered after it was given up, or after its votes ran out: longer than an
-/// operation can be under way.
-const REMEMBERED: Duration = Duration::from_secs(10);
+/// How long an ID is remembered after it is abandoned or its votes expire. This is longer than any
+/// operation can be in flight.
+const ID_RETENTION: Duration = Duration::from_secs(10);
 
 /// What is known of each acquisition: an id on a key. The nodes know only its [`Vote`]s.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct Acquisition {
 impl Acquisition {
     fn matters(&self, now: Timestamp) -> bool {
         let mut ends = self.votes.iter().map(|vote| vote.expires()).chain(self.given_up);
-        ends.any(|end| now < end + REMEMBERED)
+        ends.any(|end| now < end + ID_RETENTION)
     }
 }
 
@@ -145,7 +145,7 @@ impl Leases {
         let mut known = self.known.lock();
         if now >= known.sweep {
             known.acquisitions.retain(|_, acquisition| acquisition.matters(now));
-            known.sweep = now + REMEMBERED / 4;
+            known.sweep = now + ID_RETENTION / 4;
         }
         known
     }

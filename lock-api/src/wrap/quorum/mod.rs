@@ -1,17 +1,17 @@
 //! A backend that holds each lock on a majority of independent servers.
 
-mod asked;
 mod backlog;
 mod ballot;
 mod extend;
+mod fan_out;
 mod health;
 mod in_turn;
 mod join;
 mod leases;
-mod look;
 mod node;
 mod nodes;
 mod release;
+mod summary;
 mod tally;
 mod vote;
 mod wait;
@@ -22,8 +22,8 @@ use async_trait::async_trait;
 use futures::FutureExt as _;
 
 use self::{
-    asked::Asked,
     ballot::Ballot,
+    fan_out::FanOut,
     leases::{Leases, State, given_up},
     node::Node,
 };
@@ -38,8 +38,9 @@ use crate::{
 
 const MOST_NODES: usize = 9;
 
-/// The pauses between the tries of a waiter.
-const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(100));
+/// The backoff between a waiter's attempts.
+const POLL_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(5), Duration::from_millis(100));
 
 /// A Redlock-style backend that holds each lock on a majority of independent servers.
 ///
@@ -177,12 +178,12 @@ impl QuorumBackend {
 
 impl Quorum {
     /// Asks all nodes at once.
-    fn ask<T, F>(&self, question: impl Fn(Arc<Node>) -> F) -> Asked<T>
+    fn ask<T, F>(&self, call: impl Fn(Arc<Node>) -> F) -> FanOut<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        Asked::new(self.nodes.iter().map(|node| question(Arc::clone(node)).boxed()).enumerate())
+        FanOut::new(self.nodes.iter().map(|node| call(Arc::clone(node)).boxed()).enumerate())
     }
 
     /// How many nodes can refuse while the others are still enough.
@@ -199,7 +200,7 @@ fn majority(nodes: usize) -> Result<usize> {
     Ok(nodes / 2 + 1)
 }
 
-/// How long a node may take to answer a question about a lease of this ttl.
+/// Returns a node's response timeout for a lease with this TTL.
 fn node_timeout(ttl: Ttl) -> Duration {
     (ttl.get() / 10).clamp(Duration::from_millis(50), MAX_NODE_TIMEOUT).min(ttl.get())
 }
@@ -255,7 +256,7 @@ impl LockBackend for QuorumBackend {
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        let shown = self.0.look(key).await;
+        let shown = self.0.summary(key).await;
         shown.map_err(|error| error.with_operation("inspect").with_key(key))
     }
 

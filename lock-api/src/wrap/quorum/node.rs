@@ -16,8 +16,9 @@ use crate::{
 /// How long a node has to answer a release, before that is sent again.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pauses between tries while a node does not answer.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
+/// The backoff between release attempts while a node does not respond.
+const RELEASE_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
 
 /// How many releases are sent at once to a node that answers. One that does not gets one at a time.
 const BATCH: usize = 128;
@@ -170,7 +171,7 @@ impl Node {
             }
 
             self.backlog.put_back(failed);
-            self.runtime.sleep(PAUSES.delay(failures, self.runtime.entropy())).await;
+            self.runtime.sleep(RELEASE_BACKOFF.delay(failures, self.runtime.entropy())).await;
             failures = failures.saturating_add(1);
 
             // A vote that has run out, or that the node never gave, needs no release.

@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use super::{
     MAX_NODE_TIMEOUT, Quorum,
-    asked::Asked,
+    fan_out::FanOut,
     leases::AcquisitionId,
     node::{Node, RELEASE_TIMEOUT},
     node_timeout,
@@ -77,14 +77,14 @@ impl Quorum {
 
     /// Has all nodes release these votes. What is not answered goes to
     /// [`finish_releasing`](Self::finish_releasing).
-    pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> Asked<Release> {
+    pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> FanOut<Release> {
         votes.iter().for_each(|vote| vote.withdraw());
         let now = self.runtime.now();
         self.ask(|node| release_at(node, votes.to_vec(), now))
     }
 
     /// Lets releases go on in the background, until each is answered or in its node's backlog.
-    pub(super) fn finish_releasing(&self, releasing: Asked<Release>) {
+    pub(super) fn finish_releasing(&self, releasing: FanOut<Release>) {
         releasing.in_background(&self.runtime, 2 * RELEASE_TIMEOUT);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use super::{Quorum, asked::Asked};
+use super::{Quorum, fan_out::FanOut};
 use crate::{Effect, Error, ErrorKind, Result, Timestamp};
 
 /// What the nodes have answered, each with its number.
@@ -30,8 +30,8 @@ impl<Y, N> Tally<Y, N> {
     }
 }
 
-/// How long the other nodes have, at the least, once enough have answered.
-const LAST_CALL: Duration = Duration::from_millis(5);
+/// The minimum time to wait for the remaining nodes once a majority has responded.
+const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(5);
 
 impl Quorum {
     /// Counts answers until enough nodes have said yes or no to decide, or until no more come in
@@ -39,7 +39,7 @@ impl Quorum {
     pub(super) async fn count<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
-        asked: &mut Asked<T>,
+        asked: &mut FanOut<T>,
         limit: Duration,
         classify: fn(T) -> Result<Y, N>,
     ) {
@@ -56,7 +56,7 @@ impl Quorum {
     pub(super) async fn count_majority<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
-        asked: &mut Asked<T>,
+        asked: &mut FanOut<T>,
         limit: Duration,
         classify: fn(T) -> Result<Y, N>,
     ) -> bool {
@@ -70,8 +70,10 @@ impl Quorum {
         let took = self.runtime.now().since(began);
         while self.is_open(tally) {
             let slowest = asked.pending().map(|node| self.nodes[node].round_trip()).max();
-            let last_call = (took + took.max(LAST_CALL)).max(2 * slowest.unwrap_or_default());
-            if !self.count_next(tally, asked, began + last_call.min(limit), classify).await {
+            let straggler_timeout =
+                (took + took.max(MIN_STRAGGLER_WAIT)).max(2 * slowest.unwrap_or_default());
+            if !self.count_next(tally, asked, began + straggler_timeout.min(limit), classify).await
+            {
                 break;
             }
         }
@@ -93,7 +95,7 @@ impl Quorum {
     pub(super) async fn count_next<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
-        asked: &mut Asked<T>,
+        asked: &mut FanOut<T>,
         deadline: Timestamp,
         classify: fn(T) -> Result<Y, N>,
     ) -> bool {

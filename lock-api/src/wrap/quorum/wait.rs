@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use super::{POLLING, QuorumBackend, leases::State};
+use super::{POLL_BACKOFF, QuorumBackend, leases::State};
 use crate::{
     Contention, ContentionReason, Result, Timestamp,
     backend::{Acquire, AcquireRequest, TryAcquire, wait_by_trying},
@@ -35,7 +35,7 @@ impl QuorumBackend {
             Ok(answer)
         };
 
-        wait_by_trying(self, request, deadline, &POLLING, pending::<()>, try_once).await
+        wait_by_trying(self, request, deadline, &POLL_BACKOFF, pending::<()>, try_once).await
     }
 
     /// Who is in the way of the request, if a look at the key shows that.
@@ -44,7 +44,7 @@ impl QuorumBackend {
             return Ok(None);
         }
 
-        Ok(self.0.look(request.key()).await?.exclusive.map(|lease| Contention {
+        Ok(self.0.summary(request.key()).await?.exclusive.map(|lease| Contention {
             reason: ContentionReason::Lease,
             retry_after: lease.known_remaining(),
             holders: vec![lease.holder],

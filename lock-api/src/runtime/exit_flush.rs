@@ -11,81 +11,82 @@ use std::{
 
 use crate::{observe, this_thread::is_on_background_thread};
 
-/// How long a thread waits for its errands at most.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum time that a thread waits for its exit guards.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static OF_THIS_THREAD: AwaitedOnDrop = AwaitedOnDrop(Arc::default());
+    static OF_THIS_THREAD: FlushOnDrop = FlushOnDrop(Arc::default());
     /// How much longer the thread may wait after `OF_THIS_THREAD` was destroyed.
-    static TIME_LEFT: Cell<Duration> = const { Cell::new(TIMEOUT) };
-    /// On a background thread, the errand whose last step is running.
-    static ENDING: Cell<Option<Errand>> = const { Cell::new(None) };
+    static TIME_LEFT: Cell<Duration> = const { Cell::new(FLUSH_TIMEOUT) };
+    /// On a background thread, the exit guard whose final drop is in progress.
+    static ENDING: Cell<Option<ExitGuard>> = const { Cell::new(None) };
 }
 
-/// Work that a thread has left to the background thread. It is open until this is dropped.
+/// Delays a thread's exit until dropped. It accompanies work handed to the background thread.
 #[derive(Debug)]
-pub(crate) struct Errand {
-    errands: Arc<Errands>,
+pub(crate) struct ExitGuard {
+    flush: Arc<ExitFlush>,
     generation: u64,
 }
 
 #[derive(Debug, Default)]
-struct Errands {
+struct ExitFlush {
     state: Mutex<State>,
     none_open: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// How many errands of this generation are open.
+    /// The number of live guards in this generation.
     open: usize,
-    /// Each wait ends a generation, so that no errand is awaited twice.
+    /// Each wait starts a new generation, so that no guard is waited for twice.
     generation: u64,
     /// Whether the thread waits. To notify it is a system call even if it does not.
     is_awaited: bool,
 }
 
-struct AwaitedOnDrop(Arc<Errands>);
+struct FlushOnDrop(Arc<ExitFlush>);
 
-impl Errand {
-    fn open(errands: Arc<Errands>) -> Self {
-        let mut state = errands.state();
+impl ExitGuard {
+    fn open(flush: Arc<ExitFlush>) -> Self {
+        let mut state = flush.state();
         state.open += 1;
         let generation = state.generation;
         drop(state);
-        Self { errands, generation }
+        Self { flush, generation }
     }
 
-    /// Drops `value`, and then ends the errand. The value may have the last reference to a backend,
-    /// whose sign-off then [inherits](Self::inherit) the errand.
-    pub(crate) fn end_after_drop<T>(errand: Option<Self>, value: T) {
-        let outer = ENDING.try_with(|ending| ending.replace(errand)).ok().flatten();
+    /// Drops `value`, and then the guard. The value may hold the last reference to a backend, whose
+    /// sign-off then [inherits](Self::inherit) the guard.
+    pub(crate) fn end_after_drop<T>(guard: Option<Self>, value: T) {
+        let outer = ENDING.try_with(|ending| ending.replace(guard)).ok().flatten();
         drop(value);
         let _ended = ENDING.try_with(|ending| ending.replace(outer));
     }
 
-    /// A further errand of the thread that waits for the running [drop](Self::end_after_drop).
+    /// Creates another guard for the thread that is waiting for the current
+    /// [drop](Self::end_after_drop).
     pub(super) fn inherit() -> Option<Self> {
         let parent = ENDING.try_with(Cell::take).ok()??;
-        let child = Self::open(Arc::clone(&parent.errands));
+        let child = Self::open(Arc::clone(&parent.flush));
         ENDING.set(Some(parent));
         Some(child)
     }
 }
 
-/// Gives `hand_over` an errand of the calling thread. If the wait at the thread's end is over
-/// already, as for a guard in a thread-local, the thread waits here.
-pub(super) fn begin(hand_over: impl FnOnce(Errand)) {
-    if let Ok(errands) = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)) {
-        return hand_over(Errand::open(errands));
+/// Passes `hand_over` an exit guard for the calling thread. If the thread has already done its
+/// final flush, as when a lock is dropped from a thread-local, it waits here instead.
+pub(super) fn begin(hand_over: impl FnOnce(ExitGuard)) {
+    if let Ok(flush) = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)) {
+        return hand_over(ExitGuard::open(flush));
     }
 
-    let errands = Arc::<Errands>::default();
-    hand_over(Errand::open(Arc::clone(&errands)));
+    let flush = Arc::<ExitFlush>::default();
+    hand_over(ExitGuard::open(Arc::clone(&flush)));
 
     #[expect(clippy::disallowed_methods, reason = "a thread waits in real time")]
     let began = Instant::now();
-    errands.wait(TIME_LEFT.get());
+    flush.wait(TIME_LEFT.get());
     TIME_LEFT.set(TIME_LEFT.get().saturating_sub(began.elapsed()));
 }
 
@@ -94,13 +95,13 @@ pub(super) fn wait_at_the_end() {
     let _is_ending = OF_THIS_THREAD.try_with(|_| {});
 }
 
-/// Blocks until the calling thread has no open errand and the events so far are delivered, for a
-/// moment at most.
+/// Blocks until the calling thread's exit guards are dropped and queued events are delivered, or
+/// until the timeout.
 pub(super) fn wait() {
-    let _has_waited_at_its_end = OF_THIS_THREAD.try_with(|own| own.0.wait(TIMEOUT));
+    let _has_waited_at_its_end = OF_THIS_THREAD.try_with(|own| own.0.wait(FLUSH_TIMEOUT));
 }
 
-impl Errands {
+impl ExitFlush {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,24 +118,24 @@ impl Errands {
     }
 }
 
-impl Drop for Errand {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
-        let mut state = self.errands.state();
+        let mut state = self.flush.state();
         if state.generation != self.generation {
             return;
         }
 
         state.open -= 1;
         if state.open == 0 && state.is_awaited {
-            self.errands.none_open.notify_one();
+            self.flush.none_open.notify_one();
         }
     }
 }
 
-impl Drop for AwaitedOnDrop {
+impl Drop for FlushOnDrop {
     fn drop(&mut self) {
         if !is_on_background_thread() {
-            self.0.wait(TIMEOUT);
+            self.0.wait(FLUSH_TIMEOUT);
         }
     }
 }

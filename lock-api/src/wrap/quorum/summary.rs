@@ -4,8 +4,8 @@ use super::{MAX_NODE_TIMEOUT, Quorum, tally::Tally};
 use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};
 
 impl Quorum {
-    /// Who has the key. It is free if it is free at enough nodes for somebody to get it.
-    pub(super) async fn look(&self, key: &LockKey) -> Result<KeySummary> {
+    /// Returns the key's holder. The key counts as free if enough nodes could grant it.
+    pub(super) async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         let mut asked = self.ask(|node| node.summary(key.clone()));
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };

@@ -7,25 +7,25 @@ use futures::future::BoxFuture;
 use super::MAX_NODE_TIMEOUT;
 use crate::{Result, Runtime, Timestamp, time::timeout_at};
 
-/// A question to one node, with its number.
-pub(super) type Question<T> = (usize, BoxFuture<'static, Result<T>>);
+/// A node's index, and a call to that node.
+pub(super) type NodeCall<T> = (usize, BoxFuture<'static, Result<T>>);
 
-/// Questions that are under way.
-pub(super) struct Asked<T> {
-    questions: Vec<Question<T>>,
+/// Concurrent calls to several nodes.
+pub(super) struct FanOut<T> {
+    calls: Vec<NodeCall<T>>,
     /// Until when the nodes may answer at least, because the caller has polled late.
     end_of_extra_time: Option<Timestamp>,
 }
 
-impl<T: Send + 'static> Asked<T> {
-    pub(super) fn new(questions: impl IntoIterator<Item = Question<T>>) -> Self {
-        Self { questions: questions.into_iter().collect(), end_of_extra_time: None }
+impl<T: Send + 'static> FanOut<T> {
+    pub(super) fn new(calls: impl IntoIterator<Item = NodeCall<T>>) -> Self {
+        Self { calls: calls.into_iter().collect(), end_of_extra_time: None }
     }
 
-    /// Waits for the next answers, and returns all that have arrived, in the order of the nodes.
-    /// Returns none at the deadline, or if every question was answered.
+    /// Waits for responses, and returns all that have arrived in node order. The result is empty at
+    /// the deadline, or once every node has responded.
     ///
-    /// The first call sends every question, whichever is answered first.
+    /// The first call sends all the requests, even if one completes immediately.
     pub(super) async fn answers(
         &mut self,
         runtime: &Runtime,
@@ -56,14 +56,14 @@ impl<T: Send + 'static> Asked<T> {
     pub(super) async fn next_answers(&mut self) -> Vec<(usize, Result<T>)> {
         poll_fn(|context| {
             let mut answers = Vec::new();
-            self.questions.retain_mut(|(node, question)| match question.as_mut().poll(context) {
+            self.calls.retain_mut(|(node, call)| match call.as_mut().poll(context) {
                 Poll::Ready(answer) => {
                     answers.push((*node, answer));
                     false
                 }
                 Poll::Pending => true,
             });
-            if answers.is_empty() && !self.questions.is_empty() {
+            if answers.is_empty() && !self.calls.is_empty() {
                 return Poll::Pending;
             }
             Poll::Ready(answers)
@@ -73,18 +73,18 @@ impl<T: Send + 'static> Asked<T> {
 
     /// The nodes that have not answered yet.
     pub(super) fn pending(&self) -> impl Iterator<Item = usize> {
-        self.questions.iter().map(|(node, _)| *node)
+        self.calls.iter().map(|(node, _)| *node)
     }
 
-    /// The questions that have no answer yet.
-    pub(super) fn rest(self) -> Vec<Question<T>> {
-        self.questions
+    /// Returns the calls that are still in flight.
+    pub(super) fn rest(self) -> Vec<NodeCall<T>> {
+        self.calls
     }
 
-    /// Lets the other questions go on in the background, for `within` at the most. Without an
-    /// executor they are dropped: those that were sent may still take effect.
+    /// Continues the remaining calls in the background for at most `within`. Without an executor
+    /// they are dropped, although those already sent may still take effect.
     pub(super) fn in_background(mut self, runtime: &Runtime, within: Duration) {
-        if self.questions.is_empty() || !runtime.can_spawn() {
+        if self.calls.is_empty() || !runtime.can_spawn() {
             return;
         }
 

@@ -6,8 +6,8 @@ use futures::future::{Either, join_all, select, select_all};
 
 use crate::{Effect, Error, ErrorKind, Guard, LockKey, Loss, Result, Runtime, Timestamp};
 
-/// Leases that are renewed until all keys are held.
-pub(super) struct Kept {
+/// The leases acquired so far, which are renewed until all keys are held.
+pub(super) struct PartialSet {
     pub(super) guards: Vec<Guard>,
     runtime: Runtime,
     ttl: Duration,
@@ -20,7 +20,7 @@ pub(super) struct Kept {
     unsure: bool,
 }
 
-impl Kept {
+impl PartialSet {
     /// Holds nothing yet. The leases will last `ttl`.
     pub(super) fn new(runtime: &Runtime, ttl: Duration) -> Self {
         let now = runtime.now();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// How long to wait before the threads are checked again.
-const MOMENT: Duration = Duration::from_micros(100);
+/// The delay between checks of the worker threads.
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Whether any other thread of tokio's executor runs a task, or is about to. False on a
 /// single-threaded executor, where other tasks run whenever this one yields. Also false outside of
@@ -36,5 +36,5 @@ pub(super) fn at_work() -> bool {
 
 /// Leaves the processor to the other threads.
 pub(super) fn let_work() {
-    std::thread::park_timeout(MOMENT);
+    std::thread::park_timeout(POLL_INTERVAL);
 }

@@ -16,27 +16,27 @@ use tokio::{
 
 use crate::mutex::Mutex;
 
-/// After the machine was suspended, no wait ends later than this.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often to check for a suspend. This bounds how late a sleep completes after a resume.
+pub(super) const SUSPEND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Below this, a difference is the time between two readings, not a suspension.
-const NOISE: Duration = Duration::from_millis(1);
+/// Smaller differences are caused by the delay between two clock readings, not by a suspend.
+const MIN_SUSPEND: Duration = Duration::from_millis(1);
 
-/// The tasks that check for a suspension, one on each executor that has sleepers.
+/// The tasks that detect a system suspend, one for each executor with pending sleeps.
 #[derive(Debug)]
-pub(super) struct Lookouts {
+pub(super) struct SuspendWatchers {
     all: Mutex<Vec<(Id, Weak<Notify>)>>,
     /// Reads for how long the machine has been suspended.
     suspended: fn() -> Duration,
 }
 
-impl Lookouts {
+impl SuspendWatchers {
     pub(super) fn new(suspended: fn() -> Duration) -> Self {
         Self { all: Mutex::default(), suspended }
     }
 
-    /// Returns a signal that is notified after each suspension from now on. The executor's lookout
-    /// ends when the last clone of the signal is dropped.
+    /// Returns a signal that is notified after each future suspend. The executor's watcher stops
+    /// when the last clone of the signal is dropped.
     pub(super) fn on(&self, executor: &Handle) -> Arc<Notify> {
         let mut all = self.all.lock();
         all.retain(|(_, resumed)| resumed.strong_count() > 0);
@@ -45,20 +45,20 @@ impl Lookouts {
         known.and_then(|(_, resumed)| resumed.upgrade()).unwrap_or_else(|| {
             let resumed = Arc::<Notify>::default();
             all.push((executor.id(), Arc::downgrade(&resumed)));
-            executor.spawn(look(Arc::downgrade(&resumed), self.suspended, (self.suspended)()));
+            executor.spawn(watch(Arc::downgrade(&resumed), self.suspended, (self.suspended)()));
             resumed
         })
     }
 }
 
 /// Notifies `resumed` whenever the suspended time has grown beyond what is `known`.
-async fn look(resumed: Weak<Notify>, suspended: fn() -> Duration, mut known: Duration) {
+async fn watch(resumed: Weak<Notify>, suspended: fn() -> Duration, mut known: Duration) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(SUSPEND_CHECK_INTERVAL).await;
         let Some(resumed) = resumed.upgrade() else { return };
 
         let total = suspended();
-        if total > known + NOISE {
+        if total > known + MIN_SUSPEND {
             known = total;
             resumed.notify_waiters();
         }
@@ -76,9 +76,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sleepers_share_one_task_and_are_woken_only_by_a_suspension() {
         static SECONDS: AtomicU64 = AtomicU64::new(7);
-        let lookouts = Lookouts::new(|| Duration::from_secs(SECONDS.load(SeqCst)));
-        let (here, soon) = (Handle::current(), LOOK_EVERY * 3 / 2);
-        let all = [(); 3].map(|()| lookouts.on(&here));
+        let watchers = SuspendWatchers::new(|| Duration::from_secs(SECONDS.load(SeqCst)));
+        let (here, soon) = (Handle::current(), SUSPEND_CHECK_INTERVAL * 3 / 2);
+        let all = [(); 3].map(|()| watchers.on(&here));
         assert_eq!(here.metrics().num_alive_tasks(), 1);
         assert!(timeout(soon * 100, all[2].notified()).await.is_err());
         SECONDS.fetch_add(1, SeqCst);
