@@ -145,10 +145,8 @@ async fn run_under_lease(
         None => Ok((CommandOutcome::Stopped { loss: Some(Loss::Expired), completely: true }, None)),
         Some(Ok(processes)) => {
             let supervisor = Supervisor::new(processes, &guard, signals, options, runtime);
-            supervisor
-                .until_end()
-                .await
-                .map_err(|error| Failure::system("lost the command", &error))
+            let outcome = supervisor.until_end().await;
+            outcome.map_err(|error| Failure::system("lost the command", &error))
         }
         Some(Err(failure)) if options.min_hold.is_zero() => Err(failure),
         Some(Err(failure)) => {
@@ -176,20 +174,19 @@ async fn run_under_lease(
         (CommandOutcome::Exited { status, left }, exit_signal) => {
             report_background_processes(&left, key);
             let status = status::of(status);
-            let cause = exit_signal
-                .filter(|signal| signal.has_caused(status))
-                .map(|signal| signal.number());
-            let signal =
-                deregister(locker, released, valid_until, options, signals).await.or(cause);
-            Ok(RunOutcome::Exited(
-                signal.map_or(Ok(status), |signal| Err(Failure::signalled(signal))),
-            ))
+            let cause = exit_signal.filter(|signal| signal.has_caused(status));
+
+            let interrupted_by = deregister(locker, released, valid_until, options, signals).await;
+            let result = match interrupted_by.or(cause.map(|signal| signal.number())) {
+                Some(signal) => Err(Failure::signalled(signal)),
+                None => Ok(status),
+            };
+            Ok(RunOutcome::Exited(result))
         }
         (CommandOutcome::Stopped { loss, completely }, exit_signal) => {
-            let exceeded_lifetime = options
-                .config
-                .max_lifetime()
-                .filter(|lifetime| held + options.kill_after >= *lifetime);
+            let max_lifetime = options.config.max_lifetime();
+            let exceeded_lifetime =
+                max_lifetime.filter(|lifetime| held + options.kill_after >= *lifetime);
             let why = match (loss, exceeded_lifetime) {
                 (None | Some(Loss::Expired), Some(lifetime)) => {
                     format!(
