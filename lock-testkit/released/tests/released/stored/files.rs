@@ -44,6 +44,7 @@ fn fault_plans() {
     every_line::<FaultPlan>("plans-c414c05.txt");
     every_line::<FaultPlan>("plans-264d818.txt");
     every_line::<FaultPlan>("plans-a7b9c8e.txt");
+    every_line::<FaultPlan>("plans-51b238a.txt");
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn replay_lines_do_what_they_did() {
 /// A line has a replay line, how many requests each client gets, and the answers.
 #[test]
 fn cases_of_the_harness_do_what_they_did() {
-    for line in text("cases-a7b9c8e.txt").lines() {
+    for line in text("cases-a7b9c8e.txt").lines().chain(text("cases-51b238a.txt").lines()) {
         let fields: Vec<_> = line.split('\t').collect();
         let [replay, requests, answers] = fields[..] else { panic!("{line}") };
         let SimReplay { seed, plan, choices } = replay.parse().unwrap();

@@ -1,4 +1,4 @@
-//! The service whose cases are in `cases-a7b9c8e.txt`. The released code ran this very file.
+//! The service whose cases are in `cases-COMMIT.txt`. The released code ran this very file.
 
 use std::time::Duration;
 
