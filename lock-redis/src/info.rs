@@ -93,6 +93,8 @@ pub(crate) fn check_server(info: &str) -> Result<bool> {
     };
     match field(info, "valkey_version").and_then(version) {
         Some(valkey) => at_least(valkey, (7, 2), "Valkey")?,
+        // The scripts need `ZADD … GT` and `SET … GET` from 6.2. Without them most locks still
+        // work, but recovery does not, and a flush gives a key two holders.
         None => at_least(redis, (6, 2), "Redis")?,
     }
 

@@ -35,6 +35,9 @@ const MAX_PREFIX: usize = 128;
 /// The names on the server, which all begin with one prefix. The record of a lock key is at
 /// `<prefix>:{<key>}`, and the rest of its data at the same name with a suffix. The braces put all
 /// of it into one slot of a Cluster.
+///
+/// A prefix that is itself a hash tag, such as `{lh}`, puts all names into one slot. The record is
+/// then at `<prefix>:[<key>]`, because servers disagree on which of two pairs of braces counts.
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspace {
     prefix: String,
@@ -94,11 +97,25 @@ impl Keyspace {
     /// Checks the prefix.
     pub(crate) fn new(prefix: &str) -> Result<Self> {
         let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, ':' | '_' | '.' | '-' | '/');
-        if prefix.is_empty() || prefix.len() > MAX_PREFIX || !prefix.chars().all(fine) {
-            let bound = format!("1 to {MAX_PREFIX} bytes of letters, digits and `:_.-/`");
+        let tag = prefix.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+        let text = tag.unwrap_or(prefix);
+        if text.is_empty() || prefix.len() > MAX_PREFIX || !text.chars().all(fine) {
+            let bound = format!(
+                "1 to {MAX_PREFIX} bytes of letters, digits and `:_.-/`, optionally with braces around the whole prefix"
+            );
             return Err(Error::invalid("prefix", format_args!("{prefix:?}"), bound));
         }
         Ok(Self { prefix: prefix.to_owned(), plain: false, tag: String::new() })
+    }
+
+    /// Whether the prefix is a hash tag, which puts all names into one slot.
+    pub(crate) fn is_single_slot(&self) -> bool {
+        self.prefix.starts_with('{')
+    }
+
+    /// The characters around the key in a record's name. Both pairs are [`RESERVED`].
+    fn delimiters(&self) -> (char, char) {
+        if self.is_single_slot() { ('[', ']') } else { ('{', '}') }
     }
 
     /// The names for plain keys. A lock key has its own name, without the prefix. Its last token is
@@ -176,14 +193,16 @@ impl Keyspace {
             return text.push_str(key);
         }
 
+        let (open, close) = self.delimiters();
         text.push_str(&self.prefix);
-        text.push_str(":{");
+        text.push(':');
+        text.push(open);
         if key.bytes().all(|byte| USUAL[usize::from(byte)]) {
             text.push_str(key);
         } else {
             text.extend(utf8_percent_encode(key, RESERVED));
         }
-        text.push('}');
+        text.push(close);
     }
 
     /// The names that the heartbeat script uses in this epoch of the server.
@@ -205,6 +224,11 @@ impl Keyspace {
     /// A name that no record has, for checks that change nothing.
     pub(crate) fn probe(&self) -> String {
         self.keyless_name("probe")
+    }
+
+    /// Two more unused names. They are in different slots unless the prefix is a hash tag.
+    pub(crate) fn cross_slot_probes(&self) -> [String; 2] {
+        ["probe:1", "probe:2"].map(|name| self.keyless_name(name))
     }
 
     /// What every name begins with.
@@ -242,7 +266,9 @@ impl Keyspace {
             return LockKey::new(beside.strip_prefix(':').or_else(whole)?).ok();
         }
 
-        let encoded = record.strip_prefix(&self.prefix)?.strip_prefix(":{")?.strip_suffix('}')?;
+        let (open, close) = self.delimiters();
+        let delimited = record.strip_prefix(&self.prefix)?.strip_prefix(':')?;
+        let encoded = delimited.strip_prefix(open)?.strip_suffix(close)?;
         let decoded = percent_decode_str(encoded).decode_utf8().ok()?;
         // Each key has one name only: with another percent-encoding it is not Leasehold's.
         LockKey::new(decoded).ok().filter(|key| self.record(key) == record)
@@ -257,7 +283,11 @@ impl Keyspace {
                 prefix.chars().flat_map(|c| special(c).then_some('\\').into_iter().chain([c]));
             return format!("{}:[{{:]{}*{PLAIN}", self.prefix, escaped.collect::<String>());
         }
-        format!("{}:{{{}*}}", self.prefix, utf8_percent_encode(prefix, RESERVED))
+
+        let (open, close) = self.delimiters();
+        let escape = if self.is_single_slot() { r"\" } else { "" };
+        let encoded = utf8_percent_encode(prefix, RESERVED);
+        format!("{}:{escape}{open}{encoded}*{escape}{close}", self.prefix)
     }
 }
 

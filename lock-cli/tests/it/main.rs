@@ -19,6 +19,7 @@ mod postgres;
 mod programs;
 mod refusing;
 mod running;
+mod sharded;
 #[cfg(feature = "__slow_tests")]
 mod signalled;
 #[cfg(feature = "__slow_tests")]

@@ -19,14 +19,36 @@ impl RedisConfig {
     /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the url is `rediss://`, and the
     ///   feature `tls` is off.
     pub fn validate(&self) -> Result<()> {
-        self.check().map_err(|error| match &self.environment {
+        self.check().map_err(|error| self.with_variable(error))
+    }
+
+    /// Rejects settings that don't work in a Cluster, where each primary needs names of its own.
+    pub(crate) fn validate_for_cluster(&self) -> Result<()> {
+        self.reject_hash_tag("without braces in a Cluster, where each key has its own hash tag")
+            .map_err(|error| self.with_variable(error))
+    }
+
+    fn with_variable(&self, error: Error) -> Error {
+        match &self.environment {
             Some(prefix) => error.with_variable_under(prefix),
             None => error,
-        })
+        }
+    }
+
+    fn reject_hash_tag(&self, bound: &'static str) -> Result<()> {
+        if self.keyspace()?.is_single_slot() {
+            return Err(Error::invalid("prefix", format_args!("{:?}", self.prefix), bound));
+        }
+        Ok(())
     }
 
     fn check(&self) -> Result<()> {
         Keyspace::new(&self.prefix)?;
+        if self.is_plain() {
+            self.reject_hash_tag(
+                "without braces for `PlainRedis`, whose lock keys have no prefix",
+            )?;
+        }
         if self.lanes == 0 || self.lanes > MAX_LANES {
             let bound = format!("1 to {MAX_LANES}");
             return Err(Error::invalid("lanes", self.lanes, bound));

@@ -13,6 +13,8 @@ pub(crate) struct Facts {
     pub(crate) unserved: Option<String>,
     pub(crate) sentinel: bool,
     pub(crate) cluster: bool,
+    /// Whether it is sharded behind one address, and the prefix does not keep all keys in one slot.
+    pub(crate) sharded: bool,
     pub(crate) replica: Option<Replica>,
     pub(crate) maxmemory: Option<u64>,
     pub(crate) maxmemory_policy: Option<String>,

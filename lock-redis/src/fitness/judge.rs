@@ -7,6 +7,7 @@ use super::{
     finding::{Check, Finding, Preflight, Severity, finding},
     lost_data::{failover, persistence},
     network::{distance, ignored_knock},
+    shards::sharding,
 };
 use crate::config::{Stores, UnsafeSettings};
 
@@ -48,6 +49,7 @@ pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
 /// The findings that need the server's settings, its clock, or the way to it.
 pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
     let all = [
+        sharding(facts),
         unread(facts),
         persistence(facts),
         failover(facts),

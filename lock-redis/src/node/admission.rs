@@ -46,6 +46,7 @@ struct Tried {
     bulk: bool,
     no_flags: bool,
     no_info: bool,
+    sharded: bool,
 }
 
 impl Admission {
@@ -77,6 +78,9 @@ impl Admission {
             (known.tried, known.logged) = Default::default();
         }
 
+        // Scripts for a Cluster or for fenced values never declare keys of several slots.
+        let mut extra_keys = !self.scripts.cluster && self.stores != Stores::FencedValues;
+
         // Try one dialect of the scripts after the other, until the server can run one.
         let found = fitness::at_connect(&facts, self.policy);
         let connection = loop {
@@ -92,11 +96,14 @@ impl Admission {
             let scripts = cached.unwrap_or_else(|| Arc::new(Scripts::new(&self.scripts, dialect)));
             let connection = with(Arc::clone(known.scripts.insert(scripts)));
 
-            let noted = fitness::stored_epoch_id(&Facts {
+            let limits = Facts {
+                stores: self.stores,
                 stored_epoch_id: dialect.stored_epoch_id,
+                sharded: known.tried.sharded,
                 ..Facts::default()
-            });
-            known.log(found.findings().iter().chain(&noted), &connection);
+            };
+            let noted = [fitness::stored_epoch_id(&limits), fitness::sharding(&limits)];
+            known.log(found.findings().iter().chain(noted.iter().flatten()), &connection);
             if is_first {
                 found.clone().or_refuse().map(drop)?;
             }
@@ -107,7 +114,7 @@ impl Admission {
 
             let epoch_id =
                 info.epoch_id().filter(|_| self.scripts.has_quarantine && !dialect.stored_epoch_id);
-            match trial(&connection, keyspace, &epoch_id.unwrap_or_default()).await? {
+            match trial(&connection, keyspace, &epoch_id.unwrap_or_default(), extra_keys).await? {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
                 // The flags may not have been the reason for an earlier refusal, so they are tried
                 // again.
@@ -122,12 +129,26 @@ impl Admission {
                     known.tried.no_info = true;
                     continue;
                 }
+                // Every heartbeat would fail, and so would every lock.
+                Trial::Sharded if self.scripts.has_quarantine => {
+                    return Err(fitness::sharding_error(self.stores));
+                }
+                Trial::Sharded => {
+                    known.tried.sharded = true;
+                    extra_keys = false;
+                    continue;
+                }
+                Trial::NoExtraKeys => {
+                    extra_keys = false;
+                    continue;
+                }
             }
             break connection;
         };
 
         known.process = Some(info.process().to_owned());
         let now = connection.runtime().now();
+        let facts = Facts { sharded: known.tried.sharded, ..facts };
         let settings = Settings::new(facts, self.policy, known.tried.bulk, now);
         Ok((connection, settings))
     }

@@ -68,6 +68,10 @@ impl Settings {
         }
     }
 
+    pub(super) const fn is_sharded(&self) -> bool {
+        self.facts.sharded
+    }
+
     pub(super) fn are_fresh(&self, now: Timestamp) -> bool {
         now.as_nanos() < self.fresh_until.load(Relaxed)
     }

@@ -16,10 +16,17 @@ pub(super) enum Trial {
     NoFlags,
     /// Its scripts can't read the epoch id from `INFO`.
     NoInfo,
+    /// It is sharded behind one address, and rejects scripts whose keys are in several slots.
+    Sharded,
+    /// It rejected the call for another reason, possibly because of the extra keys: an ACL may not
+    /// cover them, or a proxy may have its own error for them.
+    NoExtraKeys,
 }
 
 /// Runs the commands that the scripts for locks use, once each. `epoch_id` is that of the server's
-/// epoch, or empty if no script will look for it in `INFO`.
+/// epoch, or empty if no script will look for it in `INFO`. With `extra_keys`, the call also
+/// declares keys that the script ignores, which detects a sharded server without another round
+/// trip.
 ///
 /// The error names what scripts may not do, and the setting that helps if there is one. A missing
 /// permission that only some operations need is no error, since this user may only want to inspect
@@ -28,21 +35,29 @@ pub(super) async fn trial(
     connection: &Connection,
     keyspace: &Keyspace,
     epoch_id: &str,
+    extra_keys: bool,
 ) -> Result<Trial> {
-    let answer =
-        match connection.run(Op::TryCommands, &[keyspace.probe()], &[epoch_id.as_bytes()]).await {
-            Ok(answer) => answer,
-            Err(error) => {
-                let may_be_the_flags =
-                    error.kind() == ErrorKind::Internal || error::is_unknown_refusal(&error);
-                return match error.kind() {
-                    _ if may_be_the_flags && connection.dialect().flags => Ok(Trial::NoFlags),
-                    ErrorKind::Unavailable => Ok(Trial::NotNow),
-                    ErrorKind::Denied => Ok(Trial::Passed { bulk: false }),
-                    _ => Err(error.with_context("it does not run the scripts that locks need")),
-                };
-            }
-        };
+    let mut keys = vec![keyspace.probe()];
+    if extra_keys {
+        keys.extend(keyspace.cross_slot_probes());
+    }
+
+    let answer = match connection.run(Op::TryCommands, &keys, &[epoch_id.as_bytes()]).await {
+        Ok(answer) => answer,
+        Err(error) => {
+            let may_be_the_flags =
+                error.kind() == ErrorKind::Internal || error::is_unknown_refusal(&error);
+            return match error.kind() {
+                _ if extra_keys && error.code() == Some("CROSSSLOT") => Ok(Trial::Sharded),
+                ErrorKind::Unavailable if !may_be_the_flags => Ok(Trial::NotNow),
+                _ if extra_keys => Ok(Trial::NoExtraKeys),
+                _ if may_be_the_flags && connection.dialect().flags => Ok(Trial::NoFlags),
+                ErrorKind::Unavailable => Ok(Trial::NotNow),
+                ErrorKind::Denied => Ok(Trial::Passed { bulk: false }),
+                _ => Err(error.with_context("it does not run the scripts that locks need")),
+            };
+        }
+    };
 
     let Value::Array(words) = &answer else { return Err(error::unexpected_reply(&answer)) };
     let words: Vec<_> = words.iter().filter_map(reply::text).collect();

@@ -75,6 +75,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     facts.quarantine = link.registration().map(|registration| registration.quarantine());
     facts.stores = connector.stores();
     facts.stored_epoch_id = link.dialect().stored_epoch_id;
+    facts.sharded = link.is_sharded();
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());
     facts.watched = connector.resolver().setup() == Setup::Sentinels
         && of_the_majority.is_none()

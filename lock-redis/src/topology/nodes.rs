@@ -143,6 +143,7 @@ async fn connect(
 ) -> Result<Nodes> {
     let connected = match Node::connect(connector, config.lanes).boxed().await {
         Err(error) if error.code() == Some(error::CLUSTER) => {
+            config.validate_for_cluster()?;
             let seed = connector.address().get();
             Cluster::connect(config, dialer, process, &seed).boxed().await.map(Nodes::Cluster)
         }

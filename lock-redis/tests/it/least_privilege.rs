@@ -35,7 +35,7 @@ async fn connect(server: &RedisServer) -> RedisBackend {
 }
 
 /// What the server refused this user, but for what the client library does without.
-fn refused(server: &RedisServer) -> Vec<String> {
+pub(crate) fn refused(server: &RedisServer) -> Vec<String> {
     let log = server.command(&["ACL", "LOG"]).list().into_iter();
     log.map(|entry| format!("{:?}", entry.list()))
         .filter(|entry| !entry.contains("client|setinfo") && !entry.contains("Text(\"client\")"))

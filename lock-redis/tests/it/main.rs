@@ -62,6 +62,7 @@ mod sentinel;
 #[cfg(feature = "__slow_tests")]
 mod sentinel_login;
 mod server_side;
+mod sharded;
 #[cfg(feature = "__slow_tests")]
 mod slow;
 #[cfg(feature = "__slow_tests")]

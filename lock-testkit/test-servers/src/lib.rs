@@ -16,6 +16,8 @@ pub mod resp;
 pub mod secured;
 pub mod server;
 #[doc(hidden)]
+pub mod sharded;
+#[doc(hidden)]
 pub mod starved;
 
 #[cfg(feature = "log")]

@@ -28,6 +28,10 @@ impl SharedServer {
         Self { server, _cleaner: shell.spawn().unwrap() }
     }
 
+    pub const fn server(&self) -> &RedisServer {
+        &self.server
+    }
+
     pub fn url(&self) -> String {
         self.server.url()
     }
