@@ -1,7 +1,10 @@
 //! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once.
 //! `inspect.lua` reads those that have shared leases or waiters.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt as _, future::try_join_all};
 use leasehold::{
@@ -46,10 +49,9 @@ pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> 
             process(&link).await.map(|process| (process, link))
         });
     }
-    let mut processes = try_join_all(asking).await?;
-    processes.sort_by(|one, other| one.0.cmp(&other.0));
+    let processes = by_unique_id(try_join_all(asking).await?);
 
-    let found = of.map_or(Some(0), |of| processes.iter().position(|(process, _)| process == of));
+    let found = of.map_or(Some(0), |of| processes.keys().position(|process| process == of));
     if found.is_none() {
         cursor = 0;
     }
@@ -65,6 +67,18 @@ pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> 
         Some(format!("{cursor}-{process}"))
     };
     Ok(KeyPage { keys, next: next.map(Cursor::new) })
+}
+
+/// Orders the servers by process id. If they hide or share their ids, the address is added, since a
+/// cursor would otherwise always lead back to the first of them.
+fn by_unique_id(mut servers: Vec<(String, Link)>) -> BTreeMap<String, Link> {
+    let ids: BTreeSet<_> = servers.iter().map(|(id, _)| id).collect();
+    if ids.len() < servers.len() {
+        for (id, link) in &mut servers {
+            *id = format!("{id}@{}", link.address());
+        }
+    }
+    servers.into_iter().collect()
 }
 
 /// The keys of one server from `cursor` on, and the next cursor. It is zero at the end.

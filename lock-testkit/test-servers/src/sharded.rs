@@ -1,4 +1,4 @@
-//! A proxy that makes a real Redis behave like a service that is sharded behind one address.
+//! A proxy that makes a real Redis behave like a sharded hosted service.
 
 use std::{
     collections::BTreeMap,
@@ -42,19 +42,28 @@ const STRICT_PRELUDE: &str = "local redis = (function(real, declared)
 end)(redis, KEYS[1])
 ";
 
-/// Rejects scripts whose keys are in several slots. Each hash tag counts as a separate slot.
+/// A proxy in front of one server. Each hash tag counts as a separate slot.
 #[derive(Debug)]
 pub struct ShardedProxy(SocketAddr);
 
 impl ShardedProxy {
-    /// Checks only the keys that a script declares.
+    /// Rejects scripts that declare keys of several slots.
     pub fn lenient(server: &RedisServer) -> Self {
-        Self::start(server, "")
+        Self::checking_scripts(server, "")
     }
 
     /// Also checks undeclared keys, and hides `INFO` from scripts.
     pub fn strict(server: &RedisServer) -> Self {
-        Self::start(server, STRICT_PRELUDE)
+        Self::checking_scripts(server, STRICT_PRELUDE)
+    }
+
+    /// For a Cluster node, which checks slots itself: only replaces the `run_id` line of `INFO`.
+    pub fn replacing_run_id(server: &RedisServer, line: &'static str) -> Self {
+        let script = "return (string.gsub(redis.call('INFO', 'server'), 'run_id:%x+', ARGV[1]))";
+        Self::start(server, move |command| {
+            let is_info = command == ["INFO", "server"].map(str::as_bytes);
+            if is_info { ["EVAL", script, "0", line].map(Vec::from).into() } else { command }
+        })
     }
 
     /// The undeclared keys that a strict proxy has rejected since the server's last flush.
@@ -67,17 +76,30 @@ impl ShardedProxy {
         format!("redis://{}", self.0)
     }
 
-    fn start(server: &RedisServer, prelude: &'static str) -> Self {
+    /// The proxy's port on the loopback interface.
+    pub const fn port(&self) -> u16 {
+        self.0.port()
+    }
+
+    fn checking_scripts(server: &RedisServer, prelude: &'static str) -> Self {
+        let scripts = Scripts { prelude, digests: Mutex::default() };
+        Self::start(server, move |command| scripts.rewrite(command))
+    }
+
+    fn start(
+        server: &RedisServer,
+        rewrite: impl Fn(Command) -> Command + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let socket = server.socket();
-        let scripts = Arc::new(Scripts { prelude, digests: Mutex::default() });
+        let rewrite = Arc::new(rewrite);
 
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = UnixStream::connect(&socket) else { continue };
-                let scripts = Arc::clone(&scripts);
-                thread::spawn(move || forward(&client, &server, &scripts));
+                let rewrite = Arc::clone(&rewrite);
+                thread::spawn(move || forward(&client, &server, &*rewrite));
             }
         });
         Self(address)
@@ -87,7 +109,7 @@ impl ShardedProxy {
 type Command = Vec<Vec<u8>>;
 
 /// Forwards one connection until either side closes it.
-fn forward(client: &TcpStream, mut server: &UnixStream, scripts: &Scripts) {
+fn forward(client: &TcpStream, mut server: &UnixStream, rewrite: &dyn Fn(Command) -> Command) {
     client.set_nodelay(true).ok();
     thread::scope(|scope| {
         scope.spawn(move || {
@@ -97,7 +119,7 @@ fn forward(client: &TcpStream, mut server: &UnixStream, scripts: &Scripts) {
 
         let mut requests = BufReader::new(client);
         while let Some(command) = read_command(&mut requests) {
-            let packed = redis::pack_command(&scripts.rewrite(command));
+            let packed = redis::pack_command(&rewrite(command));
             if server.write_all(&packed).is_err() {
                 break;
             }

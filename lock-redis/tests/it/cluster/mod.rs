@@ -3,4 +3,5 @@
 mod conformance;
 mod failover;
 mod identity;
+mod listing;
 mod moving;

@@ -1,0 +1,41 @@
+//! A listing visits each primary once, even if `INFO` can't tell them apart.
+
+use std::collections::BTreeMap;
+
+use leasehold::{ListRequest, LockBackend as _};
+use leasehold_test_servers::sharded::ShardedProxy;
+
+use crate::support::{at, cluster::Cluster, exclusive, granted};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
+    let cluster = Cluster::start(2, false);
+    let holder = at(cluster.url()).connect().await.unwrap();
+    let mut keys = [0, 1].map(|primary| cluster.keys_of(primary).next().unwrap());
+    keys.sort();
+    for key in &keys {
+        granted(&holder, &exclusive(key)).await;
+    }
+
+    for line in ["", "run_id:0123456789abcdef"] {
+        let proxies: BTreeMap<_, _> = cluster
+            .nodes
+            .iter()
+            .map(|node| (node.port, ShardedProxy::replacing_run_id(&node.server, line)))
+            .collect();
+        let config = at(proxies[&cluster.nodes[0].port].url())
+            .address_map(move |host, port| (host.to_owned(), proxies[&port].port()));
+        let backend = config.connect().await.unwrap();
+        let admin = backend.admin().unwrap();
+
+        let request = ListRequest::new("").unwrap();
+        let first = admin.list(&request).await.unwrap();
+        let second = admin.list(&request.after(first.next.unwrap())).await.unwrap();
+
+        assert!(second.next.is_none(), "{line:?}: {second:?}");
+        let pages = first.keys.iter().chain(&second.keys);
+        let mut listed: Vec<_> = pages.map(|listed| listed.key.as_str()).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, keys);
+    }
+}
