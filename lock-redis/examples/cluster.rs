@@ -1,11 +1,10 @@
-//! A shop on a Redis Cluster whose slots move from server to server while it sells. Every sale is
-//! counted, and nobody notices the moves.
+//! Runs a shop on a Redis Cluster during slot migrations, and checks that every sale is counted.
 //!
 //! ```sh
 //! cargo run -p leasehold-redis --example cluster
 //! ```
 //!
-//! It starts three servers of its own. Exit status: 0 if every sale was counted, 1 if not.
+//! The example starts its own three servers. It exits with status 1 if a sale was lost.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 use std::{

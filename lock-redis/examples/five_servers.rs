@@ -1,7 +1,10 @@
-//! A service whose locks are on five servers, of which two fail while it works.
+//! Runs a service on a quorum of five servers while two of them fail.
 //!
-//! `cargo run -p leasehold-redis --example five_servers`; it starts its own servers. Its exit
-//! status is 1 if an update was lost.
+//! ```sh
+//! cargo run -p leasehold-redis --example five_servers
+//! ```
+//!
+//! The example starts its own servers. It exits with status 1 if an update was lost.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
 
 use std::{

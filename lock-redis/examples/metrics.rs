@@ -1,12 +1,12 @@
-//! Serves the metrics of a small crowd of lockers to Prometheus.
+//! Exports the metrics of a few competing lockers to Prometheus.
 //!
 //! ```sh
 //! cargo run -p leasehold-redis --example metrics -- --url redis://127.0.0.1:6379 --listen 127.0.0.1:9000
 //! curl http://127.0.0.1:9000/metrics
 //! ```
 //!
-//! Without a url the locks are kept in memory. `docs/dashboard.json` shows what it serves in
-//! Grafana.
+//! Without `--url`, it uses the in-memory backend. `docs/dashboard.json` is a Grafana dashboard for
+//! these metrics.
 #![allow(clippy::print_stdout, reason = "it reports to the person who runs it")]
 
 use std::{error::Error, net::SocketAddr, time::Duration};

@@ -1,14 +1,14 @@
-//! Recipe: every pod starts a job at the same hour, and only one of them does it.
+//! Recipe: a cron job that every pod starts, but only one pod runs.
 //!
-//! The usual recipe is wrong: "take the lock or skip, with a long ttl, and release it at the end".
-//! If the job takes a second, a pod whose clock is two seconds late finds the lock free, and does
-//! the job again. The long ttl does not help, since the lock was released.
+//! A common mistake is to try a lock with a long TTL, and release it after the job. If the job
+//! takes one second, a pod whose clock is two seconds behind finds the lock free and runs the job
+//! again.
 //!
-//! `Locker::job` leaves a mark for each period, so a late pod finds the run done. All periods share
-//! one lock, so a slow run never works beside the next. Here a scheduler names the periods and
-//! calls `once`. A program without a scheduler calls `run`.
+//! `Locker::job` stores a mark for each period, so a late pod skips the run. All periods share one
+//! lock, so a slow run never overlaps the next. In this example, a scheduler names the periods and
+//! calls `once`. Without a scheduler, call `run`.
 //!
-//! If a pod dies halfway, the run of that period is lost. With `until_done` another pod repeats it.
+//! If a pod crashes during a run, that run is lost. Use `until_done` to let another pod retry it.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_cron_singleton

@@ -1,15 +1,13 @@
-//! Recipe: what a service does while the lock server is away.
+//! Recipe: graceful degradation while the lock server is unreachable.
 //!
-//! The usual recipe is wrong: "if the lock can't be taken, work without it". (A decorator that does
-//! so when it finds no lock service is the same in disguise.) When the server is away, every
-//! process comes to that line, and all of them work at once. Nor is an outage contention: "skip,
-//! somebody else does it" is wrong when nobody can do it.
+//! A common mistake is to fall back to working without the lock, sometimes inside a decorator. In
+//! an outage, every process takes that fallback at once. Treating the outage as contention is also
+//! wrong: every process skips the work, assuming that another one does it.
 //!
-//! | | While the server is away |
+//! | Operation | During an outage |
 //! |---|---|
-//! | changes | fail closed: the caller gets an error, which says to try again later and whether the change may have been made |
-//! | reads | are served from what was last known, and say how old it is |
-//! | work without the lock | never |
+//! | Writes | Fail closed, and never run without the lock. The error tells the caller to retry, and whether the write may have happened. |
+//! | Reads | Return the last known value and its age. |
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_degradation

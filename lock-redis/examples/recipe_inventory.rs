@@ -1,11 +1,12 @@
-//! Recipe: stock that is never oversold, not even by a holder that was paused.
+//! Recipe: inventory that is never oversold, even if a lock holder is paused.
 //!
-//! The usual recipe is wrong: "take the lock for 5 s, read, check, write". A holder can be paused
-//! for 6 s between its read and its write (garbage collection, a frozen machine, a slow network).
-//! Then it writes a number that it has computed from old stock, and the sales of the next holder
-//! are lost. Checking the clock before the write does not help, since the pause can come after the
-//! check. Here every read and every write has the lease's fencing token. The store refuses a token
-//! that is older than one it has seen, so the late write fails.
+//! A common mistake is to lock for 5 s, and then read, check and write. Garbage collection, a
+//! frozen machine or a slow network can delay the write by 6 s, and the stale value then overwrites
+//! the next holder's sales. Checking the clock first does not help, because the pause can follow
+//! the check.
+//!
+//! In this example, every read and write carries the lease's fencing token. The store rejects a
+//! token once it has seen a newer one, so the stale write fails.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_inventory

@@ -1,12 +1,11 @@
-//! Recipe: workers that claim jobs, each of which is done once.
+//! Recipe: workers that claim jobs without duplicating work.
 //!
-//! The usual recipe is wrong: "peek at the open jobs, try to lock one, run it". Between the peek
-//! and the lock, another worker may have locked the job, done it and released the lock. Then the
-//! lock is free, and the job runs again. So check the job *again* under the lock, and mark it as
-//! done before the lock is released. What was seen without the lock only says which jobs to try.
+//! A common mistake is to list the pending jobs, lock one and run it. Another worker may have
+//! finished that job and released its lock since the listing, so the job runs twice. Check the job
+//! *again* under the lock, and mark it as done before you release the lock.
 //!
-//! Even so, a job can run twice: a worker may die after the work and before the mark. Jobs must
-//! tolerate that, or show the fencing token to what they change.
+//! A job can still run twice if a worker crashes before marking it as done. Make jobs idempotent,
+//! or pass the fencing token to the resources that they change.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_job_claim

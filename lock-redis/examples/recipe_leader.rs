@@ -1,14 +1,13 @@
-//! Recipe: one leader at a time, in processes that go on after they have lost the lead.
+//! Recipe: leader election in processes that keep running after they lose leadership.
 //!
-//! The usual recipe is wrong: "take the lock, then loop `while running`". A process that does not
-//! get the lock gives up after its wait and never tries again, so nobody takes over. The leader
-//! never checks whether it still leads, and works on after its lease is gone. At shutdown, the lock
-//! is released while the loop still runs. A variant asks "am I the owner?" before each piece of
-//! work, but the answer may be old when the work begins.
+//! A common mistake is to take a lock once and then loop. The other candidates time out and never
+//! retry, so there is no failover. The leader keeps working after its lease expires, and a shutdown
+//! releases the lock while the loop still runs. Checking ownership before each step is not enough,
+//! because the result can be stale when the step begins.
 //!
-//! In `run_until`, candidates wait for as long as it takes. A leader's loop is dropped when its
-//! lease is lost, and that process campaigns again. The term is the fencing token. What the leader
-//! changes must refuse an older term, since a leader can be paused just before it writes.
+//! With `run_until`, candidates wait indefinitely. If the leader loses its lease, its loop is
+//! cancelled and it campaigns again. The term is the fencing token. Resources must reject older
+//! terms, because a leader can be paused just before it writes.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_leader

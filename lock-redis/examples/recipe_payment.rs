@@ -1,23 +1,22 @@
-//! Recipe: a payment that is made once, in three layers.
+//! Recipe: three layers of protection against duplicate payments.
 //!
-//! The usual recipe is wrong: "take the lock, look whether it is paid, charge". A lease can end
-//! during the charge. Then a second process looks, finds no payment, and charges again. The lock
-//! puts the attempts in a row, and saves needless work. But it does not ensure that a payment
-//! happens once. An idempotency key alone does not ensure it either, since two clicks have two
-//! keys. And a key template with a wrong argument (`payment:{orderId}` where it is called
-//! `order_id`) locks all orders at once, or none. Here it does not compile.
+//! A common mistake is to rely on the lock alone: lock, check for a payment, and charge. If the
+//! lease expires during the charge, a second process finds no payment and charges again. An
+//! idempotency key alone is not enough either, because two clicks have two keys.
 //!
-//! | Layer | Against |
+//! A typo in a key template, such as `payment:{orderId}` for the argument `order_id`, could lock
+//! all orders or none. In Leasehold it is a compile error.
+//!
+//! | Layer | Protects against |
 //! |---|---|
-//! | idempotency key | the client's own retry: it gets the receipt of the first time |
-//! | lock on the order | two attempts at once, from two clicks or two processes |
-//! | constraint in the database, written *before* the charge | a process that wrongly believes it has the lock |
+//! | Idempotency key | A client's retry, which gets the original receipt |
+//! | Lock on the order | Concurrent attempts from two clicks or two processes |
+//! | Database constraint on a row written *before* the charge | A stale lock holder |
 //!
-//! The card provider gets the idempotency key under which the payment was begun. So an attempt that
-//! died halfway is finished by the next one, even by that of another click. When the provider
-//! declines for good, delete the begun row, so that the next click can begin a new payment. If a
-//! payment was begun longer ago than the provider remembers keys (often a day), a person must look
-//! at it.
+//! The card provider always gets the idempotency key of the first attempt, so any later attempt can
+//! finish an interrupted payment. If the provider declines permanently, delete the pending row to
+//! allow a new payment. A pending payment needs manual review once the provider has forgotten its
+//! key, often after a day.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_payment

@@ -1,10 +1,11 @@
-//! Recipe: a pool of which at most three are in use.
+//! Recipe: a semaphore that limits a resource pool to three concurrent users.
 //!
-//! The usual recipe is wrong: "INCR a counter, compare, DECR at the end". A process that dies never
-//! counts down, and its place is lost for ever. One DECR too many lets in more than there are
-//! places. And a caller that was counted and then refused can make the next one be refused too.
-//! Here every place is a lease of its own. It ends by itself if its process dies, and only its own
-//! id can release it. A caller that gets no place was never counted.
+//! A common mistake is to count users with `INCR` and `DECR`. A crashed process leaks its permit,
+//! an extra `DECR` admits too many users, and a rejected caller's increment can cause another
+//! rejection.
+//!
+//! In this example, each permit is a lease. It expires if its process crashes, only its holder can
+//! release it, and rejected callers are never counted.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_resource_pool

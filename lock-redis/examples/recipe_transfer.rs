@@ -1,18 +1,17 @@
-//! Recipe: money between two accounts, under the locks of both.
+//! Recipe: a money transfer that locks both accounts.
 //!
-//! The usual recipe is wrong: "sort the two keys, take one lock inside the other". The order is
-//! right: without it, a transfer from a to b and one from b to a wait for each other for ever. But
-//! a transfer to the same account waits for itself. And the first lease may end during the wait for
-//! the second, so that the work begins under one lock. Here a transfer to the same account is
-//! refused, both accounts are taken together, and the work is stopped when either lease is lost.
+//! A common approach is to sort the two keys and nest their locks. Sorting prevents a deadlock
+//! between opposite transfers, but a transfer to the same account still waits for itself, and the
+//! first lease can expire during the wait for the second. This example rejects self-transfers,
+//! locks both accounts together, and cancels the work if either lease is lost.
 //!
-//! The work can be stopped between the debit and the credit, as by a crash. Then money is missing.
-//! So each change is an entry with the number of the transfer. Repeating the transfer finishes it,
-//! and nothing counts twice.
+//! A cancellation or a crash can happen between the debit and the credit. Each change is therefore
+//! recorded under the transfer's ID, so that a retry completes the transfer without applying
+//! anything twice.
 //!
-//! If both accounts are rows of one database, a transaction does all this better. The locks are for
-//! two systems without a common transaction. Each of them should also compare fencing tokens, as
-//! `recipe_inventory` does.
+//! If both accounts are in one database, use a transaction instead. Locks are for systems that
+//! can't share a transaction. Each system should also check fencing tokens, as in
+//! `recipe_inventory`.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_transfer

@@ -1,4 +1,4 @@
-//! The former name of the example `alert_drill`, which this one runs.
+//! Runs the `alert_drill` example under its former name.
 #![allow(clippy::print_stderr, reason = "a program for people")]
 
 use std::{

@@ -13,14 +13,15 @@ use crate::{
     backend::RedisBackend, config::RedisConfig, error::unexpected_reply, node::Resend, scripts::Op,
 };
 
-/// A [`FencedStore`] on Redis: each access is one script that compares the fence before it touches
-/// the value.
+/// A [`FencedStore`] on Redis, which checks the fencing token atomically with each access.
 ///
-/// The store may be on another server than the locks. It refuses a token that is more than an hour
-/// ahead of its own clock, so that a wrong token can't lock everybody out. Synchronize both clocks
-/// by NTP: if the lock server's clock ran more than an hour ahead and was set back, the keys that
-/// were locked at that time have no access until the store's clock has caught up. Values do not
-/// expire, and a removed value keeps its fence.
+/// The store can be on a different server from the locks. Values don't expire, and a removed value
+/// keeps its fence.
+///
+/// The store rejects tokens that are more than an hour ahead of its clock, so that one bad token
+/// can't lock everyone out. Run NTP on both servers. If the lock server's clock was more than an
+/// hour ahead, keys that were locked at that time have no access until the store's clock catches
+/// up, even after you correct it.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {
@@ -45,19 +46,21 @@ pub struct FencedRedis {
 }
 
 impl FencedRedis {
-    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Each value is a
-    /// hash at `<prefix>:{<name>}:fenced`.
+    /// Connects to a server, given a URL or a [`RedisConfig`].
+    ///
+    /// Each value is stored as a hash at `<prefix>:{<name>}:fenced`, or at
+    /// `<prefix>:[<name>]:fenced` if the prefix is a hash tag.
     ///
     /// # Errors
-    /// As [`RedisBackend::connect`].
+    /// See [`RedisBackend::connect`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         Ok(Self { redis: server.into().for_fenced_values().connect().await? })
     }
 
-    /// As [`connect`](Self::connect), but in the background: see [`RedisConfig::connect_lazy`].
+    /// Connects in the background, like [`RedisConfig::connect_lazy`].
     ///
     /// # Errors
-    /// As [`RedisConfig::validate`].
+    /// See [`RedisConfig::validate`].
     pub fn connect_lazy(server: impl Into<RedisConfig>) -> Result<Self> {
         Ok(Self { redis: server.into().for_fenced_values().connect_lazy()? })
     }

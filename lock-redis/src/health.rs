@@ -7,28 +7,30 @@ use leasehold::Result;
 
 use crate::{backend::RedisBackend, topology::Nodes};
 
-/// What a successful health check found: how fast the server answers, and when it grants new locks.
+/// The result of a successful health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// How long the slowest connection took to answer.
+    /// The round-trip time of the slowest connection.
     pub round_trip: Duration,
-    /// How much longer the server may be in quarantine, in which it grants no new locks. Zero if it
-    /// is in none.
+    /// An upper bound on the remaining quarantine, during which the server grants no new locks. It
+    /// is zero outside of a quarantine.
     pub quarantine: Duration,
 }
 
 impl RedisBackend {
-    /// Checks whether a lock can be taken now, with one round trip on each connection, on every
-    /// primary of a Cluster. A readiness probe can call it every second. Don't use it as a liveness
-    /// probe: restarting this process would not repair the server.
+    /// Checks whether the server can grant locks, now or when its quarantine ends.
+    ///
+    /// This takes one round trip on each connection to each primary, so a readiness probe can call
+    /// it every second. Don't use it as a liveness probe: restarting your process would not repair
+    /// the server.
     ///
     /// # Errors
-    /// The error that an acquire would fail with: the server can't be reached or does not answer,
-    /// is a replica, has no memory or too few replicas, or refuses this user. During a quarantine
-    /// it succeeds, and [`Health::quarantine`] is how long new locks still wait.
+    /// Returns the error that an acquire would get if the server is unreachable, unresponsive, a
+    /// replica, out of memory or short of replicas, or if it denies access. A quarantine is not an
+    /// error; see [`Health::quarantine`].
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    /// This method is cancel safe.
     pub async fn health(&self) -> Result<Health> {
         self.health_boxed().await
     }

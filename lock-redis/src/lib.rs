@@ -2,16 +2,17 @@
 //!
 //! # Where to look
 //!
-//! | You want | Look at |
+//! | Task | API |
 //! |---|---|
-//! | to connect | [`RedisBackend::connect`]; with settings of your own, [`RedisConfig`] |
-//! | to take locks | [`leasehold::Locker::lock`], on a locker over the backend |
-//! | to know whether a server is fit for locks | [`RedisBackend::preflight`] |
-//! | a readiness probe | [`RedisBackend::health`] |
-//! | to do both for a quorum of servers | [`RedisQuorum`] |
-//! | to connect although the server may evict keys | [`RedisConfig::unsafe_settings`] |
-//! | to lock together with other libraries | [`PlainRedis`] |
-//! | a resource that refuses stale holders | [`FencedRedis`] |
+//! | Connect | [`RedisBackend::connect`], [`RedisConfig`] |
+//! | Take a lock | [`leasehold::Locker::lock`] |
+//! | Check a server's configuration | [`RedisBackend::preflight`] |
+//! | Implement a readiness probe | [`RedisBackend::health`] |
+//! | Run both checks on a quorum | [`RedisQuorum`] |
+//! | Use a server that may evict keys | [`RedisConfig::unsafe_settings`] |
+//! | Use a server that is sharded behind one address | [`RedisConfig::prefix`] |
+//! | Share locks with other libraries | [`PlainRedis`] |
+//! | Reject writes from stale holders | [`FencedRedis`] |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
 

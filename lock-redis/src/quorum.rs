@@ -9,7 +9,7 @@ use crate::{
     backend::RedisBackend, fitness::Preflight, health::Health, plain::PlainRedis, preflight,
 };
 
-/// Checks a [`QuorumBackend`] of [`RedisBackend`]s or [`PlainRedis`] as a whole.
+/// Health and preflight checks for a [`QuorumBackend`] of [`RedisBackend`] or [`PlainRedis`] nodes.
 ///
 /// ```no_run
 /// # async fn f(urls: [&'static str; 3]) -> leasehold::Result<()> {
@@ -22,36 +22,39 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub trait RedisQuorum {
-    /// Checks whether a lock can be taken now: whether a majority of the servers is healthy, as
-    /// [`RedisBackend::health`] says. Use it for a readiness probe, and before restarting the next
-    /// server when you restart them one by one.
+    /// Checks whether enough servers for a quorum pass [`RedisBackend::health`].
+    ///
+    /// Use this as a readiness probe, and before each step of a rolling restart.
     ///
     /// # Errors
     /// [`Unavailable`](ErrorKind::Unavailable) if too few servers are healthy. The error names each
     /// unhealthy server, and what is wrong with it.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    /// This method is cancel safe.
     fn health(&self) -> impl Future<Output = Result<QuorumHealth>> + Send;
 
-    /// Checks whether the servers are fit for locks: each one as [`RedisBackend::preflight`] does,
-    /// and then whether enough of them answer and no two are the same server. A finding names its
-    /// node, unless it is about all of them.
+    /// Runs [`RedisBackend::preflight`] on each server, and checks the quorum as a whole.
+    ///
+    /// Enough nodes must respond, and no two may be the same server. Each finding names its node,
+    /// unless it applies to all of them.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    /// This method is cancel safe.
     fn preflight(&self) -> impl Future<Output = Preflight> + Send;
 }
 
-/// What [`RedisQuorum::health`] found: enough servers can grant locks, at the latest when their
-/// quarantine ends. `Display` prints a line for each server.
+/// The result of a successful [`RedisQuorum::health`] check.
+///
+/// Enough servers can grant locks, now or when their quarantine ends. `Display` prints one line per
+/// server.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct QuorumHealth {
-    /// The health of the quorum: how long it took until enough servers had answered, and how long
-    /// until enough of them grant new locks.
+    /// The time that enough servers took to respond, and the time until enough of them grant new
+    /// locks.
     pub whole: Health,
-    /// The health of each server, in the order given, or why it is not healthy.
+    /// Each server's health or error, in the order of the quorum's nodes.
     pub nodes: Vec<Result<Health>>,
 }
 

@@ -1,4 +1,4 @@
-//! What happens in the drill, and what should be seen of it.
+//! The drill's events and their expected effects.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
-//! One instance of the service: two routes under locks, a job that one instance does at a time, and
-//! an elected leader. It prints a line whenever requests begin or cease to fail, and each line of
-//! its log from `INFO` on.
+//! One service instance, with two routes that take locks, a singleton job and an election. It
+//! prints its log at `INFO` level and above, and a line whenever requests start or stop failing.
 
 use std::{
     fmt::{Debug, Write as _},

@@ -1,14 +1,14 @@
-//! A drill: what clients, the log, the metrics and the alerts of `docs/alerts.yml` show when a lock
-//! server is full, frozen or started again, when an instance of a service is killed, and when
-//! nothing is wrong.
+//! Shows how incidents appear to clients, in logs, in metrics and in the alerts of
+//! `docs/alerts.yml`. It covers a full, frozen or restarted lock server, a killed service instance,
+//! and normal operation.
 //!
 //! ```sh
 //! cargo run -p leasehold-redis --example alert_drill
 //! ```
 //!
-//! It starts servers, instances and a Prometheus of its own, and takes half a minute: here, and in
-//! the alert rules, a minute has six seconds. Exit status: 0 if each alert fired when it should and
-//! no other did, 1 if not.
+//! The drill starts its own servers, service instances and Prometheus. It runs the events and the
+//! alert rules at ten times normal speed, and takes about 30 s. It exits with status 1 unless
+//! exactly the expected alerts fired.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 mod events;

@@ -1,4 +1,4 @@
-//! A Prometheus with the alerts of `docs/alerts.yml`, and what it knows.
+//! Runs and queries Prometheus with the alerts of `docs/alerts.yml`.
 
 use std::{
     collections::BTreeMap,

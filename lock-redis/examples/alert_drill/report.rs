@@ -1,4 +1,4 @@
-//! What was seen of an event, for people.
+//! Formats the observed effects of an event.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A service of three instances on a server of its own, and what they say.
+//! Runs three service instances with their own lock server, and collects their output.
 
 use std::{
     env,

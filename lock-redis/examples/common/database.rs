@@ -1,4 +1,4 @@
-//! Where a recipe keeps its own data: in memory, or in Redis through a pool, as a service would.
+//! Application data for the recipes, in memory or in Redis through a connection pool.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

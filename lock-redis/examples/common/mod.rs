@@ -1,5 +1,4 @@
-//! What the recipes share: the command line, lockers and data in memory or on a Redis, and the last
-//! line.
+//! Shared code for the recipes: argument parsing, lockers, storage and the result line.
 #![allow(dead_code, reason = "each recipe uses a part of it")]
 
 mod database;

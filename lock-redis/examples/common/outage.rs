@@ -1,4 +1,4 @@
-//! A backend that can be cut off.
+//! A backend wrapper that simulates an outage.
 
 use std::sync::{
     Arc,

@@ -1,4 +1,5 @@
-//! [`RedisBackend`]: how it connects, and where its operations run. The modules `health` and `preflight` add methods.
+//! [`RedisBackend`]: how it connects, and where its operations run. The modules `health` and
+//! `preflight` add methods.
 
 mod operations;
 
@@ -11,7 +12,7 @@ use tokio::task::unconstrained;
 pub(crate) use self::operations::about;
 use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
-/// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
+/// A lock backend for Redis or Valkey: standalone, Sentinel or Cluster.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {
@@ -26,57 +27,56 @@ use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 /// # Ok(()) }
 /// ```
 ///
-/// Every operation is one script, and as a rule one round trip. The scripts use the server's clock.
-/// The script that releases a key grants it to the next waiter. Cloning is cheap; clones share
-/// their connections. Dropping the last one tells the servers that this process is gone.
+/// Each operation is one Lua script that uses the server's clock, and normally takes one round
+/// trip. A release hands the key directly to the next waiter. Clones are cheap and share their
+/// connections. Dropping the last clone deregisters this process from the servers.
 ///
-/// Connections, renewals and releases are on
-/// [a thread of Leasehold's own](leasehold::Runtime::background). So work that blocks keeps its
-/// lease, and any executor can await the operations.
+/// Connections, renewals and releases run on [a dedicated thread](leasehold::Runtime::background),
+/// so blocking work keeps its lease, and you can await operations on any executor.
 ///
-/// # Not guaranteed
-/// A request for *several* keys can be overtaken by requests for one of them (guarantee G6 does not
-/// hold): [`acquire`](leasehold::LockBackend::acquire) tries again and again to take all keys at
-/// once, with jittered backoff, and joins no queue.
-/// [`Locker::lock_all`](leasehold::Locker::lock_all) does more: if one of the keys stays busy, it
-/// waits in the queue of that key.
+/// # Fairness
+/// Requests for one key are served in FIFO order (guarantee G6), but a request for *several* keys
+/// can starve. [`acquire`](leasehold::LockBackend::acquire) retries all keys together with jittered
+/// backoff, and joins no queue. [`Locker::lock_all`](leasehold::Locker::lock_all) also queues for a
+/// key that stays contended.
 ///
 /// # Cancellation safety
-/// As [`LockBackend`](leasehold::LockBackend) requires: a dropped call may still take effect, and
-/// [`release`](leasehold::LockBackend::release) of its id undoes that. If the release reaches the
-/// server first, the server refuses the late call. A dropped
-/// [`acquire`](leasehold::LockBackend::acquire) leaves the queue in the background.
+/// A cancelled call may still take effect, which a [`release`](leasehold::LockBackend::release) of
+/// its lease ID undoes. If the release arrives first, the server rejects the delayed call. A
+/// cancelled [`acquire`](leasehold::LockBackend::acquire) leaves the queue in the background.
 #[derive(Clone)]
 pub struct RedisBackend {
     pub(crate) startup: Arc<Startup>,
 }
 
 impl RedisBackend {
-    /// Connects to the server at a url with the default settings, or with those of a
-    /// [`RedisConfig`]. [`RedisConfig::new`] lists the forms of a url. If the server is a node of a
-    /// Cluster, this connects to all primaries.
+    /// Connects to a server, given a URL or a [`RedisConfig`].
     ///
-    /// A server that is new, has restarted or was flushed grants no locks during its quarantine. If
-    /// that is going to end within 5 s, this waits for it, so that a first try succeeds.
+    /// See [`RedisConfig::new`] for the URL formats. If the server is a Cluster node, this connects
+    /// to all primaries.
+    ///
+    /// A new, restarted or flushed server grants no locks during its quarantine. If the quarantine
+    /// will end within 5 s, this waits for it, so that the first lock attempt can succeed.
     ///
     /// # Errors
-    /// - [`Invalid`](leasehold::ErrorKind::Invalid): the url can't be parsed, or a setting is out
-    ///   of bounds.
-    /// - [`Unavailable`](leasehold::ErrorKind::Unavailable): the server can't be reached.
-    /// - [`Denied`](leasehold::ErrorKind::Denied): the server refuses the credentials.
+    /// - [`Invalid`](leasehold::ErrorKind::Invalid): the URL or a setting is invalid.
+    /// - [`Unavailable`](leasehold::ErrorKind::Unavailable): the server is unreachable.
+    /// - [`Denied`](leasehold::ErrorKind::Denied): authentication failed.
     /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the server is older than Redis 6.2 or
-    ///   Valkey 7.2, its settings are not safe for locks (see [`RedisConfig::unsafe_settings`]), or
-    ///   it does not let Lua scripts run a command that Leasehold needs. Also for a url with
-    ///   `rediss://` without the feature `tls`.
+    ///   Valkey 7.2, has [unsafe settings](RedisConfig::unsafe_settings), forbids a required
+    ///   command in scripts, or is sharded and needs a hash tag as the
+    ///   [prefix](RedisConfig::prefix). Also returned for a `rediss://` URL without the `tls`
+    ///   feature.
     ///
-    /// The error and its [`source`](std::error::Error::source) say why.
+    /// The error's message and [`source`](std::error::Error::source) give the details.
     #[doc(alias = "connect_with")]
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         Self::connect_with(server.into()).await
     }
 
-    /// Returns the default settings for the server at `url`, as [`RedisConfig::new`] does. Nothing
-    /// is connected before [`RedisConfig::connect`].
+    /// Returns the default configuration for `url`, like [`RedisConfig::new`].
+    ///
+    /// Call [`RedisConfig::connect`] on the result to connect.
     pub fn builder(url: impl Into<String>) -> RedisConfig {
         RedisConfig::new(url)
     }
@@ -130,22 +130,23 @@ impl RedisBackend {
 }
 
 impl RedisConfig {
-    /// Checks the settings and connects.
+    /// Validates the configuration and connects.
     ///
     /// # Errors
-    /// As [`validate`](Self::validate) and [`RedisBackend::connect`].
+    /// See [`validate`](Self::validate) and [`RedisBackend::connect`].
     pub async fn connect(self) -> Result<RedisBackend> {
         RedisBackend::connect_with(self).await
     }
 
-    /// Checks the settings, and connects in the background: a program can start while its server is
-    /// away, and keep its locker in a `static`.
+    /// Validates the configuration and connects in the background.
     ///
-    /// Each attempt makes every check that [`connect`](Self::connect) makes. Until one succeeds,
-    /// operations behave as in an outage: a request waits for as long as it may, and then fails
-    /// with the error of the last attempt. If that was a refusal, such as of a wrong password or an
-    /// unsafe server, it fails at once. The attempts go on either way, and each new cause is
-    /// logged. [`RedisBackend::health`] says whether the backend is ready.
+    /// Use this to start while the server is unreachable, or to keep a `Locker` in a `static`.
+    /// [`RedisBackend::health`] reports whether the backend is ready.
+    ///
+    /// Each attempt runs the same checks as [`connect`](Self::connect). Until one succeeds, a
+    /// request waits until its deadline and then fails with the last connection error. It fails
+    /// immediately if that error is not retryable, such as a wrong password or an unsafe server. In
+    /// both cases the backend keeps retrying, and logs each new cause.
     ///
     /// ```no_run
     /// use std::sync::LazyLock;
@@ -158,7 +159,7 @@ impl RedisConfig {
     /// ```
     ///
     /// # Errors
-    /// As [`validate`](Self::validate).
+    /// See [`validate`](Self::validate).
     pub fn connect_lazy(self) -> Result<RedisBackend> {
         let startup = Startup::new(self)?;
         startup.keep_trying();

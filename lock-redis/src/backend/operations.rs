@@ -169,10 +169,11 @@ impl AdminBackend for RedisBackend {
         self.run_on("revoke", key, |core, key| async move { core.revoke(&key).await }).await
     }
 
-    /// Lists keys with `SCAN`. A key that is held during the whole listing is there at least once.
-    /// A key that is taken or released during the listing may be missing. Keys are ordered within a
-    /// page only, and can be on several pages. A page can be empty, or have a few more keys than
-    /// asked for.
+    /// Lists keys with `SCAN`.
+    ///
+    /// A key that is held throughout the listing appears at least once, while one that is acquired
+    /// or released during it may be missing. Keys are sorted only within a page. A page can be
+    /// empty, or slightly larger than requested.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         let request = request.clone();
         let listed = self.run(|core| async move { ops::list(&core, &request).await }).await;

@@ -12,17 +12,18 @@ use super::Certificates;
 use super::{AddressMap, RedisConfig, ScriptPath, ServerSource, Stores, UnsafeSettings};
 
 impl RedisConfig {
-    /// The defaults, for the server at `url`:
+    /// Creates the default configuration for the server at `url`.
     ///
-    /// | Url | Server |
+    /// | URL | Server |
     /// |---|---|
-    /// | `redis://USER:PASSWORD@HOST:6379/DATABASE` | one server, or any node of a Cluster; `rediss://` with TLS (feature `tls`) |
-    /// | `redis://HOST,HOST` | a Cluster of which these nodes are asked first |
-    /// | `redis+sentinel://HOST:26379,HOST:26379/NAME` | the primary that Sentinels watch under this name; `rediss+sentinel://` with TLS to both |
-    /// | `unix:///PATH`, `redis+unix:///PATH` | a server's socket, with `?db=NUMBER&user=USER&pass=PASSWORD` |
+    /// | `redis://USER:PASSWORD@HOST:6379/DATABASE` | A standalone server, or any Cluster node. Use `rediss://` for TLS (feature `tls`). |
+    /// | `redis://HOST,HOST` | A Cluster with several seed nodes. |
+    /// | `redis+sentinel://HOST:26379,HOST:26379/NAME` | The primary that Sentinel monitors as `NAME`. Use `rediss+sentinel://` for TLS to both. |
+    /// | `unix:///PATH`, `redis+unix:///PATH` | A Unix socket, optionally with `?db=NUMBER&user=USER&pass=PASSWORD`. |
     ///
-    /// Other options after `?` have no effect. One that would decide database, login or encryption
-    /// for another client, such as `?db=3` or `?ssl=true`, is refused unless the url says the same.
+    /// Other query parameters are ignored. Those that select the database, credentials or
+    /// encryption in other clients, such as `?db=3` or `?ssl=true`, are rejected unless they agree
+    /// with the rest of the URL.
     pub fn new(url: impl Into<String>) -> Self {
         Self::of(ServerSource::Url(url.into()))
     }
@@ -61,98 +62,117 @@ impl RedisConfig {
         }
     }
 
-    /// What every name on the server begins with: 1 to 128 letters, digits and `:_.-/`. Default:
-    /// `lh`.
+    /// Sets the prefix of all Redis keys and channels.
     ///
-    /// Processes with different prefixes don't see each other's locks. So to change the prefix,
-    /// first deploy a version that takes each lock under the old prefix and then under the new one.
-    /// When all processes run it, wait for the longest ttl. Then deploy a version that uses only
-    /// the new prefix.
+    /// The default is `lh`. A prefix has 1 to 128 bytes, and consists of ASCII letters, digits and
+    /// `:_.-/`.
+    ///
+    /// If the server is sharded behind one address, enclose the whole prefix in braces, as in
+    /// `{lh}`. This hash tag puts all locks on one shard. It is rejected in a Cluster and by
+    /// [`PlainRedis`](crate::PlainRedis).
+    ///
+    /// # Changing the prefix
+    /// Processes with different prefixes, including `lh` and `{lh}`, don't see each other's locks.
+    /// First deploy a version that takes each lock under the old prefix and then under the new one.
+    /// Once all processes run it, wait for the longest TTL, and then deploy a version that uses
+    /// only the new prefix.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// After each start and each failover, the server grants no new locks until every earlier lease
-    /// must have ended. That takes `max_ttl` plus 2 % plus the [margin](Self::quarantine_margin),
-    /// by default 73 s. All clients of a prefix must use the same setting.
+    /// Pauses new locks after each server start, flush or failover until all earlier leases have
+    /// expired.
     ///
-    /// By default, new locks wait only until all processes that may hold locks have reconnected,
-    /// and some seconds for those that don't. A lease of such a process is then overlooked if the
-    /// server has lost it and no manifest names it.
+    /// The pause lasts [`max_ttl`](Self::max_ttl) plus 2% plus the
+    /// [margin](Self::quarantine_margin), which is 73 s by default. All clients of a prefix must
+    /// use the same setting.
+    ///
+    /// Without this setting, new locks wait only until all possible holders have reconnected, or
+    /// for some seconds if one does not. That holder's key can then be granted again if the server
+    /// has lost the lease and no manifest lists it.
     pub const fn full_quarantine(mut self) -> Self {
         self.full_quarantine = true;
         self
     }
 
-    /// The longest ttl that a lease can have: 1 ms to 30 days. By default there is no such limit,
-    /// except under a [full quarantine](Self::full_quarantine). Its length depends on this, so
-    /// there the default is 60 s, and all clients of a prefix must use the same value. Without
-    /// quarantine this has no effect.
+    /// Sets the longest TTL that a lease may have, from 1 ms to 30 days.
+    ///
+    /// By default there is no limit. With [`full_quarantine`](Self::full_quarantine), the default
+    /// is 60 s and all clients of a prefix must use the same value, because it determines the
+    /// length of the quarantine. It has no effect if quarantine is disabled.
     pub const fn max_ttl(mut self, ttl: Duration) -> Self {
         self.max_ttl = Some(ttl);
         self
     }
 
-    /// How long an old primary may go on granting locks after a failover, and how far its clock may
-    /// be ahead: up to 1 h, default 12 s. The keys of a process that does not reconnect stay taken
-    /// this much longer than its leases. With replicas behind one address, all new locks wait for
-    /// such a process for up to this time and 4 s more.
+    /// Sets the allowance for an old primary that keeps granting locks after a failover, or whose
+    /// clock is ahead.
+    ///
+    /// The default is 12 s, and the maximum is 1 h. If a process does not reconnect, its keys stay
+    /// locked for this long after its leases expire. With replicas behind one address, all new
+    /// locks wait for that process for up to this margin plus 4 s.
     pub const fn quarantine_margin(mut self, margin: Duration) -> Self {
         self.quarantine_margin = margin;
         self
     }
 
-    /// Grants new locks at once, also on a server that may have lost data.
+    /// Disables quarantine, so that a server grants new locks immediately even if it has lost data.
     ///
-    /// Use this for servers that lose nothing, and for tests. On another server, after a restart
-    /// without its data or the promotion of a replica that lagged behind, two clients can hold one
-    /// key. Fencing tokens can then decrease if the server's clock went back.
+    /// Use this in tests and on servers that never lose data. On any other server, two clients can
+    /// hold one key after a restart that loses data or a failover to a lagging replica. Fencing
+    /// tokens can then also decrease if the server's clock went back.
     pub const fn without_quarantine(mut self) -> Self {
         self.quarantined = false;
         self
     }
 
-    /// What to do about a server that may evict locks, or is a replica that accepts writes. Locks
-    /// can be evicted under an `allkeys-*` policy, and on [plain keys](crate::PlainRedis) under a
-    /// `volatile-*` one too. Default: [`Refuse`](UnsafeSettings::Refuse) to connect. If a server
-    /// becomes unsafe later, leases are still renewed and released there, but no new ones are
-    /// granted. See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that
-    /// can be wrong with a server.
+    /// Sets how to handle a server that may evict locks, or that is a writable replica.
+    ///
+    /// The default is to [`Refuse`](UnsafeSettings::Refuse) the connection. If a server becomes
+    /// unsafe later, existing leases are still renewed and released, but no new ones are granted.
+    ///
+    /// A server with a `maxmemory` limit can evict locks under an `allkeys-*` policy, and [plain
+    /// keys](crate::PlainRedis) under a `volatile-*` policy too. For a complete check, use
+    /// [`RedisBackend::preflight`](crate::RedisBackend::preflight).
     pub const fn unsafe_settings(mut self, policy: UnsafeSettings) -> Self {
         self.unsafe_settings = policy;
         self
     }
 
-    /// How long a single call, such as a try, waits for an answer before it fails with an unknown
-    /// effect: 1 ms to 60 s. By default that is 500 ms, and longer on a server that has lately been
-    /// slow.
+    /// Sets how long a single call, such as `try_acquire`, waits for a response.
     ///
-    /// Renewals and requests that wait are not bound by it. A connection that has been silent for
-    /// this time, or for 500 ms, is replaced if the server answers on a new one. Otherwise it is
-    /// replaced after 4 s, or after twice this time if that is longer.
+    /// The range is 1 ms to 60 s. The default is 500 ms, and grows if the server has recently been
+    /// slow. A call that times out fails with an unknown effect.
+    ///
+    /// This timeout does not limit renewals or requests that wait for a lock, and a timeout alone
+    /// does not close the connection. The page `redis_failovers` in [`leasehold::guide`] explains
+    /// when an unresponsive connection is replaced.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// How long connecting and logging in may take: 1 ms to 60 s. By default the server has 4 s for
-    /// each of its answers.
+    /// Sets the timeout for connecting and authenticating, from 1 ms to 60 s.
+    ///
+    /// By default, the server has 4 s for each response during connection setup.
     pub const fn connection_timeout(mut self, timeout: Duration) -> Self {
         self.connection_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// The name of this backend's connections in the server's `CLIENT LIST`: up to 128 visible
-    /// ASCII characters. Default: the program's name.
+    /// Sets the connection name that `CLIENT LIST` shows.
+    ///
+    /// The default is the program's name. A name has up to 128 visible ASCII characters.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = Some(name.into());
         self
     }
 
-    /// Translates the addresses that a Cluster or Sentinels announce into addresses that this
-    /// process can reach. Needed behind NAT, and for containers with mapped ports. `map` runs on a
-    /// thread for blocking work, and has 2 s for all servers.
+    /// Translates the addresses that a Cluster or Sentinel announces into reachable ones.
+    ///
+    /// Use this behind NAT, or for containers with mapped ports. `map` runs on a blocking thread,
+    /// and must translate all addresses within 2 s.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
@@ -171,53 +191,62 @@ impl RedisConfig {
         self
     }
 
-    /// How many connections the keys are spread over: 1 to 16, default 1. Each is shared by all
-    /// tasks. More of them isolate keys from each other, but cost speed: only operations on the
-    /// same connection are sent as one script.
+    /// Sets the number of connections that lock keys are spread over, from 1 to 16.
+    ///
+    /// The default is 1. Each connection is multiplexed among all tasks. More lanes isolate keys
+    /// from each other, but reduce batching: only operations on the same connection are sent as one
+    /// script.
     pub const fn lanes(mut self, lanes: usize) -> Self {
         self.lanes = lanes;
         self
     }
 
-    /// How long sent data may stay unacknowledged, or an idle peer silent, before the kernel closes
-    /// the connection: 1 s to 10 min. By default that is 5 s for an idle peer, and for data 2.5 s
-    /// more than connecting took.
+    /// Sets how long TCP data may stay unacknowledged, or an idle peer silent, before the kernel
+    /// closes the connection.
+    ///
+    /// The range is 1 s to 10 min. The default is 5 s for an idle peer, and the connection setup
+    /// time plus 2.5 s for unacknowledged data.
     pub const fn user_timeout(mut self, timeout: Duration) -> Self {
         self.user_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// How long the id of a released or abandoned lease is remembered, so that a late duplicate of
-    /// its acquire is refused. Default and minimum: the response timeout, the user timeout and 5 s
-    /// together; at most a day.
+    /// Sets how long the server remembers the ID of a released or abandoned lease, so that it can
+    /// reject a delayed duplicate of the request.
+    ///
+    /// The default and minimum is [`response_timeout`](Self::response_timeout) plus
+    /// [`user_timeout`](Self::user_timeout) plus 5 s. The maximum is 24 h.
     pub const fn tombstone_ttl(mut self, ttl: Duration) -> Self {
         self.tombstone_ttl = Some(ttl);
         self
     }
 
-    /// Keeps the record of each key for this long after its last lease: 24 h to 30 days. That takes
-    /// some 300 bytes a key.
+    /// Keeps each key's record for this long after its last lease, from 24 h to 30 days.
     ///
-    /// By default a record goes a [`tombstone_ttl`](Self::tombstone_ttl) after its release, and one
-    /// *floor* for all keys keeps tokens growing if the server's clock steps back. Set this only
-    /// while processes of a version that does not read the floor share the server.
+    /// By default, a record is removed at most one [`tombstone_ttl`](Self::tombstone_ttl) after its
+    /// release, and a token floor shared by all keys keeps tokens increasing if the server's clock
+    /// steps back. Set this only while the server is shared with version 0.1.0, which does not read
+    /// the floor. Each retained record takes about 300 bytes.
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = Some(retention);
         self
     }
 
-    /// How long a waiter keeps its place in the queue without renewing it: 100 ms to 60 s, default
-    /// 3 s. Each waiter renews its place about three times within this time. A waiter whose process
-    /// hangs delays a key by at most this and one ttl.
+    /// Sets how long the waiters of an unresponsive process keep their places in a queue.
+    ///
+    /// The default is 3 s, and the range is 100 ms to 60 s. For each key, only the first waiter of
+    /// a process polls the server, about three times in this period. A waiter whose process hangs
+    /// delays a key by at most this time plus one lease TTL.
     pub const fn ticket_ttl(mut self, ttl: Duration) -> Self {
         self.ticket_ttl = ttl;
         self
     }
 
-    /// Clock, randomness and tasks. Default: [`Runtime::background`], a thread of Leasehold's own.
-    /// With [`Runtime::tokio`] everything runs on the caller's executor, where one blocked thread
-    /// can stop all renewals. A real server runs on real time, so don't pause or advance this clock
-    /// while connected to one.
+    /// Sets the runtime that provides the clock, randomness and background tasks.
+    ///
+    /// The default is [`Runtime::background`], a dedicated thread. With [`Runtime::tokio`],
+    /// everything runs on the caller's executor, where one blocked thread can stop all renewals.
+    /// Don't pause or advance the clock while connected to a real server.
     pub fn runtime(mut self, runtime: Runtime) -> Self {
         self.runtime = runtime;
         self

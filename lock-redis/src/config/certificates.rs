@@ -25,20 +25,24 @@ pub(crate) struct Certificates {
 }
 
 impl RedisConfig {
-    /// The only certificates to trust for `rediss://`: PEM, or the path of a PEM file. Default: the
-    /// system's trust store (or `SSL_CERT_FILE` and `SSL_CERT_DIR`), and the public certificate
-    /// authorities.
+    /// Sets the trusted root certificates for TLS, as PEM data or the path of a PEM file.
     ///
-    /// A certificate that one of them has signed must name the server's host. A server that shows
-    /// one of these very certificates, such as a self-signed one, is trusted whatever its name.
+    /// They replace the default roots, which are the system's trust store (or `SSL_CERT_FILE` and
+    /// `SSL_CERT_DIR`) and the public certificate authorities.
+    ///
+    /// A server certificate signed by one of these roots must match the hostname. If the server
+    /// presents one of the given certificates itself, such as a self-signed one, the hostname is
+    /// not checked.
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.certificates.root = Some(pem.into());
         self
     }
 
-    /// The certificate and private key that this process shows to servers, Sentinels and the nodes
-    /// of a Cluster. Redis asks for them unless it has `tls-auth-clients no`. Each is PEM, or the
-    /// path of a PEM file. Files are read again for each connection, so they can be renewed.
+    /// Sets the client certificate and private key for mutual TLS.
+    ///
+    /// Each is PEM data or the path of a PEM file. Files are read for every connection, so you can
+    /// rotate them. The certificate is presented to servers, Sentinels and Cluster nodes. Redis
+    /// requires one unless it has `tls-auth-clients no`.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {

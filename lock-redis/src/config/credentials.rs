@@ -12,7 +12,7 @@ use tokio::{runtime::Handle, sync::oneshot};
 
 use super::RedisConfig;
 
-/// A user, and a password or a token. `Debug` shows none of them.
+/// A username with a password or token. The `Debug` output hides both.
 #[derive(Clone)]
 pub struct Credentials {
     user: String,
@@ -20,7 +20,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Credentials for this user. If the server has only a password, the user is `default`.
+    /// Creates credentials. If the server has only a password, use the username `default`.
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: user.into(), password: password.into() }
     }
@@ -37,8 +37,10 @@ impl fmt::Debug for Credentials {
 }
 
 impl RedisConfig {
-    /// User and password for the server, in place of those in the url. They need no escaping. This
-    /// and [`credentials`](Self::credentials) replace each other.
+    /// Sets the username and password for authentication, overriding those in the URL.
+    ///
+    /// They need no percent-encoding. If you also call [`credentials`](Self::credentials), the last
+    /// call wins.
     ///
     /// ```
     /// use leasehold_redis::{Credentials, RedisConfig};
@@ -50,10 +52,11 @@ impl RedisConfig {
         self.credentials(move || std::future::ready(Ok::<_, Error>(login.clone())))
     }
 
-    /// Calls `provide` for user and password before each connection, and does not use those in the
-    /// url. Use this if the credentials change while the program runs. An attempt to connect fails
-    /// if `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for
-    /// blocking work, within the tokio runtime that has the connections.
+    /// Sets a provider for rotating credentials, overriding those in the URL.
+    ///
+    /// `provide` is called before each connection attempt, on a blocking thread of the Tokio
+    /// runtime that owns the connections. The attempt fails if `provide` fails or exceeds the
+    /// [`connection_timeout`](Self::connection_timeout).
     ///
     /// ```no_run
     /// use leasehold_redis::{Credentials, RedisConfig};
@@ -79,8 +82,11 @@ impl RedisConfig {
         self
     }
 
-    /// User and password for the Sentinels. Without them, Sentinels that ask for a login get that
-    /// of the server. In a file and in variables, they are `sentinel_user` and `sentinel_password`.
+    /// Sets the username and password for Sentinel.
+    ///
+    /// By default, Sentinels that require authentication get the server's credentials. In
+    /// configuration files and environment variables, these settings are named `sentinel_user` and
+    /// `sentinel_password`.
     pub fn sentinel_login(mut self, login: Credentials) -> Self {
         self.sentinel_user = Some(login.user);
         self.sentinel_password = Some(login.password);

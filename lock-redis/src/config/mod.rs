@@ -31,11 +31,11 @@ pub(crate) use url::Endpoints;
 
 const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Settings of a [`RedisBackend`](crate::RedisBackend).
+/// Configuration for a [`RedisBackend`](crate::RedisBackend).
 ///
-/// The defaults suit a server in the same data centre. Everything is checked by
-/// [`connect`](Self::connect) (or [`validate`](Self::validate)), whose error names the field, its
-/// value and the bound.
+/// The defaults suit a server in the same data centre. [`connect`](Self::connect) and
+/// [`validate`](Self::validate) check all settings, and their errors name the field, its value and
+/// its bounds.
 ///
 /// ```no_run
 /// use std::time::Duration;

@@ -118,15 +118,16 @@ impl Given {
 }
 
 impl RedisConfig {
-    /// Reads settings from the environment of this process, such as `<prefix>URL`,
-    /// `<prefix>RESPONSE_TIMEOUT=250ms` or `<prefix>QUARANTINE=false`.
+    /// Overrides settings from environment variables, such as `<prefix>URL` or
+    /// `<prefix>RESPONSE_TIMEOUT=250ms`.
     ///
-    /// A variable has the name of the setting in capitals. `QUARANTINE=false` means
+    /// Each variable is named after its setting, in upper case. `QUARANTINE=false` selects
     /// [`without_quarantine`](Self::without_quarantine), and
-    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting
-    /// whose variable is unset or empty keeps its value. [`leasehold::setting`] says how values are
-    /// written. Nothing is checked before [`connect`](Self::connect) or
-    /// [`validate`](Self::validate).
+    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is `refuse`, `warn` or `ignore`. See
+    /// [`leasehold::setting`] for the value syntax.
+    ///
+    /// Unset and empty variables are ignored. Bounds are checked later, by
+    /// [`connect`](Self::connect) or [`validate`](Self::validate).
     ///
     /// ```
     /// use leasehold_redis::RedisConfig;
@@ -137,8 +138,8 @@ impl RedisConfig {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the
-    /// setting, but does not repeat the value.
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
+    /// setting, but omits the value.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
@@ -150,14 +151,14 @@ impl RedisConfig {
     /// or `PREFIX`, and returns the value.
     ///
     /// # Errors
-    /// As [`env`](Self::env).
+    /// See [`env`](Self::env).
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         Ok(Given::from_variables(&lookup)?.fill(self))
     }
 }
 
-/// Reads any serde format (feature `serde`). Only `url` is required. Durations are text, such as
-/// `"250ms"`. Unknown names are refused.
+/// Requires the `serde` feature. Only `url` is mandatory, durations are strings such as `"250ms"`,
+/// and unknown fields are rejected.
 #[cfg(feature = "serde")]
 impl<'de> serde::Deserialize<'de> for RedisConfig {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -63,7 +63,7 @@ impl RedisConfig {
     }
 }
 
-/// A url, as [`RedisConfig::new`] takes it.
+/// Converts a URL, like [`RedisConfig::new`].
 impl<U: Into<String>> From<U> for RedisConfig {
     fn from(url: U) -> Self {
         Self::new(url)
@@ -72,12 +72,13 @@ impl<U: Into<String>> From<U> for RedisConfig {
 
 #[cfg(feature = "redis-1")]
 impl RedisConfig {
-    /// The defaults, for a server that the program already uses with the `redis` crate (version 1;
-    /// feature `redis-1`). Pass what `client.get_connection_info()` returns. Its protocol version
-    /// and TCP settings are not used.
+    /// Creates the default configuration from the connection info of a `redis` 1.x client.
     ///
-    /// If it has certificates, the `redis` crate makes the connections with them. They can't be
-    /// read from outside, so `root_certificate` or `client_certificate` replaces all of them.
+    /// Pass the result of `client.get_connection_info()`. Its protocol version and TCP settings are
+    /// ignored. Requires the `redis-1` feature.
+    ///
+    /// Any certificates in `info` are used for the connections. The `redis` crate does not expose
+    /// them, so calling either `root_certificate` or `client_certificate` replaces all of them.
     pub fn from_connection_info(info: ConnectionInfo) -> Self {
         Self::of(ServerSource::Info(leasehold::__internal::Opaque::new(info)))
     }

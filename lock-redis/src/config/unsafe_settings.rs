@@ -2,7 +2,7 @@
 
 use leasehold::setting::Setting;
 
-/// What to do about a server whose settings are not fit for locks.
+/// How to handle a server whose configuration is unsafe for locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnsafeSettings {
     /// Do not connect.
@@ -25,7 +25,7 @@ impl Setting for UnsafeSettings {
     }
 }
 
-/// Reads `refuse`, `warn` or `ignore`, in any case (feature `serde`).
+/// Deserializes `refuse`, `warn` or `ignore`, ignoring case. Requires the `serde` feature.
 #[cfg(feature = "serde")]
 impl<'de> serde::Deserialize<'de> for UnsafeSettings {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -10,14 +10,14 @@ use crate::{key::Keyspace, scripts::Settings};
 const MAX_LANES: usize = 16;
 
 impl RedisConfig {
-    /// Checks every setting, including the url, without connecting.
+    /// Validates all settings, including the URL, without connecting.
     ///
     /// # Errors
     /// - [`Invalid`](leasehold::ErrorKind::Invalid): a setting is out of bounds. The error names
     ///   the setting, its value and the bound. If [`env`](Self::env) read the setting, it also
     ///   names the environment variable.
-    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the url is `rediss://`, and the
-    ///   feature `tls` is off.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the URL requires TLS, but the `tls`
+    ///   feature is disabled.
     pub fn validate(&self) -> Result<()> {
         self.check().map_err(|error| self.with_variable(error))
     }

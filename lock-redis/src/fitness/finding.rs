@@ -4,14 +4,14 @@ use std::fmt;
 
 use leasehold::{Effect, Error, ErrorKind, Result};
 
-/// How bad a finding is.
+/// The severity of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Good to know.
+    /// The finding is informational.
     Note,
-    /// Usable, with the risk that the finding describes.
+    /// The server is usable, with the risk that the finding describes.
     Warn,
-    /// Not fit for locks as it is.
+    /// The server must not be used for locks until this is fixed.
     Refuse,
 }
 
@@ -25,15 +25,15 @@ impl fmt::Display for Severity {
     }
 }
 
-/// What was checked.
+/// The category of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Check {
     /// Whether the server's version is supported.
     Version,
-    /// Whether the server is a primary.
+    /// Whether the address leads to a single primary.
     Role,
-    /// Whether the server may evict keys when memory is short.
+    /// Whether the server may evict keys under memory pressure.
     Eviction,
     /// What the server loses in a restart.
     Persistence,
@@ -43,7 +43,7 @@ pub enum Check {
     Clock,
     /// Whether this user has the permissions that locks need.
     Permissions,
-    /// Whether enough servers of a quorum answer, and no two are the same server.
+    /// Whether enough nodes of a quorum respond, and no two are the same server.
     Quorum,
     /// Whether a holder can notice in time that the server was replaced.
     Network,
@@ -65,16 +65,16 @@ impl fmt::Display for Check {
     }
 }
 
-/// One thing that was found, with what to do about it.
+/// A problem that a preflight check found, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
+    /// The check that found the problem.
     pub check: Check,
-    /// How bad it is.
+    /// How serious the problem is.
     pub severity: Severity,
-    /// What was found, and what can happen because of it.
+    /// The problem and its possible consequences.
     pub reason: String,
-    /// What to do.
+    /// How to fix the problem.
     pub remedy: String,
 }
 
@@ -93,8 +93,9 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What [`RedisBackend::preflight`](crate::RedisBackend::preflight) found, the worst first.
-/// `Display` prints a line for each finding.
+/// The result of [`RedisBackend::preflight`](crate::RedisBackend::preflight).
+///
+/// `Display` prints one line per finding, the most severe first.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Preflight {
@@ -107,27 +108,28 @@ impl Preflight {
         Self { findings }
     }
 
-    /// What was found, the worst first.
+    /// Returns all findings, the most severe first.
     #[must_use]
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }
 
-    /// Whether the server is fit for locks: no finding is a refusal.
+    /// Returns `true` if no finding has [`Severity::Refuse`].
     #[must_use]
     pub fn is_fit(&self) -> bool {
         self.refusals().next().is_none()
     }
 
-    /// What makes the server unfit.
+    /// Returns the findings that have [`Severity::Refuse`].
     pub fn refusals(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.severity == Severity::Refuse)
     }
 
-    /// Returns these findings, or an error if one of them makes the server unfit.
+    /// Returns `self`, or an error if any finding has [`Severity::Refuse`].
     ///
     /// # Errors
-    /// [`Unsupported`](ErrorKind::Unsupported) with the reason and the remedy of the first refusal.
+    /// [`Unsupported`](ErrorKind::Unsupported), with the reason and remedy of the first such
+    /// finding.
     pub fn or_refuse(self) -> Result<Self> {
         let refused = self.refusals().next().map(|finding| {
             let Finding { check, reason, remedy, .. } = finding;

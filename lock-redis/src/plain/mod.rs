@@ -33,20 +33,20 @@ use freed::{Freed, Watch};
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
 
-/// Locks that other libraries respect: redis-py, redlock, redsync, rslock, and others that take a
-/// key with `SET key value NX PX ttl`, compare the value before they delete it, and wait by trying
-/// again. Use them to move to Leasehold one service at a time, or if services of both kinds will
-/// stay.
+/// A backend whose locks are compatible with redis-py, redlock, redsync and rslock.
 ///
-/// The [`LockKey`] is the key's name on the server, byte for byte. If the other library puts
-/// something before the name, add it with a [`Prefix`](leasehold::wrap::Prefix). Server and
-/// database number must be the same, too. The page `migration` of [`leasehold::guide`] lists the
-/// names and options of the common libraries.
+/// It works with any library that locks with `SET key value NX PX ttl`, compares the value before
+/// deleting it, and waits by polling. Use it to migrate one service at a time, or to share locks
+/// with such services permanently.
 ///
-/// [`RedisBackend`] does not see these locks, and this backend does not see those of
-/// `RedisBackend`. To move on to `RedisBackend`, first deploy a version that takes both locks, this
-/// one first. When all processes run it, wait for the longest ttl. Then deploy a version that takes
-/// only the lock of `RedisBackend`.
+/// The [`LockKey`] is used unchanged as the Redis key. If the other library adds a prefix, add the
+/// same one with [`Prefix`](leasehold::wrap::Prefix). The server and database number must match
+/// too. The page `migration` in [`leasehold::guide`] lists the key names and options of common
+/// libraries.
+///
+/// This backend and [`RedisBackend`] don't see each other's locks. To switch to `RedisBackend`,
+/// first deploy a version that takes both locks, the plain one first. Once all processes run it,
+/// wait for the longest TTL, and then deploy a version that uses only `RedisBackend`.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {
@@ -62,30 +62,28 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 /// # Ok(()) }
 /// ```
 ///
-/// # Guaranteed
-/// Mutual exclusion, among all clients that compare the value before they delete it. Leases taken
-/// with Leasehold also have fencing tokens, which grow even if other libraries held the key in
-/// between. Everything else that a [`Locker`](leasehold::Locker) promises holds too, except order.
+/// # Guarantees
+/// Mutual exclusion holds among all clients that compare the value before deleting it. Leasehold's
+/// leases also have fencing tokens, which increase even if another library held the key in between.
+/// All other guarantees of a [`Locker`](leasehold::Locker) apply, except FIFO order.
 ///
-/// # Not guaranteed
-/// - **Order**: waiters poll, and get a released key up to 250 ms late. They get it at once if the
-///   server publishes keyspace events (`notify-keyspace-events` with `K`, `g` and `x`) and is not
-///   part of a Cluster.
-/// - **Fencing of other libraries**: their holders have no token, so a resource can't refuse a late
-///   one.
-/// - **Restarts**: if the server has lost its data, Leasehold stores the locks of its running
-///   processes again before it grants new ones. Other libraries grant at once, also keys that are
-///   still held.
-/// - **Expiry**: a client of another library that locked without a ttl and crashed holds the key
-///   until somebody deletes it.
-/// - **A key that somebody deletes** is free at once; its holder notices at its next renewal.
+/// # Limitations
+/// - **Fairness**: waiters poll, and notice a release up to 250 ms late. Outside of a Cluster,
+///   keyspace notifications (`notify-keyspace-events` with `K`, `g` and `x`) remove that delay.
+/// - **Fencing**: other libraries have no tokens, so a resource can't reject their stale holders.
+/// - **Restarts**: after a data loss, Leasehold reclaims the locks of its running processes before
+///   it grants new ones. Other libraries grant locks immediately, even on keys that are still held.
+/// - **Expiry**: if another client locks a key without a TTL and crashes, the key stays locked
+///   until you delete it.
+/// - **Deletion**: a deleted key is free immediately, but its holder only notices at its next
+///   renewal.
 ///
-/// One key at a time, exclusively: a request for several keys or for a shared lease is
+/// Only exclusive locks on a single key are available. Other requests fail with
 /// [`Unsupported`](leasehold::ErrorKind::Unsupported).
 ///
 /// # Cancellation safety
-/// As [`LockBackend`] requires: after a dropped call, [`release`](LockBackend::release) of its id
-/// cleans up.
+/// A cancelled call may still take effect, which a [`release`](LockBackend::release) of its lease
+/// ID undoes.
 #[derive(Clone)]
 pub struct PlainRedis {
     pub(crate) redis: RedisBackend,
@@ -93,34 +91,36 @@ pub struct PlainRedis {
 }
 
 impl PlainRedis {
-    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Their prefix is
-    /// for what Leasehold stores besides the keys, such as the last fencing tokens.
+    /// Connects to a server, given a URL or a [`RedisConfig`].
+    ///
+    /// The configured [prefix](RedisConfig::prefix) applies only to Leasehold's metadata, such as
+    /// fencing tokens. It can't be a hash tag.
     ///
     /// # Errors
-    /// As [`RedisBackend::connect`].
+    /// See [`RedisBackend::connect`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         let config = server.into().on_plain_keys();
         let freed = Freed::new(config.database()?);
         Ok(Self { redis: config.connect().await?, freed })
     }
 
-    /// As [`connect`](Self::connect), but in the background: see [`RedisConfig::connect_lazy`].
+    /// Connects in the background, like [`RedisConfig::connect_lazy`].
     ///
     /// # Errors
-    /// As [`RedisConfig::validate`].
+    /// See [`RedisConfig::validate`].
     pub fn connect_lazy(server: impl Into<RedisConfig>) -> Result<Self> {
         let config = server.into().on_plain_keys();
         let freed = Freed::new(config.database()?);
         Ok(Self { redis: config.connect_lazy()?, freed })
     }
 
-    /// As [`RedisBackend::health`].
+    /// Checks whether the server can grant locks, like [`RedisBackend::health`].
     ///
     /// # Errors
-    /// As [`RedisBackend::health`].
+    /// See [`RedisBackend::health`].
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    /// This method is cancel safe.
     pub async fn health(&self) -> Result<Health> {
         self.redis.health().await
     }
@@ -254,16 +254,19 @@ impl BatchBackend for PlainRedis {
 
 #[async_trait]
 impl AdminBackend for PlainRedis {
-    /// Ends only leases of Leasehold. If another library holds the key, this fails with
-    /// [`Foreign`](leasehold::ErrorKind::Foreign) and leaves the value, which may not even be a
-    /// lock. If its holder is gone for good, delete the key.
+    /// Revokes a lease that Leasehold granted.
+    ///
+    /// If another library holds the key, this fails with [`Foreign`](leasehold::ErrorKind::Foreign)
+    /// and leaves the value unchanged, since it may not be a lock. Delete the key yourself if its
+    /// holder is permanently gone.
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         self.redis.revoke(key).await
     }
 
-    /// Lists the keys in use that Leasehold holds, or held a few seconds ago (within the
-    /// [`retention`](RedisConfig::retention), if one is set), with whoever holds them now. Other
-    /// keys are missing.
+    /// Lists locked keys with their current holders.
+    ///
+    /// A key appears only if Leasehold holds it or held it in the last few seconds, or within the
+    /// [`retention`](RedisConfig::retention) if that is set.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         self.redis.list(request).await
     }

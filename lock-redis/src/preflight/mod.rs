@@ -21,13 +21,14 @@ pub(crate) use quorum::of_quorum;
 use seen::{Seen, together};
 
 impl RedisBackend {
-    /// Checks whether the server is fit for locks: its version and role, eviction, persistence,
-    /// replication, its clock, the network, and this user's permissions. Each finding has a reason
-    /// and a remedy.
+    /// Checks whether the server is configured safely for locks.
     ///
-    /// It changes nothing on the server. Besides the permissions for locks, the user needs `+multi`
-    /// and `+config|get`. Without them, each check that was not possible is a finding too. Use it
-    /// in a start script, or as an operator. For a probe, use [`health`](Self::health).
+    /// This covers its version, role, eviction policy, persistence, replication and clock, as well
+    /// as the network and the user's permissions. Each finding has a reason and a remedy. Run it at
+    /// startup or by hand; for a readiness probe, use [`health`](Self::health).
+    ///
+    /// The check changes nothing on the server. It needs the additional ACL permissions `+multi`
+    /// and `+config|get`, and reports any check that it had to skip as a finding.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
@@ -41,10 +42,10 @@ impl RedisBackend {
     /// ```
     ///
     /// # Errors
-    /// The server can't be reached or does not answer.
+    /// Fails if the server is unreachable or does not respond.
     ///
     /// # Cancellation safety
-    /// Changes nothing.
+    /// This method is cancel safe.
     pub async fn preflight(&self) -> Result<Preflight> {
         let seen = look(self).await.map_err(|error| error.with_operation("preflight"))?;
         let mut findings = together(&seen);
