@@ -52,6 +52,10 @@ async fn opened(release: &str) -> Opened {
 
 /// `restarted`: the server has a new epoch, and has lost the records but not the roll call.
 async fn restored(release: &str, restarted: bool) -> Opened {
+    restored_under("lh", release, restarted).await
+}
+
+async fn restored_under(prefix: &str, release: &str, restarted: bool) -> Opened {
     println!("what {release} stored");
     let server = Server::start();
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
@@ -67,8 +71,9 @@ async fn restored(release: &str, restarted: bool) -> Opened {
     let head = lines.next().unwrap();
     let (written, before) = (head["written"].as_u64().unwrap(), head["epoch"].as_str().unwrap());
     let epoch = if restarted { before } else { &epoch };
-    let roll_call = ["lh:life", "lh:here", "lh:notes", "lh:noted", "lh:notes:ends"];
-    for line in lines.filter(|line| !restarted || roll_call.contains(&line[1].as_str().unwrap())) {
+    let roll_call = ["life", "here", "notes", "noted", "notes:ends"]
+        .map(|name| Value::from(format!("{prefix}:{name}")));
+    for line in lines.filter(|line| !restarted || roll_call.contains(&line[1])) {
         let mut command = redis::Cmd::new();
         for word in line.as_array().unwrap() {
             let word = word.as_str().unwrap().replace(before, epoch);
@@ -77,6 +82,7 @@ async fn restored(release: &str, restarted: bool) -> Opened {
         command.exec(&mut connection).unwrap();
     }
     let config = RedisBackend::builder(server.url())
+        .prefix(prefix)
         .max_ttl(5 * MINUTE)
         .response_timeout(Duration::from_secs(5))
         .connection_timeout(Duration::from_secs(5));
@@ -336,6 +342,32 @@ async fn the_mark_of_a_job_keeps_its_run_from_being_repeated() {
         let next = job.once("april", work).await;
         assert!(matches!(next, Ok(JobOutcome::Ran(Ok(())))), "{next:?}");
     }
+}
+
+#[tokio::test]
+async fn leases_under_a_hash_tag_are_read_from_records_and_from_a_manifest() {
+    for restarted in [false, true] {
+        let opened = restored_under("{lh}", "fca3761-hash-tag", restarted).await;
+        let deadline = opened.backend.runtime().now() + MINUTE;
+        let free = opened.backend.acquire(&ask("free", 1), deadline).await;
+        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+
+        for (name, byte) in [("stock", 0xb0), ("{odd} [key]*", 0x90), ("permits", 0x50)] {
+            assert_eq!(opened.held(&ask(name, 2)).await, HeldReason::Lease, "{name}");
+            opened.released(name, byte).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_fenced_value_under_a_hash_tag_is_read() {
+    let opened = restored_under("{lh}", "fca3761-hash-tag", false).await;
+    let store = FencedRedis::connect(opened.config.clone()).await.unwrap();
+    opened.released("stock", 0xb0).await;
+
+    let token = opened.granted(&ask("stock", 1)).await;
+    let read = store.read("stock", Fence { token, owner: id(1), shared: false }).await.unwrap();
+    assert_eq!(read, FencedAccess::Done(Some(b"41 apples".to_vec())));
 }
 
 #[tokio::test]
