@@ -97,5 +97,5 @@ async fn long_sweep(settings: &Checked) -> Result<()> {
 fn warn(settings: &Checked, error: &Error) {
     let server = &settings.dialer.server;
     let error = error as &dyn std::error::Error;
-    observe::warn!(server, error, "can't delete old rows: locks work, but their table grows");
+    observe::warn!(server, error, "can't delete old rows: their table grows");
 }
