@@ -19,6 +19,10 @@ use crate::{
 /// The fence refuses a token that is further ahead of the server's clock.
 const FENCE_MARGIN: Duration = Duration::from_secs(3_600);
 
+/// The SQLSTATE `object_not_in_prerequisite_state`, which Aurora is expected to return for
+/// `pg_current_wal_lsn()`. The installation script makes the schema stop calling that function.
+const TIMELINE_UNAVAILABLE: &str = "55000";
+
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
 pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Finding>> {
@@ -55,7 +59,8 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
             .find_map(|reply| quarantine(reply, &settings.schema).or_else(|| clock(reply, ttl))),
         Err(error) => {
             let repair = "as the owner of the schema, run what `leasehold schema` prints";
-            let remedy = if error.is_retryable() { slow } else { repair };
+            let is_transient = error.is_retryable() && error.code() != Some(TIMELINE_UNAVAILABLE);
+            let remedy = if is_transient { slow } else { repair };
             Some(Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy))
         }
     })

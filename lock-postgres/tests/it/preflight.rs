@@ -75,6 +75,24 @@ async fn a_server_that_hides_its_timeline_is_used_with_a_warning() {
     assert_eq!(findings(&patient(&url)).await, [("replicas", Severity::Warn)]);
 }
 
+/// Imitates a database that was moved from RDS to Aurora.
+#[tokio::test]
+async fn a_server_that_stops_showing_its_timeline_is_repaired_by_the_named_script() {
+    let url = Database::new().url();
+    run(&url, BACKEND_SQL).await;
+    let reject = "CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn
+        LANGUAGE plpgsql AS $$ BEGIN RAISE object_not_in_prerequisite_state; END $$";
+    // A built-in function can only be replaced after it was renamed.
+    run(&url, &format!("ALTER FUNCTION pg_current_wal_lsn RENAME TO hidden; {reject}")).await;
+
+    let found = patient(&url).preflight().await.unwrap().remove(0);
+    assert_eq!((found.check, found.severity), ("lock", Severity::Refuse));
+    assert!(found.remedy.contains("`leasehold schema`"), "{found}");
+
+    run(&url, BACKEND_SQL).await;
+    assert_eq!(findings(&patient(&url)).await, [("replicas", Severity::Warn)]);
+}
+
 #[tokio::test]
 async fn a_ttl_above_the_failover_wait_is_a_warning_once() {
     let (log, url) = (Log::start(), Database::new().url());
