@@ -1,6 +1,6 @@
 //! Turns the driver's errors into ours.
 
-use std::{error::Error as _, fmt::Debug, io};
+use std::{error::Error as _, fmt::Debug, io, iter};
 
 use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use tokio_postgres::error::{DbError, Severity};
@@ -108,6 +108,16 @@ fn broken(error: &tokio_postgres::Error) -> Error {
         Some(Some(_)) | None => ErrorKind::Unavailable,
     };
     Error::new(kind, Effect::Unknown, with_remedy(&message))
+}
+
+/// Whether a connection attempt got no response: it timed out here, in the driver or in the kernel.
+pub(crate) fn is_unresponsive(error: &Error) -> bool {
+    let cause = iter::successors(error.source(), |&cause| cause.source())
+        .find_map(|cause| cause.downcast_ref().map(io::Error::kind));
+
+    // Only the dialer's own timeout names this operation.
+    error.operation() == Some("connect")
+        || matches!(cause, Some(io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable))
 }
 
 /// Whether a statement has given way to another transaction, which says nothing against its server.

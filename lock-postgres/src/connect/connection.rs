@@ -10,9 +10,12 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::select_all};
+use futures::{
+    FutureExt as _,
+    future::{join, select_all},
+};
 use leasehold::{
-    __internal::{DIAL_INTERVAL, Patience, Timeout, respite},
+    __internal::{DIAL_INTERVAL, Patience, SILENCE, Timeout, respite},
     Error, Result, Timestamp,
     observe::backend::Link as Purpose,
     timeout_at,
@@ -81,6 +84,7 @@ impl<'a> Connection<'a> {
 
         let link = link?;
         self.patience = Arc::new(Patience::new(settings.response_timeout));
+        self.patience.note_established();
         self.connecting_time = Some(settings.dialer.runtime.now().since(began));
         if was_connected {
             inbox.revocations.notify_may_have_missed();
@@ -160,17 +164,27 @@ impl<'a> Connection<'a> {
         let probe = || async {
             let began = runtime.now();
             let is_due =
-                probe::answer_is_due(&settings.dialer, statement, sent, note_stall).boxed().await;
+                probe::answer_is_due(settings, patience, statement, sent, note_stall).boxed().await;
             respite(runtime.clock(), runtime.now().since(began)).await;
             is_due.unwrap_or(false)
         };
+
+        // The connection to a hung server is kept, but the outage still belongs in the log.
+        let log_hang = async {
+            runtime.sleep_until(sent + SILENCE).await;
+            while !patience.is_server_silent() {
+                runtime.sleep(DIAL_INTERVAL).await;
+            }
+            self.redial.failed(&Error::no_answer("batch", SILENCE));
+        };
+        let when_overdue = join(when_overdue, log_hang);
 
         let asking = pin!(asking);
         tokio::select! {
             biased;
             answer = patience.wait(runtime.clock(), asking, || false) => answer,
             () = patience.until_dead(runtime.clock(), probe) => None,
-            never = patience.overdue().then(|()| when_overdue).then(|()| pending()) => never,
+            never = patience.overdue().then(|()| when_overdue).then(|_| pending()) => never,
         }
     }
 

@@ -4,18 +4,28 @@
 //! pooler's queue behind that call. So the call is among those that have begun by then, or it is
 //! lost. Once all of those have ended, its answer is due.
 
-use std::time::Duration;
+use std::{
+    future::{pending, ready},
+    time::Duration,
+};
 
-use leasehold::{__internal::SILENCE, Result, Timestamp};
+use leasehold::{
+    __internal::{Patience, SILENCE, Timeout},
+    Result, Timestamp,
+};
 use serde::Deserialize;
 
-use super::{Dialer, Link};
+use super::{Checked, Link};
+use crate::error::is_unresponsive;
 
 /// By how much a call may begin after a probe that a pooler has passed on just behind it.
 const MARGIN: Duration = Duration::from_millis(50);
 
 /// How often a probe asks again, or reports a stall that it has seen.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A server counts as silent once a probe's connection attempt has been pending for this long.
+const CONNECT_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 const NOW: &str = "SELECT date_part('epoch', statement_timestamp())::numeric::text";
 
@@ -49,19 +59,21 @@ enum Progress {
     Hidden,
 }
 
-/// Whether `statement` should have had its answer by now; `false` if the server does not show that.
-/// While the statement may be running, this goes on and calls `note_stall`.
+/// Whether the response to `statement` should have arrived by now. While the statement may be
+/// running, this keeps polling and calls `note_stall`.
 ///
 /// In a stall all processes probe, just when the application needs more connections itself. So the
 /// probe closes its connection as soon as it has seen a stall, and dials again after [`SILENCE`].
 pub(super) async fn answer_is_due(
-    dialer: &Dialer,
+    settings: &Checked,
+    patience: &Patience,
     statement: &str,
     sent: Timestamp,
     note_stall: impl Fn() + Send,
 ) -> Result<bool> {
-    let runtime = &dialer.runtime;
-    let dial = || dialer.dial(|link: Link| async { Ok((link, runtime.now() + SILENCE)) });
+    let runtime = &settings.dialer.runtime;
+    let dial =
+        || async { Result::<_>::Ok((connect(settings, patience).await?, runtime.now() + SILENCE)) };
     let stall_age = (runtime.now().since(sent) / 2).as_secs_f64().to_string();
 
     let (mut link, mut next_dial) = dial().await?;
@@ -90,8 +102,43 @@ pub(super) async fn answer_is_due(
             }
             last @ (Progress::Ended | Progress::Hidden) => {
                 link.close();
-                return Ok(last == Progress::Ended);
+                // If the server hides its sessions, only the length of the silence can tell.
+                let limit = sent + settings.response_timeout.silence();
+                return Ok(last == Progress::Ended || runtime.now() >= limit);
             }
         }
     }
+}
+
+/// Opens the probe's connection, and reports that attempt to the failure detector as a knock.
+///
+/// Until the server accepts or rejects an attempt, the detector keeps the main connection. A new
+/// one would do no better, and after a hang it would queue behind the attempts of the whole fleet.
+async fn connect(settings: &Checked, patience: &Patience) -> Result<Link> {
+    let runtime = &settings.dialer.runtime;
+    let connecting = settings.dialer.dial(|link| ready(Ok(link)));
+    if matches!(settings.response_timeout, Timeout::Set(_)) {
+        return connecting.await;
+    }
+
+    let report_silence = async {
+        // An observed stall says more than silence, so take over only just before it expires.
+        runtime.sleep(CONNECT_GRACE_PERIOD).await;
+        while patience.is_stalled(runtime.now() + CONNECT_GRACE_PERIOD * 2) {
+            runtime.sleep(CONNECT_GRACE_PERIOD).await;
+        }
+        patience.await_knock(runtime.clock(), pending()).await;
+        pending().await
+    };
+    let link = tokio::select! {
+        biased;
+        link = connecting => link,
+        never = report_silence => never,
+    };
+
+    if patience.is_server_silent() && !link.as_ref().is_err_and(is_unresponsive) {
+        // Connection setup says nothing about the latency of calls, so it must not lower that.
+        patience.await_knock(runtime.clock(), ready(Duration::MAX)).await;
+    }
+    link
 }

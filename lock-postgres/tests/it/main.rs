@@ -29,6 +29,8 @@ mod faults;
 mod fence;
 #[cfg(feature = "__slow_tests")]
 mod followers;
+#[cfg(feature = "__slow_tests")]
+mod hangs;
 mod holding;
 #[cfg(feature = "__slow_tests")]
 mod hosts;
@@ -50,4 +52,6 @@ mod support;
 #[cfg(feature = "__slow_tests")]
 mod threads;
 mod tls;
+#[cfg(feature = "__slow_tests")]
+mod unhealthy;
 mod upgrade;

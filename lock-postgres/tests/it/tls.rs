@@ -107,6 +107,52 @@ mod with_the_feature {
         assert!(fleet.iter().all(|(_, kept)| kept.is_valid()));
     }
 
+    #[cfg(feature = "__slow_tests")]
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_fleet_keeps_its_connections_and_leases_through_a_hang() {
+        use futures::future::try_join_all;
+
+        use crate::{
+            hangs::main_sessions,
+            support::{BUSY, RUNTIME, SECOND, process},
+        };
+
+        const FLEET: usize = 40;
+        let _alone = BUSY.lock().await;
+        let authority = Authority::default();
+        let rules = "host all all 127.0.0.1/32 trust";
+        let (server, root) =
+            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+        let url = format!("{}?sslmode=require&sslrootcert={root}", server.url());
+
+        let mut fleet = Vec::new();
+        let mut guards = Vec::new();
+        for host in 0..FLEET {
+            let locker = process(&url).await;
+            let hold = |key| locker.lock(format!("kept:{host}:{key}")).keep_alive().acquire();
+            guards.extend(try_join_all((0..8).map(hold)).await.unwrap());
+            fleet.push(locker);
+        }
+        let sessions = main_sessions(&server);
+        assert_eq!(sessions.len(), FLEET);
+
+        for hang in [SECOND * 8, SECOND * 15] {
+            server.pause();
+            let lock = |host: usize| {
+                fleet[host].lock(format!("{hang:?}:{host}")).keep_alive().wait(LONG).acquire()
+            };
+            let locking = tokio::spawn(try_join_all((0..FLEET).map(lock)));
+            RUNTIME.sleep(hang).await;
+
+            let resumed = RUNTIME.now();
+            server.resume();
+            guards.extend(locking.await.unwrap().unwrap());
+            println!("locks resumed {:?} after a hang of {hang:?}", RUNTIME.now().since(resumed));
+            assert_eq!(main_sessions(&server), sessions);
+            assert!(guards.iter().all(|guard| guard.is_valid()));
+        }
+    }
+
     #[tokio::test]
     async fn the_certificate_its_name_and_the_password_are_all_checked() {
         let authority = Authority::default();
