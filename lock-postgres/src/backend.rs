@@ -29,10 +29,10 @@ use crate::{
     wait,
 };
 
-/// Leases in a PostgreSQL database, for a [`Locker`](leasehold::Locker).
+/// A [`Locker`](leasehold::Locker) backend that stores leases in PostgreSQL.
 ///
-/// All tasks share one connection: what they ask during a call is sent together as the next one. A
-/// lost connection is made again. Cloning is cheap, and the connection ends with the last clone.
+/// All tasks share one connection, on which concurrent calls are batched. The backend reconnects
+/// automatically. Cloning is cheap, and dropping the last clone closes the connection.
 ///
 /// ```no_run
 /// use leasehold::Locker;
@@ -51,36 +51,39 @@ pub struct PostgresBackend {
     pipeline: Arc<Pipeline>,
 }
 
-/// What a successful [health check](PostgresBackend::health) found.
+/// The result of a successful [health check](PostgresBackend::health).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// How long the answer took.
+    /// The round-trip time of the check.
     pub round_trip: Duration,
-    /// For how much longer the server grants no new locks after a failover; usually zero.
+    /// The time until the server grants new locks again after a failover. Usually zero.
     pub quarantine: Duration,
 }
 
 impl PostgresBackend {
-    /// Connects with the default settings, and installs the schema `leasehold` if it is missing.
-    /// [`PostgresConfig::new`] describes the url.
+    /// Connects with the default settings, and installs the `leasehold` schema if it is missing.
+    ///
+    /// See [`PostgresConfig::new`] for the URL format.
     ///
     /// # Errors
-    /// As [`PostgresConfig::connect`].
+    /// The same as for [`PostgresConfig::connect`].
     pub async fn connect(url: impl Into<String>) -> Result<Self> {
         Self::builder(url).connect().await
     }
 
-    /// The default settings, to be changed before connecting. The same as [`PostgresConfig::new`].
+    /// Returns a configuration to customize before connecting. Same as [`PostgresConfig::new`].
     pub fn builder(url: impl Into<String>) -> PostgresConfig {
         PostgresConfig::new(url)
     }
 
-    /// Checks in one round trip that the server answers and is the primary.
-    /// [`Locker::health`](leasehold::Locker::health) does that on any backend, within its timeout.
+    /// Checks in one round trip that the server responds and is the primary.
+    ///
+    /// [`Locker::health`](leasehold::Locker::health) does the same for any backend, within the
+    /// locker's timeout.
     ///
     /// # Errors
-    /// The server can't be reached, does not answer, or is not fit for locks.
+    /// Fails if the server is unreachable, does not respond, or is unsuitable for locks.
     pub async fn health(&self) -> Result<Health> {
         self.asking_for_health().await
     }

@@ -10,15 +10,16 @@ use super::{PostgresConfig, address::Address, libpq::Libpq};
 use crate::connect::Pem;
 
 impl PostgresConfig {
-    /// Reads settings from the environment of this process: `<prefix>URL`, `LISTEN_URL`,
-    /// `LOCK_SCHEMA`, `ROOT_CERTIFICATE`, `CLIENT_CERTIFICATE`, `CLIENT_KEY`, `RESPONSE_TIMEOUT`,
-    /// `CONNECTION_TIMEOUT`, `INSTALL` and `ALLOW_FSYNC_OFF`. Certificates and the key are in PEM
-    /// form, or the path of such a file. A setting without a variable keeps its value. [`setting`]
-    /// says how values are written.
+    /// Overrides settings from environment variables that start with `prefix`.
+    ///
+    /// The suffixes are `URL`, `LISTEN_URL`, `LOCK_SCHEMA`, `ROOT_CERTIFICATE`,
+    /// `CLIENT_CERTIFICATE`, `CLIENT_KEY`, `RESPONSE_TIMEOUT`, `CONNECTION_TIMEOUT`, `INSTALL` and
+    /// `ALLOW_FSYNC_OFF`. Unset variables leave their settings unchanged. Certificates and keys are
+    /// PEM data or file paths. See [`setting`] for the syntax of other values.
     ///
     /// # Errors
-    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the
-    /// variable, but does not repeat the value.
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
+    /// variable, but does not include its value.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;
@@ -26,10 +27,10 @@ impl PostgresConfig {
         Ok(Self { environment: Some(prefix.to_owned()), ..filled })
     }
 
-    /// As [`env`](Self::env), from any source: `lookup` is asked for `URL`, `LISTEN_URL`, …
+    /// Like [`env`](Self::env), but calls `lookup` with each unprefixed name, such as `URL`.
     ///
     /// # Errors
-    /// As [`env`](Self::env).
+    /// The same as for [`env`](Self::env).
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let lookup = &lookup;
         let old = self;
@@ -58,10 +59,10 @@ impl PostgresConfig {
         })
     }
 
-    /// Takes what the urls leave open from the variables and the password file of libpq, as `psql`
-    /// does: `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGUSER`, `PGSSLMODE`, `PGSSLROOTCERT`, …
-    /// `PGHOST`, `PGPORT` and `PGDATABASE` count only for a url without a host, so that one url
-    /// never means two databases. An error that a variable may have caused names it.
+    /// Fills in options missing from the URLs from libpq's environment variables and password file.
+    ///
+    /// `PGHOST`, `PGPORT` and `PGDATABASE` apply only if the URL has no host. The `postgres` page
+    /// of the [manual](leasehold::guide) lists the supported variables.
     ///
     /// ```
     /// # use leasehold_postgres::PostgresConfig;
@@ -73,8 +74,9 @@ impl PostgresConfig {
         Self { libpq: Libpq::read(lookup), ..self }
     }
 
-    /// A sentence for each of the [`libpq_variables`](Self::libpq_variables) that would decide the
-    /// database, the login or the encryption in `psql`, but is not used here.
+    /// Returns a warning for each [libpq variable](Self::libpq_variables) that is set but ignored.
+    ///
+    /// This covers the variables that affect the database, authentication or encryption in `psql`.
     #[must_use]
     pub fn unused_variables(&self) -> Vec<String> {
         let url = Address::parse("url", &self.url);
@@ -82,8 +84,10 @@ impl PostgresConfig {
         filled.unwrap_or_default().unused
     }
 
-    /// Whether the url names both a host and a database. The
-    /// [`unused_variables`](Self::unused_variables) are then probably meant for another program.
+    /// Returns whether the URL specifies both a host and a database.
+    ///
+    /// If so, any [`unused_variables`](Self::unused_variables) are probably meant for another
+    /// program.
     #[must_use]
     pub fn has_complete_url(&self) -> bool {
         let url = Address::parse("url", &self.url);

@@ -21,7 +21,7 @@ use crate::{
 use address::Address;
 use libpq::Libpq;
 
-/// Settings of a [`PostgresBackend`].
+/// Configuration for a [`PostgresBackend`].
 ///
 /// ```no_run
 /// use leasehold_postgres::PostgresConfig;
@@ -56,23 +56,41 @@ pub struct PostgresConfig {
 }
 
 impl PostgresConfig {
-    /// The defaults, for the database at `url`:
+    /// Creates the default configuration for the database at `url`.
     ///
-    /// | Url | Server |
+    /// | Connection string | Meaning |
     /// |---|---|
-    /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or a pooler; `postgresql://` is the same |
-    /// | `postgres://USER@HOST,HOST/DATABASE` | the first of them that is a primary |
-    /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a server's socket |
-    /// | `…?sslmode=require&sslrootcert=FILE` | with verified TLS; the file is optional |
-    /// | `…?sslcert=FILE&sslkey=FILE` | with a client certificate |
-    /// | `…?passfile=FILE` | with a password file in the format of `.pgpass` |
-    /// | `host=HOST user=USER dbname=DATABASE` | the same options as pairs, as in libpq and tokio-postgres |
+    /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or pooler; `postgresql://` also works |
+    /// | `postgres://USER@HOST,HOST/DATABASE` | the first host that is a primary |
+    /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a Unix socket |
+    /// | `…?sslmode=require&sslrootcert=FILE` | verified TLS; the CA file is optional |
+    /// | `…?sslcert=FILE&sslkey=FILE` | a client certificate |
+    /// | `…?passfile=FILE` | a password file in `.pgpass` format |
+    /// | `host=HOST user=USER dbname=DATABASE` | key/value pairs, as in libpq and tokio-postgres |
     ///
-    /// The spellings of sqlx are read too, and so is the result of its `to_url_lossy`.
+    /// sqlx's option names and the output of its `to_url_lossy` are accepted too. A `+` in an
+    /// option is a literal plus sign, unless the URL has an sqlx-only option, which makes it a
+    /// space.
     ///
-    /// TLS needs the feature `tls`. `sslmode` means what it means in libpq: without it, TLS is used
-    /// where the server offers it, and is not verified. But `require` verifies the server's
-    /// certificate and name; `no-verify` does not.
+    /// # Hosts
+    /// A host or socket directory is required. The `host` and `port` options override those before
+    /// the `/`.
+    ///
+    /// Hosts are tried in order, unless you set `load_balance_hosts=random`. If a host or IP
+    /// address has not connected within a twentieth of the connection timeout, the next one is
+    /// tried concurrently. The order therefore does not protect you from an old primary that has
+    /// come back, but [`preflight`](Self::preflight) reports one.
+    ///
+    /// # TLS
+    /// With the `tls` feature, the default is unverified TLS if the server offers it. `sslmode`
+    /// works as in libpq, except that `require` verifies the certificate and hostname. Use
+    /// `no-verify` to skip that.
+    ///
+    /// # Other options
+    /// Other drivers' options that don't affect locks, such as `pgbouncer=true` or
+    /// `statement-cache-capacity=100`, are ignored. Unknown options are rejected. So are
+    /// unsupported security options, such as `sslcrl`, `sslpassword`, `require_auth` and
+    /// `gssencmode=require`, so that a connection is never less secure than you requested.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -92,15 +110,18 @@ impl PostgresConfig {
         }
     }
 
-    /// Connects, checks that the database is fit for locks, and installs, upgrades or repairs the
-    /// schema. Any number of processes may do that at once.
+    /// Connects, checks the database, and installs, upgrades or repairs the schema if needed.
+    ///
+    /// Any number of processes can do this concurrently.
     ///
     /// # Errors
-    /// As [`validate`](Self::validate). [`Unavailable`](leasehold::ErrorKind::Unavailable) if the
-    /// server can't be reached or is a standby; [`Denied`](leasehold::ErrorKind::Denied) if it
-    /// refuses the login, a privilege is missing, or its certificate is not trusted;
-    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for any other refusal of the
-    /// [`preflight`](Self::preflight).
+    /// - Any error from [`validate`](Self::validate).
+    /// - [`Unavailable`](leasehold::ErrorKind::Unavailable) if the server is unreachable or
+    ///   read-only.
+    /// - [`Denied`](leasehold::ErrorKind::Denied) if authentication fails, a privilege is missing,
+    ///   or the server's certificate is not trusted.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if the database is unsuitable for
+    ///   another reason. See [`preflight`](Self::preflight).
     pub async fn connect(self) -> Result<PostgresBackend> {
         self.connecting().await
     }
@@ -114,49 +135,54 @@ impl PostgresConfig {
         })
     }
 
-    /// A backend that connects at its first operation, with the checks of
-    /// [`connect`](Self::connect). Until that succeeds, operations fail as `connect` would.
+    /// Creates a backend that connects on first use.
+    ///
+    /// Until that succeeds, operations return the errors of [`connect`](Self::connect).
     ///
     /// # Errors
-    /// As [`validate`](Self::validate).
+    /// Any error from [`validate`](Self::validate).
     pub fn connect_lazy(self) -> Result<PostgresBackend> {
         Ok(PostgresBackend::new(Pipeline::new(self.checked()?)))
     }
 
-    /// Opens a second connection, on which the server says at once that a waiter has its key, or
-    /// that a lease was revoked. The url must lead to the same database, and not through a pooler
-    /// in transaction mode. Without a pooler, it is the url of [`new`](Self::new).
+    /// Opens a second connection that receives handoffs and revocations through `LISTEN`.
     ///
-    /// By default waiters poll, in their order: the first one notices a release in another process
-    /// within 100 ms. A holder notices a revocation at its next renewal. The same holds while this
-    /// url can't be reached, which does not keep a process from starting.
+    /// `url` must point to the same database, and must not go through a pooler in transaction mode.
+    /// Without a pooler, use the same URL as for [`new`](Self::new).
+    ///
+    /// By default, and while this URL is unreachable, waiters poll and notice a release in another
+    /// process within 100 ms. Holders then notice a revocation at their next renewal.
     pub fn listen(mut self, url: impl Into<String>) -> Self {
         self.listen_url = Some(url.into());
         self
     }
 
-    /// The schema that has the locks and the fence: 1 to 63 bytes, default `leasehold`. The name is
-    /// taken as it is, with its capitals. The schema may have other tables too.
+    /// Sets the schema that stores the locks and the fence. Defaults to `leasehold`.
     ///
-    /// **All processes that share locks must name the same schema.** One key in two schemas is two
-    /// locks, with two [`fence_name`](leasehold::Lease::fence_name)s. No option of the url chooses
-    /// this schema, not even `schema` or `search_path`.
+    /// The name is case-sensitive, has 1 to 63 bytes, and must not start with `pg_`. The schema is
+    /// created if it is missing, and may contain other tables.
+    ///
+    /// **All processes that share locks must use the same schema.** The same key in two schemas is
+    /// two locks, with different [`fence_name`](leasehold::Lease::fence_name)s. URL options such as
+    /// `schema` and `search_path` have no effect on this setting.
     pub fn lock_schema(mut self, name: impl Into<String>) -> Self {
         self.lock_schema = name.into();
         self
     }
 
-    /// The root certificate that signed the server's certificate, in PEM form or the path of such a
-    /// file. It turns verified TLS on, unless the url has an `sslmode`. Default: the system's and
-    /// the web's roots.
+    /// Sets the CA certificate that verifies the server, as PEM data or the path of a PEM file.
+    ///
+    /// This enables verified TLS unless the URL sets `sslmode`. Defaults to the system's roots and
+    /// the bundled web PKI roots.
     #[cfg(feature = "tls")]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificate = Some(Pem::or_path("root_certificate", pem.into()));
         self
     }
 
-    /// The certificate that is shown to the server, and its private key, each in PEM form or the
-    /// path of such a file. Files are read for each connection, so they can be renewed.
+    /// Sets the certificate and private key for mutual TLS, each as PEM data or a file path.
+    ///
+    /// Files are read for every new connection, so you can rotate them.
     #[cfg(feature = "tls")]
     pub fn client_certificate(
         mut self,
@@ -168,8 +194,10 @@ impl PostgresConfig {
         self
     }
 
-    /// User and password, in place of those in the urls. They need no escaping. This and
-    /// [`credentials`](Self::credentials) replace each other.
+    /// Sets the user and password, overriding those in the URLs.
+    ///
+    /// They need no percent-encoding. If you also call [`credentials`](Self::credentials), the last
+    /// call wins.
     ///
     /// ```
     /// use leasehold_postgres::{Credentials, PostgresConfig};
@@ -181,10 +209,11 @@ impl PostgresConfig {
         self.credentials(move || std::future::ready(Result::<_>::Ok(login.clone())))
     }
 
-    /// Calls `provide` for user and password before each connection, in place of those in the urls.
-    /// Use this for passwords that expire, such as IAM tokens. An attempt to connect fails if
-    /// `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for
-    /// blocking work, within the tokio runtime that has the connections.
+    /// Sets a function that provides the user and password for each new connection.
+    ///
+    /// Use this for rotating passwords or IAM tokens. It overrides the credentials in the URLs.
+    /// `provide` runs on a blocking thread of the backend's tokio runtime. The connection attempt
+    /// fails if it returns an error or exceeds the connection timeout.
     ///
     /// ```no_run
     /// use leasehold_postgres::{Credentials, PostgresConfig};
@@ -203,63 +232,75 @@ impl PostgresConfig {
         self
     }
 
-    /// How long a single call, such as a try, waits for an answer before it fails with an unknown
-    /// effect: 1 ms to 60 s. By default that is 2 s, and longer on a server that has lately been
-    /// slow, or that is seen to be working on the call.
+    /// Sets how long a single call, such as `try_acquire`, waits for a response: 1 ms to 60 s.
     ///
-    /// Renewals and requests that wait are not bound by it. After this time the backend asks on
-    /// a second connection whether the server is working on the call, and moves there if it is not.
-    /// In any case it leaves a connection that is silent for 4 s, or twice this time if longer.
+    /// The call then fails with an unknown effect. Renewals and waiting requests are not limited by
+    /// this timeout.
+    ///
+    /// The default is 2 s, but it adapts to a slow server, and the connection to a stalled or hung
+    /// server is kept for up to 30 s. An explicit value is strict, and a silent connection is then
+    /// replaced after 4 s or twice the timeout, whichever is longer. See the `postgres_failovers`
+    /// page of the [manual](leasehold::guide).
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// How long connecting may take, with login and installation: 1 ms to 60 s. By default the
-    /// server has 5 s for each of its answers, and a minute for all.
+    /// Limits the time to connect, authenticate and install the schema: 1 ms to 60 s.
+    ///
+    /// By default, each response may take 5 s, up to a total of one minute.
     pub const fn connection_timeout(mut self, timeout: Duration) -> Self {
         self.connection_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// Never installs, upgrades or repairs the schema: for those who run
-    /// [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration. A database without it is refused.
+    /// Disables automatic installation, upgrades and repairs of the schema.
+    ///
+    /// Use this if you run [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration. A database without
+    /// the schema is rejected.
     pub const fn without_install(mut self) -> Self {
         self.install = false;
         self
     }
 
-    /// Accepts a server with `fsync = off`, for tests, or if its storage is durable without it, as
-    /// on Neon. Otherwise two processes can hold one key after a power failure of that server.
+    /// Accepts a server with `fsync = off`.
+    ///
+    /// Use this only in tests, or if the storage is durable without `fsync`, as on Neon. Otherwise
+    /// two processes can hold the same key after the server loses power.
     pub const fn allow_fsync_off(mut self) -> Self {
         self.allow_fsync_off = true;
         self
     }
 
-    /// Clock, randomness and tasks. Default: [`Runtime::background`], so that renewals don't depend
-    /// on your executor. The tasks of another one must run on tokio. A real server runs on real
-    /// time, so don't pause or advance this clock.
+    /// Sets the runtime that provides the clock, randomness and background tasks.
+    ///
+    /// Defaults to [`Runtime::background`], so that renewals don't depend on your executor. A
+    /// custom runtime must run its tasks on tokio. Don't pause or advance its clock, since the
+    /// server uses real time.
     pub fn runtime(mut self, runtime: Runtime) -> Self {
         self.runtime = runtime;
         self
     }
 
-    /// Checks the settings without connecting.
+    /// Validates the configuration without connecting.
     ///
     /// # Errors
-    /// [`Invalid`](leasehold::ErrorKind::Invalid), with the setting and its bound;
-    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for TLS without the feature `tls`.
+    /// - [`Invalid`](leasehold::ErrorKind::Invalid), naming the setting and its allowed values.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if TLS is required but the `tls`
+    ///   feature is disabled.
     pub fn validate(&self) -> Result<()> {
         self.checked().map(drop)
     }
 
-    /// Checks whether the database is fit for locks: the server's version, role, `fsync` and
-    /// replication, the encoding, the schema, this user's privileges, and the encryption. It takes
-    /// and releases a lock of its own, sends a test message to `listen`, and asks each host of the
-    /// url whether it is a primary. The worst finding comes first. It installs nothing.
+    /// Checks whether the database is suitable for locks, and returns the findings, worst first.
+    ///
+    /// This covers the server's version, role, durability and replication, as well as the encoding,
+    /// schema, privileges and encryption. It also takes a trial lock, tests
+    /// [`listen`](Self::listen), and looks for multiple primaries among the URL's hosts. It
+    /// installs nothing.
     ///
     /// # Errors
-    /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
+    /// Fails if the configuration is invalid, the server is unreachable, or authentication fails.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
         self.checking().await
     }

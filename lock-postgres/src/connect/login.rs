@@ -15,7 +15,7 @@ use tokio_postgres::Config;
 
 use super::Server;
 
-/// A user, and a password or a token. `Debug` shows none of them.
+/// A user name and a password or token. The `Debug` output hides both.
 #[derive(Clone)]
 pub struct Credentials {
     user: String,
@@ -23,7 +23,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Credentials for this user.
+    /// Creates credentials. Neither value needs percent-encoding.
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: user.into(), password: password.into() }
     }

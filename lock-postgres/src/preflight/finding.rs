@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-/// How bad a finding is.
+/// The severity of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Good to know.
+    /// Informational.
     Note,
-    /// Usable, with the risk that the finding describes.
+    /// The database is usable, with the risk that the finding describes.
     Warn,
-    /// Not fit for locks as it is. Connecting fails too, unless the finding is about `hosts` or the
-    /// trial `lock`.
+    /// The database is unsuitable for locks. Connecting fails too, unless the check is `hosts` or
+    /// `lock`.
     Refuse,
 }
 
@@ -24,19 +24,19 @@ impl fmt::Display for Severity {
     }
 }
 
-/// One thing that [`PostgresConfig::preflight`](crate::PostgresConfig::preflight) found, with what
-/// to do about it.
+/// An issue reported by [`PostgresConfig::preflight`](crate::PostgresConfig::preflight).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// What was looked at: `version`, `role`, `encoding`, `persistence`, `schema`, `permissions`,
-    /// `replicas`, `hosts`, `publication`, `vacuum`, `encryption`, `lock`, `clock` or `listen`.
+    /// The name of the check: `version`, `role`, `encoding`, `persistence`, `schema`,
+    /// `permissions`, `replicas`, `hosts`, `publication`, `vacuum`, `encryption`, `lock`, `clock`
+    /// or `listen`.
     pub check: &'static str,
-    /// How bad it is.
+    /// How serious the issue is.
     pub severity: Severity,
-    /// What was found, and what can happen because of it.
+    /// The issue and its possible consequences.
     pub reason: String,
-    /// What to do.
+    /// How to fix it.
     pub remedy: String,
 }
 

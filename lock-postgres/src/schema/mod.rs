@@ -37,24 +37,24 @@ pub(crate) const PARTS_SINCE_3: [&str; 5] =
 pub(crate) const FENCE_PARTS: [&str; 5] =
     ["fences", "fences_pkey", "forgotten", "fence", "forget_fences"];
 
-/// The SQLSTATE with which `leasehold.fence` refuses a token: a newer holder has come. The error's
-/// detail is that holder's token.
+/// The SQLSTATE that `leasehold.fence` raises for a stale token.
+///
+/// The error detail contains the newer token.
 pub const STALE_FENCE: &str = "LH001";
 
-/// The script that installs, upgrades or repairs `leasehold.fence` alone, for the tokens of any
-/// backend.
+/// A migration script that installs, upgrades or repairs only `leasehold.fence`.
 ///
-/// It is one statement, so it fits into a migration. It keeps the stored fences and the grants. For
-/// a user who does not own an installed fence, it only warns.
+/// The fence accepts tokens from any backend. The script is a single statement, and preserves
+/// stored fences and grants. If the user can't act as the owner of an existing fence, it only
+/// raises a warning.
 pub const FENCE_SQL: &str = include_str!("../../sql/fence.sql");
 
-/// The script that installs, upgrades or repairs the backend and the fence in the schema
-/// `leasehold`.
+/// A migration script that installs, upgrades or repairs the `leasehold` schema, with the fence.
 ///
-/// [`PostgresConfig::connect`](crate::PostgresConfig::connect) runs it if that is needed. Put it
-/// into a migration if the application does not own the schema. It begins and commits no
-/// transaction. It keeps leases, settings and grants, and clients go on working meanwhile. For a
-/// user who does not own an installed schema, it only warns.
+/// [`PostgresConfig::connect`](crate::PostgresConfig::connect) runs it when needed. Run it yourself
+/// if your application does not own the schema. It contains no `BEGIN` or `COMMIT`, preserves
+/// leases, settings and grants, and is safe while clients are running. If the user can't act as the
+/// owner of an existing schema, it only raises a warning.
 pub const BACKEND_SQL: &str = concat!(
     include_str!("../../sql/fence.sql"),
     "\n",
@@ -69,20 +69,21 @@ pub const BACKEND_SQL: &str = concat!(
     include_str!("../../sql/backend/9_end.sql"),
 );
 
-/// [`FENCE_SQL`] for another schema, whose function is then `SCHEMA.fence`. The name is taken as it
-/// is, with its capitals, and the script quotes it.
+/// Returns [`FENCE_SQL`] for a custom schema, where the function is `SCHEMA.fence`.
+///
+/// The script quotes the name, so it is case-sensitive.
 ///
 /// # Errors
-/// [`Invalid`](leasehold::ErrorKind::Invalid) for a name that
-/// [`lock_schema`](crate::PostgresConfig::lock_schema) would refuse.
+/// [`Invalid`](leasehold::ErrorKind::Invalid) if the name is not a valid
+/// [`lock_schema`](crate::PostgresConfig::lock_schema).
 pub fn fence_sql(lock_schema: &str) -> Result<String> {
     Ok(LockSchema::new(lock_schema)?.rewrite(FENCE_SQL))
 }
 
-/// [`BACKEND_SQL`] for another [`lock_schema`](crate::PostgresConfig::lock_schema).
+/// Returns [`BACKEND_SQL`] for a custom [`lock_schema`](crate::PostgresConfig::lock_schema).
 ///
 /// # Errors
-/// As [`fence_sql`].
+/// The same as for [`fence_sql`].
 pub fn backend_sql(lock_schema: &str) -> Result<String> {
     Ok(LockSchema::new(lock_schema)?.rewrite(BACKEND_SQL))
 }
