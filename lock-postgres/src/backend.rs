@@ -1,4 +1,4 @@
-//! The traits of a backend.
+//! [`PostgresBackend`] and its implementations of the backend traits.
 
 use std::{
     fmt,
@@ -24,8 +24,8 @@ use crate::{
     PostgresConfig,
     connect::Pipeline,
     error::unexpected,
-    holds::Delivery,
-    protocol::{Answer, By, Op, Page, key_state},
+    min_holds::Delivery,
+    protocol::{AcquireMethod, Answer, Op, Page, key_state},
     wait,
 };
 
@@ -106,7 +106,7 @@ impl PostgresBackend {
         Self { pipeline: Arc::new(pipeline) }
     }
 
-    async fn request(&self, request: &AcquireRequest, by: By) -> Result<Answer> {
+    async fn request(&self, request: &AcquireRequest, by: AcquireMethod) -> Result<Answer> {
         self.pipeline.call(Op::request(request, &self.pipeline.inbox().client, by)).await
     }
 
@@ -146,7 +146,7 @@ impl fmt::Debug for PostgresBackend {
 impl LockBackend for PostgresBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let call = self.pipeline.holds().begin_call(request);
-        let answer = self.request(request, By::Trying).await;
+        let answer = self.request(request, AcquireMethod::Trying).await;
         call.end(&answer, |answer| matches!(answer, Answer::Granted(_)));
 
         match answer? {
@@ -276,7 +276,7 @@ impl HandoverBackend for PostgresBackend {
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        match self.request(request.to(), By::Resuming(request.from())).await? {
+        match self.request(request.to(), AcquireMethod::Resuming(request.from())).await? {
             Answer::Granted(granted) => Ok(Resume::Granted(granted.grant(request.to().ttl()))),
             Answer::Done(false) => Ok(Resume::Lost),
             Answer::Held(held) => {

@@ -5,8 +5,8 @@ use std::{error::Error as _, fmt::Debug, io, iter};
 use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use tokio_postgres::error::{DbError, Severity};
 
-/// What PgBouncer says of a refusal that lasts until somebody changes a setting.
-const LASTING: [&str; 5] = [
+/// PgBouncer error messages that only a configuration change can fix.
+const PERMANENT_POOLER_ERRORS: [&str; 5] = [
     "authentication failed",
     "no such database",
     "no such user",
@@ -24,9 +24,9 @@ const REMEDIES: [(&str, &str); 11] = [
         "UnsupportedCertVersion",
         "give the server a certificate of version 3, or use `sslmode=no-verify`",
     ),
-    ("HandshakeFailure", AGREE),
-    ("ProtocolVersion", AGREE),
-    ("peer is incompatible", AGREE),
+    ("HandshakeFailure", TLS_ALGORITHM_REMEDY),
+    ("ProtocolVersion", TLS_ALGORITHM_REMEDY),
+    ("peer is incompatible", TLS_ALGORITHM_REMEDY),
     ("not valid for name", "use that name, or `sslmode=verify-ca` with `sslrootcert=FILE`"),
     ("valid client certificate", "add `sslcert=FILE&sslkey=FILE` to the url"),
     (
@@ -44,9 +44,9 @@ const ENCRYPT: &str = if cfg!(feature = "tls") {
 const TRUST: &str = "give the server's authority as `sslrootcert=FILE` in the url, or encrypt \
                      without verifying by `sslmode=no-verify`";
 
-/// What rustls can agree on with a server.
-pub(crate) const AGREE: &str = "give the server a key of the type RSA, P-256, P-384 or Ed25519, and let \
-                                it offer TLS 1.2 or newer with the curve P-256, P-384 or X25519";
+/// The remedy for a server that has no TLS algorithm in common with rustls.
+pub(crate) const TLS_ALGORITHM_REMEDY: &str = "give the server a key of the type RSA, P-256, \
+    P-384 or Ed25519, and let it offer TLS 1.2 or newer with the curve P-256, P-384 or X25519";
 
 fn with_remedy(message: &str) -> String {
     let remedy = REMEDIES.iter().find(|(words, _)| message.contains(words));
@@ -80,7 +80,9 @@ fn refused(error: &DbError) -> Error {
         // The schema, or a part of it, was dropped.
         ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
-        ("08P01", _) if LASTING.iter().any(|words| error.message().contains(words)) => {
+        ("08P01", _)
+            if PERMANENT_POOLER_ERRORS.iter().any(|words| error.message().contains(words)) =>
+        {
             ErrorKind::Denied
         }
         // A statement of ours is wrong, or has failed on its data.

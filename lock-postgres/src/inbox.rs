@@ -16,8 +16,8 @@ use leasehold::{
 };
 use tokio::sync::{Notify, watch};
 
-/// For how long the server keeps places after a question: `leasehold.patience()`.
-pub(crate) const TICKET: Duration = Duration::from_secs(3);
+/// How long the server keeps queue entries after a poll. Must match `leasehold.patience()`.
+pub(crate) const TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The beginning of a waiter's id, which is all that a message has of it, and a number of its own.
 type Name = (u32, u64);
@@ -45,7 +45,7 @@ impl Inbox {
             revocations: RevocationListeners::default(),
             listening: watch::Sender::new(None),
             receives: AtomicBool::new(false),
-            lines: Lines::new(TICKET),
+            lines: Lines::new(TICKET_TTL),
             waiters: Mutex::default(),
             count: AtomicU64::new(0),
         }

@@ -9,8 +9,8 @@ mod config;
 )]
 mod connect;
 mod error;
-mod holds;
 mod inbox;
+mod min_holds;
 mod preflight;
 mod protocol;
 mod schema;

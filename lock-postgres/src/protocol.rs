@@ -1,4 +1,4 @@
-//! What is sent to `leasehold.run`, and what it answers. Durations are microseconds.
+//! The JSON requests and responses of `leasehold.run`. Durations are in microseconds.
 
 use std::time::Duration;
 
@@ -57,9 +57,9 @@ pub(crate) struct Page<'a> {
     pub(crate) page: usize,
 }
 
-/// How a request gets its lease.
+/// Whether a request tries once, waits in the queue, or resumes a handover.
 #[derive(Clone, Copy)]
-pub(crate) enum By {
+pub(crate) enum AcquireMethod {
     Trying,
     /// In the queue, for this much longer.
     Waiting(Duration),
@@ -82,12 +82,12 @@ impl<'a> Op<'a> {
         Self { id: Some(id), ..Self::on_key(op, key) }
     }
 
-    pub(crate) fn request(request: &'a AcquireRequest, client: &'a str, by: By) -> Self {
+    pub(crate) fn request(request: &'a AcquireRequest, client: &'a str, by: AcquireMethod) -> Self {
         let (op, wait, old) = match by {
-            By::Trying => ("acquire", None, None),
-            By::Waiting(wait) => ("acquire", Some(micros(wait)), None),
-            By::Polling(wait) => ("poll", Some(micros(wait)), None),
-            By::Resuming(old) => ("resume", None, Some(old.expose_hex())),
+            AcquireMethod::Trying => ("acquire", None, None),
+            AcquireMethod::Waiting(wait) => ("acquire", Some(micros(wait)), None),
+            AcquireMethod::Polling(wait) => ("poll", Some(micros(wait)), None),
+            AcquireMethod::Resuming(old) => ("resume", None, Some(old.expose_hex())),
         };
         let lim = match request.mode() {
             Mode::Exclusive => Some(0),

@@ -12,16 +12,16 @@ use tokio::task::unconstrained;
 use crate::{
     connect::{Pipeline, Priority},
     error::unexpected,
-    holds::Delivery,
-    inbox::TICKET,
-    protocol::{Answer, By, Held, Op},
+    inbox::TICKET_TTL,
+    min_holds::Delivery,
+    protocol::{AcquireMethod, Answer, Held, Op},
 };
 
-/// The first waiter of a key asks at least this often: a third of a [`TICKET`].
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// A key's first waiter polls at least this often: three times per [`TICKET_TTL`].
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A queue that has not moved for so long stands still, as behind a leader.
-const STANDSTILL: Duration = Duration::from_secs(10);
+/// Polling slows down once a queue has not moved for this long, as behind a leader.
+const IDLE_QUEUE_AGE: Duration = Duration::from_secs(10);
 
 /// Takes a place in the queue, and asks until the key is offered or the deadline has come.
 pub(crate) async fn acquire(
@@ -29,7 +29,7 @@ pub(crate) async fn acquire(
     request: &AcquireRequest,
     deadline: Timestamp,
 ) -> Result<Acquire> {
-    let mut place = Place { pipeline, request, may_exist: true };
+    let mut place = LeaveQueueOnDrop { pipeline, request, may_exist: true };
     let call = pipeline.holds().begin_call(request);
 
     let outcome = wait(pipeline, request, deadline).await;
@@ -49,19 +49,21 @@ async fn wait(
     let messages = inbox.subscribe(request.id());
 
     // On schema 1 each waiter must keep its own place, so it has a line to itself.
-    let alone = Lines::new(TICKET);
+    let alone = Lines::new(TICKET_TTL);
     let mut line = None;
     let mut waiter = Waiter::default();
-    let mut cause = Cause::Other;
+    let mut cause = WakeReason::Other;
 
     loop {
         let left = deadline.since(runtime.now());
         let (by, priority) = match cause {
-            Cause::Message => (By::Waiting(left), Priority::Usual),
-            Cause::Poll if waiter.has_ticket == Some(true) => {
-                (By::Polling(left), Priority::Waiting)
+            WakeReason::Message => (AcquireMethod::Waiting(left), Priority::Usual),
+            WakeReason::Poll if waiter.has_ticket == Some(true) => {
+                (AcquireMethod::Polling(left), Priority::Waiting)
             }
-            Cause::Poll | Cause::Other => (By::Waiting(left), Priority::Waiting),
+            WakeReason::Poll | WakeReason::Other => {
+                (AcquireMethod::Waiting(left), Priority::Waiting)
+            }
         };
         let op = Op { is_repeated: waiter.has_asked, ..Op::request(request, &inbox.client, by) };
         let answer = pipeline.call_as(priority, op).await;
@@ -87,7 +89,7 @@ async fn wait(
 
                 let position = waiter.record_place(held.ahead.unwrap_or(0), now);
                 let usual_pause = match inbox.receives.load(Ordering::Relaxed) {
-                    true => LONGEST_PAUSE,
+                    true => MAX_POLL_INTERVAL,
                     false => polling_pause(request, position.ahead, now.since(position.since)),
                 };
                 standing_and_pause(held, usual_pause)
@@ -121,14 +123,14 @@ async fn wait(
         let next = async {
             tokio::select! {
                 biased;
-                () = messages.woken() => Cause::Message,
-                () = line.turn(runtime) => Cause::Poll,
+                () = messages.woken() => WakeReason::Message,
+                () = line.turn(runtime) => WakeReason::Poll,
             }
         };
         // Under a `block_on` within a task, tokio's budget is never refilled.
         cause = timeout_at(runtime.clock(), deadline, unconstrained(next))
             .await
-            .unwrap_or(Cause::Other);
+            .unwrap_or(WakeReason::Other);
     }
 }
 
@@ -177,9 +179,9 @@ fn standing_and_pause(held: Held, usual_pause: Duration) -> (Standing, Duration)
     (standing, pause)
 }
 
-/// Why a waiter asks.
+/// Why a waiter sends its next request.
 #[derive(Clone, Copy)]
-enum Cause {
+enum WakeReason {
     Message,
     /// It polls for its line.
     Poll,
@@ -195,21 +197,21 @@ fn polling_pause(request: &AcquireRequest, ahead: u16, unmoved: Duration) -> Dur
 
     // Shared requests can be served together with those ahead of them.
     let may_be_next = ahead == 0 || !request.mode().is_exclusive();
-    if unmoved >= STANDSTILL && !may_be_next {
+    if unmoved >= IDLE_QUEUE_AGE && !may_be_next {
         // A lease begins with its offer, so the pause must leave most of a short ttl.
         pause = pause.max(request.ttl().get() / 4);
     }
-    pause.min(LONGEST_PAUSE)
+    pause.min(MAX_POLL_INTERVAL)
 }
 
-/// Leaves the queue if the wait is dropped, or ends without an answer.
-struct Place<'a> {
+/// Removes the queue entry if the wait is cancelled or ends without a response.
+struct LeaveQueueOnDrop<'a> {
     pipeline: &'a Pipeline,
     request: &'a AcquireRequest,
     may_exist: bool,
 }
 
-impl Drop for Place<'_> {
+impl Drop for LeaveQueueOnDrop<'_> {
     fn drop(&mut self) {
         // A repeated wait must not end the hold of the caller who has received the grant.
         if self.may_exist

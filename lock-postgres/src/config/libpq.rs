@@ -1,58 +1,58 @@
-//! The environment variables and the password file of libpq, for what a url leaves open.
+//! Fills in missing URL options from libpq's environment variables and password file.
 
 use std::path::{Path, PathBuf};
 
 use super::{address::Address, options::is_harmless};
-use crate::connect::{Inherited, is_private};
+use crate::connect::{EnvHints, is_private};
 
-/// What is done with a variable whose option the url does not have.
+/// When a variable applies, provided that the URL does not set its option.
 #[derive(Clone, Copy, PartialEq)]
-enum Use {
-    Obeyed,
+enum Support {
+    Always,
     /// It chooses the database, so it counts only for a url without a host. Otherwise two processes
     /// with the same url could lock in different databases.
-    Place,
+    WithoutHost,
     Unsupported,
 }
 
-const VARIABLES: [(&str, &str, Use); 22] = [
-    ("PGHOST", "host", Use::Place),
-    ("PGHOSTADDR", "hostaddr", Use::Place),
-    ("PGPORT", "port", Use::Place),
-    ("PGDATABASE", "dbname", Use::Place),
-    ("PGUSER", "user", Use::Obeyed),
-    ("PGSSLROOTCERT", "sslrootcert", Use::Obeyed),
-    ("PGSSLMODE", "sslmode", Use::Obeyed),
-    ("PGREQUIRESSL", "sslmode", Use::Obeyed),
-    ("PGSSLCERT", "sslcert", Use::Obeyed),
-    ("PGSSLKEY", "sslkey", Use::Obeyed),
-    ("PGSSLNEGOTIATION", "sslnegotiation", Use::Obeyed),
-    ("PGCHANNELBINDING", "channel_binding", Use::Obeyed),
-    ("PGOPTIONS", "options", Use::Unsupported),
-    ("PGSERVICE", "service", Use::Unsupported),
-    ("PGREQUIREAUTH", "require_auth", Use::Unsupported),
-    ("PGREQUIREPEER", "requirepeer", Use::Unsupported),
-    ("PGGSSENCMODE", "gssencmode", Use::Unsupported),
-    ("PGSSLCERTMODE", "sslcertmode", Use::Unsupported),
-    ("PGSSLCRL", "sslcrl", Use::Unsupported),
-    ("PGSSLCRLDIR", "sslcrldir", Use::Unsupported),
-    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version", Use::Unsupported),
-    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version", Use::Unsupported),
+const VARIABLES: [(&str, &str, Support); 22] = [
+    ("PGHOST", "host", Support::WithoutHost),
+    ("PGHOSTADDR", "hostaddr", Support::WithoutHost),
+    ("PGPORT", "port", Support::WithoutHost),
+    ("PGDATABASE", "dbname", Support::WithoutHost),
+    ("PGUSER", "user", Support::Always),
+    ("PGSSLROOTCERT", "sslrootcert", Support::Always),
+    ("PGSSLMODE", "sslmode", Support::Always),
+    ("PGREQUIRESSL", "sslmode", Support::Always),
+    ("PGSSLCERT", "sslcert", Support::Always),
+    ("PGSSLKEY", "sslkey", Support::Always),
+    ("PGSSLNEGOTIATION", "sslnegotiation", Support::Always),
+    ("PGCHANNELBINDING", "channel_binding", Support::Always),
+    ("PGOPTIONS", "options", Support::Unsupported),
+    ("PGSERVICE", "service", Support::Unsupported),
+    ("PGREQUIREAUTH", "require_auth", Support::Unsupported),
+    ("PGREQUIREPEER", "requirepeer", Support::Unsupported),
+    ("PGGSSENCMODE", "gssencmode", Support::Unsupported),
+    ("PGSSLCERTMODE", "sslcertmode", Support::Unsupported),
+    ("PGSSLCRL", "sslcrl", Support::Unsupported),
+    ("PGSSLCRLDIR", "sslcrldir", Support::Unsupported),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version", Support::Unsupported),
+    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version", Support::Unsupported),
 ];
 
 /// The variables that were set.
 #[derive(Clone, Default)]
 pub(super) struct Libpq {
-    values: Vec<(&'static str, &'static str, Use, String)>,
+    values: Vec<(&'static str, &'static str, Support, String)>,
     password: Option<String>,
     /// What errors call the password file, and its path.
     passfile: Option<(&'static str, PathBuf)>,
 }
 
-/// What came of filling an address.
+/// Which variables were applied to a connection string, and which were ignored.
 #[derive(Default)]
-pub(super) struct Filled {
-    pub(super) inherited: Inherited,
+pub(super) struct EnvUsage {
+    pub(super) env_hints: EnvHints,
     /// A sentence for each variable or file that is not used.
     pub(super) unused: Vec<String>,
 }
@@ -74,9 +74,9 @@ impl Libpq {
 
     /// Adds to an address what it leaves open. `has_root` says whether a root certificate is set
     /// beside it.
-    pub(super) fn fill(&self, url: &mut Address<'_>, has_root: bool) -> Filled {
+    pub(super) fn fill(&self, url: &mut Address<'_>, has_root: bool) -> EnvUsage {
         let has_host = url.has_host();
-        let mut filled = Filled::default();
+        let mut filled = EnvUsage::default();
         // A root certificate or `ssl` asks for verified TLS, which no variable weakens.
         let verifies = has_root || url.get("sslrootcert").or(url.get("ssl")).is_some();
         let is_plain = url.get("sslmode").is_some_and(|mode| mode.eq_ignore_ascii_case("disable"));
@@ -94,10 +94,10 @@ impl Libpq {
 
             // Without a database, the user's name is also that of the database.
             let names_database = *option == "user" && url.get("dbname").is_none();
-            if *usage == Use::Unsupported {
+            if *usage == Support::Unsupported {
                 let unused = format!("{name} is not used for the connection that has the locks");
                 filled.unused.push(unused);
-            } else if has_host && (*usage == Use::Place || names_database) {
+            } else if has_host && (*usage == Support::WithoutHost || names_database) {
                 filled.unused.push(format!(
                     "{name} is not used, since only the url says where the locks are: put it there"
                 ));
@@ -109,8 +109,8 @@ impl Libpq {
                     _ => value,
                 };
                 url.options.insert((*option).to_owned(), value.to_owned());
-                filled.inherited.variables.push((name, option));
-                filled.inherited.variables.extend(names_database.then_some((*name, "dbname")));
+                filled.env_hints.variables.push((name, option));
+                filled.env_hints.variables.extend(names_database.then_some((*name, "dbname")));
             }
         }
 
@@ -118,17 +118,17 @@ impl Libpq {
         filled
     }
 
-    fn fill_password(&self, url: &mut Address<'_>, Filled { inherited, unused }: &mut Filled) {
+    fn fill_password(&self, url: &mut Address<'_>, EnvUsage { env_hints, unused }: &mut EnvUsage) {
         if let (None, Some(password)) = (&url.password, &self.password) {
             url.password = Some(password.clone().into_bytes());
-            inherited.variables.push(("PGPASSWORD", "password"));
+            env_hints.variables.push(("PGPASSWORD", "password"));
         }
 
         let wanted = url.password.is_none() && url.get("passfile").is_none();
         match self.passfile.as_ref().filter(|(_, file)| wanted && file.exists()) {
             Some((name, file)) if is_private(file) => {
                 url.options.insert("passfile".to_owned(), file.display().to_string());
-                inherited.variables.push((name, "passfile"));
+                env_hints.variables.push((name, "passfile"));
             }
             Some((_, file)) => {
                 let file = file.display();
@@ -136,7 +136,7 @@ impl Libpq {
                     "{file} is not used, since others can read or write it: `chmod 600` it"
                 );
                 unused.push(why.clone());
-                inherited.unread_passfile = Some(why);
+                env_hints.unread_passfile = Some(why);
             }
             None => {}
         }

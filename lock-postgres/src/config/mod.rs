@@ -1,12 +1,12 @@
 //! Settings, checked before anything is sent.
 
 mod address;
-mod checking;
 mod environment;
 mod libpq;
 mod options;
 mod pairs;
 mod url;
+mod validation;
 
 use std::{error::Error as StdError, fmt, time::Duration};
 
@@ -15,7 +15,7 @@ use leasehold::{__internal::Timeout, Result, Runtime};
 
 use crate::{
     Credentials, Finding, PostgresBackend,
-    connect::{Pem, Pipeline, Provider},
+    connect::{CredentialsProvider, Pem, Pipeline},
     preflight, schema,
 };
 use address::Address;
@@ -44,7 +44,7 @@ pub struct PostgresConfig {
     root_certificate: Option<Pem>,
     client_certificate: Option<Pem>,
     client_key: Option<Pem>,
-    credentials: Option<Provider>,
+    credentials: Option<CredentialsProvider>,
     libpq: Libpq,
     response_timeout: Timeout,
     connection_timeout: Timeout,
@@ -228,7 +228,7 @@ impl PostgresConfig {
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
-        self.credentials = Some(Provider::new(provide));
+        self.credentials = Some(CredentialsProvider::new(provide));
         self
     }
 

@@ -1,4 +1,4 @@
-//! What the options of an address mean.
+//! Translates connection string options into host, TLS and driver settings.
 
 use std::{error::Error as _, path::PathBuf, time::Duration};
 

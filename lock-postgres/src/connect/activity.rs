@@ -1,7 +1,8 @@
-//! Whether this process has anything to do with the server.
+//! Detects when the process is idle and can disconnect.
 //!
-//! Some databases sleep when they get no query, and are billed by the time that they are awake. So
-//! an idle process sends nothing, and keeps no connection, which a proxy might end without a word.
+//! Serverless databases suspend when they get no queries, and bill for the time they are awake. An
+//! idle process therefore sends nothing. It also closes its connection, which a proxy might
+//! otherwise drop silently.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,19 +11,20 @@ use leasehold::{LeaseId, Timestamp};
 use super::submission::Submission;
 use crate::protocol::Answer;
 
-/// So long after a lease or a waiter is gone, a sweep has deleted its rows. The server remembers
-/// them for `leasehold.memory()` after a ticket has ended, and sweeps at most every 4 s.
-const SWEPT_AFTER: Duration = Duration::from_secs(20);
+/// How long a process stays connected after its last lease or call, so that it can sweep its rows.
+/// The server retains them for `leasehold.memory()` after a ticket expires, and sweeps at most
+/// every 4 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(super) struct IdleTracker {
     /// The end of each lease that was not released.
     held: BTreeMap<LeaseId, Timestamp>,
     /// When a lease was last held, or a call was made.
     last: Timestamp,
 }
 
-impl Activity {
+impl IdleTracker {
     pub(super) const fn new(now: Timestamp) -> Self {
         Self { held: BTreeMap::new(), last: now }
     }
@@ -67,6 +69,6 @@ impl Activity {
 
     /// Whether a sweep that began at this instant was the last one that is needed.
     pub(super) fn is_over(&self, swept: Timestamp) -> bool {
-        swept.since(self.last) >= SWEPT_AFTER
+        swept.since(self.last) >= IDLE_TIMEOUT
     }
 }

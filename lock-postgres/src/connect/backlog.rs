@@ -1,17 +1,16 @@
-//! The operations that wait for the connection, and which of them go next.
+//! The priority queue of unsent operations, from which batches are built.
 
 use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
 use leasehold::{Error, Timestamp};
 
 use super::{
-    parts::Parts,
-    submission::{BATCH, Priority, Submission},
+    split_batches::SplitBatches,
+    submission::{MAX_BATCH_KEYS, Priority, Submission},
 };
 
-/// For how long a submission whose key was busy stays out of the batches, each of which would wait
-/// for it.
-const POSTPONEMENT: Duration = Duration::from_millis(100);
+/// The delay before retrying an operation on a locked key, so that it does not stall every batch.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How often the whole backlog is read at most. A caller who gives up after waiting longer than
 /// this for its turn is a sign of overload.
@@ -21,7 +20,7 @@ const TRIAGE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Backlog {
     /// One for each priority.
     queues: [VecDeque<Submission>; 3],
-    pub(super) parts: Parts,
+    pub(super) parts: SplitBatches,
     postponed: Vec<Submission>,
     /// When the postponed submissions go back into the queues.
     postponement_end: Option<Timestamp>,
@@ -42,7 +41,7 @@ impl Backlog {
 
     /// Whether there are enough submissions for a whole batch.
     pub(super) fn fills_batch(&self) -> bool {
-        self.len() >= BATCH
+        self.len() >= MAX_BATCH_KEYS
     }
 
     /// How many renewals wait for their turn.
@@ -69,7 +68,7 @@ impl Backlog {
 
     /// Takes back a submission whose key was busy.
     pub(super) fn postpone(&mut self, submission: Submission, now: Timestamp) {
-        self.postponement_end.get_or_insert(now + POSTPONEMENT);
+        self.postponement_end.get_or_insert(now + BUSY_RETRY_DELAY);
         self.postponed.push(submission);
     }
 
@@ -87,7 +86,7 @@ impl Backlog {
 
         if now >= self.next_triage {
             self.next_triage = now + TRIAGE_INTERVAL;
-            self.triage(batches * BATCH, now);
+            self.triage(batches * MAX_BATCH_KEYS, now);
         }
 
         (0..batches).map(|_| self.take_batch(now)).take_while(|batch| !batch.is_empty()).collect()
@@ -117,9 +116,9 @@ impl Backlog {
     fn take_batch(&mut self, now: Timestamp) -> Vec<Submission> {
         let mut batch = Vec::new();
         let mut keys = 0;
-        for share in [BATCH / 4, BATCH] {
+        for share in [MAX_BATCH_KEYS / 4, MAX_BATCH_KEYS] {
             for queue in &mut self.queues {
-                let most = if share < BATCH { keys + share } else { BATCH };
+                let most = if share < MAX_BATCH_KEYS { keys + share } else { MAX_BATCH_KEYS };
                 while keys < most
                     && let Some(submission) = queue.pop_front()
                 {
@@ -183,7 +182,7 @@ mod tests {
     fn renewals_go_first_and_every_priority_has_a_quarter() {
         let mut backlog = Backlog::default();
         for priority in [Priority::Waiting, Priority::Usual, Priority::Renewal] {
-            for _ in 0..BATCH {
+            for _ in 0..MAX_BATCH_KEYS {
                 backlog.push(
                     Submission::new(priority, &Op::named("health"), None, Timestamp::ORIGIN)
                         .unwrap(),

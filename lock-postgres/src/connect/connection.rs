@@ -22,7 +22,8 @@ use leasehold::{
 };
 
 use super::{
-    Checked, Link, listener::send_test, probe, readiness::Readiness, redial::Redial, sweep,
+    Link, ValidatedConfig, backoff::ReconnectBackoff, listener::send_test, probe,
+    readiness::Readiness, sweep,
 };
 use crate::{
     error::{is_conflict, leaves_connection_usable},
@@ -34,12 +35,12 @@ use crate::{
 /// How many dials are under way at most while nothing answers.
 const MAX_DIALS: u32 = 5;
 
-/// After a pause, connecting may take this much longer than the last time.
-const WAKING_MARGIN: Duration = Duration::from_secs(1);
+/// After an idle period, callers wait for the previous connection time plus this margin.
+const WAKE_UP_CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 /// What the callers share with the task that has the connection.
 pub(super) struct Shared {
-    pub(super) settings: Checked,
+    pub(super) settings: ValidatedConfig,
     pub(super) inbox: Inbox,
     pub(super) readiness: Readiness,
 }
@@ -49,7 +50,7 @@ pub(super) struct Connection<'a> {
     /// `None` also while it is in use.
     link: Option<Link>,
     patience: Arc<Patience>,
-    redial: Redial<'a>,
+    backoff: ReconnectBackoff<'a>,
     /// How long the last successful attempt to connect has taken.
     connecting_time: Option<Duration>,
 }
@@ -60,7 +61,7 @@ impl<'a> Connection<'a> {
             shared,
             link: None,
             patience: Arc::new(Patience::new(shared.settings.response_timeout)),
-            redial: Redial::new(&shared.settings.dialer, Purpose::Commands),
+            backoff: ReconnectBackoff::new(&shared.settings.dialer, Purpose::Commands),
             connecting_time: None,
         }
     }
@@ -71,7 +72,7 @@ impl<'a> Connection<'a> {
             return Ok(link);
         }
 
-        self.redial.pause().await;
+        self.backoff.pause().await;
         let Shared { settings, inbox, readiness } = self.shared;
         let began = settings.dialer.runtime.now();
         let was_connected = self.connecting_time.is_some();
@@ -79,7 +80,7 @@ impl<'a> Connection<'a> {
         // A schema that is gone later took leases with it: installing it again would hide that.
         let install = settings.install && !was_connected;
         let link = dial(settings, install, if holds_leases { MAX_DIALS } else { 1 }).await;
-        self.redial.attempted(link.as_ref().err());
+        self.backoff.attempted(link.as_ref().err());
         readiness.attempted(link.is_ok());
 
         let link = link?;
@@ -128,7 +129,7 @@ impl<'a> Connection<'a> {
         mut link: Link,
         when_overdue: impl Future<Output = ()> + Send,
     ) -> Result<Reply> {
-        let sql = sweep::statements(&self.shared.settings, sweep::SHORT_LIMIT);
+        let sql = sweep::statements(&self.shared.settings, sweep::SHORT_SWEEP_TIMEOUT);
         let sent = self.begin_round_trip(&link);
 
         let reply = self.await_answer(&sql, link.ask_script(&sql), sent, when_overdue).await;
@@ -175,7 +176,7 @@ impl<'a> Connection<'a> {
             while !patience.is_server_silent() {
                 runtime.sleep(DIAL_INTERVAL).await;
             }
-            self.redial.failed(&Error::no_answer("batch", SILENCE));
+            self.backoff.failed(&Error::no_answer("batch", SILENCE));
         };
         let when_overdue = join(when_overdue, log_hang);
 
@@ -202,7 +203,7 @@ impl<'a> Connection<'a> {
             Some(answer) => {
                 link.latency.last = took;
                 self.put_back(link);
-                self.redial.works();
+                self.backoff.works();
                 return answer;
             }
             None => {
@@ -212,7 +213,7 @@ impl<'a> Connection<'a> {
             }
         };
 
-        self.redial.failed(&error);
+        self.backoff.failed(&error);
         Err(error)
     }
 
@@ -225,7 +226,7 @@ impl<'a> Connection<'a> {
 
     /// Sends the listener a test message. The listener asks for another if none arrives.
     pub(super) async fn send_test(&mut self, mut link: Link) {
-        let Checked { dialer, response_timeout, .. } = &self.shared.settings;
+        let ValidatedConfig { dialer, response_timeout, .. } = &self.shared.settings;
         let deadline = dialer.runtime.now() + response_timeout.silence();
         let sending = send_test(&mut link, &self.shared.inbox.client);
 
@@ -253,11 +254,11 @@ impl<'a> Connection<'a> {
     /// Closes the connection, and gives the next call time to make one.
     pub(super) fn close(&mut self) {
         self.link.take().into_iter().for_each(Link::close);
-        self.redial.closed();
+        self.backoff.closed();
 
         let longest = self.shared.settings.dialer.timeout;
         self.shared.readiness.become_idle(match (longest, self.connecting_time) {
-            (Timeout::Default(longest), Some(last)) => longest.min(last + WAKING_MARGIN),
+            (Timeout::Default(longest), Some(last)) => longest.min(last + WAKE_UP_CONNECT_MARGIN),
             _ => longest.get(),
         });
     }
@@ -265,7 +266,7 @@ impl<'a> Connection<'a> {
 
 /// Connects, and checks the database. Until a login succeeds, further dials follow the first at
 /// intervals. The address may lead to another server by then, which an earlier dial never reaches.
-async fn dial(settings: &Checked, install: bool, dials: u32) -> Result<Link> {
+async fn dial(settings: &ValidatedConfig, install: bool, dials: u32) -> Result<Link> {
     let has_logged_in = &AtomicBool::new(false);
     let attempt = |number: u32| async move {
         if number > 0 {

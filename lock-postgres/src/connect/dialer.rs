@@ -19,7 +19,7 @@ use tokio_postgres::{
     config::{SslMode, TargetSessionAttrs},
 };
 
-use super::{Encryption, Inherited, Link, Login, Mode, Tls};
+use super::{Encryption, EnvHints, Link, Login, Mode, Tls};
 
 /// One host of a url.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ pub(crate) struct Dialer {
     pub(crate) balanced: bool,
     pub(crate) tls: Tls,
     pub(crate) login: Login,
-    pub(crate) inherited: Inherited,
+    pub(crate) env_hints: EnvHints,
     /// The server for messages and logs: no user, no password.
     pub(crate) server: String,
     pub(crate) timeout: Timeout,
@@ -81,7 +81,7 @@ impl Dialer {
         dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout.get()))).map_err(
             |error| {
                 let error = if was_accepted { error } else { with_refused_relogin(error, false) };
-                let error = self.inherited.explain(error.with_effect(Effect::None));
+                let error = self.env_hints.explain(error.with_effect(Effect::None));
                 error.with_context(format_args!("can't use {}", self.server))
             },
         )
@@ -198,11 +198,11 @@ impl Dialer {
 
         loop {
             running.extend(waiting.next());
-            let patience = self.runtime.now() + self.timeout.get() / 20;
+            let next_attempt = self.runtime.now() + self.timeout.get() / 20;
             // Without a further attempt no timer runs, since each wake counts as an answer.
             let ended = match waiting.len() {
                 0 => Some(running.next().await),
-                _ => timeout_at(self.runtime.clock(), patience, running.next()).await,
+                _ => timeout_at(self.runtime.clock(), next_attempt, running.next()).await,
             };
 
             match ended {

@@ -22,8 +22,8 @@ use crate::{
 /// Polling this does the connection's reading and writing.
 type Socket = BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>;
 
-/// How often a statement is cancelled until it ends. A cancellation that comes early is ignored.
-const CANCEL_EVERY: Duration = Duration::from_millis(500);
+/// How often a cancel request is retried. The server ignores one that arrives too early.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a cancellation may stay open. It outlasts most stalls of a server, since closing it
 /// can harm a pooler.
@@ -96,14 +96,14 @@ impl Link {
         serde_json::from_str(text).map_err(|error| unexpected(&error))
     }
 
-    /// As [`ask`](Self::ask), but the server waits for a lock only for `patience`. A session that
-    /// waits for one does not notice that its client has gone.
+    /// Like [`ask`](Self::ask), but with a server-side `lock_timeout`. A session that is waiting
+    /// for a lock does not notice that its client has disconnected.
     pub(crate) async fn read<T: DeserializeOwned>(
         &mut self,
         sql: &str,
-        patience: Duration,
+        lock_timeout: Duration,
     ) -> Result<T> {
-        let sql = format!("SET LOCAL lock_timeout = {}; {sql}", patience.as_millis().max(1));
+        let sql = format!("SET LOCAL lock_timeout = {}; {sql}", lock_timeout.as_millis().max(1));
         self.ask_script(&sql).await
     }
 
@@ -188,7 +188,7 @@ impl Link {
             timeout_at(clock, runtime.now() + CANCEL_TIMEOUT, cancelling).await;
 
             let ending = async { while let Some(Ok(_notice)) = socket.next().await {} };
-            let ended = timeout_at(clock, runtime.now() + CANCEL_EVERY, ending).await;
+            let ended = timeout_at(clock, runtime.now() + CANCEL_INTERVAL, ending).await;
             if ended.is_some() || runtime.now() >= deadline {
                 return;
             }

@@ -1,4 +1,4 @@
-//! The connection that receives what other processes have done to this one's waiters and leases.
+//! The `LISTEN` connection, which receives handoffs and revocations from other processes.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -9,11 +9,11 @@ use leasehold::{
 };
 use tokio::sync::{Notify, watch};
 
-use super::{Dialer, Link, redial::Redial};
+use super::{Dialer, Link, backoff::ReconnectBackoff};
 use crate::inbox::Inbox;
 
-/// How often a test message is sent, until one arrives.
-const TEST_EVERY: Duration = Duration::from_secs(5);
+/// How often a test notification is sent until one arrives.
+const TEST_NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After so long without a message the server is pinged, and has as long to answer.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,15 +35,15 @@ pub(super) async fn listen(
 }
 
 async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
-    let mut redial = Redial::new(dialer, Purpose::Subscription);
+    let mut backoff = ReconnectBackoff::new(dialer, Purpose::Subscription);
     loop {
-        redial.pause().await;
+        backoff.pause().await;
         let link = subscribe(dialer, &inbox.client).await;
-        redial.attempted(link.as_ref().err());
+        backoff.attempted(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
 
-        redial.works();
+        backoff.works();
         inbox.revocations.notify_may_have_missed();
 
         let mut next = first_message(&mut link, dialer, test_wanted).await;
@@ -55,7 +55,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
 
         inbox.receives.store(false, Ordering::Relaxed);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
-        redial.failed(&ended);
+        backoff.failed(&ended);
         inbox.listening.send_replace(Some(Err(ended)));
         inbox.revocations.notify_may_have_missed();
     }
@@ -70,7 +70,7 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
 
     loop {
         test_wanted.notify_one();
-        let deadline = runtime.now() + TEST_EVERY;
+        let deadline = runtime.now() + TEST_NOTIFY_INTERVAL;
         if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
             return message;
         }

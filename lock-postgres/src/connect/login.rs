@@ -1,4 +1,4 @@
-//! Passwords that are not in the url: they are looked up for each connection, so they may change.
+//! Credential providers and password files, which are consulted for every new connection.
 
 use std::{
     env,
@@ -37,11 +37,11 @@ impl fmt::Debug for Credentials {
 
 type Provided = Result<Credentials, Box<dyn StdError + Send + Sync>>;
 
-/// A user's function that returns the current credentials.
+/// A user-supplied callback that returns the current credentials.
 #[derive(Clone)]
-pub(crate) struct Provider(Arc<dyn Fn() -> BoxFuture<'static, Provided> + Send + Sync>);
+pub(crate) struct CredentialsProvider(Arc<dyn Fn() -> BoxFuture<'static, Provided> + Send + Sync>);
 
-impl Provider {
+impl CredentialsProvider {
     pub(crate) fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
@@ -67,7 +67,7 @@ impl Provider {
 
 #[derive(Clone)]
 pub(crate) struct Login {
-    pub(crate) provider: Option<Provider>,
+    pub(crate) provider: Option<CredentialsProvider>,
     /// A file in the format of `.pgpass`.
     pub(crate) passfile: Option<PathBuf>,
 }

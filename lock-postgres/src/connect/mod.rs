@@ -1,21 +1,21 @@
-//! The connections of a backend: one for all calls, and one for messages if it listens.
+//! Connection management: a main connection for all calls, and an optional one for `LISTEN`.
 
 mod activity;
 mod backlog;
+mod backoff;
 mod cancel;
 mod connection;
 mod dialer;
-mod gathering;
-mod inherited;
+mod env_hints;
+mod linger;
 mod link;
 mod listener;
 mod login;
-mod parts;
 mod pipeline;
 mod probe;
 mod readiness;
-mod redial;
 mod settings;
+mod split_batches;
 mod submission;
 mod sweep;
 mod tls;
@@ -23,12 +23,12 @@ mod unsent;
 mod worker;
 
 pub(crate) use dialer::{Dialer, Server};
-pub(crate) use inherited::Inherited;
+pub(crate) use env_hints::EnvHints;
 pub(crate) use link::Link;
 pub(crate) use listener::{send_test, subscribe};
 pub use login::Credentials;
-pub(crate) use login::{Login, Provider, is_private};
+pub(crate) use login::{CredentialsProvider, Login, is_private};
 pub(crate) use pipeline::Pipeline;
-pub(crate) use settings::Checked;
+pub(crate) use settings::ValidatedConfig;
 pub(crate) use submission::Priority;
 pub(crate) use tls::{Encryption, Mode, Pem, Tls, TlsSettings, is_refused_certificate};

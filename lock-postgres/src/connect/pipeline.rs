@@ -13,14 +13,14 @@ use tokio::{
 use super::{
     connection::Shared,
     readiness::Readiness,
-    settings::Checked,
+    settings::ValidatedConfig,
     submission::{Priority, Submission},
     worker,
 };
 use crate::{
     error::{id_reused, stopped},
-    holds::Holds,
     inbox::Inbox,
+    min_holds::MinHoldTracker,
     protocol::{Answer, Op},
     schema::LockSchema,
 };
@@ -31,16 +31,16 @@ use crate::{
 /// any more. The task ends when this is dropped and all operations are sent.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
-    holds: Holds,
+    holds: MinHoldTracker,
     submissions: Mutex<Option<mpsc::UnboundedSender<Submission>>>,
 }
 
 impl Pipeline {
     /// Connects at the first operation.
-    pub(crate) fn new(settings: Checked) -> Self {
+    pub(crate) fn new(settings: ValidatedConfig) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime, settings.listener.is_some());
         let readiness = Readiness::new(settings.dialer.timeout.get());
-        let holds = Holds::new(settings.dialer.runtime.clone());
+        let holds = MinHoldTracker::new(settings.dialer.runtime.clone());
         Self {
             shared: Arc::new(Shared { settings, inbox, readiness }),
             holds,
@@ -64,7 +64,7 @@ impl Pipeline {
         &self.shared.inbox
     }
 
-    pub(crate) const fn holds(&self) -> &Holds {
+    pub(crate) const fn holds(&self) -> &MinHoldTracker {
         &self.holds
     }
 

@@ -1,8 +1,8 @@
-//! Asks on a second connection whether the server is working on a call that has no answer yet.
+//! Checks on a second connection whether the server is still executing an overdue call.
 //!
-//! Behind a pooler, a client does not know which session has its call. But the probe has passed the
-//! pooler's queue behind that call. So the call is among those that have begun by then, or it is
-//! lost. Once all of those have ended, its answer is due.
+//! Behind a pooler, a client does not know which session runs its call. But the probe passes
+//! through the pooler's queue after that call, so by then the call has either started or been lost.
+//! Once all calls that had started have finished, the response is due.
 
 use std::{
     future::{pending, ready},
@@ -15,14 +15,14 @@ use leasehold::{
 };
 use serde::Deserialize;
 
-use super::{Checked, Link};
+use super::{Link, ValidatedConfig};
 use crate::error::is_unresponsive;
 
-/// By how much a call may begin after a probe that a pooler has passed on just behind it.
-const MARGIN: Duration = Duration::from_millis(50);
+/// How much later than the probe a call may start, although the pooler forwarded it first.
+const POOLER_REORDER_MARGIN: Duration = Duration::from_millis(50);
 
-/// How often a probe asks again, or reports a stall that it has seen.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a probe queries the server again, or repeats its report of a stall.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A server counts as silent once a probe's connection attempt has been pending for this long.
 const CONNECT_GRACE_PERIOD: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ enum Progress {
 /// In a stall all processes probe, just when the application needs more connections itself. So the
 /// probe closes its connection as soon as it has seen a stall, and dials again after [`SILENCE`].
 pub(super) async fn answer_is_due(
-    settings: &Checked,
+    settings: &ValidatedConfig,
     patience: &Patience,
     statement: &str,
     sent: Timestamp,
@@ -77,8 +77,9 @@ pub(super) async fn answer_is_due(
     let stall_age = (runtime.now().since(sent) / 2).as_secs_f64().to_string();
 
     let (mut link, mut next_dial) = dial().await?;
-    let latest_start = (link.ask::<f64>(NOW, &[]).await? + MARGIN.as_secs_f64()).to_string();
-    let margin_end = runtime.now() + MARGIN;
+    let latest_start =
+        (link.ask::<f64>(NOW, &[]).await? + POOLER_REORDER_MARGIN.as_secs_f64()).to_string();
+    let margin_end = runtime.now() + POOLER_REORDER_MARGIN;
 
     loop {
         let is_within_margin = runtime.now() < margin_end;
@@ -87,7 +88,7 @@ pub(super) async fn answer_is_due(
                 link.close();
                 note_stall();
                 while runtime.now() < next_dial {
-                    runtime.sleep_until(next_dial.min(runtime.now() + LOOK_INTERVAL)).await;
+                    runtime.sleep_until(next_dial.min(runtime.now() + POLL_INTERVAL)).await;
                     note_stall();
                 }
 
@@ -98,7 +99,7 @@ pub(super) async fn answer_is_due(
             _ if is_within_margin => runtime.sleep_until(margin_end).await,
             Progress::Running => {
                 note_stall();
-                runtime.sleep(LOOK_INTERVAL).await;
+                runtime.sleep(POLL_INTERVAL).await;
             }
             last @ (Progress::Ended | Progress::Hidden) => {
                 link.close();
@@ -114,7 +115,7 @@ pub(super) async fn answer_is_due(
 ///
 /// Until the server accepts or rejects an attempt, the detector keeps the main connection. A new
 /// one would do no better, and after a hang it would queue behind the attempts of the whole fleet.
-async fn connect(settings: &Checked, patience: &Patience) -> Result<Link> {
+async fn connect(settings: &ValidatedConfig, patience: &Patience) -> Result<Link> {
     let runtime = &settings.dialer.runtime;
     let connecting = settings.dialer.dial(|link| ready(Ok(link)));
     if matches!(settings.response_timeout, Timeout::Set(_)) {

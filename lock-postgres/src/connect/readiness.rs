@@ -1,5 +1,6 @@
-//! The time that a call gets for connecting, beside its own: the first call, and the first after
-//! the process was idle. Connecting goes on when that time is over.
+//! Gives callers extra time to connect on first use and after an idle period.
+//!
+//! The connection attempt continues after that time has expired.
 
 use std::time::Duration;
 

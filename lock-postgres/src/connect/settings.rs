@@ -1,13 +1,13 @@
-//! The settings of the connections.
+//! The validated configuration that all connections of a backend share.
 
 use leasehold::__internal::Timeout;
 
 use super::Dialer;
 use crate::schema::LockSchema;
 
-/// The settings in the form in which they are used.
+/// A [`PostgresConfig`](crate::PostgresConfig) after validation and URL parsing.
 #[derive(Clone)]
-pub(crate) struct Checked {
+pub(crate) struct ValidatedConfig {
     pub(crate) dialer: Dialer,
     pub(crate) listener: Option<Dialer>,
     pub(crate) schema: LockSchema,

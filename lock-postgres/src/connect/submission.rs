@@ -1,4 +1,4 @@
-//! An operation on its way to the server, and its caller.
+//! A queued operation and the channel for its response.
 
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
@@ -13,8 +13,8 @@ use crate::{
     protocol::{Answer, Op},
 };
 
-/// A batch is full with this many keys. Each takes one of the server's limited number of locks.
-pub(super) const BATCH: usize = 64;
+/// The maximum number of keys per batch. Each takes a slot in the server's shared lock table.
+pub(super) const MAX_BATCH_KEYS: usize = 64;
 
 /// Who goes first if not all fit into a batch. So no crowd of waiters costs a holder its lease.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ impl Submission {
             came: now,
             number: 0,
             priority,
-            keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH),
+            keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| MAX_BATCH_KEYS),
             key_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&op.keys),
             is_new_request: op.op == "acquire" && !op.is_repeated,
             is_patient: op.is_patient,

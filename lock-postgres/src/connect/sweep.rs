@@ -1,22 +1,22 @@
-//! The sweep, which deletes the claims that are over.
+//! Periodic deletion of expired claims.
 //!
-//! It shares the connection for calls, so the server cancels it after a short time. Beside a long
-//! transaction it can need much longer, and then gets a connection of its own. No lock depends on a
-//! sweep, so its failure is only logged.
+//! A sweep shares the main connection, so it has a short timeout. During a long transaction it can
+//! take much longer, and then gets a dedicated connection. No lock depends on a sweep, so failures
+//! are only logged.
 
 use std::time::Duration;
 
 use leasehold::{Error, Result, observe, timeout_at};
 use tokio::sync::Notify;
 
-use super::{Checked, Link};
+use super::{Link, ValidatedConfig};
 use crate::protocol::{Answer, Reply};
 
-/// How long the server works on a sweep on the connection for calls.
-pub(super) const SHORT_LIMIT: Duration = Duration::from_millis(250);
+/// The `statement_timeout` of a sweep on the main connection.
+pub(super) const SHORT_SWEEP_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The same on a connection of its own.
-const LONG_LIMIT: Duration = Duration::from_secs(60);
+/// The `statement_timeout` of a sweep on a dedicated connection.
+const LONG_SWEEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After so many short sweeps in a row were cancelled, a long one follows. One is not enough, since
 /// a stall of the server cancels a sweep of many processes, which must not all connect.
@@ -27,7 +27,7 @@ const QUERY_CANCELED: &str = "57014";
 
 /// The statements of one sweep, which return a [`Reply`]. They bypass the procedure `run`: it
 /// commits, and so can't share a round trip with the setting of a timeout.
-pub(super) fn statements(settings: &Checked, limit: Duration) -> String {
+pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String {
     let millis = limit.as_millis();
     settings.schema.rewrite(&format!(
         r#"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
@@ -51,7 +51,12 @@ pub(super) struct Failures {
 
 impl Failures {
     /// Records the failure of a short sweep, and asks for a long one if that may help.
-    pub(super) fn add(&mut self, error: &Error, settings: &Checked, long_sweep_wanted: &Notify) {
+    pub(super) fn add(
+        &mut self,
+        error: &Error,
+        settings: &ValidatedConfig,
+        long_sweep_wanted: &Notify,
+    ) {
         if error.code() == Some(QUERY_CANCELED) {
             self.cancellations += 1;
             if self.cancellations == CANCELLATIONS {
@@ -66,7 +71,7 @@ impl Failures {
 }
 
 /// Does a long sweep whenever one is `wanted`. This never ends.
-pub(super) async fn serve_long_sweeps(settings: &Checked, wanted: &Notify) {
+pub(super) async fn serve_long_sweeps(settings: &ValidatedConfig, wanted: &Notify) {
     loop {
         wanted.notified().await;
         if let Err(error) = Box::pin(long_sweep(settings)).await {
@@ -77,10 +82,10 @@ pub(super) async fn serve_long_sweeps(settings: &Checked, wanted: &Notify) {
 
 /// Connects, and sweeps until nothing is left. The server lets one process sweep at a time, so the
 /// short sweeps of all processes return at once meanwhile.
-async fn long_sweep(settings: &Checked) -> Result<()> {
+async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
     let runtime = &settings.dialer.runtime;
-    let sql = statements(settings, LONG_LIMIT);
-    let timeout = LONG_LIMIT + settings.response_timeout.silence();
+    let sql = statements(settings, LONG_SWEEP_TIMEOUT);
+    let timeout = LONG_SWEEP_TIMEOUT + settings.response_timeout.silence();
     let mut link = settings.dialer.dial(|link: Link| async { Ok(link) }).await?;
 
     loop {
@@ -94,7 +99,7 @@ async fn long_sweep(settings: &Checked) -> Result<()> {
     }
 }
 
-fn warn(settings: &Checked, error: &Error) {
+fn warn(settings: &ValidatedConfig, error: &Error) {
     let server = &settings.dialer.server;
     let error = error as &dyn std::error::Error;
     observe::warn!(server, error, "can't delete old rows: their table grows");

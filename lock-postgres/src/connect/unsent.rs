@@ -1,7 +1,6 @@
-//! Knows which requests were never sent, since those need no release. Under overload, their
-//! releases would leave no room for anything else.
+//! Tracks requests that were never sent, so that their releases can be skipped.
 //!
-//! An id that is not known here is always released.
+//! Under overload, those releases would crowd out all other work. An unknown id is always released.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,19 +9,19 @@ use leasehold::{LeaseId, Timestamp};
 use super::submission::Submission;
 use crate::protocol::Answer;
 
-/// For how long after its wait a request is known: longer than a round trip or connecting can take,
-/// after which a try may be repeated under the same id.
-const MEMORY: Duration = Duration::from_secs(90);
+/// How long a request is tracked after its deadline. This exceeds any round trip or connection
+/// attempt, after which the request may be retried with the same id.
+const RETENTION_AFTER_WAIT: Duration = Duration::from_secs(90);
 
-/// A wait without an end counts as this long.
-const LONGEST_WAIT: Duration = Duration::from_secs(600);
+/// Caps the tracking time of a request with a long or unlimited wait.
+const MAX_TRACKED_WAIT: Duration = Duration::from_secs(600);
 
 /// How often requests are forgotten. One that was given up is known for this long, since it gets a
 /// release for each key, and one for its place.
 const PRUNING_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentRequests {
     requests: BTreeMap<LeaseId, Request>,
     next_pruning: Timestamp,
 }
@@ -34,7 +33,7 @@ struct Request {
     expiry: Timestamp,
 }
 
-impl Unsent {
+impl UnsentRequests {
     /// Records a submission that has come, and says whether the server needs it.
     pub(super) fn admit(&mut self, submission: &Submission) -> bool {
         if submission.came >= self.next_pruning {
@@ -44,7 +43,8 @@ impl Unsent {
 
         let Some(id) = submission.id else { return true };
         if submission.is_new_request {
-            let expiry = submission.came + submission.wait.min(LONGEST_WAIT) + MEMORY;
+            let expiry =
+                submission.came + submission.wait.min(MAX_TRACKED_WAIT) + RETENTION_AFTER_WAIT;
             self.requests.entry(id).or_default().expiry = expiry;
         } else if let Some(request) = self.requests.get_mut(&id)
             && request.sendings == 0

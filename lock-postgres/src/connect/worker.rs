@@ -1,4 +1,4 @@
-//! The task that has the connection: it sends what has arrived, and answers each caller.
+//! The background task that owns the connection, sends batches and dispatches responses.
 
 use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -8,15 +8,15 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::{
     Link,
-    activity::Activity,
+    activity::IdleTracker,
     backlog::Backlog,
     connection::{Connection, Shared},
-    gathering::Gathering,
+    linger::Linger,
     listener::listen,
-    settings::Checked,
+    settings::ValidatedConfig,
     submission::Submission,
     sweep,
-    unsent::Unsent,
+    unsent::UnsentRequests,
 };
 use crate::{
     error::{busy, is_conflict, leaves_connection_usable},
@@ -24,9 +24,8 @@ use crate::{
     protocol::{Answer, Batch, Reply},
 };
 
-/// How often claims that are over are deleted, unless this process is idle. This also finds a
-/// connection that has gone silent.
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// How often an active process deletes expired claims. This also detects a dead connection.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until all submissions are done and no more can come. If somebody waits to be `connected`,
 /// it connects at once, and otherwise for the first submission.
@@ -43,9 +42,9 @@ pub(super) async fn run(
     let intake = Intake {
         arrivals,
         backlog: Backlog::default(),
-        unsent: Unsent::default(),
-        gathering: Gathering::default(),
-        activity: Activity::new(settings.dialer.runtime.now()),
+        unsent: UnsentRequests::default(),
+        linger: Linger::default(),
+        activity: IdleTracker::new(settings.dialer.runtime.now()),
     };
     let worker = Worker {
         settings,
@@ -78,16 +77,16 @@ pub(super) async fn run(
 struct Intake {
     arrivals: mpsc::UnboundedReceiver<Submission>,
     backlog: Backlog,
-    unsent: Unsent,
-    gathering: Gathering,
-    activity: Activity,
+    unsent: UnsentRequests,
+    linger: Linger,
+    activity: IdleTracker,
 }
 
 impl Intake {
     fn add(&mut self, submission: Submission) {
         self.activity.came(&submission);
         if self.unsent.admit(&submission) {
-            self.gathering.came(submission.came);
+            self.linger.came(submission.came);
             self.backlog.push(submission);
         } else {
             submission.answer(Ok(Answer::Done(false)));
@@ -105,7 +104,7 @@ impl Intake {
     async fn fail_overdue(
         &mut self,
         sent: &mut [Vec<Submission>],
-        settings: &Checked,
+        settings: &ValidatedConfig,
         server_is_at_work: impl Fn() -> bool + Send,
     ) {
         let runtime = &settings.dialer.runtime;
@@ -127,7 +126,7 @@ impl Intake {
 }
 
 struct Worker<'a> {
-    settings: &'a Checked,
+    settings: &'a ValidatedConfig,
     inbox: &'a Inbox,
     intake: Intake,
     is_active: watch::Sender<bool>,
@@ -163,7 +162,7 @@ impl Worker<'_> {
     /// come.
     async fn serve_until_idle(&mut self) -> ControlFlow<()> {
         let runtime = &self.settings.dialer.runtime;
-        let mut sweep_at = runtime.now() + SWEEP_EVERY;
+        let mut sweep_at = runtime.now() + SWEEP_INTERVAL;
 
         loop {
             let due = self.intake.backlog.next_due();
@@ -184,7 +183,7 @@ impl Worker<'_> {
             // A sweep that leaves something alternates with the submissions.
             let now = runtime.now();
             if now >= sweep_at && self.sweep().await.unwrap_or(true) {
-                sweep_at = runtime.now() + SWEEP_EVERY;
+                sweep_at = runtime.now() + SWEEP_INTERVAL;
                 self.intake.add_arrivals();
                 self.intake.activity.record_sweep(now);
                 if self.intake.activity.is_over(now)
@@ -222,7 +221,7 @@ impl Worker<'_> {
         loop {
             intake.add_arrivals();
 
-            let until = intake.gathering.waits_until().filter(|_| !intake.backlog.fills_batch());
+            let until = intake.linger.waits_until().filter(|_| !intake.backlog.fills_batch());
             let Some(until) = until else { return };
             let Some(Some(submission)) = timeout_at(clock, until, intake.arrivals.recv()).await
             else {
@@ -256,7 +255,7 @@ impl Worker<'_> {
         let mut submissions = batches.into_iter().flatten();
         match answers {
             Ok(answers) => {
-                self.intake.gathering.answered(answers.len(), now.since(sent), now);
+                self.intake.linger.answered(answers.len(), now.since(sent), now);
                 for (answer, submission) in answers.into_iter().zip(&mut submissions) {
                     self.settle(submission, answer, now);
                 }
@@ -270,7 +269,7 @@ impl Worker<'_> {
     }
 
     /// Fails the submissions of a call. After a conflict on an old schema, it splits them into
-    /// `part_count` [parts](super::parts) instead, unless all have the same keys.
+    /// `part_count` [parts](super::split_batches) instead, unless all have the same keys.
     fn fail_call(
         &mut self,
         mut failed: Vec<Submission>,

@@ -1,10 +1,10 @@
-//! What a database says of itself.
+//! Queries the server's configuration, the user's privileges and the state of the schema.
 
 use leasehold::Result;
 use serde::Deserialize;
 
 use crate::{
-    connect::{Checked, Link},
+    connect::{Link, ValidatedConfig},
     schema::{FENCE_PARTS, FENCE_VERSION, PARTS, PARTS_SINCE_2, PARTS_SINCE_3, VERSION},
 };
 
@@ -112,17 +112,17 @@ impl Schema {
 }
 
 impl Facts {
-    pub(super) async fn read(link: &mut Link, settings: &Checked) -> Result<Self> {
+    pub(super) async fn read(link: &mut Link, settings: &ValidatedConfig) -> Result<Self> {
         let schema = &settings.schema;
-        let patience = settings.dialer.lock_timeout();
-        let mut facts: Self = link.read(&schema.rewrite(FACTS), patience).await?;
+        let lock_timeout = settings.dialer.lock_timeout();
+        let mut facts: Self = link.read(&schema.rewrite(FACTS), lock_timeout).await?;
 
         let all = PARTS.iter().chain(&PARTS_SINCE_2).chain(&PARTS_SINCE_3).chain(&FENCE_PARTS);
         let present = all.filter(|part| facts.parts.contains(&schema.part(part)));
         facts.parts = present.map(ToString::to_string).collect();
 
         if facts.shows_status() {
-            facts.status = link.read(&schema.rewrite(STATUS), patience).await?;
+            facts.status = link.read(&schema.rewrite(STATUS), lock_timeout).await?;
         }
 
         // The version is in a row, which a copy of the data brings without the functions.

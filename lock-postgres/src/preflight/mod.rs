@@ -4,28 +4,31 @@ mod facts;
 mod finding;
 mod hosts;
 mod installation;
-mod judge;
 mod publications;
+mod rules;
 mod trial;
 
 use std::{cmp::Reverse, time::Duration};
 
 use facts::Facts;
 pub use finding::{Finding, Severity};
-use judge::judge;
 use leasehold::{Effect, Error, ErrorKind, Result, observe};
+use rules::judge;
 
 use crate::{
-    connect::{Checked, Link},
+    connect::{Link, ValidatedConfig},
     schema,
 };
 
-/// How long a connection waits for another installer, if it can use the schema as it is.
-const UPGRADE_WAIT: Duration = Duration::from_millis(300);
+/// How long to wait for a concurrent installer if the existing schema is usable.
+const UPGRADE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// All findings, the worst first. This installs nothing. `schema_option` is an option of the url
 /// that looks as if it chose the schema.
-pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Result<Vec<Finding>> {
+pub(crate) async fn check(
+    settings: &ValidatedConfig,
+    schema_option: Option<&str>,
+) -> Result<Vec<Finding>> {
     let read = |mut link: Link| async move {
         let facts = Facts::read(&mut link, settings).await?;
         let published = publications::check(&mut link, &facts, settings).await?;
@@ -36,8 +39,8 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
     let mut findings = judge(&facts, settings, settings.install);
     let is_fit = or_refuse(&findings).is_ok();
     findings.extend(published);
-    findings.extend(judge::encryption(&link));
-    findings.extend(schema_option.map(|option| judge::schema_option(option, &settings.schema)));
+    findings.extend(rules::encryption(&link));
+    findings.extend(schema_option.map(|option| rules::schema_option(option, &settings.schema)));
 
     if is_fit {
         findings.extend(trial::listen(&mut link, settings).await?);
@@ -55,7 +58,11 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
 
 /// Refuses a new connection that is not fit for locks. With `install`, it first installs, upgrades
 /// or repairs the schema, if this user may.
-pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> Result<Link> {
+pub(crate) async fn admit(
+    mut link: Link,
+    settings: &ValidatedConfig,
+    install: bool,
+) -> Result<Link> {
     let mut facts = Facts::read(&mut link, settings).await?;
     or_refuse(&judge(&facts, settings, install))?;
     if install && facts.can_improve() && facts.lacks_a_table() {
@@ -70,7 +77,8 @@ pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> 
         }
 
         let longest = settings.dialer.lock_timeout();
-        let wait = if facts.schema().is_whole() { longest.min(UPGRADE_WAIT) } else { longest };
+        let wait =
+            if facts.schema().is_whole() { longest.min(UPGRADE_LOCK_TIMEOUT) } else { longest };
         match link.script(&schema::installation(&settings.schema, unless_under_way, wait)).await {
             Ok(()) => facts = Facts::read(&mut link, settings).await?,
             Err(error) if facts.schema().is_whole() && error.code().is_some() => {

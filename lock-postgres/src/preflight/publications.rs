@@ -1,5 +1,6 @@
-//! Finds the publications that take in every new table of the schema. A subscriber that lacks such
-//! a table stops at its first row, and then gets none of the application's tables either.
+//! Finds publications that automatically include new tables of the schema.
+//!
+//! A subscriber that lacks such a table stops replicating, including the application's own tables.
 
 use leasehold::{Result, observe};
 
@@ -8,7 +9,7 @@ use super::{
     Severity::{Note, Warn},
     facts::Facts,
 };
-use crate::connect::{Checked, Link};
+use crate::connect::{Link, ValidatedConfig};
 
 const OF_ALL_TABLES: &str = "
 SELECT coalesce(pg_catalog.json_agg(quote_ident(pubname) ORDER BY pubname), '[]')::text
@@ -23,13 +24,13 @@ const OR_OF_THE_SCHEMA: &str = "
 pub(super) async fn check(
     link: &mut Link,
     facts: &Facts,
-    settings: &Checked,
+    settings: &ValidatedConfig,
 ) -> Result<Option<Finding>> {
     if !facts.publishes {
         return Ok(None);
     }
 
-    let Checked { schema, dialer, .. } = settings;
+    let ValidatedConfig { schema, dialer, .. } = settings;
     let sql = [OF_ALL_TABLES, if facts.version < 15 { "" } else { OR_OF_THE_SCHEMA }].concat();
     let names: Vec<String> = link.read(&schema.rewrite(&sql), dialer.lock_timeout()).await?;
 
@@ -46,7 +47,7 @@ pub(super) async fn check(
 }
 
 /// Logs what [`check`] finds. The command prints this module's warnings also without `--verbose`.
-pub(super) async fn warn(link: &mut Link, facts: &Facts, settings: &Checked) -> Result<()> {
+pub(super) async fn warn(link: &mut Link, facts: &Facts, settings: &ValidatedConfig) -> Result<()> {
     if let Some(found) = check(link, facts, settings).await? {
         observe::warn!(server = settings.dialer.server, "{} -> {}", found.reason, found.remedy);
     }

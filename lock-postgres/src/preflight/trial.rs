@@ -1,4 +1,4 @@
-//! Tries what no setting shows: a lock, and a message.
+//! End-to-end checks: takes a trial lock and sends a test notification.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use super::{
     Severity::{Refuse, Warn},
 };
 use crate::{
-    connect::{Checked, Link, send_test, subscribe},
+    connect::{Link, ValidatedConfig, send_test, subscribe},
     error::unexpected,
     inbox::Inbox,
-    protocol::{Answer, Batch, By, Op, Reply},
+    protocol::{AcquireMethod, Answer, Batch, Op, Reply},
     schema::LockSchema,
 };
 
-/// The fence refuses a token that is further ahead of the server's clock.
-const FENCE_MARGIN: Duration = Duration::from_secs(3_600);
+/// The fence rejects tokens that are more than this far ahead of the server's clock.
+const MAX_TOKEN_CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 
 /// The SQLSTATE `object_not_in_prerequisite_state`, which Aurora is expected to return for
 /// `pg_current_wal_lsn()`. The installation script makes the schema stop calling that function.
@@ -25,8 +25,8 @@ const TIMELINE_UNAVAILABLE: &str = "55000";
 
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
-pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Finding>> {
-    let Checked { dialer, response_timeout, .. } = settings;
+pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<Option<Finding>> {
+    let ValidatedConfig { dialer, response_timeout, .. } = settings;
     let runtime = &settings.dialer.runtime;
     let client = Inbox::new(runtime, false).client;
     let ttl = Ttl::new(Duration::from_secs(1))?;
@@ -35,7 +35,7 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     let request = AcquireRequest::new(key.clone(), id, ttl);
 
     let ops = [
-        Op::request(&request, &client, By::Waiting(Duration::ZERO)),
+        Op::request(&request, &client, AcquireMethod::Waiting(Duration::ZERO)),
         Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", &key, id) },
         Op::on_lease("release", &key, id),
     ];
@@ -86,7 +86,7 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
 fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
     let Answer::Granted(granted) = reply.answers.first()? else { return None };
     let ahead = Duration::from_micros(granted.grant(ttl).token.get().checked_sub(reply.now)?);
-    let left = ahead.checked_sub(FENCE_MARGIN)?.as_secs() + 1;
+    let left = ahead.checked_sub(MAX_TOKEN_CLOCK_SKEW)?.as_secs() + 1;
 
     let reason = format!(
         "tokens are {} s ahead of the server's clock, which must have been set back: the fence \
@@ -99,7 +99,7 @@ fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
 }
 
 /// Listens at `listen_url`, and sends a message there from `link`.
-pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option<Finding>> {
+pub(super) async fn listen(link: &mut Link, settings: &ValidatedConfig) -> Result<Option<Finding>> {
     let Some(dialer) = settings.listener.as_ref() else { return Ok(None) };
     let runtime = &dialer.runtime;
     let client = Inbox::new(&dialer.runtime, true).client;

@@ -89,18 +89,18 @@ pub fn backend_sql(lock_schema: &str) -> Result<String> {
 }
 
 /// [`BACKEND_SQL`] as one transaction. With `unless_under_way`, it only waits if another process is
-/// installing. The server ends that wait after `patience`, whatever its own timeouts are.
+/// installing. The server ends that wait after `timeout`, whatever its own timeouts are.
 ///
 /// One that waited must see what the other has installed, whatever the default isolation level is.
 /// The commit has all tables locked, so it waits for no standby; the first grant does.
 pub(crate) fn installation(
     schema: &LockSchema,
     unless_under_way: bool,
-    patience: Duration,
+    timeout: Duration,
 ) -> String {
     let script = schema.rewrite(BACKEND_SQL);
     let lock = schema.rewrite("1279806542, pg_catalog.hashtext('leasehold')");
-    let millis = patience.as_millis().max(1);
+    let millis = timeout.as_millis().max(1);
     format!(
         "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         SET LOCAL synchronous_commit = local;

@@ -1,4 +1,4 @@
-//! TLS, or what takes its place without the feature.
+//! TLS settings, backed by rustls or by a stub if the `tls` feature is disabled.
 
 #[cfg(feature = "tls")]
 mod verifier;

@@ -1,7 +1,7 @@
-//! Knows whether the grant of a request with a minimum hold has reached its caller.
+//! Tracks whether a grant with a minimum hold has reached its caller.
 //!
-//! The server keeps such a hold after a release. But if no caller has received the grant, no work
-//! has run, and the key must be free again. Only this process can know that.
+//! The server keeps a minimum hold after a release. But if the caller never received the grant, no
+//! work has run and the key must be freed. Only the client can tell the difference.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +24,7 @@ pub(crate) enum Delivery {
     Received,
 }
 
-pub(crate) struct Holds {
+pub(crate) struct MinHoldTracker {
     runtime: Runtime,
     ids: Mutex<Ids>,
 }
@@ -36,7 +36,7 @@ struct Ids {
     next_pruning: Timestamp,
 }
 
-impl Holds {
+impl MinHoldTracker {
     pub(crate) fn new(runtime: Runtime) -> Self {
         Self { runtime, ids: Mutex::default() }
     }
@@ -70,7 +70,7 @@ impl Holds {
 
 /// A try or a wait that is under way.
 pub(crate) struct OpenCall<'a> {
-    holds: &'a Holds,
+    holds: &'a MinHoldTracker,
     request: &'a AcquireRequest,
     /// What is recorded when the call ends. `None` if this call was granted nothing.
     delivery: Option<Delivery>,

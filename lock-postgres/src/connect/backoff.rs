@@ -1,4 +1,4 @@
-//! Paces the attempts to connect, and reports them.
+//! Reconnection backoff, and the logs and metrics for connection failures.
 
 use leasehold::{
     Backoff, Error, Timestamp,
@@ -7,7 +7,7 @@ use leasehold::{
 
 use super::Dialer;
 
-pub(super) struct Redial<'a> {
+pub(super) struct ReconnectBackoff<'a> {
     dialer: &'a Dialer,
     purpose: Purpose,
     was_connected: bool,
@@ -17,7 +17,7 @@ pub(super) struct Redial<'a> {
     logged: Option<(leasehold::ErrorKind, Option<String>)>,
 }
 
-impl<'a> Redial<'a> {
+impl<'a> ReconnectBackoff<'a> {
     pub(super) const fn new(dialer: &'a Dialer, purpose: Purpose) -> Self {
         let next = Timestamp::ORIGIN;
         Self { dialer, purpose, was_connected: false, failures: 0, next, logged: None }

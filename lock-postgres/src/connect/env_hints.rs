@@ -1,18 +1,19 @@
-//! Names the variables of libpq that may have caused an error. They are often set for another
-//! program and another database, so that nobody would think of them.
+//! Adds hints to errors that a libpq environment variable may have caused.
+//!
+//! These variables are often set for another program or database, so they are easy to overlook.
 
 use leasehold::{Error, ErrorKind};
 
-/// What an address has taken from the environment.
+/// The connection options that came from environment variables.
 #[derive(Clone, Default)]
-pub(crate) struct Inherited {
+pub(crate) struct EnvHints {
     /// Each variable, with the option that it has set.
     pub(crate) variables: Vec<(&'static str, &'static str)>,
     /// Why the password file was not read, if there is one.
     pub(crate) unread_passfile: Option<String>,
 }
 
-impl Inherited {
+impl EnvHints {
     /// Adds to an error of the settings, or of an attempt to connect, which variables bear on it
     /// and how the url overrides them.
     pub(crate) fn explain(&self, error: Error) -> Error {

@@ -1,4 +1,4 @@
-//! Checks the settings, and brings them into the form in which they are used.
+//! Validates the configuration and builds the dialers from it.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use leasehold::{__internal::Timeout, Error, Result};
 
 use super::{PostgresConfig, address::Address};
 use crate::{
-    connect::{Checked, Dialer, Inherited, Login, Tls},
+    connect::{Dialer, EnvHints, Login, Tls, ValidatedConfig},
     protocol::RUN,
     schema::LockSchema,
 };
 
 impl PostgresConfig {
-    pub(super) fn checked(&self) -> Result<Checked> {
+    pub(super) fn checked(&self) -> Result<ValidatedConfig> {
         let check = || {
             let listener = self.listen_url.as_deref().map(|url| self.dialer("listen_url", url));
             let schema = LockSchema::new(&self.lock_schema)?;
-            Ok(Checked {
+            Ok(ValidatedConfig {
                 dialer: self.dialer("url", &self.url)?,
                 listener: listener.transpose()?,
                 run: schema.rewrite(RUN),
@@ -35,16 +35,16 @@ impl PostgresConfig {
 
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
         let mut url = Address::parse(field, url)?;
-        let mut inherited = self.libpq.fill(&mut url, self.root_certificate.is_some()).inherited;
+        let mut env_hints = self.libpq.fill(&mut url, self.root_certificate.is_some()).env_hints;
         if self.credentials.is_some() {
-            inherited
+            env_hints
                 .variables
                 .retain(|(_, option)| !matches!(*option, "user" | "password" | "passfile"));
         }
-        self.dialer_for(url, inherited.clone()).map_err(|error| inherited.explain(error))
+        self.dialer_for(url, env_hints.clone()).map_err(|error| env_hints.explain(error))
     }
 
-    fn dialer_for(&self, mut url: Address<'_>, inherited: Inherited) -> Result<Dialer> {
+    fn dialer_for(&self, mut url: Address<'_>, env_hints: EnvHints) -> Result<Dialer> {
         let servers = url.servers()?;
         let passfile = url.passfile()?;
         let certificate = self.client_certificate.clone();
@@ -60,7 +60,7 @@ impl PostgresConfig {
             servers,
             tls: Tls::new(tls)?,
             login: Login { provider: self.credentials.clone(), passfile },
-            inherited,
+            env_hints,
             timeout: timeout("connection_timeout", self.connection_timeout)?,
             was_accepted: Default::default(),
             runtime: self.runtime.clone(),

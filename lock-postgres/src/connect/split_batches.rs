@@ -1,12 +1,14 @@
-//! Before schema 3, a busy key fails its whole batch, and the server does not say which key it was.
-//! So such a batch is sent again in parts, until the submissions of the busy key fail alone.
+//! Isolates a locked key by splitting and retrying a failed batch.
+//!
+//! Before schema version 3, a locked key fails its whole batch, and the server does not report
+//! which key it was.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::submission::Submission;
 
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct SplitBatches {
     batches: VecDeque<Vec<Submission>>,
     /// Whether the last batch that was sent came from here.
     sent_last: bool,
@@ -14,7 +16,7 @@ pub(super) struct Parts {
     gives_way: bool,
 }
 
-impl Parts {
+impl SplitBatches {
     /// Splits a failed batch into at most `count` parts, with submissions on the same keys
     /// together. Returns the submissions if all have the same keys, and otherwise none.
     pub(super) fn split(

@@ -1,4 +1,4 @@
-//! What the facts of a database mean for locks.
+//! The rules that turn database [`Facts`] into findings.
 
 use super::{
     Finding,
@@ -7,14 +7,14 @@ use super::{
     installation::{permissions, schema},
 };
 use crate::{
-    connect::{Checked, Encryption, Link},
-    error::AGREE,
+    connect::{Encryption, Link, ValidatedConfig},
+    error::TLS_ALGORITHM_REMEDY,
     schema::LockSchema,
 };
 
 /// The findings about the server and the schema. `install` says whether connecting would run the
 /// script.
-pub(super) fn judge(facts: &Facts, settings: &Checked, install: bool) -> Vec<Finding> {
+pub(super) fn judge(facts: &Facts, settings: &ValidatedConfig, install: bool) -> Vec<Finding> {
     let Facts { version, encoding, .. } = facts;
     let name = &settings.schema;
     let mut findings = Vec::new();
@@ -117,7 +117,7 @@ pub(super) fn encryption(link: &Link) -> Option<Finding> {
             "the server offers TLS, but the handshake fails, so `sslmode=prefer` goes on in clear \
              text ({cause})"
         );
-        let remedy = format!("{AGREE}; `sslmode=require` refuses clear text");
+        let remedy = format!("{TLS_ALGORITHM_REMEDY}; `sslmode=require` refuses clear text");
         return Some(Finding::new("encryption", Warn, &reason, &remedy));
     }
 

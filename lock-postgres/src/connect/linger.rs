@@ -1,24 +1,24 @@
-//! Whether the next batch waits for the callers of the last one.
+//! Briefly delays a batch so that the callers of the previous one can join it.
 //!
-//! Tasks that lock in a loop otherwise alternate between two batches, and each batch waits for a
-//! flush.
+//! Otherwise, tasks that lock in a loop split into two alternating batches, each of which waits for
+//! its own WAL flush.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 
-/// A caller is *prompt* if it is back within this part of its batch's round trip.
-const PROMPT: u32 = 4;
+/// A caller is *prompt* if it calls again within the round-trip time divided by this.
+const ROUND_TRIP_DIVISOR: u32 = 4;
 
 #[derive(Default)]
-pub(super) struct Gathering {
-    last: Answered,
+pub(super) struct Linger {
+    last: CompletedBatch,
     /// The batch before it, whose callers may have come while the last one was under way.
-    earlier: Answered,
+    earlier: CompletedBatch,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Answered {
+struct CompletedBatch {
     at: Timestamp,
     prompt_until: Timestamp,
     callers: usize,
@@ -26,10 +26,15 @@ struct Answered {
     prompt: usize,
 }
 
-impl Gathering {
+impl Linger {
     /// Records that a batch has its answer `now`.
     pub(super) fn answered(&mut self, callers: usize, took: Duration, now: Timestamp) {
-        let next = Answered { at: now, prompt_until: now + took / PROMPT, callers, prompt: 0 };
+        let next = CompletedBatch {
+            at: now,
+            prompt_until: now + took / ROUND_TRIP_DIVISOR,
+            callers,
+            prompt: 0,
+        };
         self.earlier = std::mem::replace(&mut self.last, next);
     }
 
@@ -56,24 +61,24 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     /// After two batches of two, the callers of the first of which came back after so many ms.
-    fn after(back: [u32; 2]) -> Gathering {
-        let mut gathering = Gathering::default();
+    fn after(back: [u32; 2]) -> Linger {
+        let mut linger = Linger::default();
         let first = Timestamp::ORIGIN + MS * 8;
-        gathering.answered(2, MS * 8, first);
-        assert_eq!(gathering.waits_until(), None);
-        gathering.answered(2, MS * 8, first + MS * 8);
-        back.into_iter().for_each(|millis| gathering.came(first + MS * millis));
-        gathering
+        linger.answered(2, MS * 8, first);
+        assert_eq!(linger.waits_until(), None);
+        linger.answered(2, MS * 8, first + MS * 8);
+        back.into_iter().for_each(|millis| linger.came(first + MS * millis));
+        linger
     }
 
     #[test]
     fn a_batch_waits_only_for_callers_that_were_prompt_and_only_until_they_are_back() {
         assert_eq!(after([1, 3]).waits_until(), None);
-        let mut gathering = after([1, 2]);
+        let mut linger = after([1, 2]);
         for _ in 0..2 {
-            assert_eq!(gathering.waits_until(), Some(Timestamp::ORIGIN + MS * 18));
-            gathering.came(Timestamp::ORIGIN + MS * 17);
+            assert_eq!(linger.waits_until(), Some(Timestamp::ORIGIN + MS * 18));
+            linger.came(Timestamp::ORIGIN + MS * 17);
         }
-        assert_eq!(gathering.waits_until(), None);
+        assert_eq!(linger.waits_until(), None);
     }
 }
