@@ -14,7 +14,10 @@ use leasehold::{
     backend::{AcquireRequest, ResumeRequest},
 };
 
-use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
+use crate::{
+    key::Keyspace,
+    scripts::{MAX_FAST_TTL, constants},
+};
 
 /// The index of `least_quarantine` among the arguments of a heartbeat. The simulator reads it too.
 pub(crate) const LEAST_QUARANTINE_INDEX: usize = 6;
@@ -181,11 +184,13 @@ impl ReleaseArgs {
     /// Appends the id, and how it is released.
     pub(crate) fn push_id(&self, text: &mut String) {
         push_id(text, self.id);
+        text.push(' ');
         text.push_str(match self.kind {
-            ReleaseKind::Plain => " 0 ",
-            ReleaseKind::Tombstone => " good ",
-            ReleaseKind::Abandon => " leave ",
+            ReleaseKind::Plain => constants::KIND_PLAIN,
+            ReleaseKind::Tombstone => constants::KIND_TOMBSTONE,
+            ReleaseKind::Abandon => constants::KIND_ABANDON,
         });
+        text.push(' ');
     }
 }
 
@@ -199,8 +204,9 @@ impl AsGranted {
         text.push(' ');
         push_time(text, self.token.get() + micros(self.args.request.ttl().get()));
         text.push(' ');
-        text.extend_from_within(token..token + 16);
-        text.push_str(" ------------------------------------------------");
+        text.extend_from_within(token..token + constants::TIME_LEN);
+        text.push(' ');
+        text.push_str(constants::NO_RELEASED_IDS);
         text.push_str(self.args.claim());
     }
 }
@@ -227,7 +233,7 @@ pub(crate) fn push_claim(text: &mut String, request: &AcquireRequest) {
 
 pub(crate) fn mode(mode: Mode, permits: u32) -> String {
     match mode {
-        Mode::Exclusive => "x".to_owned(),
+        Mode::Exclusive => constants::MODE_EXCLUSIVE.to_owned(),
         Mode::Shared { limit } => format!("s{permits}.{}", limit.get().unwrap_or(0)),
     }
 }
@@ -240,7 +246,7 @@ pub(crate) fn push_number(text: &mut String, number: u64) {
 fn push_time(text: &mut String, time: u64) {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(time);
-    text.push_str("0000000000000000".get(digits.len()..).unwrap_or_default());
+    text.push_str(constants::ZERO_TIME.get(digits.len()..).unwrap_or_default());
     text.push_str(digits);
 }
 
@@ -248,7 +254,7 @@ fn push_time(text: &mut String, time: u64) {
 /// formatting each byte.
 fn push_id(text: &mut String, id: LeaseId) {
     let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
-    let mut digits = [0; 32];
+    let mut digits = [0; constants::ID_LEN];
     for (two, byte) in digits.chunks_exact_mut(2).zip(id.expose_bytes()) {
         two.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
     }

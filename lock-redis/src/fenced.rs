@@ -10,7 +10,11 @@ use leasehold::{
 use redis::Value;
 
 use crate::{
-    backend::RedisBackend, config::RedisConfig, error::unexpected_reply, node::Resend, scripts::Op,
+    backend::RedisBackend,
+    config::RedisConfig,
+    error::unexpected_reply,
+    node::Resend,
+    scripts::{Op, constants},
 };
 
 /// A [`FencedStore`] on Redis, which checks the fencing token atomically with each access.
@@ -65,7 +69,7 @@ impl FencedRedis {
         Ok(Self { redis: server.into().for_fenced_values().connect_lazy()? })
     }
 
-    /// Runs `fenced.lua`. The operation is `r`, `w` or `d`: read, write or delete.
+    /// Runs `fenced.lua`. The operation is `ACCESS_READ`, `ACCESS_WRITE` or `ACCESS_DELETE`.
     async fn access(
         &self,
         name: &str,
@@ -77,9 +81,10 @@ impl FencedRedis {
         let name = shown(name)?;
         let token = fence.token.to_string();
         let owner = fence.owner.expose_hex();
-        let shared: &[u8] = if fence.shared { b"s" } else { b"" };
+        let shared = if fence.shared { constants::ACCESS_SHARED } else { "" }.as_bytes();
         // A write is sent only once, since a late copy could undo a newer write.
-        let resend = if operation == "r" { Resend::UntilTimeout } else { Resend::Never };
+        let resend =
+            if operation == constants::ACCESS_READ { Resend::UntilTimeout } else { Resend::Never };
         let key = name.clone();
         let value = value.to_vec();
 
@@ -111,12 +116,12 @@ fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
     let newest = || FencingToken::new(std::str::from_utf8(rest.as_deref()?).ok()?.parse().ok()?);
 
     match code {
-        0 => {
+        constants::FENCED_STALE => {
             let newest = newest().ok_or_else(|| unexpected_reply(answer))?;
             Ok(FencedAccess::Stale(StaleFence { shown: fence.token, newest }))
         }
-        1 => Ok(FencedAccess::Done(rest)),
-        2 => {
+        constants::FENCED_DONE => Ok(FencedAccess::Done(rest)),
+        constants::FENCED_FUTURE_TOKEN => {
             let bound = "at most an hour ahead of the server's clock";
             Err(Error::invalid("fence", fence.token, bound))
         }
@@ -127,15 +132,15 @@ fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
 #[async_trait]
 impl FencedStore for FencedRedis {
     async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
-        self.access(name, fence, "r", b"").await
+        self.access(name, fence, constants::ACCESS_READ, b"").await
     }
 
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>> {
-        Ok(done(&self.access(name, fence.for_writing()?, "w", value).await?))
+        Ok(done(&self.access(name, fence.for_writing()?, constants::ACCESS_WRITE, value).await?))
     }
 
     async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>> {
-        Ok(done(&self.access(name, fence.for_writing()?, "d", b"").await?))
+        Ok(done(&self.access(name, fence.for_writing()?, constants::ACCESS_DELETE, b"").await?))
     }
 }
 

@@ -3,7 +3,7 @@
 use leasehold::{Error, Result};
 use redis::{Cmd, RedisResult, Value};
 
-use crate::{error, reply};
+use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 
 /// The answers to what every connection asks first, in one round trip.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl ServerInfo {
     /// The id of the server's epoch: the first digits of `run_id` and `master_replid`. A restart
     /// or a failover changes it.
     pub(crate) fn epoch_id(&self) -> Option<String> {
-        let digits = |name| field(&self.text, name)?.get(..12);
+        let digits = |name| field(&self.text, name)?.get(..EPOCH_HALF_LEN);
         Some([digits("run_id")?, digits("master_replid")?].concat())
     }
 
@@ -66,7 +66,7 @@ impl ServerInfo {
     /// and so does a promotion, which begins another epoch.
     pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
         let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
-        id.get(..12).filter(|_| !was_promoted).unwrap_or(id)
+        id.get(..EPOCH_HALF_LEN).filter(|_| !was_promoted).unwrap_or(id)
     }
 }
 

@@ -8,7 +8,10 @@ use leasehold::{
 };
 use redis::{Value, from_redis_value_ref};
 
-use crate::error::{caught, unexpected_reply};
+use crate::{
+    error::{caught, unexpected_reply},
+    scripts::constants,
+};
 
 /// The answer of `acquire.lua`. [`Held`] is boxed, or every grant would be as large.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,24 +43,28 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
         };
 
         Some(Ok(Some(match number(parts.first()?)? {
-            1 => AcquireReply::Granted {
+            constants::ACQUIRE_GRANTED => AcquireReply::Granted {
                 now: number(parts.get(1)?)?,
                 token: FencingToken::new(number(parts.get(2)?)?)?,
                 ttl: Ttl::new(micros(parts.get(3)?)?).ok()?,
             },
-            2 => AcquireReply::Held { now: number(parts.get(1)?)?, held: held(parts.get(2..)?)? },
-            code @ (3 | 7) => AcquireReply::Waiting {
-                is_new: code == 3,
-                now: number(parts.get(1)?)?,
-                ahead: number(parts.get(2)?)?,
-                held: held(parts.get(3..)?)?,
-            },
-            4 => return Some(Err(reused())),
-            5 => {
+            constants::ACQUIRE_HELD => {
+                AcquireReply::Held { now: number(parts.get(1)?)?, held: held(parts.get(2..)?)? }
+            }
+            code @ (constants::ACQUIRE_QUEUED | constants::ACQUIRE_STILL_QUEUED) => {
+                AcquireReply::Waiting {
+                    is_new: code == constants::ACQUIRE_QUEUED,
+                    now: number(parts.get(1)?)?,
+                    ahead: number(parts.get(2)?)?,
+                    held: held(parts.get(3..)?)?,
+                }
+            }
+            constants::ACQUIRE_ID_REUSED => return Some(Err(reused())),
+            constants::ACQUIRE_LIMIT_MISMATCH => {
                 let in_use = u32::try_from(number(parts.get(1)?)?).ok()?;
                 return Some(Err(Error::limit_mismatch(in_use)));
             }
-            6 => return Some(Ok(None)),
+            constants::ACQUIRE_WRONG_EPOCH => return Some(Ok(None)),
             _ => return None,
         })))
     };
@@ -84,10 +91,10 @@ pub(crate) fn released(answer: &Value) -> Result<Freed> {
             return number(answer).map(|_now| Freed::Now);
         };
         match number(parts.first()?)? {
-            0 => Some(Freed::Not),
-            1 => Some(Freed::Now),
-            2 => Some(Freed::Before),
-            3 => Some(Freed::Unknown { at: number(parts.get(1)?)? }),
+            constants::RELEASE_LOST => Some(Freed::Not),
+            constants::RELEASE_DONE => Some(Freed::Now),
+            constants::RELEASE_ALREADY_DONE => Some(Freed::Before),
+            constants::RELEASE_UNKNOWN_ID => Some(Freed::Unknown { at: number(parts.get(1)?)? }),
             _ => None,
         }
     };
@@ -96,7 +103,9 @@ pub(crate) fn released(answer: &Value) -> Result<Freed> {
 
 /// Reads the answer of `extend.lua`: the server's `now`, and the outcome for each lease.
 pub(crate) fn extended(answer: &Value, leases: usize) -> Result<(u64, Vec<Result<Extension>>)> {
-    for_each(answer, leases, |code| if code == 0 { Extension::Lost } else { Extension::Extended })
+    for_each(answer, leases, |code| {
+        if code == constants::EXTEND_LOST { Extension::Lost } else { Extension::Extended }
+    })
 }
 
 /// What became of a lease that was reclaimed.
@@ -112,8 +121,8 @@ pub(crate) enum Restored {
 /// Reads the answer of `reclaim.lua`.
 pub(crate) fn reclaimed(answer: &Value, leases: usize) -> Result<Vec<Result<Restored>>> {
     let read = |code| match code {
-        0 => Restored::No,
-        1 => Restored::Yes,
+        constants::RECLAIM_LOST => Restored::No,
+        constants::RECLAIM_DONE => Restored::Yes,
         _ => Restored::Late,
     };
     Ok(for_each(answer, leases, read)?.1)
@@ -141,9 +150,9 @@ pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
             return None;
         };
         let outcome = match number(parts.get(1)?)? {
-            0 => Ok(Downgrade::Lost),
-            1 => Ok(Downgrade::Downgraded),
-            4 => Err(reused()),
+            constants::DOWNGRADE_LOST => Ok(Downgrade::Lost),
+            constants::DOWNGRADE_DONE => Ok(Downgrade::Downgraded),
+            constants::DOWNGRADE_WRONG_MODE => Err(reused()),
             _ => return None,
         };
         Some((number(parts.first()?)?, outcome))
@@ -216,10 +225,10 @@ pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
         };
         let at = |place| number(parts.get(place)?);
         Some(match at(0)? {
-            0 => HeartbeatReply::Elsewhere,
-            1 => HeartbeatReply::RegistryLost,
-            3 => HeartbeatReply::Unconfirmed,
-            2 => HeartbeatReply::Registered(Box::new(Registered {
+            constants::HEARTBEAT_WRONG_EPOCH => HeartbeatReply::Elsewhere,
+            constants::HEARTBEAT_REGISTRY_LOST => HeartbeatReply::RegistryLost,
+            constants::HEARTBEAT_UNCONFIRMED => HeartbeatReply::Unconfirmed,
+            constants::HEARTBEAT_REGISTERED => HeartbeatReply::Registered(Box::new(Registered {
                 now: at(1)?,
                 since: at(2)?,
                 closed: at(3)?,
@@ -327,7 +336,7 @@ pub(crate) fn lease_info(lease: &Value, now: u64) -> Option<LeaseInfo> {
         token: FencingToken::new(number(parts.get(2)?)?)?,
         remaining: Duration::from_micros(expiry.saturating_sub(now)),
         age: Duration::from_micros(now.saturating_sub(granted)),
-        released: text(parts.get(5)?)? == "r",
+        released: text(parts.get(5)?)? == constants::HOLD_RELEASED,
     })
 }
 
@@ -371,9 +380,9 @@ fn mode(permits: u32, limit: u32) -> Mode {
 /// Reads the reason, the time until it can change (empty if unknown), and the holders.
 fn held(parts: &[Value]) -> Option<Box<Held>> {
     let reason = match number(parts.first()?)? {
-        1 => ContentionReason::Lease,
-        2 => ContentionReason::Queue,
-        3 => ContentionReason::Quarantine,
+        constants::REASON_LEASE => ContentionReason::Lease,
+        constants::REASON_QUEUE => ContentionReason::Queue,
+        constants::REASON_QUARANTINE => ContentionReason::Quarantine,
         _ => return None,
     };
     let holders = parts.get(2..)?.iter().filter_map(text).map(Holder::decode);

@@ -4,18 +4,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use leasehold::__internal::Mutex;
 
-/// How a new record begins: its format, and `-` since nothing is stored beside the lease yet.
-const HEAD: &str = "lh1 - ";
+use crate::scripts::constants::{MAGIC, NO_EPOCH, NO_EXTRAS};
 
-/// The epoch id of a client without quarantine, which does not ask for epochs.
-const NO_ID: &str = "------------------------";
+/// Where the epoch id begins in a record: after the magic and the flag, with a space after each.
+const ID_OFFSET: usize = MAGIC.len() + 3;
 
 /// The time between two restarts, failovers or flushes of a server.
 #[derive(Debug)]
 pub(crate) struct Epoch {
     /// Counts the epochs that this process has switched to.
     number: u64,
-    /// [`HEAD`], and its id.
+    /// The start of a new record, which ends in the epoch id.
     head: String,
     /// The latest end of its quarantine, in µs of the server's clock. Zero once it is open.
     closed: AtomicU64,
@@ -28,14 +27,14 @@ pub(crate) struct Epoch {
 impl Epoch {
     /// A new epoch, which counts as closed until a heartbeat says otherwise.
     pub(crate) fn new(number: u64, id: &str) -> Self {
-        let head = [HEAD, id].concat();
+        let head = format!("{MAGIC} {NO_EXTRAS} {id}");
         let name = Mutex::default();
         Self { number, head, closed: AtomicU64::new(1), is_over: AtomicBool::new(false), name }
     }
 
     /// The only epoch of a client without quarantine, which trusts every server.
     pub(crate) fn untracked() -> Self {
-        Self { closed: AtomicU64::new(0), ..Self::new(0, NO_ID) }
+        Self { closed: AtomicU64::new(0), ..Self::new(0, NO_EPOCH) }
     }
 
     pub(crate) const fn number(&self) -> u64 {
@@ -43,7 +42,7 @@ impl Epoch {
     }
 
     pub(crate) fn id(&self) -> &str {
-        &self.head[HEAD.len()..]
+        &self.head[ID_OFFSET..]
     }
 
     /// The beginning of a new record, up to the epoch id.
@@ -78,8 +77,8 @@ impl Epoch {
         self.is_over.store(true, Ordering::Release);
     }
 
-    /// The quarantine as an argument for scripts that grant locks, which call it `trust`: its
-    /// latest end in µs, or empty if it is over.
+    /// The quarantine as an argument for scripts that grant locks: its latest end in µs, or empty
+    /// if it is over.
     pub(crate) fn quarantine_arg(&self) -> String {
         match self.closed.load(Ordering::Acquire) {
             0 => String::new(),

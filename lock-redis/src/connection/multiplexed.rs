@@ -18,7 +18,7 @@ use crate::{
     error,
     info::ServerInfo,
     key::Keyspace,
-    scripts::{Dialect, Op, Scripts},
+    scripts::{Dialect, Op, Scripts, constants::VERIFY_EPOCH},
 };
 
 /// How old a connection must be before it is replaced because its server lacks replicas.
@@ -129,7 +129,7 @@ impl Connection {
 
         let postpone = |due| (due <= now.as_nanos()).then(|| (now + LOOK_AGAIN).as_nanos());
         let looks = self.0.next_look.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
-        if looks.is_ok() { "v".to_owned() } else { quarantine }
+        if looks.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
     }
 
     /// Tells when the connection has ended.

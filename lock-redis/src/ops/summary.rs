@@ -9,7 +9,7 @@ use crate::{
     error::{caught, unexpected_reply},
     node::{Link, Resend},
     reply::{self, number, text},
-    scripts::Op,
+    scripts::{Op, constants::SUMMARY_NONE},
 };
 
 /// The summary of one key.
@@ -71,13 +71,13 @@ fn read(answer: &Value) -> Option<Vec<Result<Totals>>> {
 fn read_one(answer: &Value, now: u64) -> Option<Result<Totals>> {
     let Value::Array(parts) = answer else {
         return match answer {
-            Value::Int(0) => Some(Ok(Totals::default())),
+            Value::Int(SUMMARY_NONE) => Some(Ok(Totals::default())),
             failed => Some(Err(caught(text(failed)?))),
         };
     };
 
     let exclusive = match parts.first()? {
-        Value::Int(0) => None,
+        Value::Int(SUMMARY_NONE) => None,
         lease => Some(reply::lease_info(lease, now)?),
     };
 

@@ -8,7 +8,7 @@ use crate::{
     node::Resend,
     recovery::{Intent, Outcome},
     reply::number,
-    scripts::Op,
+    scripts::{Op, constants},
 };
 
 /// The greatest number that the scripts count exactly. As a time in µs, it is in the year 2255.
@@ -26,7 +26,7 @@ pub(crate) async fn raise(
     }
 
     let hex = &id.expose_hex();
-    let digits = &format!("{:016}", token.get());
+    let digits = &format!("{:0width$}", token.get(), width = constants::TIME_LEN);
     let record = &[core.keyspace.record(key)];
 
     let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
@@ -35,8 +35,8 @@ pub(crate) async fn raise(
             let args = [hex.as_bytes(), digits.as_bytes()];
             let answer = link.queue().script(Op::RaiseToken, record, &args).await?;
             match number(&answer) {
-                Some(0) => Ok((Raise::Lost, Outcome::Other)),
-                Some(1) => Ok((Raise::Raised, Outcome::Raised(id, token))),
+                Some(constants::RAISE_LOST) => Ok((Raise::Lost, Outcome::Other)),
+                Some(constants::RAISE_DONE) => Ok((Raise::Raised, Outcome::Raised(id, token))),
                 _ => Err(unexpected_reply(&answer)),
             }
         })

@@ -1,137 +1,203 @@
--- KEYS: the lock keys. ARGV: 1 claim (id, minimum hold, -, holder), 2 ttl, 3 `lh1 - ` and the epoch id, as a record
--- begins, 4 empty to try once, or `<µs> <channel>` to wait (one key only): the ticket's time, and where the waiter's process
--- listens; and unless `group.lua` asks: 5 mode (x, or s<permits>.<limit>), 6 trust, 7 if given, for how many µs more all
--- places of that process last.
--- Answers: now, or {1, now, token, ttl} granted; {2, now, reason, retry after, holders…} held, reason 1 lease, 2 queue,
--- 3 quarantine; {3, now, ahead, reason, retry after, holders…} waiting; {4} id reused; {5, limit} limit mismatch; {6}
--- another epoch than the client thinks; {7, …} as 3, at the place that it had.
-local want = { ttl = tonumber(ARGV[2]), epoch_id = string.sub(ARGV[3], {{first epoch}}) }
-want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
-local permits, limit = string.match(ARGV[5] or 'x', '^s(%d+)%.(%d+)$')
-want.permits, want.limit = tonumber(permits), tonumber(limit)
-local ticket, channel = string.match(ARGV[4], '^(%d+) (%S+)$')
+-- Acquires one lease on all of the keys or on none, or joins the queue of a single key.
+--
+-- Keys:
+--   1..n  the records
+-- Arguments (`group.lua` passes only the first four):
+--   1  the claim: `<id> <minimum hold> - <holder>`
+--   2  the TTL
+--   3  the start of a new record: `lh1 - <epoch id>`
+--   4  empty to try once, or `<ticket TTL> <channel>` to wait (see `queue.lua`)
+--   5  the mode: `x` for exclusive, or `s<permits>.<limit>`
+--   6  the quarantine (see `epoch.lua`)
+--   7  optional: the TTL of the ticket for all waiters of this process
+-- Replies:
+--   {ACQUIRE_GRANTED, now, token, TTL}
+--   {ACQUIRE_HELD, now, reason, retry after, holders...}
+--   {ACQUIRE_QUEUED, now, waiters ahead, reason, retry after, holders...}
+--   {ACQUIRE_STILL_QUEUED, now, waiters ahead, reason, retry after, holders...}
+--   {ACQUIRE_ID_REUSED}
+--   {ACQUIRE_LIMIT_MISMATCH, the limit in use}
+--   {ACQUIRE_WRONG_EPOCH}
 
-local rs = {}
-for i, key in ipairs(KEYS) do rs[i] = load(key) end
-for _, r in ipairs(rs) do expire(r) end
-if ARGV[7] then bury(rs[1], {channel}, at + ARGV[7]) end
+local request = { ttl = tonumber(ARGV[2]), epoch_id = string.sub(ARGV[3], {{first epoch}}) }
+request.id, request.hold, request.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
+local permits, limit = string.match(ARGV[5] or '{{MODE_EXCLUSIVE}}', '^s(%d+)%.(%d+)$')
+request.permits, request.limit = tonumber(permits), tonumber(limit)
+local ticket_ttl, channel = string.match(ARGV[4], '^(%d+) (%S+)$')
 
-local function finish(reply)
-  for _, r in ipairs(rs) do
-    if r.dirty then save(r) end
+-- Load all records first, so that a foreign one fails the script before it changes anything.
+local records = {}
+for i, key in ipairs(KEYS) do records[i] = load_record(key) end
+for _, record in ipairs(records) do remove_expired(record) end
+
+-- Renew the ticket of the whole process.
+if ARGV[7] then add_tombstones(records[1], { channel }, now_us + ARGV[7]) end
+
+local function save_and_reply(reply)
+  for _, record in ipairs(records) do
+    if record.dirty then save_record(record) end
   end
   return reply
 end
 
-local function same_terms(other)
-  return other.permits == want.permits and other.limit == (want.limit or 0)
+local function has_same_mode(other)
+  return other.permits == request.permits and other.limit == (request.limit or 0)
 end
 
-local function granted(token, ttl)
-  return finish({1, now, string.format('%d', token), ttl})
+local function reply_granted(token, ttl)
+  return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', token), ttl })
 end
 
--- What stands in the way on this key: a lease, or those who wait ahead.
-local function in_the_way(r, reply, ahead)
-  local ends = next_end(r)
-  reply[#reply + 1] = ahead > 0 and 2 or 1
-  reply[#reply + 1] = ends and ends - at or ''
-  return finish(name_holders(r, reply))
+-- Completes the reply with the reason, the time until a retry may succeed, and the holders.
+local function reply_contended(record, reply, waiters_ahead)
+  local expiry = next_expiry(record)
+  reply[#reply + 1] = waiters_ahead > 0 and {{REASON_QUEUE}} or {{REASON_LEASE}}
+  reply[#reply + 1] = expiry and expiry - now_us or ''
+  return save_and_reply(append_holders(record, reply))
 end
 
--- The same id again: live with the same terms on every key, or it is another acquisition.
-local live, lease, over = 0, nil, nil
-for _, r in ipairs(rs) do
-  local found = find(r, want.id)
-  if found then
-    if not same_terms(found) or (lease and lease.token ~= found.token) then return finish({4}) end
-    live, lease = live + 1, found
-    if found.hold == 'r' then over = over or r end
-  elseif is_gone(r, want.id) then
-    return finish({4})
-  end
-end
-if live == #rs then
-  if over then
-    if ticket then return finish({4}) end
-    return in_the_way(over, {2, now}, over.count)
-  end
-  -- While an old primary may go on, its copy of the lease would not get longer.
-  if tonumber(ARGV[6] or '') then return finish({2, now, 3, math.max(ARGV[6] - at, 1000)}) end
-  local ends = nil
-  for _, r in ipairs(rs) do
-    local mine = find(r, want.id)
-    local expiry = math.max(mine.expiry, at + want.ttl)
-    move_end(r, want.id, mine, expiry, mine.hold)
-    r.dirty = true
-    ends = math.min(ends or expiry, expiry)
-  end
-  return granted(lease.token, ends - at)
-elseif live > 0 then
-  return finish({4})
-end
-
-local function other_limit(r)
-  local finite = want.permits and want.limit > 0
-  if finite and r.finite > 0 and r.limit ~= want.limit then return r.limit end
-  if finite and r.count > 0 and r.waiting_finite > 0 and r.waiting_limit ~= want.limit then return r.waiting_limit end
-end
-for _, r in ipairs(rs) do
-  -- What the leases say stays; a waiter may be gone.
-  if other_limit(r) and r.finite == 0 then sweep(r) end
-  if other_limit(r) then return finish({5, other_limit(r)}) end
-end
-
-local doubt = distrust(rs, want.epoch_id, ARGV[6] or '')
-if doubt == 'EPOCH' or not (doubt or ensure_floor(want.epoch_id)) then return finish({6}) end
-if doubt then
-  for _, r in ipairs(rs) do
-    if not fits(r, want) then return in_the_way(r, {2, now}, 0) end
-  end
-  return finish({2, now, 3, doubt - at})
-end
-for _, r in ipairs(rs) do enter_epoch(r, want.epoch_id) end
-
--- One that waits is judged at its own place, which it keeps.
-local r = rs[1]
-local place = nil
-for _, each in ipairs(rs) do
-  local mine = waiter_of(each, want.id)
-  if mine then
-    if #rs > 1 or not same_terms(mine) then return finish({4}) end
-    if ticket then refresh(each, mine, ticket) end
-    if ticket or waits(each, mine) then place = mine.place else dequeue(each, mine) end
-  end
-end
-for _, each in ipairs(rs) do
-  if each.count > 0 then
-    local token, ttl = serve(each, want.epoch_id, channel, place and want.id)
-    if token then return granted(token, ttl) end
+-- The id may hold the lease already: the client retries after a lost reply, and to accept an offer.
+-- A true retry finds the same mode and token on every key. Anything else is a reused id.
+local keys_held = 0
+local existing_lease, released_record = nil, nil
+for _, record in ipairs(records) do
+  local lease = find_lease(record, request.id)
+  if lease then
+    if not has_same_mode(lease) or (existing_lease and existing_lease.token ~= lease.token) then
+      return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
+    end
+    keys_held, existing_lease = keys_held + 1, lease
+    if lease.hold == '{{HOLD_RELEASED}}' then released_record = released_record or record end
+  elseif is_retired(record, request.id) then
+    return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
   end
 end
 
-local kept = place
-if not place then
-  local open = nil
-  for _, each in ipairs(rs) do
-    if each.count > 0 or not fits(each, want) then
-      open = each
+if keys_held == #records then
+  -- Only the minimum hold is left of the lease, and its id can't be granted again.
+  if released_record then
+    if ticket_ttl then return save_and_reply({ {{ACQUIRE_ID_REUSED}} }) end
+    return reply_contended(released_record, { {{ACQUIRE_HELD}}, now }, released_record.count)
+  end
+
+  -- A retry extends the lease. During a quarantine an old primary may still be serving, and it
+  -- would grant the key at the old expiry.
+  if tonumber(ARGV[6] or '') then
+    return save_and_reply({
+      {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, math.max(ARGV[6] - now_us, {{MIN_RETRY_DELAY}}),
+    })
+  end
+
+  local earliest_expiry = nil
+  for _, record in ipairs(records) do
+    local lease = find_lease(record, request.id)
+    local expiry = math.max(lease.expiry, now_us + request.ttl)
+    update_lease(record, request.id, lease, expiry, lease.hold)
+    record.dirty = true
+    earliest_expiry = math.min(earliest_expiry or expiry, expiry)
+  end
+  return reply_granted(existing_lease.token, earliest_expiry - now_us)
+elseif keys_held > 0 then
+  return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
+end
+
+-- All holders and waiters of a semaphore must agree on its limit.
+local function conflicting_limit(record)
+  local has_limit = request.permits and request.limit > 0
+  if has_limit and record.finite > 0 and record.limit ~= request.limit then return record.limit end
+  if has_limit and record.count > 0 and record.waiting_finite > 0
+    and record.waiting_limit ~= request.limit
+  then
+    return record.waiting_limit
+  end
+end
+
+for _, record in ipairs(records) do
+  -- If only waiters disagree, they may have expired.
+  if conflicting_limit(record) and record.finite == 0 then refresh_waiting_limit(record) end
+  if conflicting_limit(record) then
+    return save_and_reply({ {{ACQUIRE_LIMIT_MISMATCH}}, conflicting_limit(record) })
+  end
+end
+
+-- Only an open epoch grants or queues. In any other, a key may only look free because its lease
+-- was lost.
+local blocker = grant_blocker(records, request.epoch_id, ARGV[6] or '')
+if blocker == 'EPOCH' or not (blocker or ensure_floor(request.epoch_id)) then
+  return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
+end
+if blocker then
+  for _, record in ipairs(records) do
+    if not is_compatible(record, request) then
+      return reply_contended(record, { {{ACQUIRE_HELD}}, now }, 0)
+    end
+  end
+  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us })
+end
+for _, record in ipairs(records) do enter_epoch(record, request.epoch_id) end
+
+-- A request that is already queued keeps its position. Only requests for one key are queued.
+local first_record = records[1]
+local position = nil
+for _, record in ipairs(records) do
+  local waiter = find_waiter(record, request.id)
+  if waiter then
+    if #records > 1 or not has_same_mode(waiter) then
+      return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
+    end
+
+    if ticket_ttl then renew_ticket(record, waiter, ticket_ttl) end
+    if ticket_ttl or has_live_ticket(record, waiter) then
+      position = waiter.place
+    else
+      dequeue(record, waiter)
+    end
+  end
+end
+
+-- A lease may have expired since the last script ran. Waiters come first, which may include us.
+for _, record in ipairs(records) do
+  if record.count > 0 then
+    local token, ttl = serve(record, request.epoch_id, channel, position and request.id)
+    if token then return reply_granted(token, ttl) end
+  end
+end
+
+-- A new request must not overtake a waiter, even if it is compatible with the holders.
+local was_queued = position
+if not position then
+  local contended_record = nil
+  for _, record in ipairs(records) do
+    if record.count > 0 or not is_compatible(record, request) then
+      contended_record = record
       break
     end
   end
-  if not open then
-    local token = mint(rs, want.epoch_id)
-    for _, each in ipairs(rs) do grant(each, want, token) end
-    return granted(token, want.ttl)
+
+  if not contended_record then
+    local token = next_token(records, request.epoch_id)
+    for _, record in ipairs(records) do grant(record, request, token) end
+    return reply_granted(token, request.ttl)
   end
-  if not ticket then return in_the_way(open, {2, now}, open.count) end
-  place = enqueue(r, want, ticket, channel)
-  -- Behind nobody who hears: its own call is heard.
-  if fits(r, want) then
-    local token = serve(r, want.epoch_id, channel, want.id)
-    if token then return granted(token, want.ttl) end
+
+  if not ticket_ttl then
+    return reply_contended(contended_record, { {{ACQUIRE_HELD}}, now }, contended_record.count)
+  end
+  position = enqueue(first_record, request, ticket_ttl, channel)
+
+  -- All waiters ahead may be unreachable, and then it is our turn already.
+  if is_compatible(first_record, request) then
+    local token = serve(first_record, request.epoch_id, channel, request.id)
+    if token then return reply_granted(token, request.ttl) end
   end
 end
-local ahead = math.min(place - r.head, r.count - 1)
-if ticket then return in_the_way(r, {kept and 7 or 3, now, ahead}, ahead) end
-return in_the_way(r, {2, now}, ahead)
+
+-- This is an upper bound, since the queue may have holes.
+local waiters_ahead = math.min(position - first_record.head, first_record.count - 1)
+if ticket_ttl then
+  return reply_contended(
+    first_record,
+    { was_queued and {{ACQUIRE_STILL_QUEUED}} or {{ACQUIRE_QUEUED}}, now, waiters_ahead },
+    waiters_ahead)
+end
+return reply_contended(first_record, { {{ACQUIRE_HELD}}, now }, waiters_ahead)

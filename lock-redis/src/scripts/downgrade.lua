@@ -1,21 +1,43 @@
--- KEYS: one lock key. ARGV: 1 id, 2 epoch id, 3 trust, 4 permits or nothing, 5 the channel of the calling process.
--- The exclusive lease of the id becomes a shared one. With 4 a shared one keeps so many of its permits instead. Then those at the
--- head of the queue that fit now are granted.
--- Answers {now, 1} if it is so, or was already; {now, 0} lost; {now, 4} shared in another way, with fewer permits, or not at all.
-local id, epoch_id, trust, permits = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4] or '')
-local r = load(KEYS[1])
-expire(r)
-local lease = find(r, id)
-local answer = 1
-if not lease or lease.hold == 'r' then
-  answer = 0
+-- Turns an exclusive lease into a read lock, or returns some permits of a shared lease. Then grants
+-- the key to the waiters that have become compatible.
+--
+-- Keys:
+--   1  the record
+-- Arguments:
+--   1  the lease id
+--   2  the epoch id
+--   3  the quarantine (see `epoch.lua`)
+--   4  how many permits to keep, or empty to downgrade an exclusive lease
+--   5  the channel of the calling process
+-- Replies:
+--   {now, DOWNGRADE_DONE}
+--   {now, DOWNGRADE_LOST}
+--   {now, DOWNGRADE_WRONG_MODE}
+
+local id = ARGV[1]
+local epoch_id, quarantine = ARGV[2], ARGV[3]
+local permits = tonumber(ARGV[4] or '')
+
+local record = load_record(KEYS[1])
+remove_expired(record)
+local lease = find_lease(record, id)
+
+-- A retry finds the lease in the requested mode, which also counts as done.
+local outcome = {{DOWNGRADE_DONE}}
+if not lease or lease.hold == '{{HOLD_RELEASED}}' then
+  outcome = {{DOWNGRADE_LOST}}
 elseif permits then
-  if not lease.permits or lease.permits < permits then answer = 4 else narrow(r, id, lease, permits) end
+  if not lease.permits or lease.permits < permits then
+    outcome = {{DOWNGRADE_WRONG_MODE}}
+  else
+    narrow_lease(record, id, lease, permits)
+  end
 elseif not lease.permits then
-  narrow(r, id, lease)
+  narrow_lease(record, id, lease)
 elseif lease.permits ~= 1 or lease.limit ~= 0 then
-  answer = 4
+  outcome = {{DOWNGRADE_WRONG_MODE}}
 end
-if answer == 1 then hand_on(r, epoch_id, trust, ARGV[5]) end
-if r.dirty then save(r) end
-return {now, answer}
+
+if outcome == {{DOWNGRADE_DONE}} then hand_off(record, epoch_id, quarantine, ARGV[5]) end
+if record.dirty then save_record(record) end
+return { now, outcome }

@@ -1,23 +1,40 @@
--- KEYS: one key per lease. ARGV: id and ttl of each. Answers {now, …} with 1 extended, 0 lost, or the text of
--- what failed, for each by itself. It grants nobody.
-local reply = {now}
+-- Extends a batch of independent leases. It never shortens one, and grants nothing to waiters.
+--
+-- Keys:
+--   i       the record of lease i
+-- Arguments:
+--   2i - 1  its id
+--   2i      its new TTL
+-- Reply: {now, outcomes...}, with one of these for each lease:
+--   EXTEND_DONE
+--   EXTEND_LOST
+--   an error message
+
+local reply = { now }
 for i, key in ipairs(KEYS) do
-  local id, ttl = ARGV[2 * i - 1], tonumber(ARGV[2 * i])
-  local ok, answer = pcall(function()
-    if not key then return 1 end
-    local r = load(key)
-    expire(r)
-    local lease = find(r, id)
-    if not lease or lease.hold == 'r' then
-      if r.dirty then save(r) end
-      return 0
+  local id = ARGV[2 * i - 1]
+  local ttl = tonumber(ARGV[2 * i])
+
+  -- An error on one key must not cost the other leases their renewal.
+  local ok, outcome = pcall(function()
+    -- `extend_fast.lua` has handled this one.
+    if not key then return {{EXTEND_DONE}} end
+
+    local record = load_record(key)
+    remove_expired(record)
+    local lease = find_lease(record, id)
+    if not lease or lease.hold == '{{HOLD_RELEASED}}' then
+      if record.dirty then save_record(record) end
+      return {{EXTEND_LOST}}
     end
-    -- Saved in any case: a lease that is kept alive keeps its record alive.
-    move_end(r, id, lease, math.max(lease.expiry, at + ttl), lease.hold)
-    save(r)
-    return 1
+
+    -- Save even an unchanged record, since that renews its Redis TTL.
+    update_lease(record, id, lease, math.max(lease.expiry, now_us + ttl), lease.hold)
+    save_record(record)
+    return {{EXTEND_DONE}}
   end)
-  if not ok and type(answer) == 'table' then answer = answer.err end
-  reply[#reply + 1] = answer
+
+  if not ok and type(outcome) == 'table' then outcome = outcome.err end
+  reply[#reply + 1] = outcome
 end
 return reply

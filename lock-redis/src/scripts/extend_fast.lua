@@ -1,20 +1,38 @@
--- The fast path of `extend.lua`: a live exclusive lease without a minimum hold, and nothing beside it. What is done leaves `KEYS`.
+-- The fast path of `extend.lua`, with the same keys, arguments and reply. It overwrites the expiry
+-- of a live exclusive lease that has no minimum hold and no extras. Keys that it has handled become
+-- false in `KEYS`, and the rest fall through.
 do
-  local call, sub, answers, left, ttl, ends = redis.pcall, string.sub, {now}, #KEYS
+  local try_call, sub = redis.pcall, string.sub
+  local reply = { now }
+  local remaining = #KEYS
+  local ttl, new_expiry
+
   for i = 1, #KEYS do
     local key = KEYS[i]
-    local v = call('GET', key)
+    local stored = try_call('GET', key)
+
+    -- Most leases of a batch have the same TTL, so the formatted expiry is reused.
     if ARGV[2 * i] ~= ttl then
       ttl = ARGV[2 * i]
-      ends = tonumber(ttl) <= {{ordinary}} and string.format('%016d', now + ttl)
+      new_expiry = tonumber(ttl) <= {{max_fast_ttl}} and string.format('%016d', now + ttl)
     end
-    if ends and v and not v.err and sub(v, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 - ' then
-      local was = sub(v, {{expiry}})
-      if was > now and was <= ends and ({{pinned}} and call('SET', key, sub(v, 1, {{first expiry - 1}}) .. ends .. sub(v, {{last expiry + 1}})).ok
-        or call('SETRANGE', key, '{{first expiry - 1}}', ends) == #v and call('PEXPIRE', key, '{{keep}}') == 1) then
-        KEYS[i], answers[i + 1], left = false, 1, left - 1
+
+    -- One comparison covers the id, the minimum hold and the extras.
+    if new_expiry and stored and not stored.err
+      and sub(stored, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 {{NO_EXTRAS}} '
+    then
+      local old_expiry = sub(stored, {{expiry}})
+      if old_expiry > now and old_expiry <= new_expiry and (
+        -- A pinned record must have no TTL, and `SET` removes one.
+        {{pinned}} and try_call('SET', key,
+          sub(stored, 1, {{first expiry - 1}}) .. new_expiry .. sub(stored, {{last expiry + 1}})).ok
+        or try_call('SETRANGE', key, '{{first expiry - 1}}', new_expiry) == #stored
+          and try_call('PEXPIRE', key, '{{long_ttl_ms}}') == 1
+      ) then
+        KEYS[i], reply[i + 1], remaining = false, {{EXTEND_DONE}}, remaining - 1
       end
     end
   end
-  if left == 0 then return answers end
+
+  if remaining == 0 then return reply end
 end

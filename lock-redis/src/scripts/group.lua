@@ -1,125 +1,202 @@
--- Operations of several callers, each decided for itself: releases first, then requests for one key each, exclusively, in
--- a known epoch. Free keys are granted and released here by comparing text: fixed columns (see `record.lua`) make that cheap.
--- Any other case is left to `decide`, which is put in below: `release_fast.lua` and `acquire_fast.lua`, and behind them `release.lua` and `acquire.lua`.
--- KEYS: a lock key for each. ARGV: 1 `lh1 - `, the epoch id, and the channel of the calling process; for each release the id and
--- ` 0 `, or, if the id need not be remembered, the record as this script grants it on a key without one; for each request its ttl,
--- with a space and its ticket if it may wait (see `acquire.lua`), and then its claim.
--- Answers now if all were done, each token being now; else now, and pairs of each other one's number and its own answer:
--- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
-local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
-local count = #KEYS
-local releases, done = 2 * count + 1 - #ARGV, 0
+-- Runs a batch of independent releases and exclusive single-key acquires, in an open epoch.
+--
+-- This is the hot path. It handles uncontended keys by comparing the record's fixed columns (see
+-- `record.lua`), and passes everything else to `decide`. That function consists of
+-- `release_fast.lua` and `acquire_fast.lua`, followed by `release.lua` and `acquire.lua`.
+--
+-- Keys:
+--   i  the record of operation i; releases come first
+-- Arguments:
+--   1  `lh1 - <epoch id><channel of the calling process>`
+--   then one for each release, either of:
+--      `<id> 0 `
+--      the whole record as granted on a new key, if the id need not be remembered
+--   then two for each acquire (see `acquire.lua`):
+--      its terms: `<TTL>` to try once, or `<TTL> <ticket TTL> <channel>` to wait
+--      its claim
+-- Replies:
+--   now                   all succeeded, and each new lease has the token `now`
+--   0                     all were releases, and succeeded without reading the clock
+--   {now, i, reply, ...}  as `now`, except that each listed operation has a reply of its own;
+--                         false means that it failed, and should be retried alone
 
--- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`. It is
--- first marked in `ARGV`, so that a group of only such releases needs no copy of its keys.
-local values = {{bulk}} and call('MGET', unpack(KEYS))
-if values and values.err then values = nil end
-for i = 1, releases do
-  local mine = ARGV[i + 1]
-  if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then done, ARGV[i + 1] = done + 1, false end
+-- Locals are faster than globals. Operations that are finished become false in `KEYS`.
+local try_call, KEYS, ARGV = redis.pcall, KEYS, ARGV
+local key_count = #KEYS
+local release_count = 2 * key_count + 1 - #ARGV
+local deleted_count = 0
+
+local prefetched = {{bulk}} and try_call('MGET', unpack(KEYS))
+if prefetched and prefetched.err then prefetched = nil end
+
+-- A record that is unchanged since its grant can simply be deleted: nobody waits, and the grant has
+-- raised the floor. These releases are marked in `ARGV` first, so that if all operations are of
+-- this kind, `KEYS` needs no copy.
+for i = 1, release_count do
+  local release_arg = ARGV[i + 1]
+  if #release_arg > {{RELEASE_BY_ID_LEN}}
+    and release_arg == (prefetched and prefetched[i] or try_call('GET', KEYS[i]))
+  then
+    deleted_count, ARGV[i + 1] = deleted_count + 1, false
+  end
 end
-if done == count then
+
+if deleted_count == key_count then
   redis.call('DEL', unpack(KEYS))
   return 0
-elseif done > 0 then
-  local names, n = {unpack(KEYS)}, 0
-  for i = 1, releases do
+elseif deleted_count > 0 then
+  -- The copy only preallocates the table.
+  local del_args, arg_count = { unpack(KEYS) }, 0
+  for i = 1, release_count do
     if not ARGV[i + 1] then
-      n = n + 1
-      names[n], KEYS[i] = KEYS[i], false
+      arg_count = arg_count + 1
+      del_args[arg_count], KEYS[i] = KEYS[i], false
     end
   end
-  redis.call('DEL', unpack(names, 1, n))
+  redis.call('DEL', unpack(del_args, 1, arg_count))
 end
 
 {{clock}}
-local head, reply, floor, terms, ttl, granted, decide = string.sub(ARGV[1], 1, {{last epoch}}), now
+local record_head = string.sub(ARGV[1], 1, {{last epoch}})
+local reply = now
+-- Set by `raise_floor.lua`.
+local floor_state
+-- Consecutive acquires mostly have the same terms, and reuse what was derived from them.
+local terms, ttl, formatted_columns
+local decide
 
--- The server has lost its data, behind a proxy that kept the connection.
-if {{stored_epoch_id}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, {{first epoch}}) then
-  reply = {now}
-  for i = 1, count do
+-- Behind a proxy, the server can lose its data without the connection closing.
+if {{stored_epoch_id}}
+  and redis.call('GET', '{{prefix}}:mark') ~= string.sub(record_head, {{first epoch}})
+then
+  reply = { now }
+  for i = 1, key_count do
     if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end
   end
   return reply
 end
 
--- Keys without a record get theirs in one command, and without a time to live: the sweep finds what a crash leaves. Only the first
--- operation on a key takes part.
-if values and count > releases + 1 then
-  local all, n, first = {unpack(ARGV)}, 0, {}
-  for i = 1, count do
-    local key, word = KEYS[i], 2 * i - releases
-    if key and not (values[i] or first[key]) then
-      first[key] = i
-      if i > releases then
-        if ARGV[word] ~= terms then
-          terms = ARGV[word]
-          granted = head .. ' ' .. now .. string.format(' %016d ', now + string.match(terms, '%d+')) .. now
-            .. ' ------------------------------------------------'
+-- Create all missing records with one command. They get no Redis TTL, so `sweep.lua` cleans up
+-- after a crashed holder. Only the first operation on a key takes part, or it would be granted
+-- twice.
+if prefetched and key_count > release_count + 1 then
+  local mset_args, arg_count = { unpack(ARGV) }, 0
+  local first_operation = {}
+  for i = 1, key_count do
+    local key = KEYS[i]
+    local terms_index = 2 * i - release_count
+    if key and not (prefetched[i] or first_operation[key]) then
+      first_operation[key] = i
+      if i > release_count then
+        if ARGV[terms_index] ~= terms then
+          terms = ARGV[terms_index]
+          formatted_columns = record_head .. ' ' .. now
+            .. string.format(' %016d ', now + string.match(terms, '%d+'))
+            .. now .. ' {{NO_RELEASED_IDS}}'
         end
-        n = n + 2
-        all[n - 1], all[n] = key, granted .. ARGV[word + 1]
+
+        arg_count = arg_count + 2
+        mset_args[arg_count - 1], mset_args[arg_count] =
+          key, formatted_columns .. ARGV[terms_index + 1]
       end
     end
   end
-  if n > 0 then
+
+  if arg_count > 0 then
+    -- The loop below caches other columns.
     terms = nil
     {{raise_floor}}
-    -- `MGET` shows a value of another type as none. Then this sets nothing.
-    if floor == 'below' and call('MSETNX', unpack(all, 1, n)) == 1 then
-      if done + n / 2 == count then return now end
-      for j = 1, n, 2 do KEYS[first[all[j]]] = false end
+
+    -- `MGET` reports a key of another type as missing. In that case `MSETNX` sets nothing.
+    if floor_state == 'below' and try_call('MSETNX', unpack(mset_args, 1, arg_count)) == 1 then
+      if deleted_count + arg_count / 2 == key_count then return now end
+      for j = 1, arg_count, 2 do KEYS[first_operation[mset_args[j]]] = false end
     end
   end
 end
 
+-- Run the remaining operations one by one.
 local sub, find = string.sub, string.find
-for i = 1, count do
-  local key, done, args = KEYS[i], nil, nil
+for i = 1, key_count do
+  local key = KEYS[i]
+  local is_handled, decide_args = nil, nil
   if key then
-    local v, id, mine = call('GET', key), i <= releases and ARGV[i + 1], nil
-    -- Text has no `err`.
-    if v and v.err then v = nil end
-    if id then
-      if #id > 35 then id, mine = sub(id, {{first id}}, {{first hold + 1}}), id end
-      -- Nobody waits.
-      done = v and string.byte(v, {{first flag}}) == 45 and find(v, id, {{first id}}, true) == {{first id}}
-        and sub(v, {{expiry}}) > now and sub(v, {{token}}) < now
+    local stored = try_call('GET', key)
+    local release_arg = i <= release_count and ARGV[i + 1]
+    local may_delete = nil
+
+    -- From here on, false means that the record is missing, and nil that it is unreadable.
+    -- Indexing a string yields nil, so this needs no type check.
+    if stored and stored.err then stored = nil end
+
+    if release_arg then
+      if #release_arg > {{RELEASE_BY_ID_LEN}} then
+        release_arg, may_delete = sub(release_arg, {{first id}}, {{first hold + 1}}), release_arg
+      end
+
+      -- Nobody waits, the id holds a live lease, and a floor of `now` will cover its token.
+      is_handled = stored and string.byte(stored, {{first flag}}) == {{NO_EXTRAS_BYTE}}
+        and find(stored, release_arg, {{first id}}, true) == {{first id}}
+        and sub(stored, {{expiry}}) > now
+        and sub(stored, {{token}}) < now
     end
-    if not floor and (done or v == false and not id) then
+
+    -- Such a release needs the floor, and so does an acquire without a record.
+    if not floor_state and (is_handled or stored == false and not release_arg) then
       {{raise_floor}}
     end
-    if id then
-      -- By id, expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
-      done = done and floor ~= 'refused' and (mine and floor ~= 'none' and call('DEL', key) == 1
-        or call('SETRANGE', key, '{{first expiry - 1}}', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
-      args = done or {id, sub(head, {{first epoch}}) .. ' ', sub(ARGV[1], {{last epoch + 1}})}
+
+    if release_arg then
+      -- Unless the record may be deleted, zero its expiry and grant time (see `save_record`). It
+      -- then stays for a short while, to reject delayed duplicates of the acquire.
+      is_handled = is_handled and floor_state ~= 'refused' and (
+        may_delete and floor_state ~= 'none' and try_call('DEL', key) == 1
+        or try_call('SETRANGE', key, '{{first expiry - 1}}',
+            '{{ZERO_TIME}} {{ZERO_TIME}}') == #stored
+          and try_call('PEXPIRE', key, '{{idle_ttl_ms}}'))
+
+      decide_args = is_handled or {
+        release_arg, sub(record_head, {{first epoch}}) .. ' ', sub(ARGV[1], {{last epoch + 1}}),
+      }
     else
-      local claim = ARGV[2 * i - releases + 1]
-      if ARGV[2 * i - releases] ~= terms then
-        terms, granted = ARGV[2 * i - releases], nil
+      local claim = ARGV[2 * i - release_count + 1]
+      if ARGV[2 * i - release_count] ~= terms then
+        terms, formatted_columns = ARGV[2 * i - release_count], nil
         ttl = string.match(terms, '%d+')
       end
-      -- Free, and known to this epoch.
-      if v == false and floor == 'below' or v and find(v, '0000000000000000', {{first expiry}}, true) == {{first expiry}}
-        and find(v, head, 1, true) == 1 and string.byte(v, {{first id}}) ~= 45 and sub(v, {{token}}) < now
-        and not find(v, sub(claim, 1, 16), {{first released}}, true) then
-        granted = granted or string.format(' %016d ', now + ttl)
-        -- The id that was released moves up to those that are gone.
-        local gone = v and sub(v, {{first released + 16}}, {{first id + 15}}) or '------------------------------------------------'
-        done = call('SET', key, head .. ' ' .. now .. granted .. now .. ' ' .. gone .. claim{{in_use}}).ok
+
+      -- The key is free, and `now` is above all its tokens, if it has no record and a lower floor,
+      if stored == false and floor_state == 'below'
+        -- or if its record is from this epoch, has no extras, and ends in an exclusive release.
+        or stored and find(stored, '{{ZERO_TIME}}', {{first expiry}}, true) == {{first expiry}}
+          and find(stored, record_head, 1, true) == 1
+          and string.byte(stored, {{first id}}) ~= {{NO_ID_BYTE}}
+          and sub(stored, {{token}}) < now
+          -- A released id must not be granted again.
+          and not find(stored, sub(claim, 1, {{SHORT_ID_LEN}}), {{first released}}, true)
+      then
+        formatted_columns = formatted_columns or string.format(' %016d ', now + ttl)
+
+        -- The two columns are adjacent, so one slice drops the oldest id and adds the last one.
+        local released_ids = stored
+          and sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
+          or '{{NO_RELEASED_IDS}}'
+        is_handled = try_call('SET', key, record_head .. ' ' .. now .. formatted_columns .. now
+          .. ' ' .. released_ids .. claim{{ttl_option}}).ok
       end
-      args = done or {claim, ttl, head, sub(terms, #ttl + 2)}
+
+      decide_args = is_handled or { claim, ttl, record_head, sub(terms, #ttl + 2) }
     end
-    if not done then
-      -- Made only where it is needed: what a function shares with its surroundings is costly.
+
+    if not is_handled then
+      -- Capturing upvalues is expensive, so the closure is created only when it is needed.
       decide = decide or {{decide}}
-      local ok, answer = pcall(decide, {key}, args, v, id)
-      -- Released, by handing the key on.
-      if not (ok and answer == now) then
-        if reply == now then reply = {now} end
-        reply[#reply + 1], reply[#reply + 2] = i, ok and answer
+      local ok, outcome = pcall(decide, { key }, decide_args, stored, release_arg)
+
+      -- `release_fast.lua` returns `now` after a handoff, which needs no reply of its own.
+      if not (ok and outcome == now) then
+        if reply == now then reply = { now } end
+        reply[#reply + 1], reply[#reply + 2] = i, ok and outcome
       end
     end
   end

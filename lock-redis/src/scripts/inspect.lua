@@ -1,24 +1,44 @@
--- KEYS: one lock key. Answers {now, leases, waiters}: a lease is {permits (0: exclusive), limit, token, expiry, granted,
--- hold, holder}, a waiter {permits, limit, since, holder}. It changes nothing: what is over is left out, not removed.
-local r, leases, waiters = load(KEYS[1]), {}, {}
-local function add(lease, holder)
-  leases[#leases + 1] = {lease.permits or 0, lease.limit, string.format('%d', lease.token),
-    string.format('%d', lease.expiry), string.format('%d', lease.granted), lease.hold, holder}
+-- Lists the leases and waiters of a key. It writes nothing, so it only skips the expired ones.
+--
+-- Keys:
+--   1  the record
+-- Reply: {now, leases, waiters}, where 0 permits mean exclusive:
+--   a lease   {permits, limit, token, expiry, granted, hold, holder}
+--   a waiter  {permits, limit, since, holder}
+
+local record = load_record(KEYS[1])
+local leases, waiters = {}, {}
+
+local function list_lease(lease, holder)
+  leases[#leases + 1] = {
+    lease.permits or 0,
+    lease.limit,
+    string.format('%d', lease.token),
+    string.format('%d', lease.expiry),
+    string.format('%d', lease.granted),
+    lease.hold,
+    holder,
+  }
 end
-if alone(r) then
-  add(find(r, r.id), r.holder)
-elseif r.used > 0 then
-  for _, id in ipairs(try(r.key .. ':x', 'ZRANGEBYSCORE', r.key .. ':x', '(' .. now, '+inf')) do
-    local lease = find(r, id)
-    if lease then add(lease, lease.holder) end
+
+if has_exclusive_lease(record) then
+  list_lease(find_lease(record, record.id), record.holder)
+elseif record.used > 0 then
+  for _, id in ipairs(
+    checked_read(record.key .. ':x', 'ZRANGEBYSCORE', record.key .. ':x', '(' .. now, '+inf')
+  ) do
+    local lease = find_lease(record, id)
+    if lease then list_lease(lease, lease.holder) end
   end
 end
-if r.count > 0 then
-  for place = r.head, r.tail do
-    local w = waiter_at(r, place)
-    if w and waits(r, w) then
-      waiters[#waiters + 1] = {w.permits or 0, w.limit, w.since, w.holder}
+
+if record.count > 0 then
+  for position = record.head, record.tail do
+    local waiter = waiter_at(record, position)
+    if waiter and has_live_ticket(record, waiter) then
+      waiters[#waiters + 1] = { waiter.permits or 0, waiter.limit, waiter.since, waiter.holder }
     end
   end
 end
-return {now, leases, waiters}
+
+return { now, leases, waiters }

@@ -1,165 +1,218 @@
--- Live leases: the exclusive one stands in the record; shared ones in a hash `:s` (id to details) and a sorted
--- set `:x` (id to expiry), with their sums in the record.
+-- Grants, finds and ends the leases of a record.
+--
+-- An exclusive lease is stored in the record itself. For shared leases (read locks and semaphore
+-- permits), the record has only totals, and two more Redis keys have the details:
+--
+--   :s  a hash from id to `<permits> <limit> <token> <granted> <hold> <holder>`
+--   :x  a sorted set of ids, scored by expiry
+--
+-- A lease or request is exclusive if its `permits` is nil. A `limit` of 0 means unlimited.
 
-local function details(r, id)
-  local text = redis.call('HGET', r.key .. ':s', id)
+local function read_shared(record, id)
+  local text = redis.call('HGET', record.key .. ':s', id)
   if not text then return nil end
-  local permits, limit, token, granted, hold, holder = string.match(text, '^(%d+) (%d+) (%d+) (%d+) (%w+) (.*)$')
-  return { permits = tonumber(permits), limit = tonumber(limit), token = tonumber(token), granted = tonumber(granted),
-    hold = hold, holder = holder }
+
+  local permits, limit, token, granted, hold, holder =
+    string.match(text, '^(%d+) (%d+) (%d+) (%d+) (%w+) (.*)$')
+  return {
+    permits = tonumber(permits),
+    limit = tonumber(limit),
+    token = tonumber(token),
+    granted = tonumber(granted),
+    hold = hold,
+    holder = holder,
+  }
 end
 
-local function put_details(r, id, d)
-  redis.call('HSET', r.key .. ':s', id, string.format('%d %d %d %d %s %s', d.permits, d.limit, d.token, d.granted, d.hold,
-    d.holder))
+local function write_shared(record, id, lease)
+  redis.call('HSET', record.key .. ':s', id, string.format('%d %d %d %d %s %s',
+    lease.permits, lease.limit, lease.token, lease.granted, lease.hold, lease.holder))
 end
 
-local function add_shared(r, id, d, expiry)
-  -- What outlived its record is counted nowhere: its end would be taken off the sums of others.
-  if r.used == 0 then redis.call('DEL', r.key .. ':s', r.key .. ':x') end
-  put_details(r, id, d)
-  redis.call('ZADD', r.key .. ':x', string.format('%d', expiry), id)
-  r.used = r.used + d.permits
-  if d.limit > 0 then r.limit, r.finite = d.limit, r.finite + 1 end
-  r.latest, r.dirty = math.max(r.latest, expiry), true
+local function add_shared(record, id, lease, expiry)
+  -- Entries that outlived their record are not in its totals, but would be subtracted on expiry.
+  if record.used == 0 then redis.call('DEL', record.key .. ':s', record.key .. ':x') end
+
+  write_shared(record, id, lease)
+  redis.call('ZADD', record.key .. ':x', string.format('%d', expiry), id)
+
+  record.used = record.used + lease.permits
+  if lease.limit > 0 then record.limit, record.finite = lease.limit, record.finite + 1 end
+  record.latest, record.dirty = math.max(record.latest, expiry), true
 end
 
-local function drop_shared(r, id, d)
-  redis.call('HDEL', r.key .. ':s', id)
-  redis.call('ZREM', r.key .. ':x', id)
-  r.used = r.used - d.permits
-  if d.limit > 0 then r.finite = r.finite - 1 end
-  if r.finite == 0 then r.limit = 0 end
-  if r.used == 0 then r.latest = 0 end
-  r.dirty = true
+local function remove_shared(record, id, lease)
+  redis.call('HDEL', record.key .. ':s', id)
+  redis.call('ZREM', record.key .. ':x', id)
+
+  record.used = record.used - lease.permits
+  if lease.limit > 0 then record.finite = record.finite - 1 end
+  if record.finite == 0 then record.limit = 0 end
+  if record.used == 0 then record.latest = 0 end
+  record.dirty = true
 end
 
--- Every operation first expires. An exclusive lease needs nothing: its expiry is compared wherever it matters.
--- Past the latest expiry all are over, whatever the sets say: sums that went wrong mend themselves.
-local function expire(r)
-  if r.used == 0 then return end
-  if r.latest <= at then
-    redis.call('DEL', r.key .. ':s', r.key .. ':x')
-    r.used, r.limit, r.finite, r.latest, r.dirty = 0, 0, 0, 0, true
+-- No script runs when a lease expires, so operations call this before they rely on the totals. An
+-- exclusive lease needs no removal, since its expiry is checked wherever it matters.
+local function remove_expired(record)
+  if record.used == 0 then return end
+
+  -- Resetting everything also repairs totals that no longer match the sets.
+  if record.latest <= now_us then
+    redis.call('DEL', record.key .. ':s', record.key .. ':x')
+    record.used, record.limit, record.finite, record.latest, record.dirty = 0, 0, 0, 0, true
     return
   end
-  for _, id in ipairs(try(r.key .. ':x', 'ZRANGEBYSCORE', r.key .. ':x', '-inf', now)) do
-    local d = details(r, id)
-    if d then drop_shared(r, id, d) end
+
+  for _, id in ipairs(
+    checked_read(record.key .. ':x', 'ZRANGEBYSCORE', record.key .. ':x', '-inf', now)
+  ) do
+    local lease = read_shared(record, id)
+    if lease then remove_shared(record, id, lease) end
   end
 end
 
--- The next end of a lease of this key; nil if none is live.
-local function next_end(r)
-  if alone(r) then return r.expiry end
-  if r.used == 0 then return nil end
-  return tonumber(redis.call('ZRANGE', r.key .. ':x', 0, 0, 'WITHSCORES')[2]) or r.latest
+-- The earliest expiry of a live lease, or nil if there is none.
+local function next_expiry(record)
+  if has_exclusive_lease(record) then return record.expiry end
+  if record.used == 0 then return nil end
+  return tonumber(redis.call('ZRANGE', record.key .. ':x', 0, 0, 'WITHSCORES')[2]) or record.latest
 end
 
--- Compatible with the live leases. A second finite limit beside another one never is.
-local function fits(r, want)
-  if alone(r) then return false end
-  if r.used == 0 then return true end
-  if not want.permits then return false end
-  if want.limit > 0 and r.limit > 0 and want.limit ~= r.limit then return false end
-  local limit = math.max(want.limit, r.limit)
-  return limit == 0 or r.used + want.permits <= limit
+-- Whether the request can hold the key together with the live leases.
+local function is_compatible(record, request)
+  if has_exclusive_lease(record) then return false end
+  if record.used == 0 then return true end
+  if not request.permits then return false end
+  if request.limit > 0 and record.limit > 0 and request.limit ~= record.limit then return false end
+
+  local limit = math.max(request.limit, record.limit)
+  return limit == 0 or record.used + request.permits <= limit
 end
 
--- A record without a token may be that of a key which had one: giving an id up makes such a record.
--- Where the client has an `epoch_id`, any record may have been made by reclaiming a lease, after
--- the records of later ones were gone.
-local function mint(rs, epoch_id)
-  local token = at
-  for _, r in ipairs(rs) do
-    token = math.max(token, r.last + 1)
-    if r.last == 0 or epoch_id ~= BLANK then
-      known_floor = tonumber(known_floor or '') or floor()
-      token = math.max(token, known_floor + 1)
+-- Returns a fencing token above every earlier one of these keys. Normally that is the time.
+local function next_token(records, epoch_id)
+  local token = now_us
+  for _, record in ipairs(records) do
+    token = math.max(token, record.last + 1)
+
+    -- The key may have had a greater token in a record that is gone. Giving up an id recreates
+    -- the record without a token. With epochs, a reclaim can also recreate it with an old token.
+    if record.last == 0 or epoch_id ~= NO_EPOCH then
+      cached_floor = tonumber(cached_floor or '') or read_floor()
+      token = math.max(token, cached_floor + 1)
     end
   end
   return token
 end
 
--- `want`: id, ttl, hold, holder, epoch_id, permits and limit if shared, and when it was granted if that is not now.
-local function grant(r, want, token)
-  local granted = want.granted or at
-  r.last, r.epoch_id, r.dirty = token, want.epoch_id, true
-  if not want.permits then
-    if r.id ~= NONE and (r.expiry == 0 or r.hold == 'r') then
-      forget(r, r.id)
+-- Stores a lease without any checks. `request` has `id`, `ttl`, `hold`, `holder` and `epoch_id`.
+-- A shared request also has `permits` and `limit`, and a reclaimed one its original `granted`.
+local function grant(record, request, token)
+  local granted_at = request.granted or now_us
+  record.last, record.epoch_id, record.dirty = token, request.epoch_id, true
+
+  if not request.permits then
+    if record.id ~= NO_ID and (record.expiry == 0 or record.hold == '{{HOLD_RELEASED}}') then
+      remember_released(record, record.id)
     end
-    r.id, r.expiry, r.granted, r.hold, r.holder = want.id, at + want.ttl, granted, want.hold, want.holder
+    record.id, record.expiry, record.granted, record.hold, record.holder =
+      request.id, now_us + request.ttl, granted_at, request.hold, request.holder
     return
   end
-  -- An exclusive lease that ran out must not come back when the clock steps back. Its id may still ask again.
-  if r.expiry > 0 then
-    if r.hold == 'r' then forget(r, r.id) end
-    r.id, r.expiry, r.hold, r.holder = NONE, 0, '0', ''
+
+  -- An expired exclusive lease must not revive if the clock steps back. Unless it was released,
+  -- its id may still acquire again.
+  if record.expiry > 0 then
+    if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
+    record.id, record.expiry, record.hold, record.holder = NO_ID, 0, '0', ''
   end
-  add_shared(r, want.id, { permits = want.permits, limit = want.limit, token = token, granted = granted, hold = want.hold,
-    holder = want.holder }, at + want.ttl)
+
+  add_shared(record, request.id, {
+    permits = request.permits,
+    limit = request.limit,
+    token = token,
+    granted = granted_at,
+    hold = request.hold,
+    holder = request.holder,
+  }, now_us + request.ttl)
 end
 
--- The live lease of this id, in the same words for both kinds; nil if there is none.
-local function find(r, id)
-  if alone(r) then
-    if r.id ~= id then return nil end
-    return { expiry = r.expiry, granted = r.granted, token = r.last, hold = r.hold, limit = 0 }
+-- Returns a copy of the live lease with this id, exclusive or shared, or nil.
+local function find_lease(record, id)
+  if has_exclusive_lease(record) then
+    if record.id ~= id then return nil end
+    return {
+      expiry = record.expiry,
+      granted = record.granted,
+      token = record.last,
+      hold = record.hold,
+      limit = 0,
+    }
   end
-  if r.used == 0 then return nil end
-  local d = details(r, id)
-  if d then d.expiry = tonumber(redis.call('ZSCORE', r.key .. ':x', id)) or r.latest end
-  return d
+
+  if record.used == 0 then return nil end
+  local lease = read_shared(record, id)
+  if lease then
+    lease.expiry = tonumber(redis.call('ZSCORE', record.key .. ':x', id)) or record.latest
+  end
+  return lease
 end
 
--- The record lives until its latest shared lease ends, which may now be sooner.
-local function find_latest(r)
-  r.latest, r.dirty = tonumber(redis.call('ZRANGE', r.key .. ':x', -1, -1, 'WITHSCORES')[2]) or r.latest, true
+-- Called when a shared lease ends early, so that the record is not kept longer than needed.
+local function update_latest_expiry(record)
+  record.latest, record.dirty =
+    tonumber(redis.call('ZRANGE', record.key .. ':x', -1, -1, 'WITHSCORES')[2]) or record.latest,
+    true
 end
 
--- Moves the end of a live lease, and says so of its hold.
-local function move_end(r, id, lease, expiry, hold)
-  -- A late lease's token may be below the floor. Its tombstone keeps the fast paths away.
-  if r.tombs > at and expiry > lease.expiry and is_buried(r, 'late ' .. id) then
-    bury(r, {'late ' .. id}, expiry)
+-- Sets the expiry and `hold` of a live lease. `hold` only ever changes to HOLD_RELEASED.
+local function update_lease(record, id, lease, expiry, hold)
+  -- A late lease's token may be below the floor. The fast paths would trust that token, so the
+  -- tombstone that turns them away must last as long as the lease.
+  if record.tombs > now_us and expiry > lease.expiry and has_tombstone(record, 'late ' .. id) then
+    add_tombstones(record, { 'late ' .. id }, expiry)
   end
+
   if not lease.permits then
-    r.expiry, r.hold, r.dirty = expiry, hold, true
+    record.expiry, record.hold, record.dirty = expiry, hold, true
     return
   end
-  redis.call('ZADD', r.key .. ':x', string.format('%d', expiry), id)
-  if expiry > r.latest then
-    r.latest, r.dirty = expiry, true
+
+  redis.call('ZADD', record.key .. ':x', string.format('%d', expiry), id)
+  if expiry > record.latest then
+    record.latest, record.dirty = expiry, true
   elseif expiry < lease.expiry then
-    -- Cut to its minimum hold.
-    find_latest(r)
+    -- A release has shortened the lease to its minimum hold.
+    update_latest_expiry(record)
   end
+
   if hold ~= lease.hold then
     lease.hold = hold
-    put_details(r, id, lease)
-    forget(r, id)
+    write_shared(record, id, lease)
+    remember_released(record, id)
   end
 end
 
-local function drop(r, id, lease)
+-- Ends a live lease, whose id then counts as released.
+local function end_lease(record, id, lease)
   if lease.permits then
-    drop_shared(r, id, lease)
-    if r.used > 0 and lease.expiry >= r.latest then find_latest(r) end
-    forget(r, id)
+    remove_shared(record, id, lease)
+    if record.used > 0 and lease.expiry >= record.latest then update_latest_expiry(record) end
+    remember_released(record, id)
   else
-    r.expiry, r.dirty = 0, true
+    record.expiry, record.dirty = 0, true
   end
 end
 
--- Up to five holders, for people to read.
-local function name_holders(r, reply)
-  if alone(r) then
-    reply[#reply + 1] = r.holder
-  elseif r.used > 0 then
-    for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, 4)) do
-      local d = details(r, id)
-      if d then reply[#reply + 1] = d.holder end
+-- Appends a few holders to the reply, for the caller's diagnostics.
+local function append_holders(record, reply)
+  if has_exclusive_lease(record) then
+    reply[#reply + 1] = record.holder
+  elseif record.used > 0 then
+    for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, {{MAX_REPLY_HOLDERS}} - 1)) do
+      local lease = read_shared(record, id)
+      if lease then reply[#reply + 1] = lease.holder end
     end
   end
   return reply

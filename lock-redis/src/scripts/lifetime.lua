@@ -1,10 +1,14 @@
--- Gives a hash or a sorted set that holds leases or processes its time to live. Where the server evicts names that have one, it gets
--- none. It may still have one from before the server's policy changed: a user without `PERSIST` can only make that longer.
-local function keep_in_use(key, ms)
+-- Sets the TTL of a hash or sorted set that holds leases or registered processes.
+--
+-- If the server may evict keys that have a TTL, the key is pinned instead: it gets no TTL. It may
+-- still have one from before the eviction policy changed. A user who may not run `PERSIST` can't
+-- remove that TTL, and extends it instead.
+local function keep_in_use(key, ttl_ms)
   if not {{pinned}} then
-    redis.call('PEXPIRE', key, ms)
-  elseif select(2, pcall(redis.acl_check_cmd, 'PERSIST', key)) == false or type(redis.pcall('PERSIST', key)) == 'table' then
-    redis.pcall('PEXPIRE', key, ms, 'GT')
+    redis.call('PEXPIRE', key, ttl_ms)
+  elseif select(2, pcall(redis.acl_check_cmd, 'PERSIST', key)) == false
+    or type(redis.pcall('PERSIST', key)) == 'table'
+  then
+    redis.pcall('PEXPIRE', key, ttl_ms, 'GT')
   end
 end
-

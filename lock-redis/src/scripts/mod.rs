@@ -1,11 +1,25 @@
 //! The Lua scripts that run on the server: one for each operation, assembled from shared parts.
 //!
-//! A *record* is the text in which the server keeps the state of a lock key. Acquires and releases
-//! have *fast paths*: `group.lua`, `acquire_fast.lua` and `release_fast.lua` compare and replace
-//! parts of this text. What they can't decide is left to `acquire.lua` and `release.lua`, which
-//! read the whole record.
+//! # Reading the scripts
+//!
+//! A *record* is the Redis string that holds the state of a lock key. Start with `record.lua`,
+//! `lease.lua` and `queue.lua`, and then read `acquire.lua` and `release.lua`. `group.lua` and the
+//! `*_fast.lua` files are *fast paths*: they make the same decisions for common cases without
+//! parsing the record. Recovery from data loss is in `epoch.lua`, `heartbeat/` and `reclaim.lua`.
+//! `docs/internals/protocol.md` describes the protocol as a whole.
+//!
+//! [`Scripts::new`] concatenates the files, so each can use the locals of those before it. Times
+//! and durations are in µs, unless a name says otherwise. The files have these placeholders:
+//!
+//! | Example | Meaning | Defined in |
+//! |---|---|---|
+//! | `{{ACQUIRE_GRANTED}}` | a reply code, flag, length or limit | [`constants`] |
+//! | `{{expiry}}`, `{{first id}}` | the position of a record's column | [`columns`] |
+//! | `{{prefix}}`, `{{offer_ttl}}` | a setting or duration | [`text`] |
+//! | `{{decide}}` | code that is inlined in `group.lua` | [`group_template`] |
 
 mod columns;
+pub(crate) mod constants;
 mod op;
 mod plain;
 mod text;
@@ -13,17 +27,17 @@ mod text;
 pub(crate) use op::Op;
 pub(crate) use text::{Dialect, MAX_FAST_TTL, Script, Settings};
 
-/// Names the token floor, which is one for all keys, and the epoch.
-const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
+/// Defines `FLOOR`, the Redis key of the token floor, and `LIFE`, that of the epoch's state.
+const KEY_NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
 
-/// The same for a Cluster, where each slot has a floor. There a script can use only one lock key,
-/// and its call declares names that belong to this key: the record first, the floor last.
-/// Only the record is left in `KEYS`, as the scripts expect. A call for several keys is the
-/// exception. It declares no name, and has its records, and then their floors, in `ARGV`.
-const NAMES_IN_CLUSTER: &str =
+/// Defines `FLOOR` in a Cluster, where each slot has its own. A call declares the Redis keys of one
+/// lock key, with the record first and the floor last. Only the record stays in `KEYS`, as the
+/// scripts expect. A call for several lock keys declares none, and passes its records and then
+/// their floors in `ARGV`.
+const KEY_NAMES_IN_CLUSTER: &str =
     "local FLOOR, KEYS = KEYS[#KEYS], #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
 
-/// In a Cluster, a script that reads the epoch gets its name as the last argument.
+/// In a Cluster, a script that reads the epoch gets its key as the last argument.
 const LIFE_IN_CLUSTER: &str = "local LIFE = table.remove(ARGV)\n";
 
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each
@@ -72,17 +86,17 @@ mod part {
     pub(super) const GROUP: &str = include_str!("group.lua");
 }
 
-/// The flags of a script. Servers know them from Redis 7 on.
+/// The flags of a script. Redis 7 introduced them.
 #[derive(Clone, Copy)]
 enum Flags {
-    /// No flag: when memory is short, the server refuses the whole script, so that no grant is half
+    /// No flag: when memory is short, the server rejects the whole script, so that no grant is half
     /// written.
     DenyOom,
     /// As `DenyOom`, and in a Cluster the script may use keys of all slots of a server.
     DenyOomAndCrossSlot,
     /// The script runs even when memory is short, since it needs almost none to end or keep a
     /// lease. Scripts that only read have this flag too, and not `no-writes`: with that flag, a
-    /// replica would answer them from its own data.
+    /// replica would serve them from its own data.
     AllowOom,
     /// As `AllowOom`, and in a Cluster the script may use keys of all slots of a server.
     AllowOomAndCrossSlot,
@@ -96,8 +110,8 @@ impl Flags {
         }
     }
 
-    /// The first line of a script, for a server that knows flags.
-    const fn header(self) -> &'static str {
+    /// The first line of a script, for a server that supports flags.
+    const fn shebang(self) -> &'static str {
         match self {
             Self::DenyOom => "#!lua\n",
             Self::DenyOomAndCrossSlot => "#!lua flags=allow-cross-slot-keys\n",
@@ -106,16 +120,16 @@ impl Flags {
         }
     }
 
-    /// The first line of a script, for a server that knows no flags: a write that changes nothing,
-    /// since the name never has a value.
+    /// The first line of a script, for a server without flags: a write that changes nothing, since
+    /// its key never exists.
     ///
-    /// - A replica refuses every write, so it does not answer the script from its own data.
-    /// - When memory is short, the server refuses a script that begins with `SETRANGE`. After a
+    /// - A replica rejects every write, so it does not run the script on its own data.
+    /// - When memory is short, the server rejects a script that begins with `SETRANGE`. After a
     ///   `DEL`, it lets the script write.
     ///
-    /// The name is that of the first key, with `:-` behind it. Another program could use such a
-    /// name beside a plain key, so there the name begins with the prefix.
-    fn first_write(self, plain: bool) -> String {
+    /// The key is the script's first key followed by `:-`. Next to a plain key, another application
+    /// could be using that name, so there the key begins with the prefix instead.
+    fn noop_write(self, plain: bool) -> String {
         let name = if plain { "'{{prefix}}:-'" } else { "KEYS[1] .. ':-'" };
         match self {
             Self::DenyOom | Self::DenyOomAndCrossSlot => {
@@ -156,13 +170,13 @@ impl Scripts {
         use part::{EPOCH, LEASE, QUEUE, RECORD, SERVER};
 
         let clock = settings.clock.as_deref().unwrap_or(part::CLOCK);
-        let names = if settings.cluster { NAMES_IN_CLUSTER } else { NAMES };
+        let names = if settings.cluster { KEY_NAMES_IN_CLUSTER } else { KEY_NAMES };
 
         let script = |flags: Flags, parts: &[&str]| {
             let first_line = if dialect.flags {
-                flags.header().to_owned()
+                flags.shebang().to_owned()
             } else {
-                flags.first_write(settings.plain)
+                flags.noop_write(settings.plain)
             };
             Script::assemble(&[&[first_line.as_str()], parts].concat(), settings, dialect)
         };
@@ -172,7 +186,7 @@ impl Scripts {
 
         // The shared parts of scripts that can grant a key to its waiters.
         let to_grant = [QUEUE, SERVER, EPOCH];
-        // For the scripts that read the epoch, whose name has another slot than their key.
+        // For the scripts that read the epoch, which is in another slot than their lock key.
         let with_epoch = |flags: Flags, parts: &[&str]| match settings.cluster {
             true => script(flags.cross_slot(), &[&[LIFE_IN_CLUSTER, names], parts].concat()),
             false => script(flags, &[&[names], parts].concat()),
@@ -197,8 +211,8 @@ impl Scripts {
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
             resume: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESUME]),
             raise_token: script(AllowOom, &[names, clock, part::RAISE]),
-            group: granting(&[&group(clock, "false")]),
-            group_in_bulk: granting(&[&group(clock, "true")]),
+            group: granting(&[&group_template(clock, "false")]),
+            group_in_bulk: granting(&[&group_template(clock, "true")]),
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
@@ -247,13 +261,13 @@ impl Scripts {
     }
 }
 
-/// `group.lua`, with the text of the Lua function that decides a single acquire or release: by its
-/// fast path, or else by its whole script.
-fn group(clock: &str, bulk: &str) -> String {
+/// `group.lua` with its inlined parts. Its function `decide` runs a single acquire or release: by
+/// the fast path if possible, and otherwise by the general script.
+fn group_template(clock: &str, bulk: &str) -> String {
     use part::{EPOCH, LEASE, QUEUE, RECORD, SERVER};
 
     let decide_one = [
-        "function(KEYS, ARGV, v, releases)\nif releases then\n",
+        "function(KEYS, ARGV, stored, is_release)\nif is_release then\n",
         part::RELEASE_FAST,
         "else\n",
         part::ACQUIRE_FAST,
@@ -263,7 +277,7 @@ fn group(clock: &str, bulk: &str) -> String {
         QUEUE,
         SERVER,
         EPOCH,
-        "if releases then\n",
+        "if is_release then\n",
         part::RELEASE,
         "else\n",
         part::ACQUIRE,

@@ -1,16 +1,23 @@
--- A live shared lease keeps only so many permits. An exclusive one moves from the record to the
--- shared ones: the same token, end and hold, one permit, no limit.
-local function narrow(r, id, lease, permits)
+-- Reduces a shared lease to `permits`, or turns an exclusive lease into a read lock: one permit
+-- without a limit. The token, expiry and minimum hold stay the same.
+local function narrow_lease(record, id, lease, permits)
   if lease.permits then
-    r.used, r.dirty = r.used - lease.permits + permits, true
+    record.used, record.dirty = record.used - lease.permits + permits, true
     lease.permits = permits
-    put_details(r, id, lease)
+    write_shared(record, id, lease)
     return
   end
-  -- The id leaves the record without having been released, so it does not move up to those that are gone.
-  local holder = r.holder
-  r.id, r.expiry, r.hold, r.holder = NONE, 0, '0', ''
-  add_shared(r, id, { permits = 1, limit = 0, token = lease.token, granted = lease.granted, hold = lease.hold,
-    holder = holder }, lease.expiry)
-end
 
+  -- The id is cleared too, since with an expiry of 0 it would count as released.
+  local holder = record.holder
+  record.id, record.expiry, record.hold, record.holder = NO_ID, 0, '0', ''
+
+  add_shared(record, id, {
+    permits = 1,
+    limit = 0,
+    token = lease.token,
+    granted = lease.granted,
+    hold = lease.hold,
+    holder = holder,
+  }, lease.expiry)
+end

@@ -1,6 +1,6 @@
-//! The operations that are scripts.
+//! Identifies the scripts.
 
-/// An operation that is a script.
+/// An operation that runs as a Lua script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     Acquire,
@@ -11,7 +11,7 @@ pub(crate) enum Op {
     /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and
     /// how many requests wait.
     Summary,
-    /// Lets pinned records expire whose leases ended without a release.
+    /// Sets a TTL on records whose leases expired without a release.
     Sweep,
     Revoke,
     Downgrade,
@@ -34,8 +34,8 @@ pub(crate) enum Op {
     ReadPieces,
     /// Stores leases and releases again, after the server may have lost them.
     ReclaimLeases,
-    /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
-    /// itself: by a fast path, or else by the whole script.
+    /// Any number of releases, and of exclusive acquires of one key each. Each is decided
+    /// independently, by a fast path or else by the general script.
     Group,
     /// The same, but it reads and writes the records of free keys with one command each. That needs
     /// more permissions, and a sweep.

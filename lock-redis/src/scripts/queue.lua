@@ -1,196 +1,256 @@
--- Waiters: a hash `:w` with two fields each: place to `<ticket's end> <since> <channel> <permits> <limit> <ttl> <id> <hold> -
--- <holder>`, and id to place. The record has the first and the last place (`head`, `tail`; a waiter that left leaves a
--- hole), their number, and their finite limit. The fast paths write and read the same.
+-- The FIFO queue of a lock key. `acquire_fast.lua` and `release_fast.lua` use the same format.
+--
+-- The hash `:w` has two fields for each waiter:
+--
+--   <position>  `<ticket expiry> <since> <channel> <permits> <limit> <ttl> <id> <hold> - <holder>`
+--   <id>        its position
+--
+-- Positions run from the record's `head` to its `tail`, with holes where waiters have left. A
+-- waiter keeps its position only while its ticket is renewed, so a dead one can't block the queue.
+--
+-- The waiter's process subscribes to `channel`, where it gets these messages:
+--
+--   grant <id> <token> <now> <ttl> <epoch id> <record>  the waiter now holds the lease
+--   look <id>                                           the waiter should retry its acquire
 
-local function waiter_at(r, place)
-  local text = try(r.key .. ':w', 'HGET', r.key .. ':w', string.format('%d', place))
+local function waiter_at(record, position)
+  local text =
+    checked_read(record.key .. ':w', 'HGET', record.key .. ':w', string.format('%d', position))
   if not text then return nil end
-  local w = { place = place, text = text }
-  w.ticket, w.since, w.channel, w.permits, w.limit, w.ttl, w.id, w.hold, w.holder =
+
+  local waiter = { place = position, text = text }
+  waiter.ticket, waiter.since, waiter.channel, waiter.permits, waiter.limit, waiter.ttl,
+  waiter.id, waiter.hold, waiter.holder =
     string.match(text, '^(%d+) (%d+) (%S+) (%d+) (%d+) (%d+) (%x+) (%w+) %- (.*)$')
-  w.ticket, w.permits, w.limit, w.ttl = tonumber(w.ticket), tonumber(w.permits), tonumber(w.limit), tonumber(w.ttl)
-  if w.permits == 0 then w.permits = nil end
-  return w
+  waiter.ticket, waiter.permits, waiter.limit, waiter.ttl =
+    tonumber(waiter.ticket), tonumber(waiter.permits), tonumber(waiter.limit), tonumber(waiter.ttl)
+  if waiter.permits == 0 then waiter.permits = nil end
+  return waiter
 end
 
--- A place lasts by its own ticket, or by that of its process for this key, which is a tombstone under the name of its channel.
-local function waits(r, w)
-  if w.ticket > at then return true end
-  r.tickets = r.tickets or {}
-  if r.tickets[w.channel] == nil then r.tickets[w.channel] = is_buried(r, w.channel) or false end
-  return r.tickets[w.channel]
+-- So that not every waiter has to poll, a process can renew one ticket for all its waiters on a
+-- key. That ticket is stored among the tombstones, under the process's channel.
+local function has_live_ticket(record, waiter)
+  if waiter.ticket > now_us then return true end
+
+  record.tickets = record.tickets or {}
+  if record.tickets[waiter.channel] == nil then
+    record.tickets[waiter.channel] = has_tombstone(record, waiter.channel) or false
+  end
+  return record.tickets[waiter.channel]
 end
 
--- Whoever waits under this id. A place from before the record was lost is nobody's.
-local function waiter_of(r, id)
-  if r.count == 0 then return nil end
-  local place = tonumber(try(r.key .. ':w', 'HGET', r.key .. ':w', id) or nil)
-  local w = place and place >= r.head and place <= r.tail and waiter_at(r, place)
-  return w and w.id == id and w or nil
+local function find_waiter(record, id)
+  if record.count == 0 then return nil end
+
+  -- The hash may have outlived an earlier record, so the position may be stale.
+  local position = tonumber(checked_read(record.key .. ':w', 'HGET', record.key .. ':w', id) or nil)
+  local waiter = position and position >= record.head and position <= record.tail
+    and waiter_at(record, position)
+  return waiter and waiter.id == id and waiter or nil
 end
 
-local function dequeue(r, w)
-  redis.call('HDEL', r.key .. ':w', string.format('%d', w.place), w.id)
-  r.count, r.dirty = r.count - 1, true
-  if w.limit > 0 then r.waiting_finite = r.waiting_finite - 1 end
-  if w.place == r.head then r.head = r.head + 1 end
+local function dequeue(record, waiter)
+  redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.place), waiter.id)
+
+  record.count, record.dirty = record.count - 1, true
+  if waiter.limit > 0 then record.waiting_finite = record.waiting_finite - 1 end
+  if waiter.place == record.head then record.head = record.head + 1 end
 end
 
--- The ticket's own time to live is the waiter's: `ticket` µs from now, renewed by each of its calls.
-local function refresh(r, w, ticket)
-  local text = string.format('%016d', at + ticket) .. string.sub(w.text, 17)
-  redis.call('HSET', r.key .. ':w', string.format('%d', w.place), text)
-  redis.call('PEXPIRE', r.key .. ':w', (keep(r)))
+local function renew_ticket(record, waiter, ticket_ttl)
+  local text =
+    string.format('%016d', now_us + ticket_ttl) .. string.sub(waiter.text, {{TIME_LEN}} + 1)
+  redis.call('HSET', record.key .. ':w', string.format('%d', waiter.place), text)
+  redis.call('PEXPIRE', record.key .. ':w', (record_ttl_ms(record)))
 end
 
--- These move up to the place `last`, in their order.
-local function close_ranks(r, waiters, last)
+-- Moves the waiters before `free_position` to consecutive positions that end there, in the same
+-- order. The first of them becomes the head.
+local function pack_waiters(record, waiters, free_position)
   for i = #waiters, 1, -1 do
-    local w = waiters[i]
-    if w.place < last then
-      local place = string.format('%d', last)
-      redis.call('HDEL', r.key .. ':w', string.format('%d', w.place))
-      redis.call('HSET', r.key .. ':w', place, w.text, w.id, place)
-      last = last - 1
+    local waiter = waiters[i]
+    if waiter.place < free_position then
+      local position = string.format('%d', free_position)
+      redis.call('HDEL', record.key .. ':w', string.format('%d', waiter.place))
+      redis.call('HSET', record.key .. ':w', position, waiter.text, waiter.id, position)
+      free_position = free_position - 1
     end
   end
-  r.head = last + 1
+  record.head = free_position + 1
 end
 
--- Every script walks over the places that were left: before most are, all who wait move to the end.
-local function tidy(r)
-  if r.count == 0 or r.tail - r.head <= 2 * r.count + 64 then return end
-  local all = {}
-  for place = r.head, r.tail do all[#all + 1] = waiter_at(r, place) end
-  r.tail = r.tail + 1
-  close_ranks(r, all, r.tail)
+-- Every walk over the queue pays for its holes, so they are removed once they are the majority.
+local function compact_queue(record)
+  if record.count == 0 or record.tail - record.head <= 2 * record.count + {{QUEUE_SLACK}} then
+    return
+  end
+
+  local waiters = {}
+  for position = record.head, record.tail do waiters[#waiters + 1] = waiter_at(record, position) end
+  record.tail = record.tail + 1
+  pack_waiters(record, waiters, record.tail)
 end
 
-local function enqueue(r, want, ticket, channel)
-  tidy(r)
-  if r.count == 0 then r.head, r.tail, r.waiting_limit, r.waiting_finite = 1, 0, 0, 0 end
-  r.tail, r.count, r.dirty = r.tail + 1, r.count + 1, true
-  local limit = want.limit or 0
-  if limit > 0 then r.waiting_limit, r.waiting_finite = limit, r.waiting_finite + 1 end
-  local place = string.format('%d', r.tail)
-  local text = string.format('%016d %s %s %d %d %d %s %s - %s', at + ticket, now, channel, want.permits or 0, limit, want.ttl,
-    want.id, want.hold, want.holder)
-  redis.call('HSET', r.key .. ':w', place, text, want.id, place)
-  return r.tail
+-- Appends a waiter, and returns its position.
+local function enqueue(record, request, ticket_ttl, channel)
+  compact_queue(record)
+  if record.count == 0 then
+    record.head, record.tail, record.waiting_limit, record.waiting_finite = 1, 0, 0, 0
+  end
+
+  record.tail, record.count, record.dirty = record.tail + 1, record.count + 1, true
+  local limit = request.limit or 0
+  if limit > 0 then
+    record.waiting_limit, record.waiting_finite = limit, record.waiting_finite + 1
+  end
+
+  local position = string.format('%d', record.tail)
+  local text = string.format('%016d %s %s %d %d %d %s %s - %s',
+    now_us + ticket_ttl, now, channel, request.permits or 0, limit, request.ttl,
+    request.id, request.hold, request.holder)
+  redis.call('HSET', record.key .. ':w', position, text, request.id, position)
+  return record.tail
 end
 
-local function drop_queue(r)
-  redis.call('DEL', r.key .. ':w')
-  r.count, r.dirty = 0, true
+local function drop_queue(record)
+  redis.call('DEL', record.key .. ':w')
+  record.count, record.dirty = 0, true
 end
 
--- Whether a process listens on this channel; in a Cluster, false where the count is not known. Nobody is told before that: `PUBLISH`
--- counts whoever listens to a pattern, too, and in a Cluster it reaches those who listen to other servers.
-local function listens(channel)
-  if select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false then return not {{cluster}} end
+-- Checked before publishing, since the count that `PUBLISH` returns is not enough. It includes
+-- pattern subscribers, and in a Cluster it leaves out those who get the message on another node.
+-- So if the ACL forbids this check, nothing is published in a Cluster.
+local function has_subscriber(channel)
+  if select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false then
+    return not {{cluster}}
+  end
   return redis.pcall('PUBSUB', 'NUMSUB', channel)[2] ~= 0
 end
 
--- Whether the process receives it now. It is not replicated: subscribers of a replica, after a failover for one, are not counted here,
--- and would receive a grant that is not made. Servers without `set_repl` or `acl_check_cmd` do without.
-local function publish(channel, text)
+-- Returns whether the message had a receiver. It is not replicated: a replica's subscribers are
+-- not counted here, so they could be told of a grant that is then not made. Some servers lack
+-- `set_repl` or `acl_check_cmd`, hence the `pcall`.
+local function publish(channel, message)
   pcall(redis.set_repl, redis.REPL_NONE)
-  local heard = redis.pcall('PUBLISH', channel, text)
+  local receivers = redis.pcall('PUBLISH', channel, message)
   pcall(redis.set_repl, redis.REPL_ALL)
-  return type(heard) == 'number' and heard > 0
+  return type(receivers) == 'number' and receivers > 0
 end
 
-local function tell(channel, text)
-  return listens(channel) and publish(channel, text)
+local function notify(channel, message)
+  return has_subscriber(channel) and publish(channel, message)
 end
 
--- Looks for a waiter with a limit, and takes out those who no longer wait on the way. Whoever left without a word is counted no more.
-local function sweep(r)
-  local any = false
-  for place = r.head, math.min(r.tail, r.head + {{dead}}) do
-    local w = waiter_at(r, place)
-    if w and not waits(r, w) then
-      dequeue(r, w)
-    elseif w then
-      if w.limit > 0 then return end
-      any = true
-    elseif place == r.head then
-      r.head, r.dirty = r.head + 1, true
+-- Removes expired waiters up to the first live one that has a semaphore limit. If there is none,
+-- the queue's limit is cleared, so that a dead waiter can't cause a limit mismatch.
+local function refresh_waiting_limit(record)
+  local has_live_waiter = false
+  for position = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}}) do
+    local waiter = waiter_at(record, position)
+    if waiter and not has_live_ticket(record, waiter) then
+      dequeue(record, waiter)
+    elseif waiter then
+      if waiter.limit > 0 then return end
+      has_live_waiter = true
+    elseif position == record.head then
+      record.head, record.dirty = record.head + 1, true
     end
-    if place == r.tail then
-      r.waiting_limit, r.waiting_finite, r.dirty = 0, 0, true
-      if not any then drop_queue(r) end
-    end
-  end
-end
 
--- The first waiter that hears is to look again: for it, something changed sooner than it knows.
-local function nudge(r)
-  local deaf = {}
-  for place = r.head, math.min(r.tail, r.head + {{dead}}) do
-    local w = waiter_at(r, place)
-    if w and waits(r, w) and not deaf[w.channel] then
-      if tell(w.channel, 'look ' .. w.id) then return end
-      deaf[w.channel] = true
+    if position == record.tail then
+      record.waiting_limit, record.waiting_finite, record.dirty = 0, 0, true
+      if not has_live_waiter then drop_queue(record) end
     end
   end
 end
 
--- Grants the compatible prefix of the queue, in order. A waiter whose ticket ended is taken out; one whose process
--- has no subscription is passed over and keeps its place, and so are all others of that process. `mine` is asking right now, and gets
--- its token and ttl by the answer. The work of one script is bounded; the next in turn goes on.
--- Only the process that runs this script is known to live, and `caller` is its channel. Any other waiter gets an offer: a short
--- lease, which it makes whole by asking again. A lease that is no longer than an offer needs none.
-local function serve(r, epoch_id, caller, mine)
-  local place, steps, granted, passed, deaf, last, token, ttl = r.head, 0, 0, {}, {}
-  while r.count > 0 and place <= r.tail and not alone(r) do
-    local w = waiter_at(r, place)
-    if w then
+-- A waiter retries when it expects the lease to expire. If the lease will now expire sooner, the
+-- first reachable waiter has to learn that.
+local function wake_first_waiter(record)
+  local unreachable = {}
+  for position = record.head, math.min(record.tail, record.head + {{MAX_QUEUE_STEPS}}) do
+    local waiter = waiter_at(record, position)
+    if waiter and has_live_ticket(record, waiter) and not unreachable[waiter.channel] then
+      if notify(waiter.channel, 'look ' .. waiter.id) then return end
+      unreachable[waiter.channel] = true
+    end
+  end
+end
+
+-- Grants the key to waiters in FIFO order, up to the first one that is incompatible. Expired
+-- waiters are removed. Those whose process is not subscribed are skipped, and stay in the queue.
+--
+-- `caller_id` is the waiter that runs this script, if any. It needs no message: if it is granted
+-- the key, its token and TTL are returned.
+--
+-- A script blocks the server, so the work is bounded. If some is left, a waiter is told to retry,
+-- and its call continues the work.
+local function serve(record, epoch_id, caller_channel, caller_id)
+  local position = record.head
+  local steps, grants = 0, 0
+  local skipped, unreachable = {}, {}
+  local last_granted_position, caller_token, caller_ttl
+
+  while record.count > 0 and position <= record.tail and not has_exclusive_lease(record) do
+    local waiter = waiter_at(record, position)
+    if waiter then
       steps = steps + 1
-      local over = not waits(r, w)
-      if over then dequeue(r, w) end
-      if not over and not fits(r, w) then
+      local is_expired = not has_live_ticket(record, waiter)
+      if is_expired then dequeue(record, waiter) end
+
+      if not is_expired and not is_compatible(record, waiter) then
         break
-      elseif not over and w.id == mine then
-        w.epoch_id = epoch_id
-        token, ttl, last = mint({r}, epoch_id), w.ttl, place
-        dequeue(r, w)
-        grant(r, w, token)
-      elseif steps >= {{dead}} then
-        -- Whoever came last most likely still waits: its request goes on.
-        local last_in = waiter_at(r, r.tail)
-        if last_in then tell(last_in.channel, 'look ' .. last_in.id) end
+      elseif not is_expired and waiter.id == caller_id then
+        waiter.epoch_id = epoch_id
+        caller_token, caller_ttl, last_granted_position =
+          next_token({ record }, epoch_id), waiter.ttl, position
+        dequeue(record, waiter)
+        grant(record, waiter, caller_token)
+      elseif steps >= {{MAX_QUEUE_STEPS}} then
+        -- The newest waiter is the most likely to be alive.
+        local newest = waiter_at(record, record.tail)
+        if newest then notify(newest.channel, 'look ' .. newest.id) end
         break
-      elseif not over then
-        local heard = false
-        if granted >= {{grants}} then
-          if not deaf[w.channel] and tell(w.channel, 'look ' .. w.id) then break end
-        elseif not deaf[w.channel] and listens(w.channel) then
-          w.epoch_id = epoch_id
-          local next_token = mint({r}, epoch_id)
-          local offer = w.channel ~= caller and w.ttl > {{offer}}
-          heard = publish(w.channel, offer and 'look ' .. w.id
-            or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, epoch_id, r.key))
-          if heard then
-            if offer then w.ttl = {{offer}} end
-            granted, last = granted + 1, place
-            dequeue(r, w)
-            grant(r, w, next_token)
+      elseif not is_expired then
+        local is_notified = false
+        if grants >= {{MAX_GRANTS}} then
+          if not unreachable[waiter.channel] and notify(waiter.channel, 'look ' .. waiter.id) then
+            break
+          end
+        elseif not unreachable[waiter.channel] and has_subscriber(waiter.channel) then
+          waiter.epoch_id = epoch_id
+          local token = next_token({ record }, epoch_id)
+
+          -- A subscription can outlive its host, so only the calling process is known to be
+          -- alive. Other waiters get an offer: a short lease, which their retry extends.
+          local is_offer = waiter.channel ~= caller_channel and waiter.ttl > {{offer_ttl}}
+          is_notified = publish(waiter.channel, is_offer and 'look ' .. waiter.id
+            or string.format('grant %s %d %s %d %s %s',
+              waiter.id, token, now, waiter.ttl, epoch_id, record.key))
+
+          if is_notified then
+            if is_offer then waiter.ttl = {{offer_ttl}} end
+            grants, last_granted_position = grants + 1, position
+            dequeue(record, waiter)
+            grant(record, waiter, token)
           end
         end
-        if not heard then
-          deaf[w.channel] = true
-          passed[#passed + 1] = w
+
+        if not is_notified then
+          unreachable[waiter.channel] = true
+          skipped[#skipped + 1] = waiter
         end
       end
-    elseif place == r.head then
-      r.head, r.dirty = r.head + 1, true
+    elseif position == record.head then
+      record.head, record.dirty = record.head + 1, true
     end
-    place = place + 1
+    position = position + 1
   end
-  -- The next script must not walk over every place that was left since.
-  if last then close_ranks(r, passed, last) end
-  -- Its waiters are gone without a word: they expired as a whole.
-  if r.count > 0 and r.head > r.tail then drop_queue(r) end
-  return token, ttl
+
+  -- Otherwise a skipped waiter would pin the head, with ever more holes behind it.
+  if last_granted_position then pack_waiters(record, skipped, last_granted_position) end
+
+  -- The record counts waiters that don't exist, so their hash has expired.
+  if record.count > 0 and record.head > record.tail then drop_queue(record) end
+  return caller_token, caller_ttl
 end

@@ -1,9 +1,28 @@
--- KEYS: one lock key. ARGV: 1 id, 2 token in 16 digits. The exclusive lease of the id gets the token unless its own is greater, and every
--- later one of the key is greater still. Answers 1, or 0 if no such lease is live. It reads the fixed columns (see `record.lua`).
-local sub, v = string.sub, redis.pcall('GET', KEYS[1])
-if type(v) ~= 'string' or sub(v, 1, 4) ~= 'lh1 ' or sub(v, {{expiry}}) <= now or sub(v, {{id}}) ~= ARGV[1]
-  or sub(v, {{first hold}}, {{first hold + 1}}) == 'r ' then
-  return 0
+-- Raises the fencing token of an exclusive lease, and with it all later tokens of the key. A quorum
+-- writes its greatest token back like this, so that the next majority can't grant a lower one.
+--
+-- Keys:
+--   1  the record
+-- Arguments:
+--   1  the lease id
+--   2  the token, in 16 digits
+-- Replies:
+--   RAISE_DONE
+--   RAISE_LOST
+
+local sub = string.sub
+local stored = redis.pcall('GET', KEYS[1])
+
+if type(stored) ~= 'string'
+  or sub(stored, 1, {{first flag - 1}}) ~= '{{MAGIC}} '
+  or sub(stored, {{expiry}}) <= now
+  or sub(stored, {{id}}) ~= ARGV[1]
+  or sub(stored, {{first hold}}, {{first hold + 1}}) == '{{HOLD_RELEASED}} '
+then
+  return {{RAISE_LOST}}
 end
-if sub(v, {{token}}) < ARGV[2] then redis.call('SETRANGE', KEYS[1], {{first token - 1}}, ARGV[2]) end
-return 1
+
+if sub(stored, {{token}}) < ARGV[2] then
+  redis.call('SETRANGE', KEYS[1], {{first token - 1}}, ARGV[2])
+end
+return {{RAISE_DONE}}

@@ -1,13 +1,19 @@
--- Part of `group.lua`. Before a token can be forgotten, the floor is raised to now, once for all. `floor` says what it was: `below`
--- now, `not below`, `refused`, or `none` where one is needed (see `ensure_floor`).
-floor = call('SET', FLOOR, now, 'GET'{{if_there}}{{in_use}})
-if not floor then
-  floor = {{no_floor}}
-elseif floor.err then
-  floor = 'refused'
-elseif floor < now then
-  floor = 'below'
+-- Inlined in `group.lua`. Raises the token floor to `now`, once for the whole batch, so that
+-- records with tokens up to `now` may disappear. Sets `floor_state` to what it found:
+--
+--   'below'      the floor was below `now`, which is thus a valid token for a key without a record
+--   'not below'  it was not, and keeps its value
+--   'refused'    the command failed
+--   'none'       the floor is missing, and only `ensure_floor` may create it
+floor_state = try_call('SET', FLOOR, now, 'GET'{{xx_option}}{{ttl_option}})
+if not floor_state then
+  floor_state = {{missing_floor_state}}
+elseif floor_state.err then
+  floor_state = 'refused'
+elseif floor_state < now then
+  floor_state = 'below'
 else
-  redis.call('SET', FLOOR, floor{{in_use}})
-  floor = 'not below'
+  -- Writing first saves a command in the usual case, but here it has to be undone.
+  redis.call('SET', FLOOR, floor_state{{ttl_option}})
+  floor_state = 'not below'
 end

@@ -1,138 +1,202 @@
--- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
--- `<token> <left> <age> <state> <used>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its id.
--- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
--- answer yet. `used` is 1 if its holder has relied on it in this epoch, 2 if also on the server that its slot came from.
--- Answers {now, …} with 1 done, 2 done, but its key may have been granted while it was used, 0 the lease is over, or the text of
--- what failed.
+-- Stores leases and releases again after a restart, failover or flush. The server may have lost
+-- any of them, so it may also still have leases that have long been released.
+--
+-- Keys:
+--   i       the record of lease i
+-- Arguments:
+--   3i - 2  its claim (see `acquire.lua`)
+--   3i - 1  `<token> <remaining time> <age> <state> <usage>`, with a STATE_ and a USED_ constant
+--   3i      its mode
+--   then three more:
+--           when the epoch started
+--           1 if the epoch is known to be open
+--           the epoch id
+-- Reply: {now, outcomes...}, with one of these for each lease:
+--   RECLAIM_DONE
+--   RECLAIM_LATE
+--   RECLAIM_LOST
+--   an error message
+
 local epoch_id = ARGV[#ARGV]
 
--- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
--- out a greater token. A stored epoch id does not tell such a lease from one in a snapshot. Only the first half of an epoch id
--- counts, since the second changes within an epoch when a first replica comes.
-local function has_new_lease(r)
-  return not {{stored_epoch_id}} and string.sub(r.epoch_id, 1, 12) == string.sub(epoch_id, 1, 12) and r.last >= since and (alone(r) or r.used > 0)
+-- Whether a lease that this epoch has granted is live. A reclaim must not displace it even with a
+-- greater token, which an old primary may have issued after the failover.
+local function has_new_lease(record)
+  -- A stored epoch id can't tell such a lease from one in a snapshot.
+  return not {{stored_epoch_id}}
+    -- The second half of the id changes within an epoch when the first replica connects.
+    and string.sub(record.epoch_id, 1, {{EPOCH_HALF_LEN}})
+      == string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}})
+    and record.last >= epoch_start
+    and (has_exclusive_lease(record) or record.used > 0)
 end
 
--- Whether a shared lease stands beside the others. The server may still have some that were
--- released, so it stands even beyond the limit, unless its place was granted in this epoch.
-local function stands_beside(r, want, token)
-  if not want.permits or alone(r) then return false end
-  local same_limit = want.limit == 0 or r.limit == 0 or want.limit == r.limit
-  return fits(r, want) or (same_limit and (r.epoch_id ~= epoch_id or r.last <= token) and not has_new_lease(r))
+-- Whether a shared lease can be restored alongside the stored ones. Some of those may have been
+-- released, so it may even exceed the limit, unless this epoch has given its permits away.
+local function can_coexist(record, request, token)
+  if not request.permits or has_exclusive_lease(record) then return false end
+
+  local limits_agree = request.limit == 0 or record.limit == 0 or request.limit == record.limit
+  return is_compatible(record, request) or (limits_agree
+    and (record.epoch_id ~= epoch_id or record.last <= token) and not has_new_lease(record))
 end
 
--- Whether the server has lost a downgrade of a lease that it knows.
-local function is_narrower(want, known)
-  if known.permits then return want.permits and want.permits < known.permits end
-  return want.permits == 1 and want.limit == 0
+-- Whether the server has lost a downgrade of this lease.
+local function is_narrower(request, lease)
+  if lease.permits then return request.permits and request.permits < lease.permits end
+  return request.permits == 1 and request.limit == 0
 end
 
-local function came_late(r, want)
-  return want.used and is_buried(r, 'late ' .. want.id)
+local function was_reclaimed_late(record, request)
+  return request.used and has_tombstone(record, 'late ' .. request.id)
 end
 
-local function drop_shared_if(r, is_over)
-  for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, -1)) do
-    local d = details(r, id)
-    if d and is_over(d) then drop_shared(r, id, d) end
+local function remove_shared_if(record, is_obsolete)
+  for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do
+    local lease = read_shared(record, id)
+    if lease and is_obsolete(lease) then remove_shared(record, id, lease) end
   end
-  if r.used > 0 then find_latest(r) end
+  if record.used > 0 then update_latest_expiry(record) end
 end
 
--- Older permits with another limit were over before this one was granted. Read locks may not be.
-local function end_earlier_limit(r, want, token)
-  local differs = want.permits and want.limit > 0 and r.limit > 0 and want.limit ~= r.limit
-  if differs and not has_new_lease(r) then drop_shared_if(r, function(d) return d.limit > 0 and d.token <= token end) end
+-- Two limits are never in use at once, so older permits with another limit must have ended before
+-- this lease was granted. Read locks have no limit, and may still be held.
+local function remove_permits_of_old_limit(record, request, token)
+  local limits_differ =
+    request.permits and request.limit > 0 and record.limit > 0 and request.limit ~= record.limit
+  if limits_differ and not has_new_lease(record) then
+    remove_shared_if(record, function(lease) return lease.limit > 0 and lease.token <= token end)
+  end
 end
 
--- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
--- that it has forgotten comes back, unless a newer one was granted since.
-local function hold(r, want, token)
-  local known = find(r, want.id)
-  if known then
-    if known.hold == 'r' and want.hold ~= 'r' then return 0 end
-    local ends = want.hold == 'r' and at + want.ttl or math.max(known.expiry, at + want.ttl)
-    move_end(r, want.id, known, ends, want.hold == 'r' and 'r' or known.hold)
-    -- Another server of a quorum may have granted the greater one.
-    if not known.permits then r.last = math.max(r.last, token) end
-    if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
-    r.dirty = true
-    -- Another process may have reclaimed it late. Its work had ended by then, so its release counts as done.
-    if not want.used and r.tombs > at then redis.call('ZREM', r.key .. ':t', 'late ' .. want.id) end
-    return came_late(r, want) and 2 or 1
+local function restore_lease(record, request, token)
+  -- If the server has the lease, it may still have lost an extension, a downgrade or a release.
+  local lease = find_lease(record, request.id)
+  if lease then
+    if lease.hold == '{{HOLD_RELEASED}}' and request.hold ~= '{{HOLD_RELEASED}}' then
+      return {{RECLAIM_LOST}}
+    end
+
+    local expiry = request.hold == '{{HOLD_RELEASED}}' and now_us + request.ttl
+      or math.max(lease.expiry, now_us + request.ttl)
+    update_lease(record, request.id, lease, expiry,
+      request.hold == '{{HOLD_RELEASED}}' and '{{HOLD_RELEASED}}' or lease.hold)
+
+    -- In a quorum, the token may be a greater one from another server.
+    if not lease.permits then record.last = math.max(record.last, token) end
+    if is_narrower(request, lease) then
+      narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
+    end
+    record.dirty = true
+
+    -- Another process may have reclaimed it late. That did no harm if the work had already ended.
+    if not request.used and record.tombs > now_us then
+      redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
+    end
+    return was_reclaimed_late(record, request) and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
   end
-  -- A release that comes first to a flushed server buries its id, and leaves its minimum hold to this call.
-  local over = want.hold ~= 'r' and is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
-  if not over then end_earlier_limit(r, want, token) end
-  local beside = stands_beside(r, want, token)
-  if over or (not beside and (r.last > token or has_new_lease(r))) then return 0 end
-  -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
-  -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
-  local late = want.used and is_late(math.max(r.last, floor()), token, want.used)
-  if late then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
-  if not beside and r.used > 0 then
-    -- They were over before this one was granted.
-    redis.call('DEL', r.key .. ':s', r.key .. ':x')
-    r.used, r.limit, r.finite, r.latest = 0, 0, 0, 0
+
+  -- A missing lease is restored unless it has ended or was superseded. A minimum hold ignores its
+  -- own tombstone, since the release may have reached a flushed server before this call.
+  local has_ended = request.hold ~= '{{HOLD_RELEASED}}' and is_retired(record, request.id)
+    or has_tombstone(record, 'revoked ' .. request.id)
+  if not has_ended then remove_permits_of_old_limit(record, request, token) end
+  local coexists = can_coexist(record, request, token)
+  if has_ended or (not coexists and (record.last > token or has_new_lease(record))) then
+    return {{RECLAIM_LOST}}
   end
-  local last = math.max(r.last, token)
-  want.epoch_id = r.epoch_id
-  -- By this `release_fast.lua` tells it from a lease that was granted here.
-  if want.granted == token then want.granted = token - 1 end
-  grant(r, want, token)
-  r.last = last
-  return late and 2 or 1
+
+  -- Any grant in this epoch shows in the record or in the floor. A late lease is still stored,
+  -- since its holder is still working. The tombstone informs a holder that misses this reply. It
+  -- lasts as long as the lease, or for the tombstone TTL if the lease is being released.
+  local late = request.used and is_late(math.max(record.last, read_floor()), token, request.used)
+  if late then
+    add_tombstones(record, { 'late ' .. request.id }, request.ttl > 1 and now_us + request.ttl)
+  end
+
+  -- Older leases that conflict with this one must have ended before it was granted.
+  if not coexists and record.used > 0 then
+    redis.call('DEL', record.key .. ':s', record.key .. ':x')
+    record.used, record.limit, record.finite, record.latest = 0, 0, 0, 0
+  end
+
+  -- This is not a new grant, so the record keeps its epoch id and its greatest token.
+  local last_token = math.max(record.last, token)
+  request.epoch_id = record.epoch_id
+  -- `release_fast.lua` trusts a token that equals its grant time. This one may be below the floor.
+  if request.granted == token then request.granted = token - 1 end
+  grant(record, request, token)
+  record.last = last_token
+  return late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 
--- A release ends its lease, and an exclusive one also the older leases that the server still has from an earlier epoch. Their
--- tokens show that, since a record gets the new epoch id from whoever asks for its key.
--- One without an answer is recorded in any case, so that it finds its lease released.
-local function release(r, want, token, answered)
-  local ends_older = not want.permits and (r.epoch_id ~= epoch_id or r.last < since) and (alone(r) or r.used > 0)
-    and not has_new_lease(r)
-  -- Later ones may stand beside them, and stay.
-  if not want.permits and r.used > 0 then
-    drop_shared_if(r, function(d) return d.token < math.min(token, since) end)
+local function restore_release(record, request, token, is_acknowledged)
+  -- Clients remember only the latest exclusive release of a key, so it also ends older leases from
+  -- earlier epochs. Their tokens identify those, since any acquire updates the record's epoch id.
+  local ends_older_leases = not request.permits
+    and (record.epoch_id ~= epoch_id or record.last < epoch_start)
+    and (has_exclusive_lease(record) or record.used > 0)
+    and not has_new_lease(record)
+
+  -- Newer shared leases may be stored alongside the old ones, and must stay.
+  if not request.permits and record.used > 0 then
+    remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
   end
-  if answered and not ends_older and not find(r, want.id) then
-    if was_absent then bury(r, {want.id}) end
-    return 1
+
+  if is_acknowledged and not ends_older_leases and not find_lease(record, request.id) then
+    if was_absent then add_tombstones(record, { request.id }) end
+    return {{RECLAIM_DONE}}
   end
-  local answer = hold(r, want, token)
-  if answer > 0 then
-    drop(r, want.id, find(r, want.id))
-  elseif was_released(r, want.id) then
-    -- An earlier copy has done it.
-    answer = came_late(r, want) and 2 or 1
+
+  -- Replay both the grant and the release, so that a release that is still being retried finds
+  -- its id released.
+  local outcome = restore_lease(record, request, token)
+  if outcome > {{RECLAIM_LOST}} then
+    end_lease(record, request.id, find_lease(record, request.id))
+  elseif was_released(record, request.id) then
+    -- An earlier attempt has succeeded.
+    outcome = was_reclaimed_late(record, request) and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
   end
-  -- It has not taken the place of an older one if its own id has a tombstone.
-  if ends_older and alone(r) and r.last < token then r.expiry, r.dirty = at, true end
-  return answer
+
+  -- If a tombstone has prevented the replay, the older lease is still there.
+  if ends_older_leases and has_exclusive_lease(record) and record.last < token then
+    record.expiry, record.dirty = now_us, true
+  end
+  return outcome
 end
 
 local function reclaim(i)
-  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([012])$')
-  local want = { ttl = math.max(tonumber(left), 1), granted = at - age, used = used ~= '0' and used }
-  want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
+  local token, remaining, age, state, usage =
+    string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ({{any_state}}) ({{any_usage}})$')
+  local request = {
+    ttl = math.max(tonumber(remaining), 1),
+    granted = now_us - age,
+    used = usage ~= '{{USED_EARLIER}}' and usage,
+  }
+  request.id, request.hold, request.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')
-  want.permits, want.limit = tonumber(permits), tonumber(limit)
-  if state == 'r' then want.hold = 'r' end
+  request.permits, request.limit = tonumber(permits), tonumber(limit)
+  if state == '{{STATE_ON_HOLD}}' then request.hold = '{{HOLD_RELEASED}}' end
 
-  local r = load(KEYS[i])
-  expire(r)
-  -- The server may have lost its grant, and kept its place in the queue. It would be granted again there.
-  local waiter = waiter_of(r, want.id)
-  if waiter then dequeue(r, waiter) end
-  local answer = (state == 'x' or state == 'u') and release(r, want, tonumber(token), state == 'x')
-    or hold(r, want, tonumber(token))
-  if r.dirty then save(r) end
-  return answer
+  local record = load_record(KEYS[i])
+  remove_expired(record)
+
+  -- If the server has lost the grant, the id may still be queued, and would be granted again.
+  local stale_waiter = find_waiter(record, request.id)
+  if stale_waiter then dequeue(record, stale_waiter) end
+
+  local outcome = (state == '{{STATE_RELEASED}}' or state == '{{STATE_RELEASING}}')
+    and restore_release(record, request, tonumber(token), state == '{{STATE_RELEASED}}')
+    or restore_lease(record, request, tonumber(token))
+  if record.dirty then save_record(record) end
+  return outcome
 end
 
-local reply = {now}
+-- An error on one key must not keep the other leases from being reclaimed.
+local reply = { now }
 for i = 1, #KEYS do
-  local ok, answer = pcall(reclaim, i)
-  if not ok and type(answer) == 'table' then answer = answer.err end
-  reply[#reply + 1] = answer
+  local ok, outcome = pcall(reclaim, i)
+  if not ok and type(outcome) == 'table' then outcome = outcome.err end
+  reply[#reply + 1] = outcome
 end
 return reply

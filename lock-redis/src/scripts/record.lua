@@ -1,141 +1,232 @@
--- The record of a key: one line of text, `lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>`.
--- Up to `hold` its columns are fixed, and `columns.rs` fills in their places. Flag: - or + (something beside the lease). Token: the last
--- one. Released: the first 16 digits of the last three ids released before `id`, newest last.
--- Times are µs in 16 digits. Expiry 0: that id was released. Hold: the minimum hold in µs, or r once released under it.
--- Extras: - or any of t<tombstones end>, q<head>.<tail>.<waiters>.<limit>.<waiters with it>, s<permits>.<limit>.<leases with
--- it>.<latest expiry>, one behind the other.
-local at = tonumber(now)
-local NONE = '--------------------------------'
-local BLANK = string.sub(NONE, 1, 24)
-local NOBODY = NONE .. string.sub(NONE, 1, 16)
-local records = {}
--- The floor, once it was read for a grant.
-local known_floor = nil
+-- Reads and writes the record of a lock key, and its tombstones.
+--
+-- The record is a single string, so that no part of it can expire before another:
+--
+--   lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>
+--
+--   flag      `+` if there are extras, otherwise `-`
+--   epoch     an epoch id (see `epoch.lua`), or dashes
+--   token     the key's latest fencing token
+--   expiry    when the exclusive lease expires, or 0 once it is released
+--   granted   when it was granted
+--   released  the first half of the three ids that were released before `id`, newest last
+--   id        the id of the exclusive lease, which stays after its release
+--   hold      its minimum hold, or `r` if it was released and only waits for that hold to end
+--   extras    `-`, or any of the following, each of which says that other Redis keys are in use:
+--               t<latest expiry>                                    tombstones in `:t`
+--               q<head>.<tail>.<waiters>.<limit>.<limited waiters>  a queue in `:w`
+--               s<permits>.<limit>.<limited leases>.<latest expiry> shared leases in `:s` and `:x`
+--   holder    a description of the exclusive holder, for people
+--
+-- The columns before `hold` have fixed widths (see `columns.rs`), so fast paths need not parse.
 
-local function foreign(key)
+-- `now` as a number.
+local now_us = tonumber(now)
+
+local NO_ID = '{{NO_ID}}'
+local NO_EPOCH = string.sub(NO_ID, 1, {{EPOCH_ID_LEN}})
+local NO_RELEASED_IDS = NO_ID .. string.sub(NO_ID, 1, {{SHORT_ID_LEN}})
+
+local loaded_records = {}
+local cached_floor = nil
+
+-- A value that we did not write belongs to another application, and must be left alone.
+local function fail_as_foreign(key)
   error('FOREIGN ' .. key, 0)
 end
 
--- Reads without WRONGTYPE getting in the way: another type is a foreign key, said with its name.
-local function try(key, ...)
+-- Runs a command that reads `key`. Unlike WRONGTYPE, the error for a foreign type names the key.
+local function checked_read(key, ...)
   local reply = redis.pcall(...)
   if type(reply) == 'table' and reply.err then
-    if string.find(reply.err, 'WRONGTYPE', 1, true) then foreign(key) end
+    if string.find(reply.err, 'WRONGTYPE', 1, true) then fail_as_foreign(key) end
     error(reply.err, 0)
   end
   return reply
 end
 
-local function load(key)
-  if records[key] then return records[key] end
-  local r = { key = key, last = 0, epoch_id = BLANK, gone = NOBODY, id = NONE, expiry = 0, granted = 0,
-    hold = '0', holder = '', tombs = 0, head = 1, tail = 0, count = 0, waiting_limit = 0, waiting_finite = 0, used = 0, limit = 0, finite = 0, latest = 0 }
-  local v = try(key, 'GET', key)
-  if v then
+-- Returns the parsed record, or an empty one. Whoever changes it sets `dirty`, and saves it later.
+local function load_record(key)
+  if loaded_records[key] then return loaded_records[key] end
+
+  local record = {
+    key = key,
+    -- The latest fencing token.
+    last = 0,
+    epoch_id = NO_EPOCH,
+    -- The `released` column.
+    gone = NO_RELEASED_IDS,
+    -- The exclusive lease.
+    id = NO_ID, expiry = 0, granted = 0, hold = '0', holder = '',
+    -- When the last tombstone expires.
+    tombs = 0,
+    -- The queue's first and last position, and the number of waiters.
+    head = 1, tail = 0, count = 0,
+    -- The semaphore limit that waiters ask for, and how many of them do.
+    waiting_limit = 0, waiting_finite = 0,
+    -- The permits that shared leases hold.
+    used = 0,
+    -- Their semaphore limit (0 for none), and how many of them have it.
+    limit = 0, finite = 0,
+    -- When the last shared lease expires.
+    latest = 0,
+  }
+
+  local stored = checked_read(key, 'GET', key)
+  if stored then
     local sub = string.sub
     local extras
-    r.hold, extras, r.holder = string.match(v, '^(%w+) (%S+) (.*)$', {{first hold}})
-    r.last, r.expiry, r.granted = tonumber(sub(v, {{token}})), tonumber(sub(v, {{expiry}})), tonumber(sub(v, {{granted}}))
-    r.epoch_id, r.gone, r.id = sub(v, {{epoch}}), sub(v, {{released}}), sub(v, {{id}})
-    if not (r.hold and r.last and r.expiry and r.granted and string.find(v, '^lh1 [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w')) then
-      foreign(key)
+    record.hold, extras, record.holder = string.match(stored, '^(%w+) (%S+) (.*)$', {{first hold}})
+    record.last, record.expiry, record.granted =
+      tonumber(sub(stored, {{token}})),
+      tonumber(sub(stored, {{expiry}})),
+      tonumber(sub(stored, {{granted}}))
+    record.epoch_id, record.gone, record.id =
+      sub(stored, {{epoch}}), sub(stored, {{released}}), sub(stored, {{id}})
+
+    if not (record.hold and record.last and record.expiry and record.granted
+      and string.find(stored, '^{{MAGIC}} [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w'))
+    then
+      fail_as_foreign(key)
     end
-    if extras ~= '-' then
-      r.tombs = tonumber(string.match(extras, 't(%d+)') or 0)
-      local head, tail, count, limit_there, finite_there = string.match(extras, 'q(%d+)%.(%d+)%.(%d+)%.(%d+)%.(%d+)')
+
+    if extras ~= '{{NO_EXTRAS}}' then
+      record.tombs = tonumber(string.match(extras, 't(%d+)') or 0)
+
+      local head, tail, count, waiting_limit, limited_waiters =
+        string.match(extras, 'q(%d+)%.(%d+)%.(%d+)%.(%d+)%.(%d+)')
       if head then
-        r.head, r.tail, r.count = tonumber(head), tonumber(tail), tonumber(count)
-        r.waiting_limit, r.waiting_finite = tonumber(limit_there), tonumber(finite_there)
+        record.head, record.tail, record.count = tonumber(head), tonumber(tail), tonumber(count)
+        record.waiting_limit, record.waiting_finite =
+          tonumber(waiting_limit), tonumber(limited_waiters)
       end
-      local used, limit, finite, latest = string.match(extras, 's(%d+)%.(%d+)%.(%d+)%.(%d+)')
-      if used then
-        r.used, r.limit, r.finite, r.latest = tonumber(used), tonumber(limit), tonumber(finite), tonumber(latest)
+
+      local permits, limit, limited_leases, latest_expiry =
+        string.match(extras, 's(%d+)%.(%d+)%.(%d+)%.(%d+)')
+      if permits then
+        record.used, record.limit, record.finite, record.latest =
+          tonumber(permits), tonumber(limit), tonumber(limited_leases), tonumber(latest_expiry)
       end
     end
   end
-  records[key] = r
-  return r
+
+  loaded_records[key] = record
+  return record
 end
 
--- The record's time to live in ms, and whether it is a short one. It never ends before a lease. An idle record stays only to refuse
--- late copies of its ids. The rest is for the scripts of older versions: they pass a record with an exclusive holder or waiters on
--- without renewing it, and they don't read the floor, so a token that is ahead of the clock stays until the clock has passed it.
-local function keep(r)
-  local ends = math.max(r.expiry, r.latest, at)
-  if r.count > 0 or (r.expiry > at and r.hold ~= 'r') then
-    return string.format('%d', math.max({{keep}}, math.ceil((ends - at) / 1000) + 60000))
+-- Returns the record's Redis TTL, and whether it is a short one. That TTL only collects garbage:
+-- it never ends before a lease does.
+local function record_ttl_ms(record)
+  local needed_until = math.max(record.expiry, record.latest, now_us)
+
+  -- Older versions pass such a record to the next holder without renewing its TTL.
+  if record.count > 0 or (record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}') then
+    return string.format('%d', math.max(
+      {{long_ttl_ms}},
+      math.ceil((needed_until - now_us) / 1000) + {{RECORD_MARGIN_MS}}))
   end
-  ends = math.max(ends, math.min(r.last, at + {{keep}} * 1000))
-  return string.format('%d', math.max(math.ceil((ends - at) / 1000) + {{linger}}, math.ceil((r.tombs - at) / 1000))), true
+
+  -- An idle record stays only to reject delayed duplicates of its requests. But older versions
+  -- don't read the floor, so a token that is ahead of the clock stays until the clock passes it.
+  needed_until = math.max(needed_until, math.min(record.last, now_us + {{long_ttl_ms}} * 1000))
+  return string.format('%d', math.max(
+    math.ceil((needed_until - now_us) / 1000) + {{idle_ttl_ms}},
+    math.ceil((record.tombs - now_us) / 1000))), true
 end
 
--- No key whose record is gone had a greater token.
-local function floor()
-  return tonumber(try(FLOOR, 'GET', FLOOR) or '') or 0
+-- The token floor is at least the last token of every record that has been deleted. Tokens come
+-- from the clock, and the floor keeps them increasing when the clock steps back.
+local function read_floor()
+  return tonumber(checked_read(FLOOR, 'GET', FLOOR) or '') or 0
 end
 
-local function save(r)
-  local extras, ms, short = '', keep(r)
-  if r.tombs > at then extras = string.format('t%d', r.tombs) end
-  if r.count > 0 then
-    redis.call('PEXPIRE', r.key .. ':w', ms)
-    extras = extras .. string.format('q%d.%d.%d.%d.%d', r.head, r.tail, r.count, r.waiting_limit, r.waiting_finite)
+local function save_record(record)
+  local extras = ''
+  local ttl_ms, has_short_ttl = record_ttl_ms(record)
+
+  if record.tombs > now_us then extras = string.format('t%d', record.tombs) end
+  if record.count > 0 then
+    redis.call('PEXPIRE', record.key .. ':w', ttl_ms)
+    extras = extras .. string.format('q%d.%d.%d.%d.%d',
+      record.head, record.tail, record.count, record.waiting_limit, record.waiting_finite)
   end
-  if r.used > 0 then
-    keep_in_use(r.key .. ':s', ms)
-    keep_in_use(r.key .. ':x', ms)
-    extras = extras .. string.format('s%d.%d.%d.%d', r.used, r.limit, r.finite, r.latest)
+  if record.used > 0 then
+    keep_in_use(record.key .. ':s', ttl_ms)
+    keep_in_use(record.key .. ':x', ttl_ms)
+    extras = extras .. string.format('s%d.%d.%d.%d',
+      record.used, record.limit, record.finite, record.latest)
   end
-  local flag = '+'
-  if extras == '' then flag, extras = '-', '-' end
-  local pinned = {{pinned}} and math.max(r.expiry, r.latest) > at
-  -- The record may soon expire, or be evicted. A pinned floor is written in any case: it may have a time to live from before the server's policy changed.
-  if {{pinned}} or (short and r.last > floor()) then
-    redis.call('SET', FLOOR, string.format('%016d', math.max(r.last, floor())){{if_there}}{{in_use}})
+
+  local flag = '{{HAS_EXTRAS}}'
+  if extras == '' then flag, extras = '{{NO_EXTRAS}}', '{{NO_EXTRAS}}' end
+  local is_pinned = {{pinned}} and math.max(record.expiry, record.latest) > now_us
+
+  -- The record may soon expire or be evicted, so the floor must cover its token first. A pinned
+  -- floor is always written, since it may have a TTL from before the eviction policy changed.
+  if {{pinned}} or (has_short_ttl and record.last > read_floor()) then
+    redis.call('SET', FLOOR,
+      string.format('%016d', math.max(record.last, read_floor())){{xx_option}}{{ttl_option}})
   end
-  -- With a time of grant, older versions would write their next lease in place, and keep the short time to live.
-  if r.expiry <= at then r.granted = 0 end
-  local text = string.format('lh1 %s %s %016d %016d %016d %s%s %s %s %s', flag, r.epoch_id, r.last, r.expiry,
-    r.granted, r.gone, r.id, r.hold, extras, r.holder)
-  if pinned then redis.call('SET', r.key, text) else redis.call('SET', r.key, text, 'PX', ms) end
-  r.dirty = false
+
+  -- If older versions found a grant time, they would write their next lease in place, and it would
+  -- inherit the short TTL.
+  if record.expiry <= now_us then record.granted = 0 end
+
+  local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',
+    flag, record.epoch_id, record.last, record.expiry, record.granted,
+    record.gone, record.id, record.hold, extras, record.holder)
+  if is_pinned then
+    redis.call('SET', record.key, text)
+  else
+    redis.call('SET', record.key, text, 'PX', ttl_ms)
+  end
+  record.dirty = false
 end
 
-local function alone(r)
-  return r.expiry > at
+local function has_exclusive_lease(record)
+  return record.expiry > now_us
 end
 
--- The record remembers its last three released ids by itself.
-local function forget(r, id)
-  r.gone = string.sub(r.gone, 17) .. string.sub(id, 1, 16)
-  r.dirty = true
+-- Adds an id to the `released` column, which drops the oldest. That is cheaper than a tombstone.
+local function remember_released(record, id)
+  record.gone = string.sub(record.gone, {{SHORT_ID_LEN}} + 1) .. string.sub(id, 1, {{SHORT_ID_LEN}})
+  record.dirty = true
 end
 
--- Whether the id was released here before, as far as the record remembers.
-local function was_released(r, id)
-  if string.find(r.gone, string.sub(id, 1, 16), 1, true) then return true end
-  return r.id == id and (r.expiry == 0 or (r.hold == 'r' and r.expiry <= at))
+-- Whether the id is one of the last few that were released.
+local function was_released(record, id)
+  if string.find(record.gone, string.sub(id, 1, {{SHORT_ID_LEN}}), 1, true) then return true end
+  return record.id == id
+    and (record.expiry == 0 or (record.hold == '{{HOLD_RELEASED}}' and record.expiry <= now_us))
 end
 
-local function is_buried(r, id)
-  local score = r.tombs > at and redis.call('ZSCORE', r.key .. ':t', id)
-  return score and tonumber(score) > at
+-- Tombstones are the members of the sorted set `:t`, scored by expiry:
+--
+--   <id>          the id was given up, so a delayed duplicate of its acquire must be rejected
+--   revoked <id>  the lease was revoked, and must not be reclaimed
+--   late <id>     the lease was reclaimed too late (see `late.lua`)
+--   <channel>     the ticket for all waiters of one process (see `queue.lua`)
+local function has_tombstone(record, member)
+  local expiry = record.tombs > now_us and redis.call('ZSCORE', record.key .. ':t', member)
+  return expiry and tonumber(expiry) > now_us
 end
 
--- Released, or given up.
-local function is_gone(r, id)
-  return was_released(r, id) or is_buried(r, id)
+-- Whether the id was released or given up. Nobody would release a new lease with that id.
+local function is_retired(record, id)
+  return was_released(record, id) or has_tombstone(record, id)
 end
 
--- Writes tombstones, which last until `ends`, or else for the tombstone ttl. Ids that were given up without being the record's last
--- released one get one, so that late copies of their acquire are refused.
-local function bury(r, ids, ends)
-  local key = r.key .. ':t'
-  ends = ends or at + {{tombstone}}
+local function add_tombstones(record, members, expiry)
+  local key = record.key .. ':t'
+  expiry = expiry or now_us + {{tombstone_ttl}}
+
   redis.call('ZREMRANGEBYSCORE', key, '-inf', now)
-  for _, id in ipairs(ids) do redis.call('ZADD', key, string.format('%d', ends), id) end
-  -- Another client may remember for longer.
-  r.tombs = math.max(r.tombs, ends)
-  redis.call('PEXPIRE', key, string.format('%d', math.ceil((r.tombs - at) / 1000)))
-  r.dirty = true
+  for _, member in ipairs(members) do
+    redis.call('ZADD', key, string.format('%d', expiry), member)
+  end
+
+  -- Another client may use a longer tombstone TTL.
+  record.tombs = math.max(record.tombs, expiry)
+  redis.call('PEXPIRE', key, string.format('%d', math.ceil((record.tombs - now_us) / 1000)))
+  record.dirty = true
 end

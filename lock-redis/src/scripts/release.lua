@@ -1,42 +1,69 @@
--- KEYS: the lock keys. ARGV: 1 the id and `' 0 '`, as it stands in the record without a minimum hold (`' good '` if it may be on
--- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch id and trust,
--- 3 the channel of the calling process.
--- Answers now, or {1, now} released, {2, now} released before, {3, now} the id is not known, {0, now} revoked, run out or late.
-local id, how = string.match(ARGV[1], '^(%x+) (%w+) $')
-local epoch_id, trust = string.sub(ARGV[2], 1, 24), string.sub(ARGV[2], 26)
-local released = 0
+-- Releases a lease or removes a waiter, and grants the key to the next waiters.
+--
+-- Keys:
+--   1..n  the records
+-- Arguments:
+--   1  `<id> <kind> `, where the kind is KIND_PLAIN, KIND_TOMBSTONE or KIND_ABANDON
+--   2  `<epoch id> <quarantine>` (see `epoch.lua`)
+--   3  the channel of the calling process
+-- Replies:
+--   {RELEASE_DONE, now}
+--   {RELEASE_ALREADY_DONE, now}
+--   {RELEASE_UNKNOWN_ID, now}
+--   {RELEASE_LOST, now}
 
-for _, key in ipairs(KEYS) do expire(load(key)) end
+local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
+local epoch_id = string.sub(ARGV[2], 1, {{EPOCH_ID_LEN}})
+local quarantine = string.sub(ARGV[2], {{EPOCH_ID_LEN}} + 2)
+local outcome = {{RELEASE_LOST}}
+
+for _, key in ipairs(KEYS) do remove_expired(load_record(key)) end
+
 for _, key in ipairs(KEYS) do
-  local r = load(key)
-  local lease, freed = find(r, id), false
-  local waiter = not lease and waiter_of(r, id)
+  local record = load_record(key)
+  local lease = find_lease(record, id)
+  local may_unblock_waiters = false
+
+  local waiter = not lease and find_waiter(record, id)
   if waiter then
-    dequeue(r, waiter)
-    -- Only the first of its line asks by itself.
-    if how ~= 'leave' then tell(waiter.channel, 'look ' .. id) end
-    freed = true
+    dequeue(record, waiter)
+    -- Only the first waiter of a process polls, so any other would not notice its removal.
+    if kind ~= '{{KIND_ABANDON}}' then notify(waiter.channel, 'look ' .. id) end
+    may_unblock_waiters = true
   end
-  if not lease or lease.hold == 'r' then
-    if released ~= 1 and (lease or was_released(r, id)) then released = 2 end
-    if released == 0 and r.id ~= id and not is_buried(r, 'revoked ' .. id) then released = 3 end
-    -- The answer of an earlier copy may have been lost.
-    if is_buried(r, 'late ' .. id) then released = 0 end
-    bury(r, {id})
+
+  if not lease or lease.hold == '{{HOLD_RELEASED}}' then
+    -- This may be a retry after a lost reply, so the client needs to know why the lease is gone.
+    if outcome ~= {{RELEASE_DONE}} and (lease or was_released(record, id)) then
+      outcome = {{RELEASE_ALREADY_DONE}}
+    end
+    if outcome == {{RELEASE_LOST}} and record.id ~= id
+      and not has_tombstone(record, 'revoked ' .. id)
+    then
+      outcome = {{RELEASE_UNKNOWN_ID}}
+    end
+    if has_tombstone(record, 'late ' .. id) then outcome = {{RELEASE_LOST}} end
+
+    -- The acquire may still be in flight on an old connection.
+    add_tombstones(record, { id })
   else
-    -- After a flush, another process may have reclaimed it without its holder knowing.
-    released, freed = is_buried(r, 'late ' .. id) and 0 or 1, true
-    if how ~= '0' then bury(r, {id}) end
-    -- The clock may have stepped back since the grant.
-    local ends = math.min(lease.granted, at) + tonumber(lease.hold)
-    if ends > at and how ~= 'leave' then
-      move_end(r, id, lease, ends, 'r')
-      nudge(r)
+    -- After a flush, another process may have reclaimed the lease late without its holder knowing.
+    outcome, may_unblock_waiters =
+      has_tombstone(record, 'late ' .. id) and {{RELEASE_LOST}} or {{RELEASE_DONE}}, true
+    if kind ~= '{{KIND_PLAIN}}' then add_tombstones(record, { id }) end
+
+    -- The grant time is in the future if the clock has stepped back.
+    local hold_end = math.min(lease.granted, now_us) + tonumber(lease.hold)
+    if hold_end > now_us and kind ~= '{{KIND_ABANDON}}' then
+      update_lease(record, id, lease, hold_end, '{{HOLD_RELEASED}}')
+      wake_first_waiter(record)
     else
-      drop(r, id, lease)
+      end_lease(record, id, lease)
     end
   end
-  if freed then hand_on(r, epoch_id, trust, ARGV[3]) end
-  if r.dirty then save(r) end
+
+  if may_unblock_waiters then hand_off(record, epoch_id, quarantine, ARGV[3]) end
+  if record.dirty then save_record(record) end
 end
-return {released, now}
+
+return { outcome, now }

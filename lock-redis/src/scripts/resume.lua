@@ -1,37 +1,73 @@
--- KEYS: one lock key. ARGV: as `acquire.lua`, but 4 is the id of the exclusive lease that the new one replaces. Answers as that
--- script does; held for the reason 1 means that no such lease is live. Waiters of this epoch keep their places.
-local want, from = { ttl = tonumber(ARGV[2]) }, ARGV[4]
-want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
-local r = load(KEYS[1])
-expire(r)
+-- Completes a handover: replaces an exclusive lease with a new one that has a greater token. The
+-- key is never free in between, and the waiters of this epoch keep their positions.
+--
+-- Keys:
+--   1  the record
+-- Arguments (as in `acquire.lua`, except for 4):
+--   1  the new lease's claim
+--   2  its TTL
+--   3  `lh1 - <epoch id>`
+--   4  the id of the lease to replace
+--   5  ignored
+--   6  the quarantine (see `epoch.lua`)
+-- Replies:
+--   {ACQUIRE_GRANTED, now, token, TTL}
+--   {ACQUIRE_HELD, now, REASON_LEASE, ''} if there is no such lease to replace
+--   {ACQUIRE_HELD, now, REASON_QUARANTINE, retry after}
+--   {ACQUIRE_ID_REUSED}
+--   {ACQUIRE_WRONG_EPOCH}
 
-local function finish(reply)
-  if r.dirty then save(r) end
+local request = { ttl = tonumber(ARGV[2]) }
+local old_id = ARGV[4]
+request.id, request.hold, request.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
+
+local record = load_record(KEYS[1])
+remove_expired(record)
+
+local function save_and_reply(reply)
+  if record.dirty then save_record(record) end
   return reply
 end
 
-local mine = find(r, want.id)
-if mine and (mine.permits or mine.hold == 'r') or not mine and is_gone(r, want.id) then return finish({4}) end
-
--- In a quarantine the old lease may be one that was resumed before, in writes that the server has lost.
-local epoch_id = string.sub(ARGV[3], {{first epoch}})
-local doubt = distrust({r}, epoch_id, ARGV[6])
-if doubt == 'EPOCH' or not (doubt or ensure_floor(epoch_id)) then return finish({6}) end
-if doubt then return finish({2, now, 3, doubt - at}) end
-
-if mine then
-  move_end(r, want.id, mine, math.max(mine.expiry, at + want.ttl), mine.hold)
-  return finish({1, now, string.format('%d', mine.token), r.expiry - at})
+local new_lease = find_lease(record, request.id)
+if new_lease and (new_lease.permits or new_lease.hold == '{{HOLD_RELEASED}}')
+  or not new_lease and is_retired(record, request.id)
+then
+  return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
 end
 
--- Another process may have reclaimed it late, from a manifest that is older than the `detach`.
-local old = not is_buried(r, 'late ' .. from) and find(r, from)
-if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
--- By the epoch id, reclaiming knows a lease of this epoch.
-enter_epoch(r, epoch_id)
-want.epoch_id = r.epoch_id
-local token = mint({r}, epoch_id)
-bury(r, {from})
-grant(r, want, token)
-if r.count > 0 and r.expiry < old.expiry then nudge(r) end
-return finish({1, now, string.format('%d', token), want.ttl})
+-- During a quarantine, the old lease may have been resumed already, in writes that were lost.
+local epoch_id = string.sub(ARGV[3], {{first epoch}})
+local blocker = grant_blocker({ record }, epoch_id, ARGV[6])
+if blocker == 'EPOCH' or not (blocker or ensure_floor(epoch_id)) then
+  return save_and_reply({ {{ACQUIRE_WRONG_EPOCH}} })
+end
+if blocker then
+  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us })
+end
+
+-- This is a retry after a lost reply.
+if new_lease then
+  update_lease(record, request.id, new_lease,
+    math.max(new_lease.expiry, now_us + request.ttl), new_lease.hold)
+  return save_and_reply({
+    {{ACQUIRE_GRANTED}}, now, string.format('%d', new_lease.token), record.expiry - now_us,
+  })
+end
+
+-- Another process may have reclaimed the old lease late, from a manifest older than the `detach`.
+local old_lease = not has_tombstone(record, 'late ' .. old_id) and find_lease(record, old_id)
+if not old_lease or old_lease.permits or old_lease.hold == '{{HOLD_RELEASED}}' then
+  return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, '' })
+end
+
+-- The epoch id protects the new lease from reclaims (see `has_new_lease` in `reclaim.lua`).
+enter_epoch(record, epoch_id)
+request.epoch_id = record.epoch_id
+
+local token = next_token({ record }, epoch_id)
+add_tombstones(record, { old_id })
+grant(record, request, token)
+
+if record.count > 0 and record.expiry < old_lease.expiry then wake_first_waiter(record) end
+return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', token), request.ttl })

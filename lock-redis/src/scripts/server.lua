@@ -1,29 +1,50 @@
--- What the server says of its replication; nil if this is not the life of its data that the client thinks.
-local function server_is(epoch_id)
-  -- A stored epoch id can't show a failover, so replicas don't matter.
-  if {{stored_epoch_id}} then return redis.call('GET', '{{prefix}}:mark') == epoch_id and 'connected_slaves:0' end
-  -- A pattern would be tried at each byte, which costs as much as `INFO` itself.
+-- Identifies the server's epoch: the time between two restarts, promotions or flushes, any of which
+-- can lose leases.
+--
+-- An epoch id is the start of `run_id` followed by the start of `master_replid`. If `INFO` hides
+-- those, it is a random value stored at `<prefix>:mark`.
+
+-- Returns `INFO replication` if the server has this epoch id, and otherwise nil or false.
+local function verify_epoch_id(epoch_id)
+  -- A stored epoch id can't reveal a failover, so replicas don't matter.
+  if {{stored_epoch_id}} then
+    return redis.call('GET', '{{prefix}}:mark') == epoch_id and 'connected_slaves:0'
+  end
+
+  -- These are plain searches. A pattern is tried at every byte, and costs as much as `INFO` itself.
   local replication = redis.call('INFO', 'replication')
-  return string.find(redis.call('INFO', 'server'), 'run_id:' .. string.sub(epoch_id, 1, 12), 1, true)
-    and string.find(replication, 'master_replid:' .. string.sub(epoch_id, 13), 1, true) and #epoch_id == 24 and replication
+  return string.find(redis.call('INFO', 'server'),
+      'run_id:' .. string.sub(epoch_id, 1, {{EPOCH_HALF_LEN}}), 1, true)
+    and string.find(replication,
+      'master_replid:' .. string.sub(epoch_id, {{EPOCH_HALF_LEN}} + 1), 1, true)
+    and #epoch_id == {{EPOCH_ID_LEN}}
+    and replication
 end
 
 local function was_promoted(replication)
   return not string.find(replication, 'second_repl_offset:-1', 1, true)
 end
 
--- Whether `id` stands for the epoch that has `epoch_id` now. A server process gives its history a new name when a first replica or a backup
--- comes, and loses nothing. It also does so when it is promoted, and may have lost data as a replica.
-local function is_same_epoch(id, epoch_id)
-  return id == epoch_id or not {{stored_epoch_id}} and string.sub(id, 1, 12) == string.sub(epoch_id, 1, 12)
-    and not was_promoted(redis.call('INFO', 'replication'))
+-- `master_replid` changes when the first replica or a backup connects, which loses nothing. It
+-- also changes on promotion, and a promoted replica may have missed writes.
+local function is_same_epoch(earlier_id, current_id)
+  return earlier_id == current_id
+    or not {{stored_epoch_id}}
+      and string.sub(earlier_id, 1, {{EPOCH_HALF_LEN}})
+        == string.sub(current_id, 1, {{EPOCH_HALF_LEN}})
+      and not was_promoted(redis.call('INFO', 'replication'))
 end
 
--- In a Cluster: whether something that bears another epoch id came here with its slot. Then it was written while this process ran, and
--- not by the primary that this one took over from.
-local function moved_here(epoch_id, written)
-  if not ({{cluster}} and written) then return false end
-  local up = string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
-  local last = string.match(redis.call('INFO', 'replication'), 'master_replid2:(%x+)')
-  return up and last and string.sub(last, 1, 12) ~= string.sub(epoch_id, 13, 24) and tonumber(written) > now - (up - 2) * 1000000
+-- Whether a value with another epoch id came by slot migration, which loses nothing. It did if it
+-- was written while this server was running, and not by the primary that this server replaced.
+local function was_migrated(epoch_id, written_at)
+  if not ({{cluster}} and written_at) then return false end
+
+  local uptime_seconds = string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
+  local previous_replid = string.match(redis.call('INFO', 'replication'), 'master_replid2:(%x+)')
+  return uptime_seconds and previous_replid
+    and string.sub(previous_replid, 1, {{EPOCH_HALF_LEN}})
+      ~= string.sub(epoch_id, {{EPOCH_HALF_LEN}} + 1, {{EPOCH_ID_LEN}})
+    -- The uptime is in whole seconds, so it needs a margin.
+    and tonumber(written_at) > now - (uptime_seconds - 2) * 1000000
 end

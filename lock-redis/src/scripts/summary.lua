@@ -1,23 +1,48 @@
--- KEYS: any number of lock keys. Answers {now, …} with 0 for a key that nobody uses, the text of what failed, or {the exclusive
--- lease as in `inspect.lua` or 0, permits taken, limit in use or 0, waiters}: its cost does not depend on how many hold a key or
--- wait for it. Shared leases that are over are removed on the way, so that the sums in the record are right.
-local reply = {now}
+-- Summarizes keys from the totals in their records, without listing holders or waiters.
+--
+-- Keys:
+--   1..n  the records (for a Cluster, see `KEY_NAMES_IN_CLUSTER` in `mod.rs`)
+-- Reply: {now, summaries...}, with one of these for each key:
+--   SUMMARY_NONE
+--   {the exclusive lease as in `inspect.lua` or SUMMARY_NONE, permits in use, limit or 0, waiters}
+--   an error message
+
+local reply = { now }
 for i, key in ipairs(KEYS) do
+  -- In a Cluster, each slot has its own floor.
   FLOOR = ARGV[#KEYS + i] or FLOOR
-  local ok, answer = pcall(function()
-    local r = load(key)
-    expire(r)
-    if r.count > 0 and r.finite == 0 and r.waiting_finite > 0 then sweep(r) end
-    if r.dirty then save(r) end
-    if not alone(r) and r.used == 0 and r.count == 0 then return 0 end
-    local lease = 0
-    if alone(r) then
-      lease = {0, 0, string.format('%d', r.last), string.format('%d', r.expiry), string.format('%d', r.granted), r.hold, r.holder}
+
+  local ok, summary = pcall(function()
+    -- The totals include expired leases and waiters until those are removed.
+    local record = load_record(key)
+    remove_expired(record)
+    if record.count > 0 and record.finite == 0 and record.waiting_finite > 0 then
+      refresh_waiting_limit(record)
     end
-    local limit = r.finite > 0 and r.limit or r.count > 0 and r.waiting_finite > 0 and r.waiting_limit or 0
-    return {lease, r.used, limit, r.count}
+    if record.dirty then save_record(record) end
+
+    if not has_exclusive_lease(record) and record.used == 0 and record.count == 0 then
+      return {{SUMMARY_NONE}}
+    end
+
+    local lease = {{SUMMARY_NONE}}
+    if has_exclusive_lease(record) then
+      lease = {
+        0, 0,
+        string.format('%d', record.last),
+        string.format('%d', record.expiry),
+        string.format('%d', record.granted),
+        record.hold, record.holder,
+      }
+    end
+
+    local limit = record.finite > 0 and record.limit
+      or record.count > 0 and record.waiting_finite > 0 and record.waiting_limit
+      or 0
+    return { lease, record.used, limit, record.count }
   end)
-  if not ok and type(answer) == 'table' then answer = answer.err end
-  reply[#reply + 1] = answer
+
+  if not ok and type(summary) == 'table' then summary = summary.err end
+  reply[#reply + 1] = summary
 end
 return reply

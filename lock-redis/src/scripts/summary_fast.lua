@@ -1,18 +1,32 @@
--- The fast path for keys that have exclusive leases alone: fixed columns (see `record.lua`) have everything.
-local plain, call, sub = {now}, redis.pcall, string.sub
+-- The fast path of `summary.lua`, with the same keys and reply. A record without extras needs no
+-- parsing. If any key has another value, the whole call falls through.
+
+local fast_reply = { now }
+local try_call, sub = redis.pcall, string.sub
+
 for i, key in ipairs(KEYS) do
-  local v = call('GET', key)
-  if not v then
-    plain[i + 1] = 0
-  elseif type(v) == 'string' and sub(v, 1, 6) == 'lh1 - ' then
-    plain[i + 1] = 0
-    if sub(v, {{expiry}}) > now then
-      local hold, holder = string.match(v, '^(%w+) %- (.*)$', {{first hold}})
-      plain[i + 1] = {{0, 0, sub(v, {{token}}), sub(v, {{expiry}}), sub(v, {{granted}}), hold, holder}, 0, 0, 0}
+  local stored = try_call('GET', key)
+  if not stored then
+    fast_reply[i + 1] = {{SUMMARY_NONE}}
+  elseif type(stored) == 'string'
+    and sub(stored, 1, {{first epoch - 1}}) == '{{MAGIC}} {{NO_EXTRAS}} '
+  then
+    fast_reply[i + 1] = {{SUMMARY_NONE}}
+    if sub(stored, {{expiry}}) > now then
+      local hold, holder = string.match(stored, '^(%w+) %- (.*)$', {{first hold}})
+      fast_reply[i + 1] = {
+        {
+          0, 0,
+          sub(stored, {{token}}), sub(stored, {{expiry}}), sub(stored, {{granted}}),
+          hold, holder,
+        },
+        0, 0, 0,
+      }
     end
   else
-    plain = nil
+    fast_reply = nil
     break
   end
 end
-if plain then return plain end
+
+if fast_reply then return fast_reply end

@@ -1,15 +1,26 @@
--- KEYS: any number of lock keys. A pinned record whose leases ended without a release gets its time to live. Answers how many did.
-local swept = 0
+-- Gives a Redis TTL to records whose leases expired without a release. Records that are pinned or
+-- were created in bulk have none, and would otherwise stay forever after their holder crashed.
+--
+-- Keys:
+--   1..n  the records (for a Cluster, see `KEY_NAMES_IN_CLUSTER` in `mod.rs`)
+-- Reply:
+--   the number of records that were updated
+
+local swept_count = 0
 for i, key in ipairs(KEYS) do
+  -- In a Cluster, each slot has its own floor.
   FLOOR = ARGV[#KEYS + i] or FLOOR
-  -- A foreign value is left as it is.
+
+  -- A foreign value raises an error, and is skipped.
   pcall(function()
-    local r = load(key)
-    expire(r)
-    if r.dirty or (r.granted > 0 and not alone(r)) then
-      save(r)
-      swept = swept + 1
+    local record = load_record(key)
+    remove_expired(record)
+
+    -- A release would have zeroed the grant time.
+    if record.dirty or (record.granted > 0 and not has_exclusive_lease(record)) then
+      save_record(record)
+      swept_count = swept_count + 1
     end
   end)
 end
-return swept
+return swept_count

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::args::micros;
+use crate::{args::micros, scripts::constants};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
@@ -55,12 +55,16 @@ impl Claim {
 
     /// Its arguments of `reclaim.lua`.
     pub(crate) fn args(&self, claimed: Claimed) -> [String; 3] {
-        let used = if claimed == Claimed::Moved { 2 } else { u8::from(claimed.was_used()) };
+        let used = match claimed {
+            Claimed::Moved => constants::USED_BEFORE_MIGRATION,
+            _ if claimed.was_used() => constants::USED_IN_EPOCH,
+            _ => constants::USED_EARLIER,
+        };
         let state = match claimed {
-            Claimed::Held | Claimed::Moved => '-',
-            Claimed::OnHold { .. } => 'r',
-            Claimed::Releasing { .. } => 'u',
-            Claimed::Released => 'x',
+            Claimed::Held | Claimed::Moved => constants::STATE_HELD,
+            Claimed::OnHold { .. } => constants::STATE_ON_HOLD,
+            Claimed::Releasing { .. } => constants::STATE_RELEASING,
+            Claimed::Released => constants::STATE_RELEASED,
         };
         let numbers =
             format!("{} {} {} {state} {used}", self.token, micros(self.left), micros(self.age));

@@ -1,93 +1,130 @@
--- The processes that a closed epoch awaits: from when others may reclaim for them, and from when leases may be extended.
+-- Handles the processes that a closed epoch still awaits.
+--
+-- Such a process may still be using the old primary. Until that is ruled out, no lease may be
+-- extended, since the old primary would grant its key at the old expiry. After the contact loss
+-- limit on top of that, the process has given up all leases that its manifest lacks. It is then
+-- due: another process can reclaim from the manifest, and the epoch need not wait any longer.
+--
+-- This uses two fields of `manifests_key`, which only count in the epoch that they name:
+--
+--   extends  `<epoch start> <from when leases may be extended>`, a cache
+--   turn     `<epoch start> <expiry> <time of last progress> <process>`, the assignment to reclaim
 
--- So many of the awaited stand for all while nothing is to be decided.
-local FEW = 5
+-- While nobody can be due yet, a heartbeat reads only this many awaited processes.
+local SAMPLE_SIZE = 5
 
--- The caller has reclaimed the leases of these processes, so it has all their pieces. The others need those for the next epoch.
+-- Stops awaiting the processes that the caller has reclaimed for, unless a newer manifest has
+-- arrived meanwhile.
 local function note_reclaimed()
-  for number, other in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
-    local ends, manifest = redis.call('ZSCORE', awaited, other), stored_manifest(other)
-    if closed == '0' then
-      complete(other, manifest)
-    elseif ends and manifest and manifest.number == tonumber(number) then
-      redis.call('ZREM', awaited, other)
-      register_absent(other, ends)
+  for number, process in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
+    local expiry = redis.call('ZSCORE', awaited_key, process)
+    local manifest = stored_manifest(process)
+
+    if closed_until == '0' then
+      -- The caller has all pieces, and other processes need them for the next epoch.
+      sync_pieces(process, manifest)
+    elseif expiry and manifest and manifest.number == tonumber(number) then
+      redis.call('ZREM', awaited_key, process)
+      register_absent(process, expiry)
     end
   end
 end
 
-local function is_first_second()
-  return at < since + {{renewal_pause}}
+local function is_in_renewal_pause()
+  return now_us < epoch_start + {{renewal_pause}}
 end
 
--- From when leases may be extended, if an earlier call has worked that out, and nobody can be due yet.
-local function known_extension()
-  return closed ~= '0' and not is_first_second() and at < since + {{renewal_pause}} + {{doubt}}
-    and tonumber(string.match(redis.call('HGET', manifests, 'extends') or '', '^' .. since .. ' (%d+)$') or '')
+-- From when leases may be extended, if an earlier call has cached that and nobody can be due yet.
+local function cached_extend_from()
+  return closed_until ~= '0'
+    and not is_in_renewal_pause()
+    and now_us < epoch_start + {{renewal_pause}} + {{contact_loss_limit}}
+    and tonumber(string.match(redis.call('HGET', manifests_key, 'extends') or '',
+      '^' .. epoch_start .. ' (%d+)$') or '')
 end
 
--- One process at a time reclaims for the absent, and keeps its assignment while it makes progress. The field `turn` of `manifests` is
--- `<since> <until when> <when the work last went on> <process>`.
+-- To spare a server that has just started, only one process at a time reclaims for absent ones.
 local function read_assignment(is_needed)
-  local text = is_needed and redis.call('HGET', manifests, 'turn') or ''
-  local ends, progressed, process = string.match(text, '^' .. since .. ' (%d+) (%d+) (.*)$')
+  local text = is_needed and redis.call('HGET', manifests_key, 'turn') or ''
+  local expiry, last_progress, process =
+    string.match(text, '^' .. epoch_start .. ' (%d+) (%d+) (.*)$')
   return {
     is_callers = process == caller.name,
-    is_free = at >= tonumber(ends or 0),
-    progressed = caller.has_progressed and at or tonumber(progressed or 0),
+    is_free = now_us >= tonumber(expiry or 0),
+    progressed = caller.has_progressed and now_us or tonumber(last_progress or 0),
   }
 end
 
-local function give_assignment(assignment)
-  if assignment.is_callers and assignment.progressed ~= at then return end
-  redis.call('HSET', manifests, 'turn', string.format('%s %d %d %s', since, at + caller.assignment_lasts, assignment.progressed, caller.name))
+local function assign_to_caller(assignment)
+  -- Only progress renews an assignment, so that another process takes over from a stuck one.
+  if assignment.is_callers and assignment.progressed ~= now_us then return end
+
+  redis.call('HSET', manifests_key, 'turn', string.format('%s %d %d %s',
+    epoch_start, now_us + caller.assignment_lasts, assignment.progressed, caller.name))
 end
 
--- Puts the processes of `missing` that are due into `absent`, and lowers the others' ends in `missing` to when they will be due. A process
--- is due when it can no longer rely on a lease that its manifest lacks. `extends`: from when leases may be extended, as far as is known.
--- Returns that time, or nothing if an old primary may serve one of these processes for any time.
-local function find_due(missing, own, assignment, extends)
-  for i = 1, #missing, 2 do
-    local process = missing[i]
-    local manifest = manifest_for(process, missing[i + 1])
-    -- No old primary serves anybody after a restart.
-    local served = manifest and served_until(manifest) or (process == UNNAMED and not server.may_be_successor and since + {{renewal_pause}})
-    extends = extends and served and math.max(extends, served)
+-- Adds the processes that are due to `to_reclaim`, and lowers the expiries in `awaited` to the due
+-- times. Returns `extend_from`, raised to each process's old primary deadline, or a false value if
+-- one of those is unknown.
+local function collect_due(awaited, own_manifest, assignment, extend_from)
+  for i = 1, #awaited, 2 do
+    local process = awaited[i]
+    local manifest = current_manifest(process, awaited[i + 1])
+
+    -- After a mere restart, there is no old primary that could serve the unnamed processes.
+    local deadline = manifest and old_primary_deadline(manifest)
+      or (process == UNNAMED and not server.may_be_successor and epoch_start + {{renewal_pause}})
+    extend_from = extend_from and deadline and math.max(extend_from, deadline)
+
     if manifest then
-      -- With pieces, `rest` is for those who don't have them all.
-      local due = math.max(served + {{doubt}}, manifest.has_pieces and 0 or manifest.written + manifest.rest)
-      if not is_first_second() then complete(process, manifest) end
-      if (assignment.is_callers or assignment.is_free) and at >= due and room > 0 and (manifest.empty or manifest.kind == own.kind) then
-        absent[#absent + 1], absent[#absent + 2], room = process, manifest.text, room - #manifest.text
+      -- Pieces list every lease. Without them, the unlisted leases have to expire first.
+      local due_at = math.max(
+        deadline + {{contact_loss_limit}},
+        manifest.has_pieces and 0 or manifest.written + manifest.rest)
+      if not is_in_renewal_pause() then sync_pieces(process, manifest) end
+
+      if (assignment.is_callers or assignment.is_free) and now_us >= due_at and bytes_left > 0
+        and (manifest.empty or manifest.kind == own_manifest.kind)
+      then
+        to_reclaim[#to_reclaim + 1], to_reclaim[#to_reclaim + 2], bytes_left =
+          process, manifest.text, bytes_left - #manifest.text
       end
-      -- If none of these leases has been reclaimed for a while, nobody is able to.
-      if at < math.max(due, assignment.progressed) + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
+
+      -- After a while without progress, assume that nobody can reclaim, and report the full wait.
+      if now_us < math.max(due_at, assignment.progressed) + {{contact_loss_limit}} then
+        awaited[i + 1] = string.format('%d', math.min(due_at, awaited[i + 1]))
+      end
     end
   end
-  return extends
+  return extend_from
 end
 
--- Until when an old primary may serve a process that nobody knows, and miss an extension. Nothing if that is for the whole margin.
--- `own` is the caller's manifest, which it lacks under a full quarantine.
-local function unknown_served_until(own)
-  if caller.setup == 'sentinels' and (server.may_be_successor or not own) then
-    return math.max(since + {{renewal_pause}}, math.min(since + {{confirmed}}, caller.followed or math.huge))
+-- As `old_primary_deadline`, for a process that is in no registry. False means that only the
+-- quarantine margin bounds it. `own_manifest` is nil under `full_quarantine()`.
+local function unknown_process_deadline(own_manifest)
+  if caller.setup == 'sentinels' and (server.may_be_successor or not own_manifest) then
+    return math.max(
+      epoch_start + {{renewal_pause}},
+      math.min(epoch_start + {{confirmed_for}}, caller.followed or math.huge))
   end
-  if own or not server.may_be_successor then return since + {{renewal_pause}} end
-  return {{cluster}} and since + {{confirmed}}
+
+  if own_manifest or not server.may_be_successor then return epoch_start + {{renewal_pause}} end
+  return {{cluster}} and epoch_start + {{confirmed_for}}
 end
 
--- Decides about the awaited processes of a closed epoch, and returns from when leases may be extended. `is_sample`: `missing` has only a
--- few of them. `known`: what `known_extension` has answered.
-local function judge_awaited(missing, is_sample, known, own)
+-- Assigns the due processes to the caller, and returns from when leases may be extended, if known.
+local function handle_awaited(awaited, is_sample, cached_time, own_manifest)
   local assignment = read_assignment(not is_sample)
-  if not own then return unknown_served_until(own) end
-  local may_be_more = is_first_second() and #missing == 2 * FEW
-  local extends = find_due(missing, own, assignment, known or not may_be_more and unknown_served_until(own))
-  if #absent > 0 then give_assignment(assignment) end
-  if extends and not is_sample and #missing > 2 * FEW then
-    redis.call('HSET', manifests, 'extends', string.format('%s %d', since, extends))
-  end
-  return extends
-end
+  if not own_manifest then return unknown_process_deadline(own_manifest) end
 
+  -- A process outside the sample may have a later deadline.
+  local may_be_truncated = is_in_renewal_pause() and #awaited == 2 * SAMPLE_SIZE
+  local extend_from = collect_due(awaited, own_manifest, assignment,
+    cached_time or not may_be_truncated and unknown_process_deadline(own_manifest))
+  if #to_reclaim > 0 then assign_to_caller(assignment) end
+
+  if extend_from and not is_sample and #awaited > 2 * SAMPLE_SIZE then
+    redis.call('HSET', manifests_key, 'extends', string.format('%s %d', epoch_start, extend_from))
+  end
+  return extend_from
+end

@@ -1,78 +1,110 @@
--- The heartbeat of a process. It renews the process's entry in the registry, and decides whether the epoch is open. `main.lua` has its
--- steps and its answer. Times are in µs.
+-- The heartbeat of a client process: its keys, arguments and shared state. `main.lua` has the steps
+-- and the replies.
+--
+-- A heartbeat renews the process's entry in the registry, which lists who may hold leases. A new
+-- epoch (see `server.lua`) stays closed until each listed process has reclaimed its leases, another
+-- process has done so from its manifest, or its entry has expired. The server can lose the registry
+-- too, so processes keep copies of it, and bring them to the new epoch.
 
--- `<epoch id> <since> <until when it is closed, 0 if it is open>`, in a Cluster also when that was written. An operator may write `open`.
-local life = KEYS[1]
--- The registry, and the processes of an earlier epoch that are not back yet. Both: process, to until when it may hold leases.
-local here, awaited = KEYS[2], KEYS[3]
--- See `manifests.lua`.
-local manifests, manifest_ends, lasting = KEYS[4], KEYS[5], KEYS[6]
--- What the first release writes when it connects. It is not given in a Cluster.
-local older = KEYS[7]
+-- A string: `<epoch id> <start> <closed until, or 0 if open>`, in a Cluster followed by the time of
+-- the write. An operator may set it to `open`. Other scripts know this key as `LIFE`.
+local epoch_key = KEYS[1]
+-- A sorted set of processes, scored by the time until which they may hold leases.
+local registry_key = KEYS[2]
+-- The same for the processes of an earlier epoch that have not returned yet.
+local awaited_key = KEYS[3]
+-- These three are described in `manifests.lua`.
+local manifests_key = KEYS[4]
+local head_expiries_key = KEYS[5]
+local item_expiries_key = KEYS[6]
+-- The key that the first release of Leasehold writes when it connects. Nil in a Cluster.
+local legacy_key = KEYS[7]
 
-local at = tonumber(now)
+-- `now` as a number.
+local now_us = tonumber(now)
 
 local caller = {
   epoch_id = ARGV[1],
-  -- Since when it knows this epoch. `new` if it comes, `back` if it comes from a later one, `kept <since>` if it knows the epoch as open
-  -- from a registry that had another name. One that has used such a registry in this epoch, open or not, adds ` after <flushes>`.
-  -- Before that comes ` as <epoch id>` if it knows the epoch under another id, so that it may be another epoch.
+  -- What it knows about this epoch:
+  --   <start>       the start that an earlier heartbeat has returned
+  --   new           nothing yet
+  --   back          it returns to this server from a later epoch
+  --   kept <start>  the epoch was open before the registry moved to another Cluster slot
+  -- After such a move, these may follow:
+  --   as <epoch id>    it knew the epoch under this id, so it may be a different epoch
+  --   after <flushes>  the server's flush count at its last heartbeat
   knows = ARGV[2],
   name = ARGV[3],
-  -- The end of its entry, if this call may shorten that.
+  -- The expiry of its entry, if this call may shorten that entry.
   registered_until = ARGV[4],
-  -- For how long it may hold leases: on an open server without replicas, and where an old primary may go on.
+  -- How long it may hold leases, if the epoch is open and the server has no replicas.
   holds_for = ARGV[5],
+  -- The same in all other cases, where an old primary may keep serving it.
   holds_for_elsewhere = ARGV[6],
+  -- The minimum duration of a quarantine.
   least_quarantine = ARGV[7],
   -- The latest time that it has seen on any server's clock.
   latest_time = ARGV[8],
+  -- How long clients of the first release may hold leases.
   older_versions_hold_for = ARGV[9],
-  -- `all` to get the registry with its manifests. A number to get it only if it is no longer than that, and else a summary. Or empty.
+  -- Whether it wants a copy of the registry:
+  --   empty     no
+  --   all       yes
+  --   a number  yes, but a summary will do if there are more entries than that
   reads = ARGV[10],
-  -- The head of its manifest, from the number on. Empty if it neither writes nor reads manifests.
+  -- The head of its manifest from `<number>` on, or empty if it does not use manifests.
   manifest = ARGV[11],
-  -- The field `setup` for that head.
+  -- The `<setup>` for that head, if the server has no replicas and if it has some.
   setup = ARGV[12],
   setup_with_replicas = ARGV[13],
-  -- A line `<number of the manifest> <process>` for each absent process whose leases it has reclaimed.
+  -- A line `<manifest number> <process>` for each absent process whose leases it has reclaimed.
   reclaimed_for = ARGV[14],
-  -- Whether it is to be awaited until its next call.
+  -- Whether it is about to reclaim its own leases, so that the epoch must await its next call.
   is_reclaiming = ARGV[15] == 'reclaiming',
-  -- A line `<for how long> <lease id>` for each revocation that it brings.
+  -- A line `<time to keep> <lease id>` for each revocation that it reports.
   revocations = ARGV[16],
-  -- `<epoch> <time>`: where and when it has read the whole registry that it remembers. Empty if it has not.
+  -- `<epoch> <time>` of its copy of the whole registry, or empty if it has none.
   copy_from = ARGV[17],
-  -- What it remembers of a large fleet; see `fleet.lua`.
+  -- What it remembers of a large fleet (see `fleet.lua`).
   fleet = ARGV[18],
-  -- For how long its assignment to reclaim for the absent would last, and whether that work has gone on since its last call.
+  -- How long its assignment to reclaim for absent processes would last (see `absent.lua`).
   assignment_lasts = ARGV[19],
+  -- Whether that work has made progress since its last call.
   has_progressed = ARGV[20] == '1',
-  -- How many replicas a promoted server needs for this call to begin its epoch. None if a majority names it.
+  -- How many replicas a promoted server needs to begin its epoch; 0 if a majority names it primary.
   needed_replicas = tonumber(ARGV[21]),
-  -- From when all replicas that the Sentinels know follow this server, and so the old primary too. Nil if that is not known.
+  -- Since when all replicas that the Sentinels know, including the old primary, have been following
+  -- this server. Nil if that is unknown.
   followed = tonumber(ARGV[22]),
-  -- Whether its Sentinels have replaced a primary, and it has seen no open epoch since.
+  -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[23] == '1',
-  -- The pieces of manifests that it brings, by process and number. `ARGV[24]` is their count, and three arguments follow for each.
+  -- The manifest pieces that it uploads, by process and number. `ARGV[24]` is their count, and each
+  -- has three arguments: process, number and text.
   pieces = {},
-  -- From this place on, three for each process that it remembers: name, for how long that may hold leases, the head of its manifest.
+  -- The index at which its copy of the registry begins. Each entry has three arguments: process,
+  -- how long that may hold leases, and manifest head.
   first_remembered = 25 + 3 * ARGV[24],
 }
+
 for i = 25, caller.first_remembered - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text
 end
+
 do
   local knows, flushes = string.match(caller.knows, '^(.+) after (%d+)$')
   caller.knows, caller.flushes = knows or caller.knows, tonumber(flushes or '')
 end
 
--- What the steps find out. `since` and `closed` are the text in `life`.
-local server, since, closed = {}
+-- What the steps learn from `INFO`.
+local server = {}
+-- Both are strings, as stored in `epoch_key`.
+local epoch_start, closed_until
 
--- What the steps collect for the answer, in pairs: an absent process and the head of its manifest, which the caller is to reclaim; a process
--- whose pieces are wanted and the last one that the server has. `room`: how many more bytes of manifests may go into the answer.
-local absent, wanted, room = {}, {}, 512 * 1024
-
+-- For the reply: pairs of an absent process and the manifest head that the caller should reclaim.
+local to_reclaim = {}
+-- For the reply: pairs of a process whose manifest lacks pieces, and its last stored piece.
+local to_upload = {}
+-- How many more bytes of manifests the reply may carry.
+local bytes_left = {{MAX_REPLY_BYTES}}

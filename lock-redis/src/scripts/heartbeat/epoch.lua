@@ -1,85 +1,119 @@
--- The epoch: when a new one begins, and for how long it stays closed.
+-- Decides when a new epoch begins, and how long its quarantine lasts at least.
 
 local function count_flushes()
-  local stats, flushes = tostring(redis.pcall('INFO', 'commandstats')), 0
+  local stats = tostring(redis.pcall('INFO', 'commandstats'))
+  local flushes = 0
   for calls in string.gmatch(stats, 'cmdstat_flush%a+:calls=(%d+)') do flushes = flushes + calls end
   return flushes
 end
 
--- Sets `server.replicas`, and leaves only replicas in `server.replication`. `INFO` also lists a backup, and a tool that follows the server,
--- neither of which has a port or reports an offset. In a Cluster it counts the migration of a slot, without a line.
+-- Sets `server.replicas`, and removes followers that can't be promoted from `server.replication`.
 local function count_replicas()
   server.replicas = tonumber(string.match(server.replication, 'connected_slaves:(%d+)') or 1)
   if server.replicas == 0 then return end
-  local listed, others = 0, 0
-  local text = string.gsub(server.replication, '\nslave%d+(:[^\n]*)', function(line)
+
+  -- `INFO` also lists backups and similar tools, which have no port and report no offset.
+  local replica_count, tool_count = 0, 0
+  local filtered = string.gsub(server.replication, '\nslave%d+(:[^\n]*)', function(line)
     if string.find(line, ',port=0,.*,offset=0,') then
-      others = others + 1
+      tool_count = tool_count + 1
       return ''
     end
-    listed = listed + 1
-    return '\nslave' .. (listed - 1) .. line
+    replica_count = replica_count + 1
+    return '\nslave' .. (replica_count - 1) .. line
   end)
-  server.replicas = {{cluster}} and listed or server.replicas - others
-  server.replication = string.gsub(text, 'connected_slaves:%d+', 'connected_slaves:' .. server.replicas)
+
+  -- In a Cluster, `connected_slaves` also counts a slot migration, which has no line.
+  server.replicas = {{cluster}} and replica_count or server.replicas - tool_count
+  server.replication =
+    string.gsub(filtered, 'connected_slaves:%d+', 'connected_slaves:' .. server.replicas)
 end
 
--- A caller that meets a new id and a new name of the registry at once can't tell whether the epoch is still the one that it knows.
-local function check_earlier_id(flushes)
-  local knows, id = string.match(caller.knows, '^(.+) as (%x+)$')
-  if not id then return end
-  caller.knows = caller.flushes == flushes and is_same_epoch(id, caller.epoch_id) and knows or 'new'
+-- If the epoch id changes while the registry moves to another slot, the caller can't tell whether
+-- this is still the epoch that it knows. So it sends the earlier id, and the server decides.
+local function resolve_earlier_id(flushes)
+  local knows, earlier_id = string.match(caller.knows, '^(.+) as (%x+)$')
+  if not earlier_id then return end
+
+  caller.knows = caller.flushes == flushes and is_same_epoch(earlier_id, caller.epoch_id) and knows
+    or 'new'
   caller.flushes = nil
 end
 
 -- An epoch begins closed, and awaits every process that was registered.
 local function begin_epoch()
-  local registered = entries(here, 0)
-  keep_registry(registered)
-  for i = 1, #registered, 2 do redis.call('ZADD', awaited, registered[i + 1], registered[i]) end
-  clear(here)
-  since, closed = now, now
-  -- A flush or a planned failover ends no connection. The message also reaches those who still listen at the old primary, once that follows.
+  local entries = read_entries(registry_key, 0)
+  note_surviving_registry(entries)
+  for i = 1, #entries, 2 do redis.call('ZADD', awaited_key, entries[i + 1], entries[i]) end
+  clear_entries(registry_key)
+  epoch_start, closed_until = now, now
+
+  -- A flush or a planned failover closes no connection, so clients have to be told. The message
+  -- also reaches the subscribers of the old primary, once that replicates from this server.
   redis.pcall('PUBLISH', '{{prefix}}:epoch', 'epoch')
 end
 
--- Sets `since` and `closed`. Returns whether the caller is right about the epoch, and whether the stored one is over.
-local function find_epoch()
-  local text, id, written = redis.call('GET', life) or ''
-  id, since, closed, written = string.match(text, '^(%x+) (%d+) (%d+) ?(%d*)$')
-  if text == 'open' then id, since, closed = caller.epoch_id, string.match(caller.knows, '^%d+$') or now, '0' end
-  local is_current = id and is_same_epoch(id, caller.epoch_id)
-  -- This registry is that of the server which had the slot before. What its processes hold here was not lost.
-  if id and not is_current and moved_here(id, written) then
-    clear(here)
-    clear(awaited)
+-- Sets `epoch_start` and `closed_until`. Returns whether they agree with what the caller knows, and
+-- whether a new epoch must begin.
+local function load_epoch()
+  local epoch_state = redis.call('GET', epoch_key) or ''
+  local stored_id, written_at
+  stored_id, epoch_start, closed_until, written_at =
+    string.match(epoch_state, '^(%x+) (%d+) (%d+) ?(%d*)$')
+  if epoch_state == 'open' then
+    stored_id, epoch_start, closed_until =
+      caller.epoch_id, string.match(caller.knows, '^%d+$') or now, '0'
   end
-  -- The epoch was open before its registry got this name.
-  local kept = string.match(caller.knows, '^kept (%d+)$')
-  if kept and not (is_current and closed == '0') then
-    clear(awaited)
-    is_current, since, closed = true, kept, '0'
+  local is_current = stored_id and is_same_epoch(stored_id, caller.epoch_id)
+
+  -- This registry belongs to the slot's previous owner. Its processes have lost nothing here.
+  if stored_id and not is_current and was_migrated(stored_id, written_at) then
+    clear_entries(registry_key)
+    clear_entries(awaited_key)
   end
-  if tonumber(caller.knows) and not (is_current and since == caller.knows) then return false end
-  return true, not is_current or (caller.knows == 'back' and closed == '0')
+
+  -- An open epoch stays open when its registry moves to another slot.
+  local kept_start = string.match(caller.knows, '^kept (%d+)$')
+  if kept_start and not (is_current and closed_until == '0') then
+    clear_entries(awaited_key)
+    is_current, epoch_start, closed_until = true, kept_start, '0'
+  end
+
+  -- The epoch id is the same but the start is not, as after a flush.
+  if tonumber(caller.knows) and not (is_current and epoch_start == caller.knows) then
+    return false
+  end
+
+  -- If the caller has used a later epoch meanwhile, this server lacks the leases granted there.
+  return true, not is_current or (caller.knows == 'back' and closed_until == '0')
 end
 
--- Makes the quarantine as long as the caller needs it, even if no process is awaited.
+-- Even if nobody is awaited, holders that the server does not know need time to return. And if the
+-- previous server's clock was ahead, this one has to catch up, so that tokens keep increasing.
 local function prolong_quarantine()
-  -- Tokens go on growing where the clock of the last server was ahead, by a minute at the most.
-  local least = math.max(since + caller.least_quarantine, math.min(tonumber(caller.latest_time), since + 60000000))
-  closed = string.format('%d', math.max(tonumber(closed), least))
+  local earliest_end = math.max(
+    epoch_start + caller.least_quarantine,
+    math.min(tonumber(caller.latest_time), epoch_start + {{MAX_CLOCK_WAIT}}))
+  closed_until = string.format('%d', math.max(tonumber(closed_until), earliest_end))
 end
 
--- When a closed epoch opens, if nobody is awaited. After a failover by Sentinels, a process that nobody knows may use the old primary until it
--- next asks them, or until that server follows this one. This wait can get shorter, so it is not stored.
+-- When a closed epoch opens, if nobody is awaited.
 local function opens_at()
-  if not (caller.setup == 'sentinels' and server.may_be_successor) then return tonumber(closed) end
-  return math.max(closed, math.min(since + {{renewal_pause}} + {{confirmed}}, (caller.followed or math.huge) + {{shortest_quarantine}}))
+  if not (caller.setup == 'sentinels' and server.may_be_successor) then
+    return tonumber(closed_until)
+  end
+
+  -- An unknown process may use the old primary until it next asks the Sentinels, or until that
+  -- server becomes a replica. This wait can get shorter, so it is not stored.
+  return math.max(closed_until, math.min(
+    epoch_start + {{renewal_pause}} + {{confirmed_for}},
+    (caller.followed or math.huge) + {{shortest_quarantine}}))
 end
 
 local function store_epoch()
-  redis.call('SET', life, caller.epoch_id .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''){{in_use}})
-  if {{stored_epoch_id}} then redis.call('SET', '{{prefix}}:mark', caller.epoch_id{{in_use}}) end
+  redis.call('SET', epoch_key, caller.epoch_id .. ' ' .. epoch_start .. ' ' .. closed_until
+    .. ({{cluster}} and ' ' .. now or ''){{ttl_option}})
+  if {{stored_epoch_id}} then
+    redis.call('SET', '{{prefix}}:mark', caller.epoch_id{{ttl_option}})
+  end
 end
-

@@ -1,74 +1,104 @@
--- The steps of a heartbeat, and its answer.
-local ANOTHER_EPOCH, BEGAN_AGAIN, REGISTERED, UNCONFIRMED = 0, 1, 2, 3
+-- The steps of a heartbeat. `arguments.lua` has an overview, the keys and the arguments.
+--
+-- Replies:
+--   {HEARTBEAT_WRONG_EPOCH}
+--   {HEARTBEAT_REGISTRY_LOST}
+--   {HEARTBEAT_UNCONFIRMED}
+--   {HEARTBEAT_REGISTERED, ...}, with the elements listed at the end of this file
 
-server.replication = server_is(caller.epoch_id)
-if not server.replication then return {ANOTHER_EPOCH} end
--- A server that restarts forgets its promotion.
+local WRONG_EPOCH = {{HEARTBEAT_WRONG_EPOCH}}
+local REGISTRY_LOST = {{HEARTBEAT_REGISTRY_LOST}}
+local REGISTERED = {{HEARTBEAT_REGISTERED}}
+local UNCONFIRMED = {{HEARTBEAT_UNCONFIRMED}}
+
+server.replication = verify_epoch_id(caller.epoch_id)
+if not server.replication then return { WRONG_EPOCH } end
+
+-- A server forgets its promotion when it restarts, so the caller's knowledge counts too.
 server.may_be_successor = was_promoted(server.replication) or caller.has_failed_over
 count_replicas()
 
+-- A registry that moves to another slot starts out empty, so only the count can reveal a flush.
 if {{cluster}} then
-  -- A registry with a new name is missing whether the server was flushed or not.
   local flushes = count_flushes()
-  check_earlier_id(flushes)
-  if caller.flushes and caller.flushes ~= flushes then return {BEGAN_AGAIN} end
+  resolve_earlier_id(flushes)
+  if caller.flushes and caller.flushes ~= flushes then return { REGISTRY_LOST } end
+
   server.replication = string.format('%s\r\nflushes:%d', server.replication, flushes)
   add_dummies()
 end
-local is_known, is_over = find_epoch()
-if not is_known then return {BEGAN_AGAIN} end
--- The quarantine must not run while most Sentinels still confirm the old primary.
-if is_over and server.may_be_successor and server.replicas < caller.needed_replicas then return {UNCONFIRMED} end
-if is_over then begin_epoch() end
 
--- What the caller brings.
-local own = read_manifest('n1 ' .. now .. ' ' .. (server.replicas > 0 and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
-local was_open = closed == '0'
-local is_alone = was_open and server.replicas == 0
+local caller_agrees, is_new_epoch = load_epoch()
+if not caller_agrees then return { REGISTRY_LOST } end
+
+-- The quarantine must not elapse while most Sentinels still confirm the old primary.
+if is_new_epoch and server.may_be_successor and server.replicas < caller.needed_replicas then
+  return { UNCONFIRMED }
+end
+if is_new_epoch then begin_epoch() end
+
+local own_manifest = parse_manifest('n1 ' .. now .. ' '
+  .. (server.replicas > 0 and caller.setup_with_replicas or caller.setup)
+  .. ' ' .. caller.manifest)
+local was_open = closed_until == '0'
+local is_open_standalone = was_open and server.replicas == 0
+
+-- Store what the caller knows first, since it may keep the epoch closed.
 store_revocations()
-merge_remembered(own)
+merge_copy(own_manifest)
 note_reclaimed()
 if not was_open then
-  await_unnamed(caller.fleet)
+  update_unnamed(caller.fleet)
   prolong_quarantine()
 end
-local registered_until = register(own, is_alone)
-register_older_versions()
-remove_ended_entries()
 
--- The epoch opens when nobody is awaited, and its least quarantine is over.
-local extends = known_extension()
-local is_sample = is_first_second() or extends
-local missing = entries(awaited, is_sample and -FEW or 0)
-if #missing == 0 and at >= opens_at() then closed = '0' end
+local registered_until = register_caller(own_manifest, is_open_standalone)
+register_legacy_clients()
+remove_expired_entries()
+
+-- The epoch opens once nobody is awaited and the minimum quarantine has passed.
+local extend_from = cached_extend_from()
+local is_sample = is_in_renewal_pause() or extend_from
+local awaited = read_entries(awaited_key, is_sample and -SAMPLE_SIZE or 0)
+if #awaited == 0 and now_us >= opens_at() then closed_until = '0' end
 store_epoch()
-keep_in_use(here, '{{keep}}')
-keep_in_use(awaited, '{{keep}}')
-tidy_manifests()
 
-if closed == '0' then
-  extends = own and (extends or since + {{renewal_pause}})
+keep_in_use(registry_key, '{{long_ttl_ms}}')
+keep_in_use(awaited_key, '{{long_ttl_ms}}')
+clean_up_manifests()
+
+if closed_until == '0' then
+  extend_from = own_manifest and (extend_from or epoch_start + {{renewal_pause}})
 else
-  extends = judge_awaited(missing, is_sample, extends, own)
+  extend_from = handle_awaited(awaited, is_sample, extend_from, own_manifest)
 end
-for process in pairs(caller.pieces) do complete(process, stored_manifest(process)) end
 
-local in_short = caller.reads ~= '' and summary(caller.name, caller.reads, closed ~= '0')
-local others = caller.reads ~= '' and not in_short and read_registry(own) or {}
+-- Store the uploads that no earlier step has consumed.
+for process in pairs(caller.pieces) do sync_pieces(process, stored_manifest(process)) end
+
+local summary =
+  caller.reads ~= '' and summarize_registry(caller.name, caller.reads, closed_until ~= '0')
+local other_processes = caller.reads ~= '' and not summary and read_registry(own_manifest) or {}
+
 return {
-  REGISTERED, now, since, closed == '0' and 0 or opens_at(), registered_until,
-  -- Pairs of an awaited process and until when it is awaited at most.
-  missing,
-  others,
-  is_alone and 1 or 0,
-  -- From when leases may be extended, or 0 if that is not known.
-  extends or 0,
-  absent,
-  -- In a Cluster it has the field `flushes` too: how often the server was flushed.
+  REGISTERED,
+  now,
+  epoch_start,
+  -- The earliest end of the quarantine, or 0 if the epoch is open.
+  closed_until == '0' and 0 or opens_at(),
+  registered_until,
+  -- Pairs of an awaited process and the time until which it is awaited.
+  awaited,
+  other_processes,
+  is_open_standalone and 1 or 0,
+  -- From when leases may be extended, or 0 if that is unknown.
+  extend_from or 0,
+  to_reclaim,
+  -- `INFO replication`, in a Cluster with the additional field `flushes`.
   server.replication,
-  wanted,
-  -- When the last revocation came.
-  redis.call('HGET', manifests, 'revoked') or '',
+  to_upload,
+  -- The time of the last revocation.
+  redis.call('HGET', manifests_key, 'revoked') or '',
   was_open and 1 or 0,
-  in_short or {},
+  summary or {},
 }

@@ -1,117 +1,171 @@
--- The manifests: what each registered process holds, so that others can reclaim it if that process is absent.
--- `manifests` is a hash, process to manifest. `manifest_ends` is a sorted set, process to the latest end that any entry of it had. A manifest stays that
--- long, also an empty one: it outranks the copies that others remember.
--- A manifest begins with the line `n1 <written> <setup> <number> <rest> <kind>`; see `manifest.rs`. If its kind ends in `<first>x<last>`, its
--- leases are in these pieces: the fields `<id of the process> <number>` of the same hash. The field `<id>` says from which to which
--- the server has. `lasting` is a sorted set: such an id, or `revoked <lease id>`, to its end.
+-- Stores manifests. A manifest lists the leases of a process, so that others can reclaim them if
+-- that process is absent after a restart or failover. `recovery/manifest/text.rs` has the format.
+--
+-- The hash `manifests_key` has these fields, and a few more that the other files describe:
+--
+--   <process>              the head: `n1 <written> <setup> <number> <rest> <kind><first>x<last>`
+--   <process id> <number>  a piece, which lists leases
+--   <process id>           the numbers of the first and last stored piece
+--   revoked                the time of the last revocation
+--
+-- Two sorted sets, scored by expiry, say when to clean up:
+--
+--   head_expiries_key  processes. A head stays until the latest expiry that the process's registry
+--                      entry ever had, even if it is empty, since it must override older copies.
+--   item_expiries_key  `<process id>` for its pieces, and `revoked <lease id>`
 
-local function read_manifest(text)
-  local written, setup, number, rest, kind, first, last, leases =
+local function parse_manifest(text)
+  local written, setup, number, rest, kind, first, last, body_start =
     string.match(text or '', '^n1 (%d+) (%w+) (%d+) (%d+) (%a+)(%d*)x?(%d*)\n()')
   if not written then return nil end
+
   first, last = tonumber(first), tonumber(last)
   local has_pieces = last and first <= last
-  return { text = text, written = tonumber(written), setup = setup, number = tonumber(number), rest = tonumber(rest), kind = kind,
-    first = first, last = last, has_pieces = has_pieces, empty = leases > #text and not has_pieces }
+  return {
+    text = text,
+    written = tonumber(written),
+    -- `alone`, `sentinels`, `cluster`, or the quarantine margin for replicas behind one address.
+    setup = setup,
+    -- A newer manifest of the same process has a greater number.
+    number = tonumber(number),
+    -- How long after `written` the leases may last that are not in `text` itself.
+    rest = tonumber(rest),
+    -- `records` or `plain`. A process can only reclaim leases of its own kind.
+    kind = kind,
+    first = first,
+    last = last,
+    has_pieces = has_pieces,
+    -- Older versions list their leases right after the head.
+    empty = body_start > #text and not has_pieces,
+  }
 end
 
-local function id_of(process)
+local function process_id(process)
   return string.match(process, '^%x*')
 end
 
 local function stored_manifest(process)
-  return read_manifest(redis.call('HGET', manifests, process))
+  return parse_manifest(redis.call('HGET', manifests_key, process))
 end
 
-local function kept_until(process)
-  return tonumber(redis.call('ZSCORE', manifest_ends, process) or 0)
+local function head_expiry(process)
+  return tonumber(redis.call('ZSCORE', head_expiries_key, process) or 0)
 end
 
--- Removes the pieces before `first`, and adds those of `more` that follow the last one. Returns the last one.
-local function update_pieces(id, first, more)
-  local before = redis.call('HGET', manifests, id) or '1 0'
-  local from, to = string.match(before, '(%d+) (%d+)')
-  for n = from, math.min(to, first - 1) do redis.call('HDEL', manifests, id .. ' ' .. n) end
-  from, to = math.max(from, first), math.max(to, first - 1)
-  while more and more[to + 1] do
-    to = to + 1
-    redis.call('HSET', manifests, id .. ' ' .. to, more[to])
+-- Removes the pieces before `first_needed`, and appends those of `uploads` that follow without a
+-- hole. Returns the number of the last stored piece.
+local function update_pieces(id, first_needed, uploads)
+  local old_range = redis.call('HGET', manifests_key, id) or '1 0'
+  local first, last = string.match(old_range, '(%d+) (%d+)')
+
+  for number = first, math.min(last, first_needed - 1) do
+    redis.call('HDEL', manifests_key, id .. ' ' .. number)
   end
-  if first == math.huge then
-    redis.call('HDEL', manifests, id)
-  elseif from .. ' ' .. to ~= before then
-    redis.call('HSET', manifests, id, from .. ' ' .. to)
+  first, last = math.max(first, first_needed), math.max(last, first_needed - 1)
+
+  while uploads and uploads[last + 1] do
+    last = last + 1
+    redis.call('HSET', manifests_key, id .. ' ' .. last, uploads[last])
   end
-  return to
+
+  if first_needed == math.huge then
+    redis.call('HDEL', manifests_key, id)
+  elseif first .. ' ' .. last ~= old_range then
+    redis.call('HSET', manifests_key, id, first .. ' ' .. last)
+  end
+  return last
 end
 
-local function drop_pieces(id)
+local function remove_pieces(id)
   update_pieces(id, math.huge)
-  redis.call('ZREM', lasting, id)
+  redis.call('ZREM', item_expiries_key, id)
 end
 
--- Stores a manifest, unless there is a later one. `ends`: until when its process is registered.
-local function store_manifest(process, manifest, ends)
+-- Stores a head at least until `expiry`. Returns false if the server has a newer one.
+local function store_manifest(process, manifest, expiry)
   local stored = stored_manifest(process)
   if stored and stored.number > manifest.number then return false end
-  ends = math.max(ends, kept_until(process))
-  manifest.is_stored = ends > tonumber(now)
+
+  expiry = math.max(expiry, head_expiry(process))
+  manifest.is_stored = expiry > tonumber(now)
   if manifest.is_stored then
-    ends = string.format('%d', ends)
-    redis.call('HSET', manifests, process, manifest.text)
-    redis.call('ZADD', manifest_ends, ends, process)
+    expiry = string.format('%d', expiry)
+    redis.call('HSET', manifests_key, process, manifest.text)
+    redis.call('ZADD', head_expiries_key, expiry, process)
+
     if manifest.has_pieces then
-      redis.call('ZADD', lasting, ends, id_of(process))
+      redis.call('ZADD', item_expiries_key, expiry, process_id(process))
     elseif stored and stored.has_pieces then
-      drop_pieces(id_of(process))
+      remove_pieces(process_id(process))
     end
   end
   return true
 end
 
--- Stores the pieces that the caller brings for a stored manifest, and asks for those that it still lacks.
-local function complete(process, manifest)
+-- Stores the pieces that the caller has uploaded for a manifest, and asks for any still missing.
+local function sync_pieces(process, manifest)
   if manifest and manifest.has_pieces then
-    local last = update_pieces(id_of(process), manifest.first, caller.pieces[process])
-    if last < manifest.last then wanted[#wanted + 1], wanted[#wanted + 2] = process, last end
+    local last = update_pieces(process_id(process), manifest.first, caller.pieces[process])
+    if last < manifest.last then
+      to_upload[#to_upload + 1], to_upload[#to_upload + 2] = process, last
+    end
   end
   caller.pieces[process] = nil
 end
 
+-- A revoked lease may still be in a manifest. Processes copy these ids, so that none reclaims it.
 local function store_revocations()
-  local new = 0
-  for left, id in string.gmatch(caller.revocations, '(%d+) (%x+)') do
-    new = new + redis.call('ZADD', lasting, 'NX', string.format('%d', at + left), 'revoked ' .. id)
+  local added_count = 0
+  for remaining, id in string.gmatch(caller.revocations, '(%d+) (%x+)') do
+    added_count = added_count + redis.call('ZADD', item_expiries_key, 'NX',
+      string.format('%d', now_us + remaining), 'revoked ' .. id)
   end
-  if new > 0 then redis.call('HSET', manifests, 'revoked', now) end
+
+  if added_count > 0 then redis.call('HSET', manifests_key, 'revoked', now) end
 end
 
--- The manifest that stands for an entry with this end. Older versions remember entries without manifests,
--- so an entry can be much newer than the manifest that a snapshot has brought back.
-local function manifest_for(process, ends)
+-- Returns the manifest of a registry entry, unless it is too old for that entry. Older versions
+-- copy entries without manifests, so an entry can be much newer than a manifest from a snapshot.
+local function current_manifest(process, entry_expiry)
   local manifest = stored_manifest(process)
-  return manifest and tonumber(ends) <= kept_until(process) + {{doubt}} + {{confirmed}} and manifest
+  return manifest
+    and tonumber(entry_expiry) <= head_expiry(process) + {{contact_loss_limit}} + {{confirmed_for}}
+    and manifest
 end
 
--- The last moment at which an old primary may serve the writer of this manifest.
-local function served_until(manifest)
+-- The last moment at which an old primary may still serve the writer of this manifest.
+local function old_primary_deadline(manifest)
   if manifest.setup == 'sentinels' then
-    return math.max(since + {{renewal_pause}}, math.min(since + {{renewal_pause}} + {{confirmed}}, caller.followed or math.huge))
+    return math.max(
+      epoch_start + {{renewal_pause}},
+      math.min(epoch_start + {{renewal_pause}} + {{confirmed_for}}, caller.followed or math.huge))
   end
+
   local margin = tonumber(manifest.setup) or 0
-  return math.max(since + {{renewal_pause}}, math.min(manifest.written, tonumber(since)) + margin)
+  return math.max(
+    epoch_start + {{renewal_pause}},
+    math.min(manifest.written, tonumber(epoch_start)) + margin)
 end
 
-local function tidy_manifests()
-  for _, process in ipairs(redis.call('ZRANGEBYSCORE', manifest_ends, '-inf', now, 'LIMIT', '0', '100')) do
-    redis.call('HDEL', manifests, process)
-    redis.call('ZREM', manifest_ends, process)
+local function clean_up_manifests()
+  for _, process in ipairs(
+    redis.call('ZRANGEBYSCORE', head_expiries_key, '-inf', now, 'LIMIT', '0', '{{MAX_CLEANUPS}}')
+  ) do
+    redis.call('HDEL', manifests_key, process)
+    redis.call('ZREM', head_expiries_key, process)
   end
-  for _, name in ipairs(redis.call('ZRANGEBYSCORE', lasting, '-inf', now, 'LIMIT', '0', '100')) do
-    if string.find(name, '^revoked ') then redis.call('ZREM', lasting, name) else drop_pieces(name) end
-  end
-  keep_in_use(lasting, '{{keep}}')
-  keep_in_use(manifests, '{{keep}}')
-  keep_in_use(manifest_ends, '{{keep}}')
-end
 
+  for _, item in ipairs(
+    redis.call('ZRANGEBYSCORE', item_expiries_key, '-inf', now, 'LIMIT', '0', '{{MAX_CLEANUPS}}')
+  ) do
+    if string.find(item, '^revoked ') then
+      redis.call('ZREM', item_expiries_key, item)
+    else
+      remove_pieces(item)
+    end
+  end
+
+  keep_in_use(item_expiries_key, '{{long_ttl_ms}}')
+  keep_in_use(manifests_key, '{{long_ttl_ms}}')
+  keep_in_use(head_expiries_key, '{{long_ttl_ms}}')
+end

@@ -1,121 +1,170 @@
--- The registry: who may hold leases.
+-- Maintains the registry of processes that may hold leases, and restores it from clients' copies.
+--
+-- It uses two fields of `manifests_key`, which only count in the epoch that they name:
+--
+--   merged  `<epoch start> <epoch of the copy> <time of the copy>` for the last merged copy
+--   absent  `<epoch start> <process id>...` for the processes that others have reclaimed for
 
--- Pairs of a process and its end, from the place `first` on.
-local function entries(key, first)
-  local all = redis.call('ZRANGE', key, first, '-1', 'WITHSCORES')
-  if all[#all - 1] == '-' then all[#all], all[#all - 1] = nil, nil end
-  return all
+-- Returns a flat array of processes and their expiries, without the dummy.
+local function read_entries(key, first_rank)
+  local entries = redis.call('ZRANGE', key, first_rank, '-1', 'WITHSCORES')
+  if entries[#entries - 1] == '{{DUMMY_ENTRY}}' then
+    entries[#entries], entries[#entries - 1] = nil, nil
+  end
+  return entries
 end
 
-local function clear(key)
+-- Unlike `DEL`, this keeps the dummy.
+local function clear_entries(key)
   redis.call('ZREMRANGEBYSCORE', key, '-inf', '(inf')
 end
 
--- While a slot of a Cluster moves, a name that is missing can't be used. So each name has an entry that never ends.
+-- While a Cluster slot migrates, a script can't access a missing key. A permanent dummy entry keeps
+-- each key in existence.
 local function add_dummies()
-  for _, key in ipairs({here, awaited, manifest_ends, lasting}) do redis.call('ZADD', key, 'inf', '-') end
-  redis.call('HSET', manifests, '-', '')
-end
-
--- Whether the caller's copy of the registry is worth merging. After a restart each process brings much the same copy, and one that was
--- read earlier than a merged one has no news.
-local function has_news()
-  local from, read = string.match(caller.copy_from, '^(%S+) (%d+)$')
-  if closed == '0' or not from then return closed ~= '0' or caller.knows == 'new' end
-  local merged = string.match(redis.call('HGET', manifests, 'merged') or '', '^' .. since .. ' ' .. from .. ' (%d+)$')
-  return not (merged and tonumber(merged) >= tonumber(read)) and redis.call('HSET', manifests, 'merged', since .. ' ' .. caller.copy_from)
-end
-
--- The ids of the absent processes that others have registered in this epoch, each after a space. The field `absent` of `manifests` has
--- them behind `<since>`.
-local function absent_ids()
-  return string.match(redis.call('HGET', manifests, 'absent') or '', '^' .. since .. '( .*)$') or ''
-end
-
--- Registers a process for which another one reclaims, so that the next epoch finds its manifest again.
-local function register_absent(process, ends)
-  redis.call('ZADD', here, 'GT', ends, process)
-  local ids, id = absent_ids(), id_of(process)
-  if not string.find(ids, id, 1, true) then redis.call('HSET', manifests, 'absent', since .. ids .. ' ' .. id) end
-end
-
--- Adds the processes that the caller remembers, if they are not back and this epoch has no manifest of them that is as recent. `own` is the
--- caller's manifest.
-local function merge_remembered(own)
-  if not (ARGV[caller.first_remembered] and has_news()) then return end
-  redis.call('HDEL', manifests, 'extends')
-  local where, ids = {}, absent_ids()
-  for _, key in ipairs({awaited, here}) do
-    for _, other in ipairs(redis.call('ZRANGE', key, 0, -1)) do where[other] = key end
+  for _, key in ipairs({ registry_key, awaited_key, head_expiries_key, item_expiries_key }) do
+    redis.call('ZADD', key, 'inf', '{{DUMMY_ENTRY}}')
   end
+  redis.call('HSET', manifests_key, '{{DUMMY_ENTRY}}', '')
+end
+
+-- Returns whether to merge the caller's copy of the registry, and records that in a closed epoch.
+-- After a restart all processes bring similar copies, and one older than a merged one adds nothing.
+local function accept_copy()
+  local copy_epoch, copy_time = string.match(caller.copy_from, '^(%S+) (%d+)$')
+  if closed_until == '0' or not copy_epoch then
+    return closed_until ~= '0' or caller.knows == 'new'
+  end
+
+  local merged_time = string.match(redis.call('HGET', manifests_key, 'merged') or '',
+    '^' .. epoch_start .. ' ' .. copy_epoch .. ' (%d+)$')
+  return not (merged_time and tonumber(merged_time) >= tonumber(copy_time))
+    and redis.call('HSET', manifests_key, 'merged', epoch_start .. ' ' .. caller.copy_from)
+end
+
+-- Returns one string, in which each id follows a space.
+local function read_absent_ids()
+  return string.match(redis.call('HGET', manifests_key, 'absent') or '',
+    '^' .. epoch_start .. '( .*)$') or ''
+end
+
+-- Registers a process that another one reclaims for, so that the next epoch finds its manifest too.
+local function register_absent(process, expiry)
+  redis.call('ZADD', registry_key, 'GT', expiry, process)
+
+  local absent_ids = read_absent_ids()
+  local id = process_id(process)
+  if not string.find(absent_ids, id, 1, true) then
+    redis.call('HSET', manifests_key, 'absent', epoch_start .. absent_ids .. ' ' .. id)
+  end
+end
+
+-- Adds the processes from the caller's copy of the registry, except those that have returned, or
+-- whose stored manifest is at least as new.
+local function merge_copy(own_manifest)
+  if not (ARGV[caller.first_remembered] and accept_copy()) then return end
+
+  -- That cached time (see `absent.lua`) depends on who is awaited.
+  redis.call('HDEL', manifests_key, 'extends')
+
+  local listed_in = {}
+  local absent_ids = read_absent_ids()
+  for _, key in ipairs({ awaited_key, registry_key }) do
+    for _, process in ipairs(redis.call('ZRANGE', key, 0, -1)) do listed_in[process] = key end
+  end
+
   for i = caller.first_remembered, #ARGV, 3 do
-    local other, ends, manifest = ARGV[i], at + ARGV[i + 1], read_manifest(ARGV[i + 2])
-    local is_back = where[other] == here and not (manifest and ids ~= '' and string.find(ids, id_of(other), 1, true))
-    local is_listed = where[other] == here or where[other] == awaited and closed ~= '0'
-    local stored = manifest and is_listed and not is_back and stored_manifest(other)
-    local is_known = is_back or (stored and stored.number >= manifest.number)
-    if not is_known and (not manifest or store_manifest(other, manifest, ends)) then
-      if closed ~= '0' then
-        if where[other] == here then redis.call('ZREM', here, other) end
-        redis.call('ZADD', awaited, 'GT', string.format('%d', ends), other)
-      elseif own and manifest and manifest.kind == own.kind then
-        -- It is too late to await this process. Its leases still come back on the keys that nobody has taken since.
-        register_absent(other, string.format('%d', ends))
-        absent[#absent + 1], absent[#absent + 2] = other, manifest.text
-        complete(other, manifest)
+    local process = ARGV[i]
+    local expiry = now_us + ARGV[i + 1]
+    local manifest = parse_manifest(ARGV[i + 2])
+
+    -- If others have registered the process, a newer manifest has to be reclaimed again.
+    local has_returned = listed_in[process] == registry_key and not (
+      manifest and absent_ids ~= '' and string.find(absent_ids, process_id(process), 1, true))
+    local is_listed = listed_in[process] == registry_key
+      or listed_in[process] == awaited_key and closed_until ~= '0'
+    local stored = manifest and is_listed and not has_returned and stored_manifest(process)
+    local is_up_to_date = has_returned or (stored and stored.number >= manifest.number)
+
+    if not is_up_to_date and (not manifest or store_manifest(process, manifest, expiry)) then
+      if closed_until ~= '0' then
+        if listed_in[process] == registry_key then redis.call('ZREM', registry_key, process) end
+        redis.call('ZADD', awaited_key, 'GT', string.format('%d', expiry), process)
+      elseif own_manifest and manifest and manifest.kind == own_manifest.kind then
+        -- It is too late to await this process, but its leases can still be restored on the keys
+        -- that nobody has taken since.
+        register_absent(process, string.format('%d', expiry))
+        to_reclaim[#to_reclaim + 1], to_reclaim[#to_reclaim + 2] = process, manifest.text
+        sync_pieces(process, manifest)
       end
     end
   end
 end
 
--- Renews the caller's entry, stores its manifest, and returns the entry's end. `is_alone`: the server is open and has no replica.
-local function register(own, is_alone)
-  local before = redis.call('ZSCORE', here, caller.name)
-  local lasts = tonumber(is_alone and caller.holds_for or caller.holds_for_elsewhere)
-  local ends = lasts > 0 and at + lasts or 0
-  -- A late copy of a call neither removes nor shortens an entry that was written since.
-  if before and before ~= caller.registered_until then ends = math.max(ends, tonumber(before)) end
-  -- Even an empty manifest must outlast the copies that others remember, also those of an earlier epoch.
-  local remembered = math.max(tonumber(caller.registered_until) or 0, caller.knows == 'new' and at + caller.holds_for_elsewhere or 0)
-  if own and store_manifest(caller.name, own, math.max(ends, remembered)) and own.is_stored then
-    complete(caller.name, own)
+-- Renews the caller's entry and stores its manifest. Returns the entry's expiry, or '0' for none.
+local function register_caller(own_manifest, is_open_standalone)
+  local old_expiry = redis.call('ZSCORE', registry_key, caller.name)
+  local entry_ttl = tonumber(is_open_standalone and caller.holds_for or caller.holds_for_elsewhere)
+  local expiry = entry_ttl > 0 and now_us + entry_ttl or 0
+
+  -- A delayed heartbeat must not remove or shorten an entry that a newer one has written.
+  if old_expiry and old_expiry ~= caller.registered_until then
+    expiry = math.max(expiry, tonumber(old_expiry))
   end
-  ends = string.format('%d', ends)
-  if caller.is_reclaiming and closed ~= '0' and not before then
-    redis.call('ZADD', awaited, 'GT', ends, caller.name)
+
+  -- Even an empty manifest must outlast the copies that others keep, also from an earlier epoch.
+  local copies_expiry = math.max(
+    tonumber(caller.registered_until) or 0,
+    caller.knows == 'new' and now_us + caller.holds_for_elsewhere or 0)
+  if own_manifest and store_manifest(caller.name, own_manifest, math.max(expiry, copies_expiry))
+    and own_manifest.is_stored
+  then
+    sync_pieces(caller.name, own_manifest)
+  end
+
+  expiry = string.format('%d', expiry)
+  if caller.is_reclaiming and closed_until ~= '0' and not old_expiry then
+    -- The epoch must not open while the caller is halfway through reclaiming its leases.
+    redis.call('ZADD', awaited_key, 'GT', expiry, caller.name)
   else
-    redis.call('ZREM', awaited, caller.name)
-    if ends == '0' then redis.call('ZREM', here, caller.name) else redis.call('ZADD', here, ends, caller.name) end
+    redis.call('ZREM', awaited_key, caller.name)
+    if expiry == '0' then
+      redis.call('ZREM', registry_key, caller.name)
+    else
+      redis.call('ZADD', registry_key, expiry, caller.name)
+    end
   end
-  return ends
+  return expiry
 end
 
--- The first release keeps no registry, so one entry stands for all its processes.
-local function register_older_versions()
-  if older and redis.call('GET', older) then
-    redis.call('ZADD', here, string.format('%d', at + caller.older_versions_hold_for), 'older')
+-- Clients of the first release don't register, so one entry represents all of them.
+local function register_legacy_clients()
+  if legacy_key and redis.call('GET', legacy_key) then
+    redis.call('ZADD', registry_key,
+      string.format('%d', now_us + caller.older_versions_hold_for), 'older')
   end
 end
 
-local function remove_ended_entries()
-  redis.call('ZREMRANGEBYSCORE', here, '-inf', now)
-  redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
+local function remove_expired_entries()
+  redis.call('ZREMRANGEBYSCORE', registry_key, '-inf', now)
+  redis.call('ZREMRANGEBYSCORE', awaited_key, '-inf', now)
 end
 
--- {process, end, manifest} for each process but the caller. If not all manifests fit, each call gets other ones.
+-- Returns {process, expiry, manifest head or ''} for each process except the caller.
 local function read_registry(with_manifests)
   local others = {}
-  for _, key in ipairs({awaited, here}) do
-    local all = entries(key, 0)
-    for step = 1, #all / 2 do
-      local i = (at + step) % (#all / 2) * 2 + 1
-      if all[i] ~= caller.name then
-        local manifest = with_manifests and room > 0 and manifest_for(all[i], all[i + 1])
-        room = room - (manifest and #manifest.text or 0)
-        others[#others + 1] = {all[i], all[i + 1], manifest and manifest.text or ''}
+  for _, key in ipairs({ awaited_key, registry_key }) do
+    local entries = read_entries(key, 0)
+    for step = 1, #entries / 2 do
+      -- The start varies with the time, so if not all manifests fit, each call gets different ones.
+      local i = (now_us + step) % (#entries / 2) * 2 + 1
+      if entries[i] ~= caller.name then
+        local manifest =
+          with_manifests and bytes_left > 0 and current_manifest(entries[i], entries[i + 1])
+        bytes_left = bytes_left - (manifest and #manifest.text or 0)
+        others[#others + 1] = { entries[i], entries[i + 1], manifest and manifest.text or '' }
       end
     end
   end
   return others
 end
-

@@ -1,38 +1,81 @@
--- Called and answered as the `acquire.lua` of records, for one key, exclusively, without a queue.
-local key, id, trust = KEYS[1], string.sub(ARGV[1], 1, 32), ARGV[6] or ''
-local names, left = beside(key), millis(ARGV[2])
-local seen = redis.call('MGET', key, names .. ':plain', names .. ':gone:' .. id)
-local value = seen[1]
+-- Tries once to acquire a plain key. Plain keys have no shared leases and no queue.
+--
+-- Keys:
+--   1  the lock key
+-- Arguments (as in `../acquire.lua`; the others are ignored):
+--   1  the claim
+--   2  the TTL
+--   3  `lh1 - <epoch id>`
+--   6  the quarantine
+-- Replies:
+--   now, if it is granted with that token
+--   {ACQUIRE_GRANTED, now, token, TTL}
+--   {ACQUIRE_HELD, now, reason, retry after, holder if any}
+--   {ACQUIRE_ID_REUSED}
+--   {ACQUIRE_WRONG_EPOCH}
 
-local function held()
-  local ends = redis.call('PTTL', key)
-  return {2, now, 1, ends >= 0 and (ends + 1) * 1000 or '', holder_of(key, value)}
+local key = KEYS[1]
+local id = string.sub(ARGV[1], 1, {{ID_LEN}})
+local quarantine = ARGV[6] or ''
+local companions = companion_prefix(key)
+local ttl_ms = to_ms(ARGV[2])
+
+-- {value, last token, tombstone}
+local stored = redis.call('MGET', key, companions .. ':plain', companions .. ':gone:' .. id)
+local value = stored[1]
+
+local function reply_held()
+  local remaining_ms = redis.call('PTTL', key)
+  return {
+    {{ACQUIRE_HELD}}, now, {{REASON_LEASE}},
+    remaining_ms >= 0 and (remaining_ms + 1) * 1000 or '',
+    describe_holder(key, value),
+  }
 end
 
-local mine, token, _, _, state = string.match(value or '', LEASE)
-if mine == id then
-  if state == 'r' then return held() end
-  -- While an old primary may go on, its copy of the lease would not get longer.
-  if tonumber(trust) then return {2, now, 3, math.max(trust - at, 1000)} end
-  left = math.max(left, redis.call('PTTL', key))
-  redis.call('PEXPIRE', key, left)
-  keep_token(key, token, left)
-  return {1, now, token, ARGV[2]}
-end
-if seen[3] then return {4} end
-if value then return held() end
+-- A retry after a lost reply finds its own lease, and extends it.
+local stored_id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
+if stored_id == id then
+  if state == '{{STATE_ON_HOLD}}' then return reply_held() end
 
+  -- An old primary may still be serving, and it would grant the key at the old expiry.
+  if tonumber(quarantine) then
+    return {
+      {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}},
+      math.max(quarantine - now_us, {{MIN_RETRY_DELAY}}),
+    }
+  end
+
+  ttl_ms = math.max(ttl_ms, redis.call('PTTL', key))
+  redis.call('PEXPIRE', key, ttl_ms)
+  store_token(key, token, ttl_ms)
+  return { {{ACQUIRE_GRANTED}}, now, token, ARGV[2] }
+end
+
+if stored[3] then return { {{ACQUIRE_ID_REUSED}} } end
+if value then return reply_held() end
+
+-- Unless the epoch is open, the key may only look free because its lease was lost.
 local epoch_id = string.sub(ARGV[3], {{first epoch}})
-local doubt = distrust({}, epoch_id, trust)
-if doubt == 'EPOCH' or not (doubt or ensure_floor(epoch_id)) then return {6} end
-if doubt then return {2, now, 3, doubt - at} end
+local blocker = grant_blocker({}, epoch_id, quarantine)
+if blocker == 'EPOCH' or not (blocker or ensure_floor(epoch_id)) then
+  return { {{ACQUIRE_WRONG_EPOCH}} }
+end
+if blocker then return { {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us } end
+
+-- The floor always counts, since a reclaim may have stored an old token after newer ones expired.
 token = now
--- Reclaiming a lease stores its token, also after later ones are gone.
-local last = floor()
-if seen[2] and seen[2] > last then last = seen[2] end
-if last >= now then token = string.format('%016d', last + 1) end
--- A value of another type is not seen above.
-if not redis.call('SET', key, id .. ' ' .. token .. ' ' .. now .. string.sub(ARGV[1], 33), 'NX', 'PX', left) then return held() end
-keep_token(key, token, left)
+local last_token = read_floor()
+if stored[2] and stored[2] > last_token then last_token = stored[2] end
+if last_token >= now then token = string.format('%016d', last_token + 1) end
+
+-- `NX` is needed because `MGET` reports a value of another type as missing.
+if not redis.call('SET', key,
+  id .. ' ' .. token .. ' ' .. now .. string.sub(ARGV[1], {{ID_LEN}} + 1), 'NX', 'PX', ttl_ms)
+then
+  return reply_held()
+end
+store_token(key, token, ttl_ms)
+
 if token == now then return now end
-return {1, now, token, ARGV[2]}
+return { {{ACQUIRE_GRANTED}}, now, token, ARGV[2] }

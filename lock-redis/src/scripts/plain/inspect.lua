@@ -1,2 +1,8 @@
--- Called and answered as the `inspect.lua` of records.
-return {now, {lease_on(KEYS[1], redis.call('MGET', KEYS[1])[1])}, {}}
+-- Reads the lease on a plain key.
+--
+-- Keys:
+--   1  the lock key
+-- Reply:
+--   {now, leases, waiters} as in `../inspect.lua`, with at most one lease and no waiters
+
+return { now, { describe_lease(KEYS[1], redis.call('MGET', KEYS[1])[1]) }, {} }

@@ -1,4 +1,4 @@
-//! The scripts for plain keys. They have the same arguments and answers as those for records, so
+//! The scripts for plain keys. They have the same arguments and replies as those for records, so
 //! that their callers are the same.
 
 use super::{Flags, Script, Scripts, part};
@@ -15,7 +15,7 @@ const RECLAIM: &str = include_str!("reclaim.lua");
 
 impl Scripts {
     /// Replaces the scripts for records by those for plain keys. Every operation that `PlainRedis`
-    /// has on a key needs one here, since the script for records would refuse the value as foreign.
+    /// has on a key needs one here, since the script for records would reject the value as foreign.
     /// The other scripts are never used on plain keys.
     pub(super) fn on_plain_keys(
         self,

@@ -1,25 +1,57 @@
--- Called and answered as the `release.lua` of records. With a fourth argument, the id need not be remembered.
-local key, id, how = KEYS[1], string.match(ARGV[1], '^(%x+) (%w+) $')
-local gone = beside(key) .. ':gone:' .. id
-local seen = redis.call('MGET', key, gone)
-local mine, token, granted, hold, state, holder = string.match(seen[1] or '', LEASE)
-local live = mine == id and state == '-'
-if ARGV[4] and mine ~= id and not seen[2] then return {3, now} end
--- The floor has the token.
-if live and ARGV[4] and token < now then
-  redis.call('DEL', key, beside(key) .. ':plain')
+-- Releases a lease on a plain key.
+--
+-- Keys:
+--   1  the lock key
+-- Arguments (2 and 3 are ignored):
+--   1  `<id> <kind> `, as in `../release.lua`
+--   4  present if the id need not be remembered
+-- Replies:
+--   now, if it is released
+--   {RELEASE_ALREADY_DONE, now}
+--   {RELEASE_UNKNOWN_ID, now}
+--   {RELEASE_LOST, now}
+
+local key = KEYS[1]
+local id, kind = string.match(ARGV[1], '^(%x+) (%w+) $')
+local tombstone_key = companion_prefix(key) .. ':gone:' .. id
+
+-- {value, tombstone}
+local stored = redis.call('MGET', key, tombstone_key)
+local stored_id, token, granted_at, hold, state, holder =
+  string.match(stored[1] or '', LEASE_PATTERN)
+local is_held = stored_id == id and state == '{{STATE_HELD}}'
+
+-- If the id need not be remembered, nothing stays, since the floor covers the token. So a retry
+-- finds no trace of the lease.
+if ARGV[4] and stored_id ~= id and not stored[2] then return { {{RELEASE_UNKNOWN_ID}}, now } end
+if is_held and ARGV[4] and token < now then
+  redis.call('DEL', key, companion_prefix(key) .. ':plain')
   return now
 end
--- The clock may have stepped back since the grant.
-local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
--- After a flush, another process may have reclaimed it without its holder knowing.
-local released, late = live or seen[2] == 'r', seen[2] == 'l'
-redis.call('SET', gone, late and 'l' or released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
-if not live then return {released and 2 or 0, now} end
-keep_token(key, token, rest)
-if rest > 0 then
-  redis.call('SET', key, table.concat({id, token, granted, hold, 'r', holder}, ' '), 'PX', rest)
+
+-- The grant time is in the future if the clock has stepped back.
+local remaining_hold_ms = is_held and kind ~= '{{KIND_ABANDON}}'
+  and math.max(to_ms(math.min(granted_at, now_us) + hold - now_us), 0)
+  or 0
+
+local is_released = is_held or stored[2] == '{{TOMBSTONE_RELEASED}}'
+-- After a flush, another process may have reclaimed the lease late without its holder knowing.
+local was_late = stored[2] == '{{TOMBSTONE_LATE}}'
+
+-- The tombstone rejects a delayed duplicate of the acquire, and tells a retry what happened.
+redis.call('SET', tombstone_key,
+  was_late and '{{TOMBSTONE_LATE}}'
+    or is_released and '{{TOMBSTONE_RELEASED}}'
+    or '{{TOMBSTONE_ENDED}}',
+  'PX', remaining_hold_ms + to_ms({{tombstone_ttl}}))
+if not is_held then return { is_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now } end
+
+store_token(key, token, remaining_hold_ms)
+if remaining_hold_ms > 0 then
+  redis.call('SET', key,
+    table.concat({ id, token, granted_at, hold, '{{STATE_ON_HOLD}}', holder }, ' '),
+    'PX', remaining_hold_ms)
 else
   redis.call('DEL', key)
 end
-return late and {0, now} or now
+return was_late and { {{RELEASE_LOST}}, now } or now

@@ -1,22 +1,39 @@
--- Called and answered as the `revoke.lua` of records. What another library holds stays: it could be anything but a lock.
+-- Revokes the lease on a plain key.
+--
+-- Keys:
+--   1  the lock key
+-- Arguments (as in `../revoke.lua`; the others are ignored):
+--   3  the channel for revocations
+-- Replies:
+--   {how much longer the lease would have lasted, its id}
+--   {0} if the key is free
+--   the error `FOREIGN <key>`
+
 local key = KEYS[1]
 local value = redis.call('MGET', key)[1]
-local id, token, _, _, state = string.match(value or '', LEASE)
+local id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
+
+-- A foreign value is never deleted, since it may not be a lock at all.
 if not id then
-  if redis.call('TYPE', key).ok == 'none' then return {0} end
+  if redis.call('TYPE', key).ok == 'none' then return { 0 } end
   return redis.error_reply('FOREIGN ' .. key)
 end
-local gone = beside(key) .. ':gone:' .. id
--- Where a Cluster is moving the slot, this fails before anything is written.
-redis.call('GET', gone)
--- Its holder may miss the message. Nobody must reclaim the lease for as long as it can believe in
--- it, or its manifest names it.
-local left = math.max(redis.call('PTTL', key), 0)
-keep_token(key, string.format('%016d', token + 1), left + millis({{ahead}}))
+
+-- If the Cluster slot is migrating, this read fails before anything is written.
+local tombstone_key = companion_prefix(key) .. ':gone:' .. id
+redis.call('GET', tombstone_key)
+
+-- The holder may miss the message. A greater token makes reclaims fail for as long as it may
+-- consider the lease valid, or its manifest may list it.
+local remaining_ms = math.max(redis.call('PTTL', key), 0)
+store_token(key, string.format('%016d', token + 1), remaining_ms + to_ms({{published_ahead}}))
 redis.call('DEL', key)
--- Only a lease that was released under its minimum hold counts as released. The tombstone lasts as
--- long as the token above, which the next lease of the key replaces.
-redis.call('SET', gone, state, 'PX', left + millis({{ahead}} + {{tombstone}}))
--- In a Cluster, processes listen only on the channel for messages that may name a key.
+
+-- The next lease replaces that token, so the tombstone has to last as long. The state doubles as
+-- its value: only a lease that was released into its minimum hold counts as released.
+redis.call('SET', tombstone_key, state,
+  'PX', remaining_ms + to_ms({{published_ahead}} + {{tombstone_ttl}}))
+
+-- In a Cluster, processes subscribe only to the channel whose messages may name a key.
 redis.pcall('PUBLISH', ARGV[3] .. ({{cluster}} and ':keys' or ''), 'revoked ' .. id)
-return {left * 1000, id}
+return { remaining_ms * 1000, id }

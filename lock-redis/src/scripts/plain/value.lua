@@ -1,53 +1,82 @@
--- A plain key under a lease: `<id> <token> <granted> <hold> - <holder>`, times in µs; `r` stands for `-` once it was released under
--- its minimum hold. Any other value is a lock of another library. Beside it, for as long as they matter: its last token, and ids that were
--- given up (`r`: released), or reclaimed late (`l`).
-local LEASE = '^(%x+) (%d+) (%d+) (%d+) ([r-]) (.*)$'
-local at = tonumber(now)
--- The epoch id of a client that asks for none.
-local BLANK = string.rep('-', 24)
+-- The storage of `PlainRedis`, which locks the same Redis keys as other libraries do with `SET NX`.
+--
+-- A lease expires by its key's Redis TTL. Its value is the following, where the state is STATE_HELD
+-- or STATE_ON_HOLD. Any other value is another library's lock.
+--
+--   <id> <token> <granted> <minimum hold> <state> <holder>
+--
+-- Whatever must outlive the lease is kept in companion keys:
+--
+--   :plain      the key's last token
+--   :gone:<id>  a TOMBSTONE_ constant, which keeps the id from being granted again
+--
+-- The scripts read with `MGET`, which unlike `GET` does not fail on a lock of another type.
 
--- What stands beside a key begins with this, and lies in its Cluster slot.
-local function beside(key)
+local LEASE_PATTERN = '^(%x+) (%d+) (%d+) (%d+) ([{{STATE_ON_HOLD}}{{STATE_HELD}}]) (.*)$'
+
+-- `now` as a number.
+local now_us = tonumber(now)
+
+-- The epoch id of a client without quarantine.
+local NO_EPOCH = string.rep('-', {{EPOCH_ID_LEN}})
+
+-- Companion keys must be in the key's Cluster slot, so they keep its hash tag or use it as one.
+local function companion_prefix(key)
   if string.find(key, '^[^{]*{[^}]+}') then return '{{prefix}}::' .. key end
   return '{{prefix}}:{' .. key .. '}'
 end
 
--- The server counts milliseconds.
-local function millis(micros)
+-- Rounds up, so that a lease never expires early.
+local function to_ms(micros)
   return math.ceil(micros / 1000)
 end
 
--- No key whose last token is gone had a greater one.
-local known_floor = nil
-local function floor()
-  known_floor = known_floor or redis.call('GET', FLOOR) or ''
-  return known_floor
+-- The token floor (see `record.lua`), as a string that is empty if there is none.
+local cached_floor = nil
+local function read_floor()
+  cached_floor = cached_floor or redis.call('GET', FLOOR) or ''
+  return cached_floor
 end
 
--- Stores the last token of a key whose lease lasts for `left` ms more. Older versions don't read the floor, so a token that is ahead of the
--- clock stays until the clock has passed it.
-local function keep_token(key, token, left)
-  if floor() < token then
-    known_floor = token
-    redis.call('SET', FLOOR, token{{if_there}}{{in_use}})
+-- Stores the last token of a key whose lease lasts for another `ttl_ms`.
+local function store_token(key, token, ttl_ms)
+  if read_floor() < token then
+    cached_floor = token
+    redis.call('SET', FLOOR, token{{xx_option}}{{ttl_option}})
   end
-  redis.call('SET', beside(key) .. ':plain', token, 'PX', math.max(left, math.min(millis(token - at), {{keep}})) + {{linger}})
+
+  -- Older versions don't read the floor, so a token that is ahead of the clock stays until the
+  -- clock passes it.
+  redis.call('SET', companion_prefix(key) .. ':plain', token,
+    'PX', math.max(ttl_ms, math.min(to_ms(token - now_us), {{long_ttl_ms}})) + {{idle_ttl_ms}})
 end
 
--- Who holds it, as `Holder::decode` reads it. Of another library's value at most half: all of it is the proof of possession.
-local function holder_of(key, value)
-  local holder = value and select(6, string.match(value, LEASE))
+-- Returns the holder in the format of `Holder::decode`.
+local function describe_holder(key, value)
+  local holder = value and select(6, string.match(value, LEASE_PATTERN))
   if holder then return holder end
-  local shown = value and string.sub(value, 1, math.min(math.floor(#value / 2), 32)) or redis.call('TYPE', key).ok
-  return string.gsub(shown, '[^\32-\126]', '?') .. '\t\t\tforeign'
+
+  -- Anyone who knows another library's whole value can release its lock, so reveal at most half.
+  local label = value
+    and string.sub(value, 1, math.min(math.floor(#value / 2), {{MAX_FOREIGN_LABEL_LEN}}))
+    or redis.call('TYPE', key).ok
+  return string.gsub(label, '[^\32-\126]', '?') .. '\t\t\tforeign'
 end
 
--- The lease on the key as `inspect.lua` answers it, if there is one. That of another library has no token, and no end if it has none.
-local function lease_on(key, value)
+-- Returns the lease in the format of `../inspect.lua`, or nil if the key is free. Another library's
+-- lock has no token, and may have no expiry.
+local function describe_lease(key, value)
   if not value and redis.call('TYPE', key).ok == 'none' then return nil end
-  local left, holder = redis.call('PTTL', key), holder_of(key, value)
-  local ends = left >= 0 and string.format('%d', at + left * 1000) or ''
-  local _, token, granted, hold, state = string.match(value or '', LEASE)
-  if not token then return {0, 0, '', ends, '', '', holder} end
-  return {0, 0, token, ends, granted, state == 'r' and 'r' or hold, holder}
+
+  local ttl_ms = redis.call('PTTL', key)
+  local holder = describe_holder(key, value)
+  local expiry = ttl_ms >= 0 and string.format('%d', now_us + ttl_ms * 1000) or ''
+
+  local _, token, granted_at, hold, state = string.match(value or '', LEASE_PATTERN)
+  if not token then return { 0, 0, '', expiry, '', '', holder } end
+  return {
+    0, 0, token, expiry, granted_at,
+    state == '{{STATE_ON_HOLD}}' and '{{HOLD_RELEASED}}' or hold,
+    holder,
+  }
 end
