@@ -17,6 +17,8 @@
 //! | `{{expiry}}`, `{{first id}}` | the position of a record's column | [`columns`] |
 //! | `{{prefix}}`, `{{offer_ttl}}` | a setting or duration | [`text`] |
 //! | `{{decide}}` | code that is inlined in `group.lua` | [`group_template`] |
+//!
+//! Comments go on lines of their own, which are not sent to the server.
 
 mod columns;
 pub(crate) mod constants;

@@ -55,6 +55,7 @@ struct Text {
 
 impl Text {
     fn new(template: &str, settings: &Settings, dialect: Dialect) -> Self {
+        let template = strip_comments(template);
         let value = |placeholder| expand(placeholder, settings, dialect);
 
         let mut parts = template.split("{{");
@@ -62,7 +63,7 @@ impl Text {
         for part in parts {
             match part.split_once("}}").and_then(|(name, rest)| Some((value(name)?, rest))) {
                 Some((value, rest)) => source.extend([&value, rest]),
-                // Not a placeholder, but a nested Lua table.
+                // An injected clock may contain a nested Lua table.
                 None => source.extend(["{{", part]),
             }
         }
@@ -70,6 +71,20 @@ impl Text {
         let sha = Hashed::new(&source).get_hash().to_owned();
         Self { source, sha }
     }
+}
+
+/// Removes comment lines and indentation, which the server would have to receive, hash and store.
+/// Line breaks stay, so a line number in an error still refers to the concatenated files.
+fn strip_comments(template: &str) -> String {
+    let mut code = String::with_capacity(template.len());
+    for line in template.lines().map(str::trim_ascii_start) {
+        let is_comment = line == "--" || line.starts_with("-- ");
+        if !is_comment {
+            code.push_str(line);
+        }
+        code.push('\n');
+    }
+    code
 }
 
 /// The Lua code for a placeholder. Durations are in µs, unless the name ends in `_ms`.
@@ -141,4 +156,62 @@ pub(crate) struct Dialect {
     pub(crate) pinned: bool,
     /// Whether the epoch id is a random value on the server, because `INFO` does not show it.
     pub(crate) stored_epoch_id: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scripts::{Op, Scripts};
+
+    #[test]
+    fn stripping_keeps_line_numbers_and_dashes_in_strings() {
+        let template = "#!lua\n-- Why.\n--\ndo\n  -- How.\n  return '-- --'\nend\n";
+        assert_eq!(strip_comments(template), "#!lua\n\n\ndo\n\nreturn '-- --'\nend\n");
+    }
+
+    /// A misspelled placeholder is valid Lua, so it would go unnoticed until its line runs.
+    #[test]
+    fn no_script_is_sent_with_a_placeholder_or_a_comment() {
+        let ops: [Op; Op::COUNT] = [
+            Op::Acquire,
+            Op::Extend,
+            Op::Release,
+            Op::Inspect,
+            Op::Summary,
+            Op::Sweep,
+            Op::Revoke,
+            Op::Downgrade,
+            Op::Resume,
+            Op::RaiseToken,
+            Op::Probe,
+            Op::Fenced,
+            Op::TryCommands,
+            Op::Heartbeat,
+            Op::ReadPieces,
+            Op::ReclaimLeases,
+            Op::Group,
+            Op::GroupInBulk,
+        ];
+        let dialect = Dialect { flags: false, pinned: false, stored_epoch_id: false };
+
+        for plain in [false, true] {
+            let settings = Settings {
+                retention: Duration::from_secs(60),
+                keeps_idle_records: false,
+                tombstone_ttl: Duration::from_secs(10),
+                prefix: "lh".to_owned(),
+                plain,
+                cluster: false,
+                has_quarantine: true,
+                clock: None,
+            };
+            let scripts = Scripts::new(&settings, dialect);
+
+            for op in ops {
+                for line in scripts.get(op).source().lines() {
+                    assert!(!line.contains("{{") && !line.contains("-- "), "{op:?}: {line}");
+                }
+            }
+        }
+    }
 }
