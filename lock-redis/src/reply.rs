@@ -1,4 +1,4 @@
-//! What the scripts answer.
+//! Parses the replies of the Lua scripts. The header of each script lists its replies.
 
 use std::time::Duration;
 
@@ -13,31 +13,31 @@ use crate::{
     scripts::constants,
 };
 
-/// The answer of `acquire.lua`. [`Held`] is boxed, or every grant would be as large.
+/// The reply of `acquire.lua`. [`Held`] is boxed, or every grant would be as large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireReply {
     /// Granted with this token, for `ttl` from the server's `now`.
     Granted { now: u64, token: FencingToken, ttl: Ttl },
     /// Not granted.
     Held { now: u64, held: Box<Held> },
-    /// The request is in the queue, behind `ahead` others. `is_new`: it had no place before.
+    /// The request is in the queue, behind `ahead` others. `is_new`: it was not queued before.
     Waiting { now: u64, ahead: u64, held: Box<Held>, is_new: bool },
 }
 
 impl AcquireReply {
-    /// The server's time of the answer.
+    /// The server's time of the reply.
     pub(crate) const fn now(&self) -> u64 {
         let (Self::Granted { now, .. } | Self::Held { now, .. } | Self::Waiting { now, .. }) = self;
         *now
     }
 }
 
-/// Reads the answer of `acquire.lua` to a request for `ttl`. `None`: the server has restarted or
+/// Parses the reply of `acquire.lua` to a request for `ttl`. `None`: the server has restarted or
 /// failed over. It is in another epoch than the client thinks, and the script did nothing.
-pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>> {
-    let read = || {
-        let Value::Array(parts) = answer else {
-            let now = number(answer)?;
+pub(crate) fn acquired(reply: &Value, ttl: Ttl) -> Result<Option<AcquireReply>> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
+            let now = number(reply)?;
             let token = FencingToken::new(now)?;
             return Some(Ok(Some(AcquireReply::Granted { now, token, ttl })));
         };
@@ -59,7 +59,7 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
                     held: held(parts.get(3..)?)?,
                 }
             }
-            constants::ACQUIRE_ID_REUSED => return Some(Err(reused())),
+            constants::ACQUIRE_ID_REUSED => return Some(Err(id_reused())),
             constants::ACQUIRE_LIMIT_MISMATCH => {
                 let in_use = u32::try_from(number(parts.get(1)?)?).ok()?;
                 return Some(Err(Error::limit_mismatch(in_use)));
@@ -68,112 +68,119 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
             _ => return None,
         })))
     };
-    read().unwrap_or_else(|| Err(unexpected_reply(answer)))
+    parse().unwrap_or_else(|| Err(unexpected_reply(reply)))
 }
 
-/// What a release found.
+/// The reply of `release.lua`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freed {
-    /// The lease was live.
-    Now,
+pub(crate) enum ReleaseReply {
+    /// The lease was live, and is now released.
+    Released,
     /// The id was released before, and the record still remembers it.
-    Before,
+    AlreadyReleased,
     /// The server does not know the id, `at` this time of its clock. It may have been released.
-    Unknown { at: u64 },
-    /// The lease was revoked, has run out, or was reclaimed too late.
-    Not,
+    UnknownId { at: u64 },
+    /// The lease was revoked, has expired, or was reclaimed too late.
+    Lost,
 }
 
-/// Reads the answer of `release.lua`.
-pub(crate) fn released(answer: &Value) -> Result<Freed> {
-    let read = || {
-        let Value::Array(parts) = answer else {
-            return number(answer).map(|_now| Freed::Now);
+/// Parses the reply of `release.lua`.
+pub(crate) fn released(reply: &Value) -> Result<ReleaseReply> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
+            return number(reply).map(|_now| ReleaseReply::Released);
         };
         match number(parts.first()?)? {
-            constants::RELEASE_LOST => Some(Freed::Not),
-            constants::RELEASE_DONE => Some(Freed::Now),
-            constants::RELEASE_ALREADY_DONE => Some(Freed::Before),
-            constants::RELEASE_UNKNOWN_ID => Some(Freed::Unknown { at: number(parts.get(1)?)? }),
+            constants::RELEASE_LOST => Some(ReleaseReply::Lost),
+            constants::RELEASE_DONE => Some(ReleaseReply::Released),
+            constants::RELEASE_ALREADY_DONE => Some(ReleaseReply::AlreadyReleased),
+            constants::RELEASE_UNKNOWN_ID => {
+                Some(ReleaseReply::UnknownId { at: number(parts.get(1)?)? })
+            }
             _ => None,
         }
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
-/// Reads the answer of `extend.lua`: the server's `now`, and the outcome for each lease.
-pub(crate) fn extended(answer: &Value, leases: usize) -> Result<(u64, Vec<Result<Extension>>)> {
-    for_each(answer, leases, |code| {
+/// Parses the reply of `extend.lua`: the server's `now`, and the outcome for each lease.
+pub(crate) fn extended(reply: &Value, leases: usize) -> Result<(u64, Vec<Result<Extension>>)> {
+    parse_batch(reply, leases, |code| {
         if code == constants::EXTEND_LOST { Extension::Lost } else { Extension::Extended }
     })
 }
 
-/// What became of a lease that was reclaimed.
+/// The reply of `reclaim.lua` for one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Restored {
-    /// It was released or revoked, or another lease has its place.
-    No,
-    Yes,
-    /// It is stored again, but the server may have granted its key while it lacked it.
+pub(crate) enum ReclaimReply {
+    /// It was released or revoked, or another lease has superseded it.
+    Lost,
+    /// The server has the lease or the release again.
+    Restored,
+    /// It is stored again, but the server may have granted its key in the meantime.
     Late,
 }
 
-/// Reads the answer of `reclaim.lua`.
-pub(crate) fn reclaimed(answer: &Value, leases: usize) -> Result<Vec<Result<Restored>>> {
-    let read = |code| match code {
-        constants::RECLAIM_LOST => Restored::No,
-        constants::RECLAIM_DONE => Restored::Yes,
-        _ => Restored::Late,
+/// Parses the reply of `reclaim.lua`.
+pub(crate) fn reclaimed(reply: &Value, leases: usize) -> Result<Vec<Result<ReclaimReply>>> {
+    let parse = |code| match code {
+        constants::RECLAIM_LOST => ReclaimReply::Lost,
+        constants::RECLAIM_DONE => ReclaimReply::Restored,
+        _ => ReclaimReply::Late,
     };
-    Ok(for_each(answer, leases, read)?.1)
+    Ok(parse_batch(reply, leases, parse)?.1)
 }
 
-/// Reads the server's `now`, and for each lease a number or the text of what failed.
-fn for_each<T>(answer: &Value, leases: usize, read: fn(u64) -> T) -> Result<(u64, Vec<Result<T>>)> {
-    let Value::Array(parts) = answer else {
-        return Err(unexpected_reply(answer));
+/// Parses the server's `now`, and for each lease a reply code or an error message.
+fn parse_batch<T>(
+    reply: &Value,
+    leases: usize,
+    parse: fn(u64) -> T,
+) -> Result<(u64, Vec<Result<T>>)> {
+    let Value::Array(parts) = reply else {
+        return Err(unexpected_reply(reply));
     };
 
     let failed = |part| text(part).map_or_else(|| unexpected_reply(part), caught);
-    let answers =
-        parts.iter().skip(1).map(|part| number(part).map(read).ok_or_else(|| failed(part)));
+    let outcomes =
+        parts.iter().skip(1).map(|part| number(part).map(parse).ok_or_else(|| failed(part)));
     match parts.first().and_then(number) {
-        Some(now) if answers.len() == leases => Ok((now, answers.collect())),
-        Some(_) | None => Err(unexpected_reply(answer)),
+        Some(now) if outcomes.len() == leases => Ok((now, outcomes.collect())),
+        Some(_) | None => Err(unexpected_reply(reply)),
     }
 }
 
-/// Reads the answer of `downgrade.lua`: the server's `now`, and the outcome.
-pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
-    let read = || {
-        let Value::Array(parts) = answer else {
+/// Parses the reply of `downgrade.lua`: the server's `now`, and the outcome.
+pub(crate) fn downgraded(reply: &Value) -> Result<(u64, Result<Downgrade>)> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
             return None;
         };
         let outcome = match number(parts.get(1)?)? {
             constants::DOWNGRADE_LOST => Ok(Downgrade::Lost),
             constants::DOWNGRADE_DONE => Ok(Downgrade::Downgraded),
-            constants::DOWNGRADE_WRONG_MODE => Err(reused()),
+            constants::DOWNGRADE_WRONG_MODE => Err(id_reused()),
             _ => return None,
         };
         Some((number(parts.first()?)?, outcome))
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
-/// The answer of the heartbeat script.
+/// The reply of the heartbeat script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatReply {
     /// The server has restarted or failed over: it is in another epoch than the client thinks.
-    Elsewhere,
+    WrongEpoch,
     /// The server is in the same epoch, but has lost its registry, as by `FLUSHALL`.
     RegistryLost,
-    /// The server has taken over, and this process may not begin its epoch: nobody confirms it.
+    /// The server was promoted, but its epoch can't begin until it is confirmed as the primary.
     Unconfirmed,
     /// The server has registered this process.
     Registered(Box<Registered>),
 }
 
-/// Times are µs of the server's clock.
+/// The reply to a successful heartbeat. Times are in µs on the server's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Registered {
     pub(crate) now: u64,
@@ -197,35 +204,35 @@ pub(crate) struct Registered {
     pub(crate) replication: String,
     /// Processes whose manifests lack pieces, each with the last piece that the server has.
     pub(crate) wanted: Vec<(String, u64)>,
-    /// When the last revocation came, in the server's own words. Empty if none did.
+    /// The time of the last revocation, as the server stores it. Empty if there was none.
     pub(crate) last_revocation: String,
     /// Whether the server granted new locks already before this call.
     pub(crate) was_open: bool,
-    /// What came in place of `others`.
+    /// Replaces `others` if the registry is large or incomplete.
     pub(crate) summary: Option<RegistrySummary>,
 }
 
-/// What a process learns of a registry that it does not get.
+/// What a process gets instead of a copy of the whole registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RegistrySummary {
     /// Until when other processes may hold leases.
     pub(crate) ends: u64,
-    /// If the server still waits for a recent registry itself: from when that must be.
+    /// How recent a copy of the registry must be, if the server is still waiting for one.
     pub(crate) needs: Option<u64>,
 }
 
 /// A registered process: its name, until when it may hold leases, and its manifest or empty text.
 pub(crate) type Entry = (String, u64, String);
 
-/// Reads the answer of the heartbeat script.
-pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
-    let read = || {
-        let Value::Array(parts) = answer else {
+/// Parses the reply of the heartbeat script.
+pub(crate) fn heartbeat(reply: &Value) -> Result<HeartbeatReply> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
             return None;
         };
-        let at = |place| number(parts.get(place)?);
+        let at = |index| number(parts.get(index)?);
         Some(match at(0)? {
-            constants::HEARTBEAT_WRONG_EPOCH => HeartbeatReply::Elsewhere,
+            constants::HEARTBEAT_WRONG_EPOCH => HeartbeatReply::WrongEpoch,
             constants::HEARTBEAT_REGISTRY_LOST => HeartbeatReply::RegistryLost,
             constants::HEARTBEAT_UNCONFIRMED => HeartbeatReply::Unconfirmed,
             constants::HEARTBEAT_REGISTERED => HeartbeatReply::Registered(Box::new(Registered {
@@ -253,23 +260,23 @@ pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
             _ => return None,
         })
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
-/// The answer of `pieces.lua`.
+/// The reply of `pieces.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pieces {
     pub(crate) last_revocation: String,
-    /// The ids of all revoked leases with their ends, unless the caller knew of the last one.
+    /// The ids of all revoked leases with their expiries, unless the caller knew of the last one.
     pub(crate) revoked: Vec<(String, u64)>,
     /// For each process: its manifest, the number of the first piece that follows, and the pieces.
     pub(crate) manifests: Vec<(String, u64, Vec<String>)>,
 }
 
-/// Reads the answer of `pieces.lua`.
-pub(crate) fn pieces(answer: &Value) -> Result<Pieces> {
-    let read = || {
-        let [last_revocation, revoked, Value::Array(manifests)] = answer.as_sequence()? else {
+/// Parses the reply of `pieces.lua`.
+pub(crate) fn pieces(reply: &Value) -> Result<Pieces> {
+    let parse = || {
+        let [last_revocation, revoked, Value::Array(manifests)] = reply.as_sequence()? else {
             return None;
         };
         let manifest = |one: &Value| match one.as_sequence()? {
@@ -286,13 +293,13 @@ pub(crate) fn pieces(answer: &Value) -> Result<Pieces> {
             manifests: manifests.iter().map(manifest).collect::<Option<_>>()?,
         })
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
-/// Reads the answer of `inspect.lua`.
-pub(crate) fn inspected(answer: &Value) -> Result<KeyState> {
-    let read = || {
-        let Value::Array(parts) = answer else {
+/// Parses the reply of `inspect.lua`.
+pub(crate) fn inspected(reply: &Value) -> Result<KeyState> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
             return None;
         };
         let now = number(parts.first()?)?;
@@ -310,7 +317,7 @@ pub(crate) fn inspected(answer: &Value) -> Result<KeyState> {
         let waiters = waiters.iter().map(|waiter| waiter_info(waiter, now));
         Some(KeyState { leases, waiters: waiters.collect::<Option<_>>()? })
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
 pub(crate) fn lease_info(lease: &Value, now: u64) -> Option<LeaseInfo> {
@@ -354,18 +361,18 @@ fn waiter_info(waiter: &Value, now: u64) -> Option<WaiterInfo> {
     })
 }
 
-/// Reads the answer of `revoke.lua`: which leases were removed, and for how long they would have
+/// Parses the reply of `revoke.lua`: which leases were removed, and for how long they would have
 /// lasted.
-pub(crate) fn revoked(answer: &Value) -> Result<(Vec<LeaseId>, Duration)> {
-    let read = || {
-        let Value::Array(parts) = answer else {
+pub(crate) fn revoked(reply: &Value) -> Result<(Vec<LeaseId>, Duration)> {
+    let parse = || {
+        let Value::Array(parts) = reply else {
             return None;
         };
         let (left, ids) = parts.split_first()?;
         let ids = ids.iter().map(|id| LeaseId::from_hex(text(id)?));
         ids.collect::<Option<_>>().zip(micros(left))
     };
-    read().ok_or_else(|| unexpected_reply(answer))
+    parse().ok_or_else(|| unexpected_reply(reply))
 }
 
 /// The mode of a lease or a waiter. Zero permits mean an exclusive lease, and limit zero means no
@@ -377,7 +384,7 @@ fn mode(permits: u32, limit: u32) -> Mode {
     Mode::Shared { limit: Limit::new(limit).unwrap_or(Limit::UNLIMITED) }
 }
 
-/// Reads the reason, the time until it can change (empty if unknown), and the holders.
+/// Parses the reason, the time until it can change (empty if unknown), and the holders.
 fn held(parts: &[Value]) -> Option<Box<Held>> {
     let reason = match number(parts.first()?)? {
         constants::REASON_LEASE => ContentionReason::Lease,
@@ -391,7 +398,7 @@ fn held(parts: &[Value]) -> Option<Box<Held>> {
     Some(Box::new(Held { reason, retry_after, holders: holders.collect() }))
 }
 
-fn reused() -> Error {
+fn id_reused() -> Error {
     let message = "the lease id was used before, for something else or for a lease that is over";
     Error::new(ErrorKind::IdReused, Effect::None, message)
 }

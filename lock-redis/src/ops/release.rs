@@ -10,7 +10,7 @@ use crate::{
     args::{Record, ReleaseArgs, ReleaseKind},
     node::{Called, Resend},
     recovery::Releasing,
-    reply::Freed,
+    reply::ReleaseReply,
 };
 
 impl Core {
@@ -52,12 +52,16 @@ impl Core {
         // An earlier copy of this release, which had no answer, may have ended the lease.
         let sent_before =
             self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;
-        Ok(match answer.freed {
+        Ok(match answer.reply {
             _ if answer.ending.was_missed => Release::NotHeld,
-            Freed::Now => Release::Released,
-            Freed::Before if sent_before => Release::Released,
-            Freed::Unknown { .. } if sent_before && answer.ending.is_early => Release::Released,
-            Freed::Before | Freed::Unknown { .. } | Freed::Not => Release::NotHeld,
+            ReleaseReply::Released => Release::Released,
+            ReleaseReply::AlreadyReleased if sent_before => Release::Released,
+            ReleaseReply::UnknownId { .. } if sent_before && answer.ending.is_early => {
+                Release::Released
+            }
+            ReleaseReply::AlreadyReleased | ReleaseReply::UnknownId { .. } | ReleaseReply::Lost => {
+                Release::NotHeld
+            }
         })
     }
 

@@ -25,7 +25,7 @@ use crate::{
     args::ReleaseKind,
     config::{Machine, RedisConfig},
     connection::Epoch,
-    reply::Freed,
+    reply::ReleaseReply,
     watch,
 };
 
@@ -219,14 +219,14 @@ impl Process {
         id: LeaseId,
         key: &LockKey,
         kind: ReleaseKind,
-        freed: Freed,
+        reply: ReleaseReply,
     ) -> Ending {
         self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
                 // Again, since its grant may have been recorded after its caller was gone.
                 leases.abandoned(id);
             }
-            leases.released(id, key, freed, || self.runtime.now())
+            leases.released(id, key, reply, || self.runtime.now())
         })
     }
 

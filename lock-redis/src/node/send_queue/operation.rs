@@ -12,7 +12,7 @@ use crate::{
     connection::{Connection, Epoch},
     error::Again,
     recovery::Ending,
-    reply::{self, AcquireReply, Freed},
+    reply::{self, AcquireReply, ReleaseReply},
     scripts::Op,
 };
 
@@ -53,7 +53,7 @@ pub(crate) struct Decided {
 /// The answer to a release.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Released {
-    pub(crate) freed: Freed,
+    pub(crate) reply: ReleaseReply,
     pub(crate) ending: Ending,
 }
 
@@ -203,9 +203,9 @@ impl Operation {
             }
             Self::Release(release, caller) => {
                 let ReleaseArgs { id, key, kind, .. } = &release;
-                let released = reply::released(answer).map(|freed| Released {
-                    freed,
-                    ending: server.process.released(*id, key, *kind, freed),
+                let released = reply::released(answer).map(|reply| Released {
+                    reply,
+                    ending: server.process.released(*id, key, *kind, reply),
                 });
                 Delivery::Release(caller, released)
             }

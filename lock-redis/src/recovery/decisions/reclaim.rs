@@ -16,7 +16,7 @@ use crate::{
         leases::{Claim, Claimed, OwnClaim},
         server::{Phase, Setup},
     },
-    reply::{self, Restored},
+    reply::{self, ReclaimReply},
     scripts::Op,
 };
 
@@ -73,7 +73,7 @@ pub(crate) fn own_answered(
 
     for (own, answer) in claims.iter().zip(answers).filter(|(own, _)| own.claimed.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
-        judge(cx, own, answer.unwrap_or(Restored::No));
+        judge(cx, own, answer.unwrap_or(ReclaimReply::Lost));
     }
 
     if cx.is_current() {
@@ -84,9 +84,9 @@ pub(crate) fn own_answered(
 }
 
 /// Tells the holder of a lease if its key may have been granted to another.
-fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
+fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
     let is_held = own.claimed.is_held();
-    if is_held && restored == Restored::No {
+    if is_held && restored == ReclaimReply::Lost {
         cx.leases.lost(own.id);
         cx.log(Log::NotReclaimed(own.claim.key.clone()));
         cx.notify(Notice::Lost(own.id));
@@ -94,7 +94,7 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
     }
 
     // A missed lease stays in the table until it is released, since its holder may still work.
-    if matches!(restored, Restored::No | Restored::Late) && cx.leases.missed(own.id) {
+    if matches!(restored, ReclaimReply::Lost | ReclaimReply::Late) && cx.leases.missed(own.id) {
         cx.log(Log::Missed);
         cx.notify(Notice::Lost(own.id));
     }
@@ -162,7 +162,7 @@ pub(super) fn request<'a>(
 }
 
 /// The answer to each of so many claims. None if another server has their key now.
-pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<Restored>>> {
+pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
     match answer {
         Ok(answer) => reply::reclaimed(&answer, count),
         Err(error) if has_moved(&error) => Ok(Vec::new()),

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     args::{AsGranted, micros},
-    reply::Freed,
+    reply::ReleaseReply,
 };
 
 /// What a release must know before it is sent.
@@ -66,13 +66,14 @@ impl Leases {
         &mut self,
         id: LeaseId,
         key: &LockKey,
-        freed: Freed,
+        reply: ReleaseReply,
         now: impl Fn() -> Timestamp,
     ) -> Ending {
         let Entry::Occupied(mut row) = self.all.entry(id) else { return Ending::default() };
         let lease = row.get_mut();
         let key = lease.bit(key);
-        let is_early = matches!(freed, Freed::Unknown { at } if lease.would_last(now(), at));
+        let is_early =
+            matches!(reply, ReleaseReply::UnknownId { at } if lease.would_last(now(), at));
         let Some(release) = lease.state.release_mut() else { return Ending::default() };
 
         let is_first_answer = release.unanswered & key != 0;
@@ -158,7 +159,7 @@ mod tests {
             leases.releasing(id, key, now);
             assert!(leases.has_any(0, now) && leases.are_consistent());
             assert_eq!(leases.held(id).is_some(), stays_held);
-            leases.released(id, key, Freed::Now, || now);
+            leases.released(id, key, ReleaseReply::Released, || now);
             assert!(leases.are_consistent());
             assert_eq!(leases.has_any(0, now), stays_held);
         }
