@@ -2,7 +2,8 @@
 -- forbids one then fails when the client connects, and not halfway through a later script.
 --
 -- Keys:
---   1  a record that does not exist
+--   1     a record that does not exist
+--   2..n  ignored; the client may declare keys of other slots, to detect a sharded server
 -- Arguments:
 --   1  the epoch id, or empty if scripts don't read it from `INFO`
 -- Reply, a flat array with any of these pairs:
