@@ -44,6 +44,10 @@ pub(crate) fn put_off(key: &LockKey, wait: Duration) {
     super::warn!(%key, ?wait, "job is put off: the clock was set back, and no period is repeated");
 }
 
+pub(crate) fn calendar_result_ignored(key: &LockKey, next_start: u64, error: &Error) {
+    super::warn!(%key, next_start, %error, "job ignores an invalid result of its calendar");
+}
+
 /// Logs that the loop of a job has ended, although nobody stopped it.
 pub(crate) fn ended(key: Option<&LockKey>, cause: &dyn Display) {
     let key = key.map(tracing::field::display);

@@ -8,6 +8,7 @@
 //! compiled in each user's crate.
 
 mod calendar;
+mod custom;
 mod mark;
 mod run;
 mod schedule;
@@ -17,7 +18,6 @@ mod work;
 use std::{
     fmt::{self, Display},
     marker::PhantomData,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -183,7 +183,7 @@ impl<B: ?Sized> Job<B> {
         next_start: impl Fn(SystemTime) -> Option<SystemTime> + Send + Sync + 'static,
     ) -> Self {
         self.settings =
-            self.settings.and_then(|settings| settings.with_calendar(Arc::new(next_start)));
+            self.settings.and_then(|settings| settings.with_calendar(Box::new(next_start)));
         self
     }
 

@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    calendar::{Calendar, NextStart, Period},
+    calendar::{Calendar, Period},
+    custom::{CustomCalendar, NextStart},
     work::OnPanic,
 };
 use crate::{
@@ -74,12 +75,15 @@ impl Settings {
         Ok(Self { calendar: Calendar::Regular { offset }, ..self })
     }
 
-    pub(super) fn with_calendar(self, next_start: Arc<NextStart>) -> Result<Self> {
+    pub(super) fn with_calendar(self, next_start: Box<NextStart>) -> Result<Self> {
         match self.calendar {
             Calendar::Regular { offset } if !offset.is_zero() => {
                 Err(self.offset_beside_calendar(offset))
             }
-            _ => Ok(Self { calendar: Calendar::Custom(next_start), ..self }),
+            _ => {
+                let custom = CustomCalendar::new(self.name.clone(), next_start);
+                Ok(Self { calendar: Calendar::Custom(Arc::new(custom)), ..self })
+            }
         }
     }
 

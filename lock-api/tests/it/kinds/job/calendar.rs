@@ -1,6 +1,12 @@
 //! Periods with an offset, and periods whose starts a function names.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use leasehold::{ErrorKind, Job, Locker};
 use leasehold_test_servers::Log;
@@ -120,4 +126,75 @@ async fn a_bad_offset_or_calendar_is_an_error_before_any_run() {
     refuses(|job| job.calendar(|_| Some(UNIX_EPOCH + secs(2_000))), "later than").await;
     refuses(|job| job.calendar(skipping), "another answer skips").await;
     refuses(|job| job.calendar(|_| None), "a further start").await;
+
+    // These return valid starts for most arguments, but never lead from one start to the next.
+    refuses(|job| job.calendar(in_seconds(|at| Some(at.next_multiple_of(60)))), "later than").await;
+    refuses(|job| job.calendar(in_seconds(|at| Some(at / 3_600 * 3_600 + 900))), "later than")
+        .await;
+    refuses(|job| job.calendar(in_seconds(inclusive_list)), "later than").await;
+}
+
+fn inclusive_list(after: u64) -> Option<u64> {
+    [900, 1_200, 1_500].into_iter().find(|start| *start >= after)
+}
+
+fn in_seconds(function: impl Fn(u64) -> Option<u64>) -> impl Fn(SystemTime) -> Option<SystemTime> {
+    move |after| {
+        let start = function(after.duration_since(UNIX_EPOCH).unwrap().as_secs())?;
+        Some(UNIX_EPOCH + secs(start))
+    }
+}
+
+const IGNORED: &str = "WARN job ignores an invalid result of its calendar key=report";
+
+#[tokio::test]
+async fn invalid_results_cost_no_valid_start_and_each_episode_has_one_warning() {
+    let oddities: [fn(u64) -> Option<u64>; 4] = [|_| None, Some, |_| Some(5), |at| Some(at + 7)];
+    for oddity in oddities {
+        let log = Log::start();
+        let fleet = Fleet::with_work_of(secs(0));
+        let calendar = in_seconds(move |after| match after {
+            1_000..3_990 | 9_000 => oddity(after),
+            10_000.. => None,
+            _ => Some((after + 1).next_multiple_of(1_000)),
+        });
+        let host = fleet.start(|job| job.calendar(calendar)).await;
+
+        fleet.clock.advance(secs(10_001)).await;
+        assert_eq!(fleet.completed(), [1, 4, 5, 6, 7, 8, 9, 10].map(|start| start * 1_000));
+        assert_eq!((log.count(IGNORED), log.count("WARN")), (2, 2));
+        assert!(host.task.is_finished());
+        assert!(host.task.await.unwrap().unwrap_err().to_string().contains("a further start"));
+    }
+}
+
+#[tokio::test]
+async fn a_host_starts_within_weeks_of_invalid_results_in_a_bounded_number_of_calls() {
+    const WEEK: u64 = 7 * 86_400;
+    let calls = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&calls);
+    let calendar = in_seconds(move |after| {
+        counted.fetch_add(1, Relaxed);
+        (after > 5 * WEEK).then(|| (after + 1).next_multiple_of(WEEK))
+    });
+
+    let log = Log::start();
+    let fleet = Fleet::with_work_of(secs(0));
+    let host = fleet.start(|job| job.calendar(calendar)).await;
+    assert!(!host.task.is_finished());
+    assert_eq!(log.count(&format!("{IGNORED} next_start={}", 6 * WEEK)), 1);
+    assert!(calls.load(Relaxed) < 150, "{calls:?}");
+}
+
+#[tokio::test]
+async fn a_result_that_skips_starts_does_not_end_a_calendar_that_goes_on() {
+    let log = Log::start();
+    let fleet = Fleet::with_work_of(secs(0));
+    fleet.clock.advance(secs(1_000)).await;
+    let later_starts = starts_at(&[3_000, 4_000]);
+    fleet.start(|job| job.calendar(move |at| skipping(at).or_else(|| later_starts(at)))).await;
+
+    fleet.clock.advance(secs(1_000)).await;
+    assert_eq!(fleet.completed(), [960, 2_000]);
+    assert_eq!(log.count(IGNORED), 1);
 }
