@@ -247,3 +247,23 @@ tests:
       - expr: *overdue
         eval_time: 6m
         exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: neither a success nor a run in another namespace silences the alert
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", namespace="production", family="report"}'
+        values: 600+0x20
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", namespace="staging", family="report"}'
+        values: 600+0x10 87000+0x9
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", namespace="preview", family="report"}'
+        values: 600+0x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", namespace="preview", family="report"}'
+        values: _x10 600+0x10
+    alert_rule_test:
+      - alertname: LeaseholdJobOverdue
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: shop, namespace: production, family: report, severity: warning }
+            exp_annotations:
+              summary: the job report of shop in production is due, and has not succeeded
+              description: Look for `job failed`, `job missed its period` or `job ended` in the service's log. Without such a line, a crash has cut the run off, the run hangs, or no process has the job.

@@ -24,6 +24,10 @@ fn named(expression: &str) -> Vec<(String, Vec<String>)> {
     names.map(|name| (name, labels.clone())).collect()
 }
 
+fn is_added_by_prometheus(label: &str) -> bool {
+    matches!(label, "instance" | "job" | "le" | "namespace")
+}
+
 #[test]
 fn the_dashboard_shows_every_metric_and_none_that_does_not_exist() {
     let board: serde_json::Value = serde_json::from_str(&page("dashboard.json")).unwrap();
@@ -43,8 +47,7 @@ fn the_dashboard_shows_every_metric_and_none_that_does_not_exist() {
                     metric.kind == MetricKind::Histogram,
                     "{name}"
                 );
-                // Prometheus adds these.
-                for label in labels.iter().filter(|label| *label != "instance" && *label != "le") {
+                for label in labels.iter().filter(|label| !is_added_by_prometheus(label)) {
                     let known = metric.labels.iter().any(|(known, _)| known == label);
                     assert!(known, "{name} has no label {label}");
                 }
@@ -82,7 +85,7 @@ fn the_alerts_are_on_metrics_and_labels_that_exist() {
         let named = named(expression);
         assert!(!named.is_empty(), "{expression}");
         for (name, labels) in named {
-            for label in labels.iter().filter(|label| *label != "job") {
+            for label in labels.iter().filter(|label| !is_added_by_prometheus(label)) {
                 let known = labels_of(&name).iter().any(|(known, _)| known == label);
                 assert!(known, "{name} has no label {label}");
             }
