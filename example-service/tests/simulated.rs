@@ -7,6 +7,7 @@ mod books;
 #[path = "../src/shop.rs"]
 mod shop;
 
+#[cfg(test)]
 mod harness {
     use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -82,8 +83,11 @@ mod harness {
             let books = Arc::new(SimBooks { store, has_a_fence });
             let shop = Shop::new(node.locker_with(Config::default()), books);
             if has_jobs {
-                tokio::spawn(shop.clone().report_every(PERIOD));
-                tokio::spawn(shop.clone().ship_while_leading());
+                // A panic in any task fails the run, so an error can't go unnoticed.
+                let reporting = shop.clone().report_every(PERIOD);
+                let shipping = shop.clone().ship_while_leading();
+                tokio::spawn(async { reporting.await.unwrap() });
+                tokio::spawn(async { shipping.await.unwrap() });
             }
             shop
         };
@@ -95,7 +99,7 @@ mod harness {
         let scenario = Scenario::new(Tables::default, start, 1..=2_i64, customer)
             .holds(|end| once_each("paid", &end.store.payments))
             .holds(|end| once_each("reported", &end.store.reports));
-        Harness::new(scenario).ttl(Duration::from_secs(30)).clients(2).operations(2)
+        Harness::new(scenario).strict().ttl(Duration::from_secs(30)).clients(2).operations(2)
     }
 
     #[test]

@@ -5,13 +5,20 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::Spawn;
-use crate::{LockKey, mutex::Mutex};
+use crate::{Error, LockKey, mutex::Mutex};
 
-/// Is notified of the periods of jobs, so that a simulator can fit the length of a run to them.
+/// Observes jobs, so that a simulator can fit the length of a run to their periods, and report a
+/// job that never ran.
 pub trait PeriodListener: Send + Sync {
-    /// This process has a job that runs once in each `period`. It now takes part in the run `id`,
-    /// or without an id it waits for the next one.
-    fn note_period(&self, job: &LockKey, period: Duration, id: Option<&str>);
+    /// This process has a job whose starts are `interval` apart, which differs from `period` only
+    /// with a calendar. It now takes part in the run `id`, or without an id waits for the next one.
+    fn note_period(&self, job: &LockKey, period: Duration, interval: Duration, id: Option<&str>);
+
+    /// This process is about to call the job's work.
+    fn note_work(&self, job: &LockKey);
+
+    /// The job could not run because of `error`. `job` is `None` if its name is invalid.
+    fn note_error(&self, job: Option<&LockKey>, error: &Error);
 }
 
 /// Stands for the thread of a [`background`](super::Runtime::background) runtime, so that a

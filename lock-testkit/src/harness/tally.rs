@@ -8,7 +8,7 @@ use std::{
 use leasehold::LockKey;
 
 use super::{CaseResult, Harness, drawn::LONGEST, everyday::had_faults};
-use crate::sim::{Coverage, JobNote, Jobs, Run, Said, Step};
+use crate::sim::{Coverage, JobAttempts, JobNote, Jobs, Run, Said, Step};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
@@ -34,6 +34,7 @@ pub(super) struct Tally {
     errors: BTreeMap<&'static str, (u64, String)>,
     /// The jobs that must reach their second period.
     jobs: BTreeMap<LockKey, JobNote>,
+    job_attempts: JobAttempts,
 }
 
 impl Tally {
@@ -76,6 +77,8 @@ impl Tally {
     }
 
     pub(super) fn add_jobs(&mut self, run: &Run, jobs: &Jobs) {
+        self.job_attempts.merge(jobs.attempts());
+
         // A period that only a pause or a step of a clock has brought is too rare to prove much.
         if had_faults(run) {
             return;
@@ -121,14 +124,7 @@ impl Tally {
         if self.asked && !self.answered {
             gaps.push(format!("no request to the service ever had an answer: look at the error that its call turns into `None`{quote}"));
         }
-        for (name, job) in self.jobs.iter().filter(|(_, job)| !job.has_repeated) {
-            gaps.push(format!(
-                "the job {:?} never reached its second period: shorten its period of {:?} for the test, or let a request \
-                 last that long",
-                name.as_str(),
-                job.period
-            ));
-        }
+        gaps.extend(self.job_gaps());
         for what in &self.unsupported {
             gaps.push(format!(
                 "the simulation refused `{what}`, so the code behind that call never ran"
@@ -153,6 +149,34 @@ impl Tally {
             gaps.push(format!(
                 "{} seeds had no plan: the strategy refused to make operations",
                 self.refused
+            ));
+        }
+        gaps
+    }
+
+    fn job_gaps(&self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        let rejected = self.job_attempts.only_rejected();
+        for (name, error) in &rejected {
+            let job = name
+                .map_or_else(|| "a job".to_owned(), |name| format!("the job {:?}", name.as_str()));
+            gaps.push(format!("{job} was rejected and never ran: {error}"));
+        }
+
+        for (name, JobNote { period, interval, has_repeated }) in &self.jobs {
+            if *has_repeated || rejected.contains_key(&Some(name)) {
+                continue;
+            }
+
+            let too_long = if interval == period {
+                format!("its period of {period:?}")
+            } else {
+                format!("the {interval:?} between the starts of its calendar")
+            };
+            gaps.push(format!(
+                "the job {:?} never reached its second period: shorten {too_long} for the test, or \
+                 let a request last that long. Scale the whole schedule: period, offset and calendar",
+                name.as_str(),
             ));
         }
         gaps

@@ -1,11 +1,15 @@
 //! The periodic jobs of a run. Their periods can be far longer than the ttls by which a run is
 //! measured, so a run with a job gets more time.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use leasehold::{
     __internal::{Mutex, PeriodListener},
-    LockKey,
+    Error, ErrorKind, LockKey,
 };
 
 /// For how many periods a request may be open before its client counts as hanging.
@@ -22,22 +26,50 @@ const LONGEST_PERIOD: Duration = Duration::from_secs(86_400);
 pub(crate) struct Jobs {
     prolongs_faults: bool,
     all: Mutex<BTreeMap<LockKey, JobNote>>,
+    attempts: Mutex<JobAttempts>,
+}
+
+/// Which jobs were rejected as `Invalid`, and which have called their work.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct JobAttempts {
+    /// The error of each job. The key is `None` if the name itself is invalid.
+    rejected: BTreeMap<Option<LockKey>, String>,
+    ran: BTreeSet<LockKey>,
+}
+
+impl JobAttempts {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.rejected.extend(other.rejected);
+        self.ran.extend(other.ran);
+    }
+
+    /// The jobs that were rejected and never ran, with their errors.
+    pub(crate) fn only_rejected(&self) -> BTreeMap<Option<&LockKey>, &str> {
+        let rejected = self.rejected.iter().map(|(job, error)| (job.as_ref(), error.as_str()));
+        rejected.filter(|(job, _)| job.is_none_or(|job| !self.ran.contains(job))).collect()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JobNote {
     pub(crate) period: Duration,
+    /// The time between two starts, which a calendar can make longer than the period.
+    pub(crate) interval: Duration,
     /// Whether one process has taken part in two periods.
     pub(crate) has_repeated: bool,
 }
 
 impl Jobs {
     pub(crate) fn new(prolongs_faults: bool) -> Self {
-        Self { prolongs_faults, all: Mutex::default() }
+        Self { prolongs_faults, all: Mutex::default(), attempts: Mutex::default() }
     }
 
     pub(crate) fn notes(&self) -> BTreeMap<LockKey, JobNote> {
         self.all.lock().clone()
+    }
+
+    pub(crate) fn attempts(&self) -> JobAttempts {
+        self.attempts.lock().clone()
     }
 
     /// The listener for the runtime of a process that starts.
@@ -61,7 +93,7 @@ impl Jobs {
 
     fn longest_period(&self) -> Duration {
         let all = self.all.lock();
-        let periods = all.values().map(|job| job.period);
+        let periods = all.values().map(|job| job.interval);
         periods.filter(|period| *period <= LONGEST_PERIOD).max().unwrap_or_default()
     }
 }
@@ -74,14 +106,25 @@ struct Process {
 }
 
 impl PeriodListener for Process {
-    fn note_period(&self, job: &LockKey, period: Duration, id: Option<&str>) {
+    fn note_period(&self, job: &LockKey, period: Duration, interval: Duration, id: Option<&str>) {
         let mut all = self.jobs.all.lock();
-        let note = all.entry(job.clone()).or_insert(JobNote { period, has_repeated: false });
+        let note =
+            all.entry(job.clone()).or_insert(JobNote { period, interval, has_repeated: false });
 
         if let Some(id) = id {
             let mut first_ids = self.first_ids.lock();
             note.has_repeated |=
                 first_ids.entry(job.clone()).or_insert_with(|| id.to_owned()) != id;
+        }
+    }
+
+    fn note_work(&self, job: &LockKey) {
+        self.jobs.attempts.lock().ran.insert(job.clone());
+    }
+
+    fn note_error(&self, job: Option<&LockKey>, error: &Error) {
+        if error.kind() == ErrorKind::Invalid {
+            self.jobs.attempts.lock().rejected.insert(job.cloned(), error.to_string());
         }
     }
 }

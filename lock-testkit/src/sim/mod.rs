@@ -62,7 +62,7 @@ pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
 pub(crate) use exchange::{About, Said};
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
-pub(crate) use jobs::{JobNote, Jobs};
+pub(crate) use jobs::{JobAttempts, JobNote, Jobs};
 pub(crate) use kept::Kept;
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};

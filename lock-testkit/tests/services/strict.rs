@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Config, Election, Guard, Locker, Mode};
+use leasehold::{Config, Election, Guard, Job, Locker, Mode};
 #[cfg(feature = "redis")]
 use leasehold_testkit::harness::SimRedis;
 use leasehold_testkit::harness::{Case, Finding, Harness, Node, Scenario, Sim, SimStore, Subject};
@@ -35,7 +35,9 @@ impl Service {
 }
 
 /// A service whose requests are the numbers from 0 to 3.
-fn harness<F>(call: fn(Arc<Service>, u8) -> F) -> Harness<impl Subject<Op = u8>>
+fn harness<F>(
+    call: impl Fn(Arc<Service>, u8) -> F + Send + Sync + 'static,
+) -> Harness<impl Subject<Op = u8>>
 where
     F: Future<Output = Option<()>> + Send + 'static,
 {
@@ -260,6 +262,58 @@ fn a_job_that_still_waits_for_its_first_period_is_a_gap() {
 
     let gaps = waiting.strict().faults(0).hunt(0, 1).gaps;
     assert!(matches!(&gaps[..], [only] if only.contains("its second period")), "{gaps:?}");
+}
+
+/// The gaps of a service that spawns these jobs and ignores their results. Their work always fails.
+fn gaps_with_jobs(strict: bool, jobs: fn(&Locker) -> Vec<Job>) -> Vec<String> {
+    let harness = harness(move |service, _| async move {
+        for job in jobs(&service.locker) {
+            tokio::spawn(job.run(async |_, _| Err("out of paper")));
+        }
+        sleep(TTL * 2).await;
+
+        let _guard = service.lock("order", Mode::Exclusive).await?;
+        service.work().await
+    });
+
+    let harness = if strict { harness.strict() } else { harness };
+    let result = harness.faults(0).hunt(0, 1);
+    assert!(result.failure.is_none());
+    result.gaps
+}
+
+#[test]
+fn a_job_that_is_rejected_and_never_runs_is_a_gap() {
+    let is_gap = |jobs, name: &str, cause: &str| {
+        let gaps = gaps_with_jobs(true, jobs);
+        let words = format!("{name} was rejected and never ran: invalid {cause}");
+        assert!(matches!(&gaps[..], [only] if only.contains(&words)), "{gaps:?}");
+        assert_eq!(gaps_with_jobs(false, jobs), [""; 0]);
+    };
+
+    let report = r#"the job "report""#;
+    is_gap(|locker| vec![locker.job("report", TTL).offset(HOUR * 3)], report, "offset");
+    is_gap(|locker| vec![locker.job("report", TTL / 100)], report, "period");
+    is_gap(|locker| vec![locker.job("report", TTL).calendar(Some)], report, "calendar");
+    is_gap(|locker| vec![locker.job("", TTL)], "a job", "key");
+}
+
+#[test]
+fn a_job_that_runs_is_no_gap_although_its_work_fails_and_another_call_is_rejected() {
+    let jobs = |locker: &Locker| vec![locker.job("report", TTL / 100), locker.job("report", TTL)];
+    assert_eq!(gaps_with_jobs(true, jobs), [""; 0]);
+}
+
+#[test]
+fn the_gap_of_a_nightly_calendar_does_not_blame_its_short_period() {
+    let gaps = gaps_with_jobs(true, |locker| {
+        let midnights = (0..).map(|day| std::time::UNIX_EPOCH + HOUR * 24 * day);
+        let nightly = move |after| midnights.clone().find(|start| *start > after);
+        vec![locker.job("report", TTL).calendar(nightly)]
+    });
+
+    let advice = "shorten the 86400s between the starts of its calendar";
+    assert!(matches!(&gaps[..], [only] if only.contains(advice)), "{gaps:?}");
 }
 
 #[test]

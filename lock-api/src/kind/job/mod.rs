@@ -77,6 +77,7 @@ use crate::{Contention, IntoLockKey, Lease, LockBackend, Locker, Result, locker:
 /// | "async closure does not implement `FnMut` because it captures state from its environment" | Put `move` on the task, and not on the closure. The work may only borrow, and not mutably. |
 #[must_use = "a job does nothing until `run` or `once` is awaited"]
 pub struct Job<B: ?Sized = dyn LockBackend> {
+    locker: Locker,
     settings: Result<Settings>,
     backend: Typed<B>,
 }
@@ -101,7 +102,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// when the job is run.
     pub fn job(&self, name: impl IntoLockKey, period: Duration) -> Job<B> {
         let settings = Settings::new(self.erased(), name.into_lock_key(), period);
-        Job { settings, backend: PhantomData }
+        Job { locker: self.erased(), settings, backend: PhantomData }
     }
 }
 
@@ -136,7 +137,7 @@ impl<B: ?Sized> Job<B> {
         F: FnMut(Lease<B>, SystemTime) -> Fut,
         Fut: Future<Output = Result<(), E>>,
     {
-        let settings = self.settings.clone();
+        let settings = Settings::for_call(&self.settings, &self.locker);
         async move {
             let mut schedule = Schedule::new(settings)?;
             while let Some((mut run, start)) = schedule.next().await? {
@@ -270,7 +271,8 @@ impl<B: ?Sized> Job<B> {
         F: FnMut(Lease<B>) -> Fut,
         Fut: Future<Output = Result<T, E>>,
     {
-        let run = self.settings.clone().and_then(|settings| Run::from_now(settings, id));
+        let run = Settings::for_call(&self.settings, &self.locker)
+            .and_then(|settings| Run::from_now(settings, id));
         async move {
             let mut run = run?;
             loop {
@@ -293,7 +295,7 @@ impl<B: ?Sized> Job<B> {
 
 impl<B: ?Sized> Clone for Job<B> {
     fn clone(&self) -> Self {
-        Self { settings: self.settings.clone(), backend: PhantomData }
+        Self { locker: self.locker.clone(), settings: self.settings.clone(), backend: PhantomData }
     }
 }
 

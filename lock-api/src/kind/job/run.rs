@@ -49,9 +49,10 @@ pub(super) struct Run {
 
 impl Run {
     fn new(job: Settings, id: &str, end: Duration, progress: Progress) -> Result<Self> {
-        job.locker.runtime().note_period(&job.name, job.period, Some(id));
+        job.note_period(job.period, Some(id));
 
-        let mark = Mark::new(&job.locker, &job.name, id)?;
+        let mark =
+            Mark::new(&job.locker, &job.name, id).inspect_err(|error| job.note_error(error))?;
         let deadline = job.locker.runtime().now() + end.saturating_sub(job.wall_time());
         let id = id.to_owned();
         Ok(Self {
@@ -78,7 +79,9 @@ impl Run {
     /// A run whose period begins now.
     pub(super) fn from_now(job: Settings, id: &str) -> Result<Self> {
         if id.is_empty() {
-            return Err(Error::invalid("id", id, "at least 1 byte"));
+            let error = Error::invalid("id", id, "at least 1 byte");
+            job.note_error(&error);
+            return Err(error);
         }
         let end = job.wall_time() + job.period;
         Self::new(job, id, end, Progress::default())
@@ -102,14 +105,17 @@ impl Run {
 
             let name = &self.job.name;
             match &outcome {
-                Ok(JobOutcome::Ran(_)) => {}
+                Ok(JobOutcome::Ran(_)) => self.job.note_work(),
                 Ok(JobOutcome::DoneElsewhere) => self.report_done_elsewhere(),
                 Ok(JobOutcome::Blocked(by)) => {
                     observe::job::missed(name, &self.id, &format_args!("it was blocked, {by}"));
                 }
                 // The run is left to the other hosts, unless this one may have marked it.
                 Err(_) if self.job.is_stopped() && self.own_label.is_none() => {}
-                Err(error) => observe::job::missed(name, &self.id, error),
+                Err(error) => {
+                    self.job.note_error(error);
+                    observe::job::missed(name, &self.id, error);
+                }
             }
             outcome
         })

@@ -77,11 +77,7 @@ impl Schedule {
             // The clock may have stepped, so the period is chosen again after each sleep.
             let now = self.job.wall_time();
             let period = self.job.period_from(now.max(self.last_end()))?;
-            self.job.locker.runtime().note_period(
-                &self.job.name,
-                period.next_start - period.start,
-                None,
-            );
+            self.job.note_period(period.next_start - period.start, None);
 
             let wait = period.start.saturating_sub(now);
             if wait.is_zero() {

@@ -64,6 +64,14 @@ impl Settings {
         })
     }
 
+    /// Clones the settings for `run` or `once`, and tells a simulator if they are invalid.
+    pub(super) fn for_call(settings: &Result<Self>, locker: &Locker) -> Result<Self> {
+        if let Err(error) = settings {
+            locker.runtime().notify_simulator(|sim| sim.note_error(error.key(), error));
+        }
+        settings.clone()
+    }
+
     pub(super) fn with_offset(self, offset: Duration) -> Result<Self> {
         if matches!(self.calendar, Calendar::Custom(_)) {
             return Err(self.offset_beside_calendar(offset));
@@ -93,11 +101,27 @@ impl Settings {
 
     /// The period that contains this time since 1970, or else the first one after it.
     pub(super) fn period_from(&self, instant: Duration) -> Result<Period> {
-        self.calendar.period_from(instant, self.period).map_err(|error| error.with_key(&self.name))
+        self.calendar
+            .period_from(instant, self.period)
+            .map_err(|error| error.with_key(&self.name))
+            .inspect_err(|error| self.note_error(error))
     }
 
     pub(super) const fn progress(&self, period: Period) -> Progress {
         Progress { family: self.family, start: period.start, next_start: period.next_start }
+    }
+
+    pub(super) fn note_period(&self, interval: Duration, id: Option<&str>) {
+        let runtime = self.locker.runtime();
+        runtime.notify_simulator(|sim| sim.note_period(&self.name, self.period, interval, id));
+    }
+
+    pub(super) fn note_work(&self) {
+        self.locker.runtime().notify_simulator(|sim| sim.note_work(&self.name));
+    }
+
+    pub(super) fn note_error(&self, error: &Error) {
+        self.locker.runtime().notify_simulator(|sim| sim.note_error(Some(&self.name), error));
     }
 
     /// The time since 1970.
