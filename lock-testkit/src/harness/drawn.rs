@@ -168,6 +168,18 @@ impl Drawing {
         })
     }
 
+    /// Plans in which `terms` holders in a row lose their lease at a renewal. Candidates queue in
+    /// FIFO order, so after one term for each client, the first leader leads again.
+    pub(super) fn returning_leaders(terms: u32) -> impl Strategy<Value = Vec<Line>> {
+        select(vec![1, 1, 2]).prop_map(move |renewals_per_term| {
+            plan((1..=terms).map(|term| {
+                let nth = term * renewals_per_term;
+                let when = When::Message { operation: Operation::Renewal, nth, client: None };
+                Line::new(What::Unconfirm, when)
+            }))
+        })
+    }
+
     /// Plans in which one client is replaced, or all are, as in a deployment. A process has a ttl
     /// to finish its work.
     pub(super) fn shutdowns(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {

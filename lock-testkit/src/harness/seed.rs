@@ -24,7 +24,7 @@ use super::{
 use crate::{
     generate::mix,
     seeded,
-    sim::{FaultPlan, Kinds, Line, Point, Step, is_point},
+    sim::{FaultPlan, Kinds, Line, Operation, Point, Step, is_point},
 };
 
 type Plans = BoxedStrategy<Vec<Line>>;
@@ -65,6 +65,27 @@ impl<'a, S: Subject> Seed<'a, S> {
 
     /// Runs the plans until one fails.
     pub(super) fn run(&mut self, tally: &mut Tally) -> Passed<(), S> {
+        self.run_common_plans(tally)?;
+        self.run_returning_leader(tally)
+    }
+
+    /// In a quarter of the seeds, passes a leadership around once, which takes a fault per client.
+    fn run_returning_leader(&mut self, tally: &mut Tally) -> Passed<(), S> {
+        // The second of these has a smaller fleet, which helps if there are few faults to spend.
+        let is_chosen = matches!(self.number % 8, 2 | 7);
+        let clients = self.fleet.clients;
+        let has_enough_faults = (2..=self.harness.faults).contains(&(clients as usize));
+        let survey = self.drawing.as_ref().map(|drawing| &drawing.survey);
+        let renews =
+            survey.is_some_and(|survey| !survey.requests_of(Operation::Renewal).is_empty());
+
+        if is_chosen && has_enough_faults && renews {
+            self.drawn(10, tally, |_, _| Drawing::returning_leaders(clients).boxed())?;
+        }
+        Ok(())
+    }
+
+    fn run_common_plans(&mut self, tally: &mut Tally) -> Passed<(), S> {
         use Kind::{Aimed, Busy, LateHolder, Mixed, Shutdown, Slow, Unconfirmed};
         if self.harness.faults == 0 {
             return self.run_each(&[Aimed, Slow, Busy], tally);

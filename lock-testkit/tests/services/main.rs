@@ -15,6 +15,8 @@ mod invoices;
 #[cfg(feature = "__slow_tests")]
 mod job;
 #[cfg(feature = "__slow_tests")]
+mod leader;
+#[cfg(feature = "__slow_tests")]
 mod mailer;
 #[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;
