@@ -8,6 +8,7 @@ pub use crate::{
     backend::patience::{
         DIAL_INTERVAL, Holdings, PROBE_DELAY, PROMPT_REACTION, Patience, SILENCE, Timeout, respite,
     },
+    kind::is_for_job_mark,
     mutex::Mutex,
     opaque::Opaque,
     runtime::{

@@ -12,7 +12,7 @@ mod semaphore;
 mod several;
 
 pub use election::{Election, Leader, LeaderChanges, Leadership};
-pub use job::{Job, JobOutcome};
+pub use job::{Job, JobOutcome, is_for_job_mark};
 pub use reentrant::{InScope, ReentrantGuard, ReentrantScope};
 pub use semaphore::Semaphore;
 pub use several::{FirstLost, GuardSet, LeaseSet};

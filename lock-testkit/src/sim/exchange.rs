@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use leasehold::{
+    __internal::is_for_job_mark,
     ContentionReason, Downgrade, Error, Extension, Mode, Release,
     backend::{Acquire, Raise, Resume, TryAcquire},
 };
@@ -19,13 +20,16 @@ pub(crate) struct About {
     terms: Option<(Mode, u32)>,
     /// How long the client waits for the keys.
     pub(crate) within: Duration,
+    /// Whether it asks for a lease that sets or checks the mark of a job.
+    pub(crate) is_for_mark: bool,
 }
 
 impl About {
     pub(super) fn of(request: &Request, within: Duration) -> Self {
         let keys = KeyList(request.keys().into_iter().cloned().collect());
         let terms = request.acquire_request().map(|asked| (asked.mode(), asked.permits()));
-        Self { verb: request.verb(), keys, terms, within }
+        let is_for_mark = request.acquire_request().is_some_and(is_for_job_mark);
+        Self { verb: request.verb(), keys, terms, within, is_for_mark }
     }
 
     pub(crate) const fn asks_for_a_lease(&self) -> bool {

@@ -64,6 +64,27 @@ fn under_the_harness_no_run_begins_twice() {
 }
 
 #[test]
+fn the_summary_of_a_report_leaves_out_marks_but_no_key_of_the_service() {
+    let start = |node: Node, store| async move { (node.locker_with(Config::default()), store) };
+    let call = |host: Arc<(Locker, SimStore<u32>)>, _: u8| async move {
+        let (locker, store) = &*host;
+        locker.acquire("export:settings").await.ok()?.finish().await.ok()?;
+        let _outcome = locker.job("export", PERIOD).once("7", async |_| anyhow::Ok(())).await;
+        store.try_access("write", |orders| *orders += 1).await.ok()
+    };
+    let scenario = Scenario::new(|| 0, start, 0..1_u8, call).holds(|end| match end.store {
+        0 => Ok(()),
+        _ => Err("ordered".to_owned()),
+    });
+    let report = Harness::new(scenario).ttl(TTL).faults(0).hunt(0, 1).failure.unwrap().to_string();
+
+    let (summary, trace) = report.split_once("what happened:").unwrap();
+    assert!(!summary.contains("export:7") && trace.contains("export:7"), "{report}");
+    assert!(summary.contains(r#"release of "export:settings""#), "{summary}");
+    assert!(summary.contains(r#"release of "export""#), "{summary}");
+}
+
+#[test]
 fn a_job_outlasts_outages_clock_steps_and_on_request_a_crash() {
     for plan in [
         "restart server with data for 20s at 95s",

@@ -89,6 +89,13 @@ impl Mark {
     }
 }
 
+/// Whether a job has made this request, to set or check a mark.
+#[must_use]
+pub fn is_for_job_mark(request: &AcquireRequest) -> bool {
+    let label = request.holder().label().unwrap_or_default();
+    matches!(label.split(' ').next(), Some(MARK_LABEL | CHECK_LABEL))
+}
+
 /// The label for a copy, if one of these labels is that of a mark.
 fn shared_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
     let first = labels.clone().find(|label| label.starts_with(MARK_LABEL))?;

@@ -23,6 +23,7 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
+pub use self::mark::is_for_job_mark;
 use self::{
     run::Run,
     schedule::Schedule,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::Mode;
 
+use super::marks::Marks;
 use crate::sim::{Content, Ended, KeyList, Origin, Run, Step};
 
 /// A lease on the server.
@@ -53,12 +54,12 @@ pub(super) struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn of(run: &'a Run) -> Self {
+    pub(super) fn of(run: &'a Run, marks: &Marks<'_>) -> Self {
         let (mut facts, mut before) = (Self::default(), None);
         for (at_ns, step) in run.trace.steps() {
             let place = facts.accesses.len();
             match step {
-                Step::Granted { lease, client, keys, in_task, .. } => {
+                Step::Granted { lease, client, keys, in_task, .. } if !marks.contains(keys) => {
                     let (number, client, from_ns) = (*lease, *client, at_ns);
                     let lease = Lease {
                         number,
@@ -84,7 +85,9 @@ impl<'a> Facts<'a> {
                 Step::Does { client, name, origin, held, shared, shows, .. } => {
                     let changed = before.replace(shows).is_some_and(|before| before != shows);
                     let granted = facts.leases.keys().next_back().copied().unwrap_or(0);
-                    let (client, shared) = (*client, *shared);
+                    let client = *client;
+                    let has_lease = held.iter().any(|lease| facts.leases.contains_key(lease));
+                    let shared = shared.filter(|_| has_lease);
                     let access = Access {
                         place,
                         at_ns,
@@ -101,7 +104,9 @@ impl<'a> Facts<'a> {
                 Step::Unheard { client, name } => facts.unheard.push((*client, name)),
                 Step::Abandons { client, name } => facts.abandoned.push((*client, name)),
                 Step::HangsUp { client } => facts.hung_up.push((*client, at_ns)),
-                Step::Unconfirmed { lease, .. } => facts.unconfirmed.push((*lease, at_ns)),
+                Step::Unconfirmed { lease, .. } if facts.leases.contains_key(lease) => {
+                    facts.unconfirmed.push((*lease, at_ns));
+                }
                 _ => {}
             }
         }

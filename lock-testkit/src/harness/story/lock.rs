@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Debug, time::Duration};
 
-use super::facts::{Facts, Lease};
+use super::{
+    facts::{Facts, Lease},
+    marks::Marks,
+};
 use crate::{
     harness::{Called, everyday::real_faults},
     sim::{About, Operation, Run, Said, Step, What},
@@ -40,12 +43,12 @@ impl Exchange<'_> {
 pub(super) struct Exchanges<'a>(BTreeMap<u64, Exchange<'a>>);
 
 impl<'a> Exchanges<'a> {
-    pub(super) fn of(run: &'a Run) -> Self {
+    pub(super) fn of(run: &'a Run, marks: &Marks<'_>) -> Self {
         let mut all = BTreeMap::new();
         for (place, (at_ns, step)) in run.trace.steps().enumerate() {
             let at = Duration::from_nanos(at_ns);
             let (call, said) = match step {
-                Step::Sends { client, call, operation, about } => {
+                Step::Sends { client, call, operation, about } if !marks.contains(&about.keys) => {
                     let exchange = Exchange {
                         client: *client,
                         operation: *operation,

@@ -6,6 +6,7 @@
 mod code;
 mod facts;
 mod lock;
+mod marks;
 
 use std::{fmt::Debug, time::Duration};
 
@@ -14,6 +15,7 @@ use leasehold::Mode;
 use self::{
     facts::{Access, Facts, Lease},
     lock::Exchanges,
+    marks::Marks,
 };
 use super::{
     Called,
@@ -31,8 +33,9 @@ const ALL_LIVE: &str = "Every access came to the store while its client had a li
 /// One line for each kind of event that happened. The subject's own judgement is reported
 /// elsewhere.
 pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
-    let story = Story { run, facts: Facts::of(run) };
-    let lock = Exchanges::of(run);
+    let marks = Marks::of(run);
+    let story = Story { run, facts: Facts::of(run, &marks) };
+    let lock = Exchanges::of(run, &marks);
     if let Some(Finding::Stuck { clients, .. } | Finding::Foreign { clients, .. }) = run.cause() {
         let waits = clients.iter().map(|client| lock.wait_of(*client, &story.facts, calls));
         return waits
