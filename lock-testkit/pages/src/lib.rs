@@ -3,6 +3,8 @@
 #![cfg(any(test, doctest))]
 
 #[cfg(test)]
+mod daylight_saving;
+#[cfg(test)]
 mod jobs;
 
 /// The guide's doctests are here, so that no library needs their dependencies for its tests.
