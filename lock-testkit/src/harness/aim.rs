@@ -20,6 +20,7 @@ pub(super) fn slow_plans(
     } else {
         prop_oneof![1 => slow(points).prop_map(|fault| vec![fault]), 1 => crossing(points)].boxed()
     };
+
     (thinks, vec(faults, 1..=most.max(1))).prop_map(move |(mut thinks, faults)| {
         thinks.extend(faults.into_iter().flatten().take(most));
         thinks
@@ -39,6 +40,7 @@ fn slowly(span: u32) -> impl Strategy<Value = What> {
     let span = Span::Ttls(span);
     let message = |leg, change| What::Message { leg, change };
     let pause = What::Pause { who: Who::Holder, span };
+
     // The pause is in here twice, because only a pause stops renewals.
     select(vec![
         pause.clone(),
@@ -63,7 +65,9 @@ pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Lin
 
 /// Two faults: one delays a client by more than its ttl, the other slows down the client after it.
 fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Line>> {
-    let (late, next) = (slowly(1_250), slowly(500));
+    let late = slowly(1_250);
+    let next = slowly(500);
+
     (late, next, select(points), select(points), 1_u32..5).prop_map(
         |(late, next, one, other, nth)| {
             vec![Line::new(late, at(one, nth)), Line::new(next, at(other, nth + 1))]
@@ -85,18 +89,20 @@ pub(super) fn aimed_plans(
 }
 
 fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
-    let (who, span) =
-        (Who::Holder, || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls));
+    let who = Who::Holder;
+    let span = || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls);
     let what = prop_oneof![
         6 => span().prop_map(move |span| What::Pause { who, span }),
         1 => option::of(span()).prop_map(move |down| What::Crash { who, down }),
         1 => span().prop_map(move |span| What::Partition { who, span }),
     ];
+
     let nth = 1_u32..5;
     if points.is_empty() {
         let fault = |(what, nth)| Line::new(what, When::Grant { nth, client: None });
         return (what, nth).prop_map(fault).boxed();
     }
+
     let leg = select(vec![Leg::Request, Leg::Reply]);
     let late =
         (leg, span()).prop_map(|(leg, span)| What::Message { leg, change: Change::Delay(span) });

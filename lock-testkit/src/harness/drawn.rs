@@ -41,7 +41,7 @@ struct Pick {
 
 fn pick() -> impl Strategy<Value = Pick> {
     let prefers: Vec<fn(&Stop) -> bool> =
-        vec![|it| it.last, |_| true, |_| true, |it| it.changed || it.last];
+        vec![|stop| stop.last, |_| true, |_| true, |stop| stop.changed || stop.last];
     (0..PLACES, select(prefers), 0..PLACES).prop_map(|(name, prefers, place)| Pick {
         name,
         prefers,
@@ -86,6 +86,7 @@ impl Drawing {
             ]
             .concat()
         };
+
         (pick(), select(how), select(vec![15, 20, 30])).prop_map(move |(pick, how, tenths)| {
             let faults = self.stop(pick).map(|stop| {
                 let lead = if unfenced { Duration::ZERO } else { self.lead(stop) };
@@ -107,8 +108,11 @@ impl Drawing {
     fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32, lead: Duration) -> Vec<Line> {
         let lease = if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) };
         let tenths = if how == HoldUp::Crossing { 15 } else { tenths };
-        let (who, span) = (Who::Holder, self.span(lease * tenths / 10 + lead));
-        let (before, sending) = (stop.trigger(false, stop.nth), stop.trigger(true, stop.nth));
+        let who = Who::Holder;
+        let span = self.span(lease * tenths / 10 + lead);
+
+        let before = stop.trigger(false, stop.nth);
+        let sending = stop.trigger(true, stop.nth);
         let (what, when) = match how {
             HoldUp::Pause => (What::Pause { who, span }, before),
             HoldUp::PauseWhileSending | HoldUp::Crossing => (What::Pause { who, span }, sending),
@@ -119,6 +123,7 @@ impl Drawing {
             HoldUp::Crash => (What::Crash { who, down: None }, sending),
         };
         let mut faults = vec![Line::new(what, when)];
+
         // A waiter that came earlier may give up before the lease is over.
         let free = stop.at + lease * 21 / 20;
         let mut crosses = how == HoldUp::Crossing;
@@ -128,8 +133,10 @@ impl Drawing {
             if self.asks && self.survey.length + thinks < self.deadline {
                 faults.push(Line::new(What::Think(self.span(thinks)), When::ask(nth, rival)));
             }
+
             if std::mem::take(&mut crosses) {
-                let own = self.survey.ask_at(stop.client, stop.at).map_or(stop.at, |it| it.1.from);
+                let own =
+                    self.survey.ask_at(stop.client, stop.at).map_or(stop.at, |(_, ask)| ask.from);
                 let before = |client, at| self.survey.stops_before(client, &stop.name, at);
                 let nth =
                     before(rival, ask.from) + stop.nth.saturating_sub(before(stop.client, own));
@@ -147,6 +154,7 @@ impl Drawing {
         (who, prop_oneof![Just(0), 0..PLACES]).prop_map(move |(who, place)| {
             let wait = Some(self.survey.longest_wait).filter(|wait| *wait <= self.ttl * LONGEST);
             let span = self.span(wait.unwrap_or(self.ttl) + self.ttl / 2);
+
             let acquires = self.survey.requests_of(Operation::Acquire);
             let when = among(&acquires, place).map(|when| (*when).clone());
             plan(when.map(|when| Line::new(What::Partition { who, span }, when)))
@@ -163,6 +171,7 @@ impl Drawing {
                 2 => among(&renewals, pick.place).map(|when| (*when).clone()),
                 _ => None,
             };
+
             let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
             plan(when.map(|when| Line::new(What::Unconfirm, when)))
         })
@@ -185,8 +194,9 @@ impl Drawing {
     pub(super) fn shutdowns(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         let longest = self.survey.stops.values().flatten().map(|stop| stop.ttl).max();
         let grace = self.span(longest.unwrap_or_default().clamp(self.ttl, self.ttl * LONGEST));
+
         (select(vec![Who::Holder, Who::Holder, Who::Clients]), self.moments()).prop_map(
-            move |(who, when)| plan(when.map(|it| Line::new(What::ShutDown(who, grace), it))),
+            move |(who, when)| plan(when.map(|when| Line::new(What::ShutDown(who, grace), when))),
         )
     }
 
@@ -200,6 +210,7 @@ impl Drawing {
                 3 => among(&self.survey.requests, pick.place).cloned(),
                 _ => None,
             };
+
             when.or_else(|| among(&self.survey.grants, pick.place).cloned())
         })
     }
@@ -234,7 +245,7 @@ impl Drawing {
             When::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
             When::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
             When::Message { operation, .. } => {
-                among(&self.survey.requests_of(*operation), pick.place).map(|it| (*it).clone())
+                among(&self.survey.requests_of(*operation), pick.place).map(|when| (*when).clone())
             }
             When::At(_) => {
                 let at = self.survey.length.mul_f64(pick.place as f64 / PLACES as f64);

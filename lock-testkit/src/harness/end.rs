@@ -56,6 +56,7 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
             closed: call.to.filter(|_| call.out.is_some()),
         };
         let history: Vec<_> = self.calls.iter().map(record).collect();
+
         let limits = Limits { explored: 1_000_000, ..Limits::default() };
         match check(model, &history, limits).verdict {
             Verdict::Ok => Ok(()),
@@ -98,6 +99,7 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
             Some(out) => format!("{:?} by client {} -> {out:?}", call.op, call.client),
             None => format!("{:?} by client {}, unanswered", call.op, call.client),
         };
+
         let Some(wrong) = self.calls.get(*op) else { return "not linearizable".to_owned() };
         let before = explained.iter().filter_map(|place| self.calls.get(*place)).map(words);
         let before: Vec<_> = before.collect();

@@ -16,6 +16,7 @@ pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Ve
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
     let overlap = (gap, 1..=clients, 1_u32..=2)
         .prop_map(|(gap, client, nth)| Line::new(What::Overlap(gap), When::ask(nth, client)));
+
     vec(overlap, 0..=overlaps).prop_map(move |mut faults| {
         faults.insert(0, latency());
         faults

@@ -88,7 +88,8 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
     /// # Errors
     /// The file can't be written.
     pub fn write_page(&self) -> io::Result<PathBuf> {
-        let (seed, unique) = (self.first.seed, RandomState::new().hash_one(()));
+        let seed = self.first.seed;
+        let unique = RandomState::new().hash_one(());
         let path = std::env::temp_dir().join(format!("leasehold-seed-{seed}-{unique:016x}.html"));
         File::create_new(&path)?.write_all(self.html().as_bytes())?;
         Ok(path)
@@ -110,20 +111,24 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
     /// The run as a page, with `text` beside it.
     fn html(&self, text: &str, seed: u64, command: &str) -> String {
         let run = &self.run;
+
         // A failure of the server shows in the server's history, a failure of the service in that
         // of the clients.
         let backend = matches!(run.cause(), Some(Finding::Backend(_)));
         let history = if backend { &run.server } else { &run.history };
         let replay = Replay { seed: Some(seed.to_string()), command: Some(command.to_owned()) };
         let options = if backend { run.options } else { Options::default() };
+
         // For a failure of the service the lock is not checked, because faults may have taken
         // leases from their holders.
         let innocent = Checked { verdict: Verdict::Ok, explored: 0, widest: 0, parts: 0 };
         let checked = if backend { check(history, &options) } else { innocent };
         let report = Report::new(history, &options, &checked, replay);
+
         let sentence = run.finding().map(ToString::to_string).unwrap_or_default();
         let bands: Vec<_> = run.faults.iter().map(band).collect();
         let report = report.because(sentence, text);
+
         // Without this story, the page shows the time line of the leases, which explains a failure
         // of the lock better.
         let report = if self.is_about_the_service() {
@@ -165,10 +170,12 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
             writeln!(f, "{}\n", story::tell(&self.ran.run, &self.ran.calls))?;
         }
         writeln!(f, "{}\n", self.case)?;
+
         writeln!(f, "what happened:")?;
         for line in folded(&self.ran.run.trace) {
             writeln!(f, "  {line}")?;
         }
+
         writeln!(f, "\nas a test:\n{}", self.case.test())?;
         writeln!(f, "\nmade small in {} runs: {} -> {}", self.tried, self.before, self.after)?;
         writeln!(f, "as a web page: `Failure::write_page`")?;

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// About as long as a short request takes.
-const MOMENT: Duration = Duration::from_millis(50);
+const SHORT_REQUEST_TIME: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug)]
 pub(super) struct Fleet {
@@ -26,18 +26,21 @@ impl Fleet {
     pub(super) fn of<S>(harness: &Harness<S>, seed: u64, beginning: Duration) -> Self {
         let clients = clients_of(harness, seed);
         let ttl = harness.sim.lease_ttl();
+
         let mut lines = Vec::new();
         lines.extend((!beginning.is_zero()).then(|| Line::start(Who::Clients, beginning)));
         lines.extend((clients < harness.clients).then(|| Line::only(clients)));
+
         // Clients that start together contend most. Those that don't have timers with different
         // phases, and start in the middle of another's work.
         let spread = match seed % 8 {
             1 => ttl,
             5 => ttl * 3,
-            6 => MOMENT.min(ttl),
+            6 => SHORT_REQUEST_TIME.min(ttl),
             _ => Duration::ZERO,
         };
         let spread = spread.min(harness.sim.phase_lengths().0 / 10);
+
         let mut late_starts = Vec::new();
         if !spread.is_zero() {
             // Client 1 stays the first, since a test may have it prepare things for the others.
@@ -46,6 +49,7 @@ impl Fleet {
                 Line::start(Who::Client(client), beginning + spread * (percent + 1) / 100)
             }));
         }
+
         Self { clients, beginning, ttl, lines, late_starts }
     }
 
@@ -75,7 +79,7 @@ fn clients_of<S>(harness: &Harness<S>, seed: u64) -> u32 {
     match seed % 8 {
         _ if harness.faults == 0 || most == 1 => most,
         3 => 1,
-        7 => u32::try_from(2 + mix(seed) % others).map_or(1, |it| it.min(most - 1)),
+        7 => u32::try_from(2 + mix(seed) % others).map_or(1, |clients| clients.min(most - 1)),
         _ => most,
     }
 }

@@ -9,9 +9,11 @@ const KEPT: usize = 4;
 
 /// The lines of the trace. A long stretch in which nothing new happens is one line.
 pub(super) fn folded(trace: &Trace) -> Vec<String> {
-    let (mut lines, mut repeated) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut repeated = Vec::new();
     // For each shape, the count of shapes when it was last seen, and how often it was since.
     let mut seen = BTreeMap::<String, (usize, usize)>::new();
+
     for (at_ns, step) in trace.steps() {
         let known = seen.len();
         let text = words(step);
@@ -19,12 +21,19 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
 
         let (since, count) = seen.entry(shape(step, text)).or_default();
         let is_new = *count == 0;
-        (*since, *count) = (known, if *since == known { *count + 1 } else { 1 });
+        *count = if *since == known { *count + 1 } else { 1 };
+        *since = known;
+
         if is_new {
             flush(&mut repeated, &mut lines);
         }
-        if *count > KEPT || !repeated.is_empty() { &mut repeated } else { &mut lines }.push(line);
+        if *count > KEPT || !repeated.is_empty() {
+            repeated.push(line);
+        } else {
+            lines.push(line);
+        }
     }
+
     flush(&mut repeated, &mut lines);
     lines
 }

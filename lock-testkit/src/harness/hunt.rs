@@ -34,15 +34,22 @@ impl<S: Subject> Harness<S> {
         let mut tally = Tally::default();
         let mut failure = None;
         let beginning = self.sim.warm_up();
+
         for number in 0..plans {
             let seed = first.wrapping_add(number);
             let runs = tally.runs;
             failure = Seed::new(self, seed, beginning).run(&mut tally).err();
-            *(if tally.runs == runs { &mut tally.refused } else { &mut tally.plans }) += 1;
+
+            if tally.runs == runs {
+                tally.refused += 1;
+            } else {
+                tally.plans += 1;
+            }
             if failure.is_some() {
                 break;
             }
         }
+
         let gaps = tally.gaps_of(self);
         SearchResult { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
@@ -69,6 +76,7 @@ impl<S: Subject> Harness<S> {
                 Err(error) => panic!("{failure}\npage: not written, {error}"),
             }
         }
+
         assert!(
             gaps.is_empty(),
             "{plans} plans passed, but prove little:\n- {}",

@@ -51,6 +51,7 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
         let client = node.number();
         let place = usize::try_from(client).ok()?.checked_sub(1)?;
         let op = state.left.get_mut(place)?.next()?;
+
         let from = state.moment(node);
         state.calls.push(Called { client, op: op.clone(), out: None, from, to: None });
         Some((state.calls.len() - 1, op))
@@ -61,7 +62,8 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
         let mut state = self.0.lock();
         let to = state.moment(node);
         if let Some(call) = state.calls.get_mut(number) {
-            (call.out, call.to) = (out, Some(to));
+            call.out = out;
+            call.to = Some(to);
         }
     }
 

@@ -30,6 +30,7 @@ impl Trouble {
         // A grant must arrive with most of its ttl left.
         let lag = Span::Time((drawing.ttl / 200).min(Duration::from_millis(150)));
         let gap = Span::Time((drawing.ttl / 10).min(Duration::from_secs(3)));
+
         let faults: &[&str] = match self {
             Self::LostData => &[
                 "stop server keeping nothing",
@@ -105,13 +106,17 @@ pub(super) fn plans<S>(
     if !harness.unfenced && harness.kinds == Kinds::All {
         faults.extend(trouble.severe().iter().map(|fault| (*fault).to_owned()));
     }
+
     faults.retain(|fault| {
         let lines = lines(fault, "after grant");
         lines.len() <= harness.faults
-            && lines.iter().all(|it| harness.sim.objection_to(it).is_none())
+            && lines.iter().all(|line| harness.sim.objection_to(line).is_none())
     });
+
     (select(faults), drawing.moments())
-        .prop_map(|(fault, when)| plan(when.iter().flat_map(|it| lines(&fault, &it.to_string()))))
+        .prop_map(|(fault, when)| {
+            plan(when.iter().flat_map(|when| lines(&fault, &when.to_string())))
+        })
         .boxed()
 }
 
@@ -119,6 +124,6 @@ pub(super) fn plans<S>(
 fn lines(faults: &str, moment: &str) -> Vec<Line> {
     faults
         .split(';')
-        .map(|it| format!("{it} {moment}").parse().expect("a line of a plan"))
+        .map(|fault| format!("{fault} {moment}").parse().expect("a line of a plan"))
         .collect()
 }

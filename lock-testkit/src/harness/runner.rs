@@ -180,7 +180,9 @@ impl<S: Subject> Harness<S> {
                 "`{point}` can't name a point: small letters, digits, `_` and `-`, a letter first, and no operation of locks"
             );
         }
-        (self.points, self.all_points) = (points, false);
+
+        self.points = points;
+        self.all_points = false;
         self
     }
 
@@ -378,6 +380,7 @@ impl<S: Subject> Harness<S> {
             Ok(Err(sentence)) => run.findings.push(Finding::Failed(sentence)),
             Err(panic) => run.findings.push(Finding::Unjudged(panic_words(&*panic))),
         }
+
         if let Some(reached) = end.undecided.into_inner() {
             run.undecided.get_or_insert(reached);
         }

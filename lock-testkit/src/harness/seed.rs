@@ -94,7 +94,9 @@ impl<'a, S: Subject> Seed<'a, S> {
         if self.harness.sim.is_on_redis() {
             return self.run_on_redis(tally);
         }
+
         self.run_each(&[Aimed, Slow, Busy, LateHolder, Mixed, Unconfirmed, Shutdown], tally)?;
+
         // The faults of mixed plans are brief, and do harm only if a rival is waiting just then.
         let Some(fleet) = self.fleet.starting_together() else { return Ok(()) };
         Self { fleet, drawing: None, ..*self }.run_each(&[Mixed], tally)
@@ -107,9 +109,11 @@ impl<'a, S: Subject> Seed<'a, S> {
         let mut in_turn = [Kind::Busy, Kind::Aimed, Kind::Unconfirmed, Kind::Mixed, Kind::Slow];
         in_turn.rotate_left(usize::try_from(self.number % 5).unwrap_or(0));
         self.run_each(&[in_turn[0], Kind::LateHolder, Kind::Shutdown], tally)?;
+
         for (stream, trouble) in (5..).zip(Trouble::ALL) {
             self.drawn(stream, tally, |seed, drawing| plans(seed.harness, drawing, trouble))?;
         }
+
         // What only the other plans reach must not be reported as out of reach.
         if tally.gaps_of(self.harness).is_empty() {
             Ok(())
@@ -128,12 +132,16 @@ impl<'a, S: Subject> Seed<'a, S> {
                 slow_plans(self.fleet.clients, operations, faults, points).boxed(),
             ),
             Kind::Busy => self.early(2, tally, self.busy()),
-            Kind::LateHolder => {
-                self.drawn(1, tally, |seed, it| seed.allowed(it.late_holders(unfenced, faults)))
+            Kind::LateHolder => self.drawn(1, tally, |seed, drawing| {
+                seed.allowed(drawing.late_holders(unfenced, faults))
+            }),
+            Kind::Mixed => self.drawn(2, tally, |seed, drawing| seed.mixed(&drawing)),
+            Kind::Unconfirmed => {
+                self.drawn(3, tally, |_, drawing| drawing.unconfirmed_leases().boxed())
             }
-            Kind::Mixed => self.drawn(2, tally, |seed, it| seed.mixed(&it)),
-            Kind::Unconfirmed => self.drawn(3, tally, |_, it| it.unconfirmed_leases().boxed()),
-            Kind::Shutdown if shutdowns => self.drawn(4, tally, |_, it| it.shutdowns().boxed()),
+            Kind::Shutdown if shutdowns => {
+                self.drawn(4, tally, |_, drawing| drawing.shutdowns().boxed())
+            }
             Kind::Shutdown => Ok(()),
         })
     }
@@ -154,6 +162,7 @@ impl<'a, S: Subject> Seed<'a, S> {
             Just(Vec::new()).boxed()
         };
         let traffic = traffic(self.fleet.clients, if asks && harness.overlaps { 3 } else { 0 });
+
         (traffic, prop_oneof![Just(Vec::new()), dropped, self.aimed()])
             .prop_map(|(traffic, plan)| [traffic, plan].concat())
             .boxed()
@@ -162,9 +171,10 @@ impl<'a, S: Subject> Seed<'a, S> {
     fn mixed(&self, drawing: &Arc<Drawing>) -> Plans {
         let of = || Arc::clone(drawing);
         let moved = |plans| self.allowed(of().moved(plans));
+
         let mut each = vec![self.allowed(of().failed_acquires()), moved(self.aimed())];
         if !self.harness.points.is_empty() {
-            each.push(moved(slow(self.harness.points).prop_map(|it| vec![it]).boxed()));
+            each.push(moved(slow(self.harness.points).prop_map(|fault| vec![fault]).boxed()));
         }
         if drawing.asks && self.harness.cancellations {
             each.push(of().cancellations().boxed());
@@ -189,7 +199,9 @@ impl<'a, S: Subject> Seed<'a, S> {
             let calm = self.attempt(self.drawn_tree(0, Just(drawn::plan([])).boxed()), tally)?;
             self.drawing = calm.map(|calm| Arc::new(self.drawing_from(&calm)));
         }
-        let tree = self.drawing.clone().and_then(|it| self.drawn_tree(stream, plans(self, it)));
+
+        let tree =
+            self.drawing.clone().and_then(|drawing| self.drawn_tree(stream, plans(self, drawing)));
         self.attempt(tree, tally).map(drop)
     }
 
@@ -235,6 +247,7 @@ impl<'a, S: Subject> Seed<'a, S> {
         let ttl = self.harness.sim.lease_ttl();
         let unfenced = self.harness.unfenced;
         let keeps_clocks = self.harness.sim.has_clock_offset();
+
         let allowed = move |mut plan: Vec<Line>| {
             plan.retain(|line| !(keeps_clocks && line.what.sets_clock_of_client()));
             if unfenced { brief(plan, ttl) } else { plan }

@@ -27,6 +27,7 @@ pub(super) async fn serve<S: Subject>(
 ) {
     let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
     S::start(&service).await;
+
     let mut open = Open(Vec::new());
     while ledger.has_more(&node) && !node.is_closing() {
         let asking = if own_ask { Asking::default() } else { node.next_request() };
@@ -34,8 +35,11 @@ pub(super) async fn serve<S: Subject>(
         if node.is_closing() {
             break;
         }
+
         let Some((number, op)) = ledger.begin(&node) else { break };
-        let (node, service, ledger) = (&node, &service, &ledger);
+        let node = &node;
+        let service = &service;
+        let ledger = &ledger;
         open.0.push(Box::pin(async move {
             node.say(format!("asks {op:?}"));
             let out = node.serve(number, asking, S::call(service, op.clone())).await.flatten();
@@ -45,11 +49,13 @@ pub(super) async fn serve<S: Subject>(
             });
             ledger.end(number, out, node);
         }));
+
         match asking.overlap {
             Some(gap) => open.run_for(node, gap).await,
             None => open.finish().await,
         }
     }
+
     open.finish().await;
     drop(open);
 
@@ -79,6 +85,7 @@ impl Open<'_> {
         if length.is_zero() {
             return;
         }
+
         let mut over = pin!(node.runtime().sleep(length));
         poll_fn(|context| {
             let _all_answered = self.poll(context);

@@ -14,12 +14,15 @@ const TRIES: u32 = 4_000;
 impl<Op: Clone> Parts for Generated<Op> {
     fn without(&self, place: usize) -> Option<Self> {
         let (plan, mut programs) = self.clone();
+
         // Without this line a case could fail only because the servers don't grant yet.
-        let warms_up = plan.lines().next().is_some_and(|it| it.what == What::Start(Who::Clients));
+        let warms_up =
+            plan.lines().next().is_some_and(|line| line.what == What::Start(Who::Clients));
         let place = place + usize::from(warms_up);
         if let Some(less) = plan.without(place) {
             return Some((less, programs));
         }
+
         let mut place = place - plan.faults.len();
         for program in &mut programs {
             if place < program.len() {

@@ -153,7 +153,8 @@ impl<T: Send + 'static> SimStore<T> {
         &self,
         touch: F,
     ) -> impl FnOnce() -> (R, Option<String>) + use<T, R, F> {
-        let (data, shows) = (Arc::clone(&self.data), self.shows);
+        let data = Arc::clone(&self.data);
+        let shows = self.shows;
         move || {
             let mut data = data.lock();
             let answer = touch(&mut data);
@@ -179,7 +180,9 @@ fn run_on<R: Send + 'static>(
     call: impl Future<Output = R> + Send + 'static,
 ) -> R {
     let (answer, answered) = mpsc::channel();
-    let task = runtime.spawn(AssertUnwindSafe(call).catch_unwind().map(move |it| answer.send(it)));
+    let task = runtime
+        .spawn(AssertUnwindSafe(call).catch_unwind().map(move |outcome| answer.send(outcome)));
+
     match answered.recv_timeout(TIMEOUT) {
         Ok(ended) => ended.unwrap_or_else(|panic| resume_unwind(panic)),
         Err(mpsc::RecvTimeoutError::Disconnected) => {

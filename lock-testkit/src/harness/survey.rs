@@ -63,15 +63,22 @@ impl Survey {
     ) -> Self {
         let mut survey = Self::default();
         let time = |at_ns| Duration::from_nanos(at_ns).saturating_sub(beginning);
+
         for call in &ran.calls {
             let from = time(call.from.at_ns);
             let to = call.to.map_or(from, |to| time(to.at_ns));
             survey.asks.entry(call.client).or_default().push(Ask { from, to });
             survey.length = survey.length.max(to);
         }
-        let (mut ttls, mut last, mut shown) = (BTreeMap::new(), BTreeMap::new(), None);
-        let (mut arrivals, mut sent) = (Counts::default(), Counts::default());
-        let (mut granted, mut asked) = (Counts::default(), BTreeMap::new());
+
+        let mut ttls = BTreeMap::new();
+        let mut last = BTreeMap::new();
+        let mut shown = None;
+        let mut arrivals = Counts::default();
+        let mut sent = Counts::default();
+        let mut granted = Counts::default();
+        let mut asked = BTreeMap::new();
+
         let steps = ran.run.trace.steps().map(|(at_ns, step)| (time(at_ns), step));
         for (at, step) in steps.take_while(|(at, _)| *at < horizon) {
             match step {
@@ -90,9 +97,11 @@ impl Survey {
                 Step::Does { client, name, lease, shows, .. } => {
                     let changed = shown.replace(shows).is_some_and(|before| before != shows);
                     let Some(stops) = survey.stops.get_mut(name) else { continue };
-                    let own = stops.iter().rposition(|it| it.client == *client && !it.sends);
+                    let own = stops.iter().rposition(|stop| stop.client == *client && !stop.sends);
                     let Some(place) = own else { continue };
-                    (stops[place].sends, stops[place].changed) = (true, changed);
+
+                    stops[place].sends = true;
+                    stops[place].changed = changed;
                     if let Some(lease) = lease {
                         stops[place].last = true;
                         if let Some(before) = last.insert((*lease, name), place) {
@@ -101,7 +110,8 @@ impl Survey {
                     }
                 }
                 Step::Sends { client, operation, about, .. } => {
-                    let (operation, nth) = (*operation, sent.next((*client, *operation)));
+                    let operation = *operation;
+                    let nth = sent.next((*client, operation));
                     survey.requests.push(When::Message { operation, nth, client: Some(*client) });
                     if operation == Operation::Acquire {
                         asked.insert(*client, at);
@@ -115,6 +125,7 @@ impl Survey {
                 Step::Hears { client, said: Said::Granted(_), .. } => {
                     let wait = asked.remove(client).map(|from| (from, at));
                     survey.waits.entry(*client).or_default().extend(wait);
+
                     let nth = granted.next(*client);
                     survey.grants.push(When::Grant { nth, client: Some(*client) });
                 }
@@ -126,8 +137,9 @@ impl Survey {
 
     /// The requests of this kind to the lock server.
     pub(super) fn requests_of(&self, kind: Operation) -> Vec<&When> {
-        let is = |it: &&When| matches!(it, When::Message { operation, .. } if *operation == kind);
-        self.requests.iter().filter(is).collect()
+        let is_of_kind =
+            |when: &&When| matches!(when, When::Message { operation, .. } if *operation == kind);
+        self.requests.iter().filter(is_of_kind).collect()
     }
 
     /// The first request to this client that was not answered before `at`, or else its last one,

@@ -73,10 +73,12 @@ pub(super) fn table(run: &Run) -> String {
     for client in run.faults.iter().filter_map(|note| note.client) {
         table.clients.entry(client).or_default();
     }
+
     let mut faults = run.faults.iter();
     for (at_ns, step) in run.trace.steps() {
         table.add_step(at_ns, step, &mut faults);
     }
+
     let clients: String =
         table.clients.keys().map(|client| format!("<th>client {client}</th>")).collect();
     let left = table.total.saturating_sub(MOST);
@@ -150,6 +152,7 @@ impl Table {
                 };
                 let shows = shows.as_ref().map_or_else(String::new, |shows| format!(": {shows}"));
                 let words = format!("{name} of client {client}, {under}{shows}");
+
                 self.row(at_ns, Column::Store { wrong: !live }, &words);
                 if let Some(row) = self.rows.get_mut(self.total - 1) {
                     row.note = Some(origin.line());
@@ -181,6 +184,7 @@ impl Table {
                 if let Some(client) = struck {
                     self.client(client).faults.push(Arc::clone(words));
                 }
+
                 let column = struck.map_or(Column::Server, Column::Client);
                 self.row(at_ns, column, &format!("fault: {words}"));
             }
@@ -220,12 +224,14 @@ impl Table {
         if self.total > MOST {
             return;
         }
+
         let time = if self.last_ns.replace(at_ns) == Some(at_ns) {
             String::new()
         } else {
             format!("{:?}", Duration::from_nanos(at_ns))
         };
         let mut html = format!("<tr><th>{time}</th>");
+
         let mut cut = 0;
         let mut cell = |here: bool, classes: &str| {
             html += &format!("<td class=\"{classes}\">");
@@ -235,6 +241,7 @@ impl Table {
             }
             html += "</td>";
         };
+
         cell(column == Column::Server, &colour(self.live.last().copied(), false));
         for (number, client) in &self.clients {
             let lease =
@@ -243,6 +250,7 @@ impl Table {
         }
         let is_wrong = column == Column::Store { wrong: true };
         cell(matches!(column, Column::Store { .. }), if is_wrong { "wrong" } else { "" });
+
         let tail = html.split_off(cut);
         self.rows.push(Row { head: html, tail, note: None, count: 1 });
     }

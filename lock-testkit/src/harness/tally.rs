@@ -42,6 +42,7 @@ impl Tally {
         self.runs += 1;
         self.asked |= !calls.is_empty();
         self.answered |= calls.iter().any(|call| call.out.is_some());
+
         let is_calm = !had_faults(run);
         for (_, step) in run.trace.steps() {
             match step {
@@ -58,18 +59,20 @@ impl Tally {
                         }
                         _ => continue,
                     };
-                    self.errors
-                        .entry(kind)
-                        .or_insert_with(|| (0, format!("{about}, {words}")))
-                        .0 += 1;
+
+                    let first = || (0, format!("{about}, {words}"));
+                    let (count, _) = self.errors.entry(kind).or_insert_with(first);
+                    *count += 1;
                 }
                 _ => {}
             }
         }
+
         if let Some(limit) = &run.undecided {
             self.undecided += 1;
             self.limit = Some(limit.clone());
         }
+
         let asked = run.history.operations().iter().filter_map(|op| op.call.request());
         let ttls = asked.map(|request| Duration::from_nanos(request.ttl_ns));
         self.shortest_ttl = ttls.chain(self.shortest_ttl).min();
@@ -98,14 +101,17 @@ impl Tally {
         let Coverage { granted, outlived, points: reached } = &self.coverage;
         let mut gaps = Vec::new();
         let error = self.errors.values().max();
-        let quote = error.map_or_else(String::new, |(_, it)| {
-            format!(". The lock's most frequent failure: {it}")
+        let quote = error.map_or_else(String::new, |(_, words)| {
+            format!(". The lock's most frequent failure: {words}")
         });
+
         if *granted == 0 && error.is_some() {
             gaps.push(format!("no lease was ever granted{quote}"));
         } else if *granted == 0 {
             gaps.push("no lease was ever granted: does the service use the locker of its `Node`, and does that accept its requests?".to_owned());
-        } else if let Some(shortest) = self.shortest_ttl.filter(|it| !expiries && *it > ttl * 2) {
+        } else if let Some(shortest) =
+            self.shortest_ttl.filter(|shortest| !expiries && *shortest > ttl * 2)
+        {
             gaps.push(format!(
                 "plans are made for leases of {ttl:?}, and the service's last {shortest:?} or more: give `Harness::ttl` their ttl"
             ));
@@ -121,6 +127,7 @@ impl Tally {
                 self.longest_ttl
             ));
         }
+
         if self.asked && !self.answered {
             gaps.push(format!("no request to the service ever had an answer: look at the error that its call turns into `None`{quote}"));
         }
@@ -130,6 +137,7 @@ impl Tally {
                 "the simulation refused `{what}`, so the code behind that call never ran"
             ));
         }
+
         // Code behind a lock that always fails is never reached. One quotation is enough.
         let quote = if *granted > 0 && self.answered { &*quote } else { "" };
         for point in points.iter().filter(|point| !reached.contains(**point)) {
@@ -139,6 +147,7 @@ impl Tally {
                 if reached.is_empty() { "none".to_owned() } else { reached.join(", ") }
             ));
         }
+
         if let Some(limit) = &self.limit {
             gaps.push(format!(
                 "{} checks came to no verdict ({limit}): ask for less",

@@ -19,13 +19,16 @@ pub(super) fn brief(mut plan: Vec<Line>, ttl: Duration) -> Vec<Line> {
         // Whoever loses a message of the store waits for a fifth of a ttl.
         plan.retain(|fault| !is_loss_at_the_store(fault));
     }
+
     let takes_time = |fault: &&Line| hold_up(fault).is_some() || is_loss_at_the_store(fault);
     let count = plan.iter().filter(takes_time).count();
     let share = if lock_fails { 1 } else { BUDGET / u32::try_from(count.max(1)).unwrap_or(1) };
+
     for fault in &mut plan {
         let every_access = matches!(fault.what, What::Latency(_));
         let holds_up = hold_up(fault).is_some();
         let Some(span) = span_of(&mut fault.what) else { continue };
+
         if holds_up {
             *span = Span::Ttls(share);
         } else if matches!(span, Span::Time(_)) {

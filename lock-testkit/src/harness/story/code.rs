@@ -10,10 +10,12 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
     let of_tasks = facts.accesses.iter().filter(|access| access.origin.in_task);
     let strays = of_tasks.filter_map(|access| {
         let lease = facts.held(access).find(|lease| !lease.in_task)?;
-        let own = facts.before(access).filter(|it| it.client == access.client);
-        let mut earlier = own.filter(|it| it.number < lease.number && it.keys.meets(lease.keys));
+        let own = facts.before(access).filter(|other| other.client == access.client);
+        let mut earlier =
+            own.filter(|other| other.number < lease.number && other.keys.meets(lease.keys));
         earlier.next().map(|_| (access, lease))
     });
+
     let (access, lease) = strays.min_by_key(|(access, _)| !access.changed)?;
     Some(format!(
         "The `{}` of client {} came from a spawned task, while a request of that client held {} \

@@ -55,31 +55,32 @@ pub(super) struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     pub(super) fn of(run: &'a Run, marks: &Marks<'_>) -> Self {
-        let (mut facts, mut before) = (Self::default(), None);
+        let mut facts = Self::default();
+        let mut before = None;
+
         for (at_ns, step) in run.trace.steps() {
             let place = facts.accesses.len();
             match step {
                 Step::Granted { lease, client, keys, in_task, .. } if !marks.contains(keys) => {
-                    let (number, client, from_ns) = (*lease, *client, at_ns);
-                    let lease = Lease {
-                        number,
-                        client,
+                    let granted = Lease {
+                        number: *lease,
+                        client: *client,
                         keys,
-                        from_ns,
+                        from_ns: at_ns,
                         over: None,
                         heard: false,
                         in_task: *in_task,
                     };
-                    facts.leases.insert(number, lease);
+                    facts.leases.insert(*lease, granted);
                 }
                 Step::Ended { lease, how } => {
                     facts
                         .leases
                         .entry(*lease)
-                        .and_modify(|it| it.over = Some((at_ns, *how, place)));
+                        .and_modify(|lease| lease.over = Some((at_ns, *how, place)));
                 }
                 Step::Believes { lease, .. } => {
-                    facts.leases.entry(*lease).and_modify(|it| it.heard = true);
+                    facts.leases.entry(*lease).and_modify(|lease| lease.heard = true);
                 }
                 Step::Does { origin: Origin { content: Content::Overhead(_), .. }, .. } => {}
                 Step::Does { client, name, origin, held, shared, shows, .. } => {
@@ -88,6 +89,7 @@ impl<'a> Facts<'a> {
                     let client = *client;
                     let has_lease = held.iter().any(|lease| facts.leases.contains_key(lease));
                     let shared = shared.filter(|_| has_lease);
+
                     let access = Access {
                         place,
                         at_ns,

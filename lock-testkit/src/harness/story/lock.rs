@@ -64,6 +64,7 @@ impl<'a> Exchanges<'a> {
                 Step::GivesUp { call, .. } | Step::Broken { call } => (call, None),
                 _ => continue,
             };
+
             if let Some(exchange) = all.get_mut(call) {
                 exchange.end = Some((at, said));
                 exchange.place = place;
@@ -76,23 +77,27 @@ impl<'a> Exchanges<'a> {
     /// except renewals. What repeats a client's last call is left out.
     pub(super) fn answers(&self, all: bool) -> Option<String> {
         let matters =
-            |it: &&Exchange<'_>| !it.went_well() || all && it.operation != Operation::Renewal;
+            |call: &&Exchange<'_>| !call.went_well() || all && call.operation != Operation::Renewal;
         let mut ended: Vec<_> =
-            self.0.values().filter(matters).filter_map(|it| Some((it.end?.0, it))).collect();
+            self.0.values().filter(matters).filter_map(|call| Some((call.end?.0, call))).collect();
         ended.sort_by_key(|(_, exchange)| exchange.place);
+
         let mut last = BTreeMap::new();
-        ended.retain(|(_, it)| {
-            let words = (it.about, it.answer());
-            last.insert(it.client, words.clone()) != Some(words)
+        ended.retain(|(_, call)| {
+            let words = (call.about, call.answer());
+            last.insert(call.client, words.clone()) != Some(words)
         });
+
         let more = ended.len().saturating_sub(MOST);
         while ended.len() > MOST {
-            let least = ended.iter().rposition(|(_, it)| it.went_well());
+            let least = ended.iter().rposition(|(_, call)| call.went_well());
             ended.remove(least.unwrap_or(MOST));
         }
+
         let mut words = "What the lock answered:".to_owned();
-        for (at, it) in &ended {
-            words += &format!("\n  {at:?} to client {}, {}: {}", it.client, it.about, it.answer());
+        for (at, call) in &ended {
+            words +=
+                &format!("\n  {at:?} to client {}, {}: {}", call.client, call.about, call.answer());
         }
         if more > 0 {
             words += &format!("\n  and {more} more, which the trace has");
@@ -113,21 +118,25 @@ impl<'a> Exchanges<'a> {
             Some(call) => format!("Client {client} has served `{:?}` since {since:?}.", call.op),
             None => format!("Client {client} serves no request: its service starts or stops."),
         };
+
         let live = || facts.leases.values().filter(|lease| lease.over.is_none());
-        let asked =
-            self.0.values().rev().filter(|it| {
-                it.client == client && it.about.asks_for_a_lease() && it.sent >= since
-            });
-        let refused: Vec<_> = asked.take_while(|it| !it.went_well()).collect();
+        let asked = self.0.values().rev().filter(|call| {
+            call.client == client && call.about.asks_for_a_lease() && call.sent >= since
+        });
+        let refused: Vec<_> = asked.take_while(|call| !call.went_well()).collect();
+
         match refused[..] {
             [last, ..] if last.end.is_none() || refused.len() > 1 => {
-                let (keys, first) = (&last.about.keys, refused[refused.len() - 1].sent);
+                let keys = &last.about.keys;
+                let first = refused[refused.len() - 1].sent;
                 words += &format!(" It waits for {keys} since {first:?}");
-                if let Some(answered) = refused.iter().find(|it| it.end.is_some()) {
-                    let (count, answer) = (refused.len(), answered.answer());
+                if let Some(answered) = refused.iter().find(|call| call.end.is_some()) {
+                    let count = refused.len();
+                    let answer = answered.answer();
                     words += &format!(", and has asked {count} times (last: {answer})");
                 }
                 words += ".";
+
                 for lease in live().filter(|lease| lease.keys.meets(keys)) {
                     let from = Duration::from_nanos(lease.from_ns);
                     words +=
@@ -137,20 +146,17 @@ impl<'a> Exchanges<'a> {
             _ => {
                 words += " It waits for no lock, but in its own code";
                 let access = facts.accesses.iter().rfind(|access| access.client == client);
-                words += &access.map_or_else(
-                    || ".".to_owned(),
-                    |it| {
-                        format!(
-                            "; its last access was `{}` at {:?}.",
-                            it.name,
-                            Duration::from_nanos(it.at_ns)
-                        )
-                    },
-                );
+                if let Some(access) = access {
+                    let at = Duration::from_nanos(access.at_ns);
+                    words += &format!("; its last access was `{}` at {at:?}", access.name);
+                }
+                words += ".";
             }
         }
-        let awaited =
-            |lease: &Lease<'_>| refused.first().is_some_and(|it| lease.keys.meets(&it.about.keys));
+
+        let awaited = |lease: &Lease<'_>| {
+            refused.first().is_some_and(|call| lease.keys.meets(&call.about.keys))
+        };
         for lease in live().filter(|lease| lease.client == client && !awaited(lease)) {
             words += &format!(" It holds {}.", lease.keys);
         }
@@ -165,7 +171,9 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
         _ => None,
     });
     let begun: Vec<_> = begun.collect();
-    let ((least, behind), (most, ahead)) = (begun.iter().min()?, begun.iter().max()?);
+    let (least, behind) = begun.iter().min()?;
+    let (most, ahead) = begun.iter().max()?;
+
     let mut sentences = Vec::new();
     if least < most {
         sentences.push(format!(
@@ -175,13 +183,15 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
     }
     let set = real_faults(run).filter(|fault| fault.what.sets_clock_of_client());
     sentences.extend(set.map(|fault| format!("A wall clock was set ({fault}).")));
+
     let advice = "`Harness::clock_offset` bounds that.";
     (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))
 }
 
 /// What a shutdown does to the calls of a locker, if there was one.
 pub(super) fn shutdown(run: &Run) -> Option<String> {
-    let words = real_faults(run).find(|it| matches!(it.what, What::ShutDown(..)))?.to_string();
+    let words =
+        real_faults(run).find(|fault| matches!(fault.what, What::ShutDown(..)))?.to_string();
     let note = run.faults.iter().find(|note| *note.words == words)?;
     Some(format!(
         "Client {} was shut down at {:?}, as in a deployment. From then on its acquires failed \

@@ -36,6 +36,7 @@ pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> Stri
     let marks = Marks::of(run);
     let story = Story { run, facts: Facts::of(run, &marks) };
     let lock = Exchanges::of(run, &marks);
+
     if let Some(Finding::Stuck { clients, .. } | Finding::Foreign { clients, .. }) = run.cause() {
         let waits = clients.iter().map(|client| lock.wait_of(*client, &story.facts, calls));
         return waits
@@ -45,6 +46,7 @@ pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> Stri
             .collect::<Vec<_>>()
             .join("\n");
     }
+
     let at_the_store = [story.late(), story.unlocked(), story.shared(), story.apart()];
     let all_live =
         at_the_store[..3].iter().all(Option::is_none) && !story.facts.accesses.is_empty();
@@ -61,6 +63,7 @@ pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> Stri
         lock.answers(at_the_store[0].is_none()),
         code::lines(&story.facts),
     ];
+
     at_the_store.into_iter().chain(others).flatten().collect::<Vec<_>>().join("\n")
 }
 
@@ -75,11 +78,13 @@ impl Story<'_> {
         let facts = &self.facts;
         let under = |access| facts.held(access).map(move |lease| (access, lease));
         let late = facts.accesses.iter().flat_map(under);
-        let late: Vec<_> = late.filter(|(access, it)| it.ended_before(access).is_some()).collect();
+        let late: Vec<_> =
+            late.filter(|(access, lease)| lease.ended_before(access).is_some()).collect();
         let (access, lease) = *late.iter().rev().max_by_key(|(access, lease)| {
             (facts.successor(lease, access).is_some(), access.changed)
         })?;
         let (over_ns, how) = lease.ended_before(access)?;
+
         let mut words = format!(
             "The `{}` of client {} came to the store {:?} after its lease on {} {how}{}.",
             access.name,
@@ -124,6 +129,7 @@ impl Story<'_> {
         let facts = &self.facts;
         let bare = facts.accesses.iter().filter(|access| facts.held(access).next().is_none());
         let bare: Vec<_> = bare.collect();
+
         let last_own = |access: &Access<'_>| {
             facts.before(access).rfind(|lease| lease.client == access.client && lease.heard)
         };
@@ -135,10 +141,12 @@ impl Story<'_> {
                 access.changed,
             )
         })?;
+
         let mut words = format!("Client {} did `{}` without a lease", access.client, access.name);
         match last_own(access).and_then(|own| Some((own, own.ended_before(access)?))) {
             Some((own, (over_ns, how))) => {
-                let (since, next) = (between(over_ns, access.at_ns), self.successor(own, access));
+                let since = between(over_ns, access.at_ns);
+                let next = self.successor(own, access);
                 words += &format!(", {since:?} after its lease on {} {how}.{next}", own.keys);
             }
             None => words += ".",
@@ -146,7 +154,8 @@ impl Story<'_> {
         words += &access.quotation();
 
         if bare.len() > 1 {
-            let (count, names) = (bare.len(), names(bare.iter().copied()));
+            let count = bare.len();
+            let names = names(bare.iter().copied());
             words += &format!(" In all, {count} accesses were sent without a lease: {names}.");
         }
         Some(words)
@@ -158,6 +167,7 @@ impl Story<'_> {
         let writes = |access: &&Access<'_>| access.changed || access.name == "write";
         let shared = self.facts.accesses.iter().filter(|access| access.shared.is_some());
         let access = shared.filter(writes).min_by_key(|access| access.name != "write")?;
+
         let what = if access.shared == Some(Mode::READ) { "a read lock" } else { "a permit" };
         Some(format!(
             "The `{}` of client {} wrote to the store under {what} on {}. Other clients can hold \
@@ -173,20 +183,24 @@ impl Story<'_> {
         let facts = &self.facts;
         let locked = facts.accesses.iter().filter(|access| facts.held(access).next().is_some());
         let locked: Vec<_> = locked.collect();
+
         let (one, other) = locked.iter().enumerate().find_map(|(place, one)| {
             let rest = &locked[place + 1..];
-            let same = |it: &&Access<'_>| {
-                facts.held(one).any(|own| it.client == one.client && it.is_under(own))
+            let same = |later: &&Access<'_>| {
+                facts.held(one).any(|own| later.client == one.client && later.is_under(own))
             };
             let between = &rest[..rest.iter().rposition(same)?];
+
             let apart = |other: &&&Access<'_>| {
-                let meets = |own: &Lease<'_>| facts.held(other).any(|it| it.keys.meets(own.keys));
+                let meets =
+                    |own: &Lease<'_>| facts.held(other).any(|lease| lease.keys.meets(own.keys));
                 other.client != one.client && !facts.held(one).any(meets)
             };
             between.iter().find(apart).map(|other| (*one, *other))
         })?;
+
         let keys = |access| {
-            facts.held(access).map(|it| it.keys.to_string()).collect::<Vec<_>>().join(", ")
+            facts.held(access).map(|lease| lease.keys.to_string()).collect::<Vec<_>>().join(", ")
         };
         Some(format!(
             "Clients {} and {} used the store at the same time, one under {} and the other under \
@@ -207,6 +221,7 @@ impl Story<'_> {
             let under = self.facts.accesses.iter().filter(|access| access.is_under(lease));
             let (late, done): (Vec<_>, Vec<_>) =
                 under.partition(|access| lease.ended_before(access).is_some());
+
             (late.is_empty() && !done.is_empty()).then(|| {
                 format!(
                     "The lease of client {} on {} {how} at {:?}{}. The store had done {} under it.",
@@ -223,6 +238,7 @@ impl Story<'_> {
     fn unconfirmed(&self) -> Option<String> {
         let (number, at_ns) = self.facts.unconfirmed.first()?;
         let lease = self.facts.leases.get(number)?;
+
         let later = |access: &&Access<'_>| access.client == lease.client && access.at_ns >= *at_ns;
         let later = names(self.facts.accesses.iter().filter(later));
         let later = if later.is_empty() { later } else { format!(" From then on it did {later}.") };
@@ -243,6 +259,7 @@ impl Story<'_> {
         let abandoned = self.facts.abandoned.first().map(|(client, name)| {
             format!("Client {client} stopped waiting for the answer to its `{name}`")
         });
+
         let both: Vec<_> = lost.into_iter().chain(abandoned).collect();
         (!both.is_empty()).then(|| {
             format!(
@@ -279,6 +296,7 @@ impl Story<'_> {
                 && note.to_ns >= lease.from_ns
                 && real.iter().any(|fault| *fault == *note.words)
         });
+
         let words: Vec<_> = struck.map(|note| &*note.words).collect();
         if words.is_empty() { String::new() } else { format!(" ({})", words.join("; ")) }
     }

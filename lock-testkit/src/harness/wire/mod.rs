@@ -106,12 +106,16 @@ impl<P: Protocol> Drop for Server<P> {
 fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
     let socket = open(SocketAddr::from(([127, 0, 0, 1], port)));
     let socket = socket.unwrap_or_else(|error| panic!("no database on port {port}: {error}"));
+
     let (theirs, ours) = tokio::io::duplex(1 << 16);
     let (from_driver, mut to_driver) = tokio::io::split(ours);
     let (answers, mut answered) = mpsc::unbounded::<(Vec<u8>, Timestamp)>();
-    let (runtime, server) = (node.runtime().clone(), Server { socket, protocol, blocked: false });
+
+    let runtime = node.runtime().clone();
+    let server = Server { socket, protocol, blocked: false };
     let sending = send(node.clone(), Location::caller(), server, from_driver, answers);
     node.runtime().spawn(Box::pin(sending));
+
     // A task of its own, because a late answer does not keep later requests from the server.
     node.runtime().spawn(Box::pin(async move {
         while let Some((answer, due)) = answered.next().await {
@@ -133,8 +137,10 @@ async fn send<P: Protocol>(
     mut driver: ReadHalf<DuplexStream>,
     answers: mpsc::UnboundedSender<(Vec<u8>, Timestamp)>,
 ) {
-    let (server, mut buffer) = (Arc::new(Mutex::new(server)), Vec::with_capacity(1 << 16));
+    let server = Arc::new(Mutex::new(server));
+    let mut buffer = Vec::with_capacity(1 << 16);
     let locked = || server.lock();
+
     while let Ok(1..) = driver.read_buf(&mut buffer).await {
         let Some((length, content)) = locked().protocol.take_requests(&buffer) else { continue };
 

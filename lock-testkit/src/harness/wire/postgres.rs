@@ -9,7 +9,7 @@ use super::{Protocol, Socket, TIMEOUT, open, statements::Statements};
 use crate::sim::Content;
 
 /// After how long without an answer the server is asked whether the statement waits for a lock.
-const SUSPICIOUS: Duration = Duration::from_millis(20);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Postgres {
@@ -64,6 +64,7 @@ impl Protocol for Postgres {
             if !self.wait_for_message(server)? {
                 return Ok(false);
             }
+
             let (kind, body) = copy_message(server, into)?;
             match kind {
                 b'K' => self.pid = number(&body).unwrap_or(0),
@@ -96,8 +97,9 @@ impl Postgres {
         if self.pid == 0 || !server.buffer().is_empty() {
             return Ok(true);
         }
+
         let blockers = format!("SELECT WHERE cardinality(pg_blocking_pids({})) > 0", self.pid);
-        for _ in 0..TIMEOUT.as_millis() / SUSPICIOUS.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / LOCK_CHECK_INTERVAL.as_millis() {
             if !self.blocked && arrives(server)? {
                 return Ok(true);
             }
@@ -106,6 +108,7 @@ impl Postgres {
                 return Ok(false);
             }
         }
+
         let why =
             "none within 20 s; a wait for a lock is simulated only for a user without a password";
         Err(io::Error::other(why))
@@ -126,6 +129,7 @@ impl Postgres {
                 self.monitor.insert(monitor)
             }
         };
+
         let size = u32::try_from(query.len() + 5).unwrap_or(u32::MAX).to_be_bytes();
         monitor.get_mut().write_all(&[b"Q", &size[..], query.as_bytes(), b"\0"].concat())?;
         has_rows(monitor)
@@ -134,9 +138,10 @@ impl Postgres {
 
 /// Whether the server sends something soon.
 fn arrives(server: &mut Socket) -> io::Result<bool> {
-    server.get_ref().set_read_timeout(Some(SUSPICIOUS))?;
+    server.get_ref().set_read_timeout(Some(LOCK_CHECK_INTERVAL))?;
     let filled = server.fill_buf().map(drop);
     server.get_ref().set_read_timeout(Some(TIMEOUT))?;
+
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     match filled {
         Err(error) if matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => Ok(false),
@@ -161,6 +166,7 @@ fn copy_message(from: &mut Socket, to: &mut Vec<u8>) -> io::Result<(u8, Vec<u8>)
     from.read_exact(&mut head)?;
     let mut body = vec![0; (number(&head[1..]).unwrap_or(0) as usize).saturating_sub(4)];
     from.read_exact(&mut body)?;
+
     to.extend(head.iter().chain(&body));
     Ok((head[0], body))
 }

@@ -50,6 +50,7 @@ fn copy_value(from: &mut impl BufRead, to: &mut Vec<u8>) -> io::Result<()> {
     let [kind, digits @ .., b'\r', b'\n'] = &to[start..] else {
         return Err(io::ErrorKind::UnexpectedEof.into());
     };
+
     let count = str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u64>().ok());
     let values = match (kind, count) {
         (b'*' | b'~', Some(count)) => count,
