@@ -1,4 +1,4 @@
-//! The end of a run, which the subject judges.
+//! The final state of a run, which the subject checks.
 
 use std::{cell::RefCell, fmt, hash::Hash};
 
@@ -11,7 +11,7 @@ use crate::{
     model::Model,
 };
 
-/// The end of a run: the data, and every request and answer.
+/// The final state of a run: the shared data, and every request and response.
 pub struct End<'a, S: Subject + ?Sized> {
     /// The data that the clients shared.
     pub store: &'a S::Store,
@@ -22,29 +22,29 @@ pub struct End<'a, S: Subject + ?Sized> {
 }
 
 impl<'a, S: Subject + ?Sized> End<'a, S> {
-    /// Whether a fault happened in this run. Without one, you can demand that every operation
-    /// succeeds. Users who think or ask at once are no fault, nor is a client that starts late, or
-    /// the usual latency of the store. A dropped request is one, and so are a shutdown and a client
-    /// that never started.
+    /// Returns whether a fault occurred. If not, you can require every operation to succeed.
+    ///
+    /// Delayed or concurrent requests, late client starts and normal store latency are not faults.
+    /// A cancelled request, a shutdown and a client that never started are.
     #[must_use]
     pub const fn had_faults(&self) -> bool {
         self.had_faults
     }
 
-    /// The answers, in the order of their requests.
+    /// Returns the responses, in request order.
     pub fn outputs(&self) -> impl Iterator<Item = &'a S::Out> {
         self.calls.iter().filter_map(|call| call.out.as_ref())
     }
 
-    /// Checks whether the answers are linearizable by the model: some order of the operations must
-    /// explain them all, with each operation at an instant between its request and its answer. An
-    /// operation without an answer may have taken effect or not.
+    /// Checks that the responses are linearizable with respect to `model`.
     ///
-    /// A check that takes too long is no error. The run then counts as
+    /// Some order of the operations must explain all responses, with each operation taking effect
+    /// between its request and its response. An operation without a response may or may not have
+    /// taken effect. If the check takes too long, it returns `Ok` and the run counts as
     /// [undecided](super::SearchResult::undecided).
     ///
     /// # Errors
-    /// A sentence that names an answer which no order explains.
+    /// A message that names a response which no order explains.
     pub fn linearizable<M>(&self, model: &M) -> Result<(), String>
     where
         M: Model<Op = S::Op, Ret = S::Out>,
@@ -68,14 +68,16 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
         }
     }
 
-    /// As [`linearizable`](Self::linearizable), with a function as the model. `step` returns the
-    /// state after an operation that had this answer, or `None` if the answer is impossible. For an
-    /// operation without an answer, it returns the state after the operation took effect.
+    /// Like [`linearizable`](Self::linearizable), with a function as the model.
+    ///
+    /// `step` returns the state after an operation with the given response, or `None` if that
+    /// response is impossible. For an operation without a response, it returns the state as if the
+    /// operation took effect.
     ///
     /// ```
     /// # use leasehold_testkit::harness::{End, Subject};
     /// # fn holds<S: Subject<Op = i64, Out = i64>>(end: &End<'_, S>) -> Result<(), String> {
-    /// // A deposit answers the balance that it leaves.
+    /// // A deposit returns the new balance.
     /// end.linearizable_by(0, |balance, amount, answer| {
     ///     let after = balance + amount;
     ///     answer.is_none_or(|answer| *answer == after).then_some(after)
@@ -84,7 +86,7 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
     /// ```
     ///
     /// # Errors
-    /// As [`linearizable`](Self::linearizable).
+    /// The same as for [`linearizable`](Self::linearizable).
     pub fn linearizable_by<State, F>(&self, initial: State, step: F) -> Result<(), String>
     where
         State: Clone + Eq + Hash + fmt::Debug,

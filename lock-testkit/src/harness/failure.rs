@@ -15,7 +15,7 @@ use crate::{
     sim::{FaultNote, Finding},
 };
 
-/// A case that breaks the subject, after shrinking. `Display` is the report.
+/// A failing case after shrinking. Its `Display` output is the report.
 #[derive(Clone, Debug)]
 pub struct Failure<Op, Out> {
     /// The case before shrinking.
@@ -30,18 +30,18 @@ pub struct Failure<Op, Out> {
     pub after: Size,
     /// How many cases were tried while shrinking.
     pub tried: u32,
-    /// The command that repeats the failure and its shrinking.
+    /// The command that reproduces the failure and its shrinking.
     pub command: String,
 }
 
-/// How large a case is.
+/// The size of a case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// How many faults.
+    /// The number of faults.
     pub faults: usize,
-    /// How many operations, of all clients.
+    /// The number of operations across all clients.
     pub operations: usize,
-    /// How many choices other than 0.
+    /// The number of scheduling choices that differ from the simplest one.
     pub choices: usize,
 }
 
@@ -68,7 +68,7 @@ impl fmt::Display for Size {
 }
 
 impl<Op, Out> Failure<Op, Out> {
-    /// What is wrong.
+    /// Returns a one-sentence description of the failure.
     #[must_use]
     pub fn sentence(&self) -> String {
         self.ran.run.finding().map(ToString::to_string).unwrap_or_default()
@@ -76,17 +76,16 @@ impl<Op, Out> Failure<Op, Out> {
 }
 
 impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
-    /// The report as a page: the leases of the run, its faults as bands, and what is wrong.
+    /// Renders the report as an HTML page that shows the run's leases and faults.
     #[must_use]
     pub fn html(&self) -> String {
         self.ran.html(&self.to_string(), self.first.seed, &self.command)
     }
 
-    /// Writes [the page](Self::html) into a new file in the folder for temporary files, and returns
-    /// its path.
+    /// Writes [the HTML report](Self::html) to a new temporary file, and returns its path.
     ///
     /// # Errors
-    /// The file can't be written.
+    /// If the file cannot be written.
     pub fn write_page(&self) -> io::Result<PathBuf> {
         let seed = self.first.seed;
         let unique = RandomState::new().hash_one(());

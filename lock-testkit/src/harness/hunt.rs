@@ -6,30 +6,56 @@ use super::{Case, Failure, Harness, Subject, seed::Seed, tally::Tally};
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct SearchResult<Op, Out> {
-    /// How many seeds were run, including the one that failed. Each seed has seven plans: three of
-    /// faults early in a run, one without faults, and three that are drawn from what that one did.
-    /// Some seeds repeat two of them. On Redis it has eight, and with shutdowns one more.
+    /// The number of seeds that ran, including the one that failed. Each seed has [several
+    /// plans](Harness::hunt).
     pub plans: u64,
-    /// In how many runs a check gave up without a verdict.
+    /// The number of runs in which a check gave up without a verdict.
     pub undecided: u64,
-    /// What the hunt never tried, one sentence each, with what to change. The subject has passed if
-    /// there is no failure and no gap.
+    /// Coverage gaps: one sentence for each thing that was never exercised, with a remedy. The
+    /// subject has passed if there is no failure and no gap.
     pub gaps: Vec<String>,
     /// The first case that failed, after shrinking.
     pub failure: Option<Box<Failure<Op, Out>>>,
 }
 
 impl<S: Subject> Harness<S> {
-    /// The operations of a seed and its plan of aimed faults. One version of this crate makes the
-    /// same ones on every machine.
+    /// Generates the first case of a seed. For a given version of this crate, it is the same on
+    /// every machine.
     #[must_use]
     pub fn case(&self, seed: u64) -> Case<S::Op> {
         Seed::new(self, seed, self.sim.warm_up()).first_case()
     }
 
-    /// Runs the plans of this many seeds, from `first` on, until one breaks the subject. Then
-    /// shrinks that case: first to fewer and simpler faults and operations, then to fewer choices
-    /// other than 0, until no fault and no operation can be left out.
+    /// Runs `plans` seeds, starting at `first`, and returns the first failure and the coverage
+    /// gaps.
+    ///
+    /// A failing case is shrunk, first to fewer and simpler faults and operations, and then to
+    /// simpler scheduling choices.
+    ///
+    /// # Plans
+    /// Each seed runs these plans:
+    ///
+    /// - Faults hit early in the run, at points and at the lock server.
+    /// - Users wait before their requests, the store is slow, and its responses get lost.
+    /// - Accesses take up to 10 ms, and requests overlap or are cancelled.
+    /// - *Baseline:* nothing goes wrong. The following plans target moments of this run, so they
+    ///   can reach every access.
+    /// - *Late holder:* a holder is delayed at an access until its lease has expired, while the
+    ///   other clients have time to reach the same access.
+    /// - *Mixed:* the lock server is unreachable until a wait times out, or a request is cancelled,
+    ///   or any fault hits at any moment.
+    /// - A holder's lease becomes unconfirmed, as in a failover. This exercises your handling of
+    ///   `LeaseLost`.
+    ///
+    /// Three in eight seeds stagger the clients' starts. That reduces contention, so on the memory
+    /// backend they repeat the baseline and mixed plans with clients that start together.
+    ///
+    /// On Redis, a seed runs the baseline and late holder plans, one of the others in rotation, and
+    /// five with Redis faults: data loss, an outage, overload, a network fault, and maintenance
+    /// such as a slot migration.
+    ///
+    /// If the service renews leases, up to a quarter of the seeds add a plan that hands leadership
+    /// back to an earlier leader. It needs one [fault](Self::faults) per client.
     pub fn hunt(&self, first: u64, plans: u64) -> SearchResult<S::Op, S::Out> {
         let mut tally = Tally::default();
         let mut failure = None;
@@ -54,20 +80,19 @@ impl<S: Subject> Harness<S> {
         SearchResult { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
 
-    /// For tests: passes if no plan of the first `plans` seeds breaks the subject, and if the plans
-    /// tried what matters.
+    /// Runs the first `plans` seeds, and panics on a failure or a coverage gap.
     ///
-    /// Some hundred seeds are enough for that. If your service is used in a way in which no lease
-    /// can end under its holder, call [`hunt`](Self::hunt) instead, and look at the
-    /// [gaps](SearchResult::gaps) that matter to you.
+    /// A few hundred seeds are usually enough. If no lease of your service can expire under its
+    /// holder, call [`hunt`](Self::hunt) instead, and check only the [gaps](SearchResult::gaps)
+    /// that matter to you.
     ///
     /// # Panics
-    /// With the report if a plan breaks the subject; its last line is the path of the report as a
-    /// web page, in the folder for temporary files. Otherwise with what was never tried: if no
-    /// lease was granted, no lease ran out while a client had it, no request had an answer,
-    /// the simulation refused a call, no client reached one of [`Subject::POINTS`], or a check gave
-    /// up without a verdict. If the harness is [strict](Self::strict), also if a job never reached
-    /// its second period.
+    /// If a plan breaks the subject. The message is the report, and its last line is the path of an
+    /// HTML version in the temporary directory.
+    ///
+    /// Also if there is a gap: no lease was granted, no lease expired under its holder, no request
+    /// got a response, the simulator rejected a call, no client reached one of [`Subject::POINTS`],
+    /// or a check gave up without a verdict. [`strict`](Self::strict) adds gaps for jobs.
     pub fn check(&self, plans: u64) {
         let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {

@@ -1,22 +1,21 @@
-//! Records what the service was asked and what it answered.
+//! Records the service's requests and responses.
 
 use crate::{check::linear::Moment, sim::Node};
 
 use leasehold::__internal::Mutex;
 
-/// An operation of a client on the service.
+/// A request to the service, with its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Called<Op, Out> {
-    /// The client that asked, from 1.
+    /// The client's number, starting at 1.
     pub client: u32,
-    /// What was asked.
+    /// The requested operation.
     pub op: Op,
-    /// What was answered. `None` if the service could not tell, or if the client crashed before the
-    /// answer.
+    /// The response, or `None` if the outcome is unknown or the client crashed first.
     pub out: Option<Out>,
-    /// When it was asked, in true time.
+    /// When the request began, on the simulator's true clock.
     pub from: Moment,
-    /// When it was answered; `None` if it was not answered.
+    /// When the request ended, or `None` if it never did.
     pub to: Option<Moment>,
 }
 

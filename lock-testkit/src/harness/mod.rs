@@ -1,9 +1,11 @@
-//! A harness for your own services that use locks: do they stay right when the lock fails?
+//! Deterministic simulation testing for services that use locks.
 //!
-//! A [`Subject`] describes the service, the operations that it is asked for, and what must hold; a
-//! [`Scenario`] is one made of closures. A [`Harness`] runs many clients of the service in the
-//! [simulator](Sim), under one generated fault plan after another. It shrinks the first case
-//! that breaks the service, until no fault and no operation can be left out.
+//! A [`Subject`] describes your service, its operations and its invariants, and a [`Scenario`]
+//! builds one from closures. A [`Harness`] runs several instances of the service in the
+//! [simulator](Sim) under generated fault plans. It shrinks the first failing case until no fault
+//! or operation can be removed.
+//!
+//! Start with [the manual](leasehold::guide::simulator).
 
 mod aim;
 mod drawn;

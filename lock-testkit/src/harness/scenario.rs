@@ -11,7 +11,7 @@ use proptest::strategy::{SBoxedStrategy, Strategy};
 use super::{End, SimStore, Subject};
 use crate::sim::Node;
 
-/// A [`Subject`] in a few lines: the data, the service, its operations, and what must hold.
+/// A [`Subject`] built from closures for the data, the service, its operations and its invariants.
 ///
 /// ```
 /// use leasehold::{Config, Locker};
@@ -60,7 +60,7 @@ type Call<Service, Op, Out> =
     Arc<dyn Fn(Arc<Service>, Op) -> BoxFuture<'static, Option<Out>> + Send + Sync>;
 type Holds<S> = Box<dyn Fn(&End<'_, S>) -> Result<(), String> + Send + Sync>;
 
-/// One client's service of a [`Scenario`].
+/// One client's instance of the service in a [`Scenario`].
 pub struct ScenarioService<Service, Op, Out> {
     service: Shared<BoxFuture<'static, Arc<Service>>>,
     call: Call<Service, Op, Out>,
@@ -73,11 +73,13 @@ where
     Op: Clone + fmt::Debug + Send + Sync + 'static,
     Out: Clone + fmt::Debug + Send + Sync + 'static,
 {
-    /// - `store` makes the data at the start of each run. Reports show it with `Debug`.
-    /// - `service` starts the service of one client, and again after a crash. It may connect, and
-    ///   spawn tasks. The service is dropped after the client's last operation.
-    /// - `operations` is what clients may ask for.
-    /// - `call` asks the service for one, as [`Subject::call`] does.
+    /// Creates a scenario without invariants. Add those with [`holds`](Self::holds).
+    ///
+    /// - `store` creates the shared data for each run. Reports print it with `Debug`.
+    /// - `service` starts one client's service, and is called again after a crash. It may connect
+    ///   and spawn tasks. The service is dropped after the client's last operation.
+    /// - `operations` generates the requests.
+    /// - `call` sends one request to the service, like [`Subject::call`].
     pub fn new<Started, Answered>(
         store: impl Fn() -> Store + Send + Sync + 'static,
         service: impl Fn(Node, SimStore<Store>) -> Started + Send + Sync + 'static,
@@ -97,8 +99,9 @@ where
         }
     }
 
-    /// Adds something that must hold at the end of a run, as in [`Subject::holds`]. Without it,
-    /// the harness finds only deadlocks, panics and the like.
+    /// Adds an invariant to check at the end of each run, like [`Subject::holds`].
+    ///
+    /// Without one, the harness finds only generic failures such as deadlocks and panics.
     #[must_use]
     pub fn holds(
         mut self,

@@ -22,11 +22,11 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One client's connection to the data that all clients share.
 ///
-/// Every access first stops at a [point](Node::point). There, plans can pause the client between
-/// its last look at its lease and its access to the data. Then the request is sent. It takes effect
-/// in one step, even if the client crashes: at once, or as late as a plan says
-/// (`delay request of write by 2 ttl`). Implement your service's own store trait for a type around
-/// it, since Rust lets a test implement no trait of your library for a type of this one:
+/// Every access first stops at a [point](Node::point), where a plan can pause the client between
+/// checking its lease and touching the data. Once sent, the request takes effect atomically, even
+/// if the client crashes. A plan can delay it, as in `delay request of write by 2 ttl`.
+///
+/// Because of the orphan rule, implement your service's storage trait for a wrapper type:
 ///
 /// ```
 /// use leasehold_testkit::harness::SimStore;
@@ -48,11 +48,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// }
 /// ```
 ///
-/// For a real database in its place, see [`try_access_on`](Self::try_access_on),
-/// [`postgres`](Self::postgres) and [`redis`](Self::redis).
+/// To use a real database, see [`try_access_on`](Self::try_access_on), [`postgres`](Self::postgres)
+/// and [`redis`](Self::redis).
 ///
-/// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points
-/// `read`, `write` and `remove`. The inner store must answer at once, as one in memory does.
+/// A `SimStore` that holds an `Arc` of a [`FencedStore`] is itself a [`FencedStore`], with the
+/// points `read`, `write` and `remove`. The inner store must respond without waiting, as an
+/// in-memory store does.
 pub struct SimStore<T> {
     node: Node,
     data: Arc<Mutex<T>>,
@@ -74,11 +75,13 @@ impl<T> SimStore<T> {
 }
 
 impl<T: Send + 'static> SimStore<T> {
-    /// Stops at the point of this name, then changes or reads the data in one step, and waits for
-    /// the answer.
+    /// Stops at `point`, then atomically applies `touch` to the data and returns its result.
     ///
+    /// Reports show the source line that called this method.
+    ///
+    /// # Cancellation safety
     /// If the future is dropped at the point, nothing happens. If it is dropped later, the request
-    /// still takes effect. Reports name the line of code that has called this method.
+    /// still takes effect.
     #[track_caller]
     pub fn access<R: Send + 'static>(
         &self,
@@ -88,11 +91,12 @@ impl<T: Send + 'static> SimStore<T> {
         self.node.access(point, Location::caller(), self.touching(touch))
     }
 
-    /// As [`access`](Self::access), over a connection that can break: plans can lose the request
-    /// and the answer (`lose reply of write`).
+    /// Like [`access`](Self::access), but plans can lose the request or the response, as in `lose
+    /// reply of write`.
     ///
     /// # Errors
-    /// `Unavailable` with the effect `Unknown`, if no answer came. `touch` may have run or not.
+    /// `Unavailable` with the effect `Unknown` if no response arrived. `touch` may or may not have
+    /// run.
     #[track_caller]
     pub fn try_access<R: Send + 'static>(
         &self,
@@ -105,17 +109,17 @@ impl<T: Send + 'static> SimStore<T> {
         access.map(move |answer| answer.ok_or_else(lost))
     }
 
-    /// As [`access`](Self::access), for a call of a real driver, such as a transaction of sqlx.
+    /// Like [`access`](Self::access), for a call to a real driver, such as an sqlx transaction.
     ///
-    /// `call` runs on `runtime`, which is a multi-thread runtime outside of the simulation. Connect
-    /// the driver on that runtime too. The simulation stands still until the call has ended, so the
-    /// whole call is one step. It must leave no transaction open, and must not call the lock.
+    /// `call` runs on `runtime`, a multi-thread runtime outside the simulation on which the driver
+    /// must also be connected. The simulation is suspended until the call returns, so the whole
+    /// call is one step. It must not leave a transaction open or use the locker.
     ///
-    /// Its answer always arrives. For a write, prefer [`try_access_on`](Self::try_access_on).
+    /// The response is never lost. For writes, prefer [`try_access_on`](Self::try_access_on).
     ///
     /// # Panics
-    /// Within the run, if `runtime` is a current-thread one, if `call` panics, or if it has not
-    /// ended after 20 s of real time.
+    /// Within the run, if `runtime` is a current-thread runtime, or if `call` panics or takes more
+    /// than 20 s of real time.
     #[track_caller]
     pub fn access_on<R: Send + 'static>(
         &self,
@@ -127,16 +131,16 @@ impl<T: Send + 'static> SimStore<T> {
         self.access(point, move |_| run_on(&runtime, call))
     }
 
-    /// As [`access_on`](Self::access_on), over a connection that can break: plans can lose the
-    /// request, or the answer to a call that the database has carried out. That finds a service
-    /// which repeats a write after an error.
+    /// Like [`access_on`](Self::access_on), but plans can lose the request or the response.
+    ///
+    /// This finds a service that retries a write which the database has already applied.
     ///
     /// # Errors
-    /// `Unavailable` with the effect `Unknown`, if no answer came. `call` may have run or not. Pass
-    /// this on to your service as the driver's error for a broken connection.
+    /// `Unavailable` with the effect `Unknown` if no response arrived. `call` may or may not have
+    /// run. Pass this to your service as the driver's connection error.
     ///
     /// # Panics
-    /// As [`access_on`](Self::access_on).
+    /// In the same cases as [`access_on`](Self::access_on).
     #[track_caller]
     pub fn try_access_on<R: Send + 'static>(
         &self,

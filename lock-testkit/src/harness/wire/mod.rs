@@ -24,23 +24,26 @@ use crate::sim::{Code, Content, NO_REAL_ANSWER, Node};
 const POINT: &str = "db";
 
 impl<T> SimStore<T> {
-    /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
-    /// stream, such as `tokio_postgres::Config::connect_raw`. Each round trip is an access at the
-    /// point `db`, for which reports show the start of its statement.
+    /// Opens a stream to a real PostgreSQL server on a loopback port.
     ///
-    /// A statement may wait for a lock of another client, if the server trusts the user. TLS,
-    /// `COPY` and notifications are not simulated, and the server's own clock is the real one. No
-    /// answer gets lost, so test a retry with [`try_access_on`](Self::try_access_on).
+    /// Pass it to a driver that accepts a stream, such as `tokio_postgres::Config::connect_raw`.
+    /// Each round trip is an access at the point `db`. Reports show the start of its statement and
+    /// the line that opened the stream, and don't blame authentication for having no lease.
+    ///
+    /// A statement may wait for another client's database lock if the user needs no password. TLS,
+    /// `COPY` and notifications are not simulated, and the server uses its real clock. Responses
+    /// are never lost, so test retries with [`try_access_on`](Self::try_access_on).
     ///
     /// # Panics
-    /// Within the run, if the server can't be reached or does not answer.
+    /// Within the run, if the server is unreachable or does not respond.
     #[must_use]
     #[track_caller]
     pub fn postgres(&self, port: u16) -> DuplexStream {
         connect(self.node(), port, postgres::Postgres::default())
     }
 
-    /// As [`postgres`](Self::postgres), for Redis and `redis::aio::MultiplexedConnection::new`.
+    /// Like [`postgres`](Self::postgres), for Redis and `redis::aio::MultiplexedConnection::new`.
+    ///
     /// Subscriptions and blocking commands are not simulated, and keys expire in real time.
     #[must_use]
     #[track_caller]

@@ -8,7 +8,7 @@ use std::{
 use super::{Protocol, Socket, TIMEOUT, open, statements::Statements};
 use crate::sim::Content;
 
-/// After how long without an answer the server is asked whether the statement waits for a lock.
+/// How often to check whether a statement without a response is waiting for a lock.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
