@@ -1,5 +1,4 @@
-//! When the periods of a job begin and end. All instants here are times since 1970, and no period
-//! begins before that.
+//! Computes the start and end of a job's periods. All instants are durations since the Unix epoch.
 
 use std::{fmt, sync::Arc, time::Duration};
 

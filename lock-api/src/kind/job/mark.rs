@@ -1,5 +1,5 @@
-//! The mark that a period has had its run: a lease on `NAME:ID` that was released under a minimum
-//! hold. This is a stored format, which `docs/internals/protocol.md` describes.
+//! Sets and checks marks. A mark records that a period has had its run: it is a lease on `NAME:ID`
+//! that was released with a minimum hold. `docs/internals/protocol.md` describes the stored format.
 
 use std::time::Duration;
 

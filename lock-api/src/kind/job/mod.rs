@@ -1,11 +1,11 @@
-//! A job that one host runs in each period.
+//! Periodic jobs, which one host runs in each period.
 //!
-//! Each host queues for the job's lock. Once it has the lock, it looks for the [`mark`] of the
-//! period, and works if there is none. That is one *attempt*.
+//! Each host queues for the job's lock. Once it has the lock, it checks the period's [`mark`], and
+//! calls the work if there is none. That is one *attempt*.
 //!
-//! [`mod@run`] is one host's part in one period, [`calendar`] says when periods begin, and
-//! [`schedule`] waits for them. Only the calls of the [`work`] are generic, since generic code is
-//! compiled in each user's crate.
+//! [`mod@run`] makes the attempts of one period, [`calendar`] and [`custom`] compute the periods,
+//! and [`schedule`] waits for them. Only the calls of the [`work`] are generic, because generic
+//! code is compiled in each user's crate.
 
 mod calendar;
 mod custom;
@@ -32,19 +32,20 @@ use self::{
 };
 use crate::{Contention, IntoLockKey, Lease, LockBackend, Locker, Result, locker::Typed};
 
-/// A job that every host starts, and one host runs in each period. Made by [`Locker::job`].
+/// A periodic job that every host starts and one host runs per period. Created by [`Locker::job`].
 ///
-/// - **Runs exclude each other as holders of a lock do.** The work has the lock with the job's
-///   name, which has the ttl of the [`Config`](crate::Config) and is renewed. If the lease is lost,
-///   the work is dropped at its next await, but another run may have begun by then. Where that
-///   would do harm, [fence](crate::fenced) the writes.
-/// - **A run begins at most once**, so a crash or an error uses its period up. With
-///   [`until_done`](Self::until_done) it is repeated instead.
-/// - **A run may begin late.** Hosts keep trying while the period lasts, through outages and behind
-///   an earlier run. A period that is over is not made up for.
+/// - **Runs are mutually exclusive, like the holders of a lock.** The work holds an automatically
+///   renewed lock with the job's name and the TTL of the [`Config`](crate::Config). If the lease is
+///   lost, the work is dropped at its next await, but another run may have begun by then. Use
+///   [fencing](crate::fenced) where that matters.
+/// - **A run begins at most once**, so a crash or an error skips the period. Use
+///   [`until_done`](Self::until_done) to retry instead.
+/// - **A run may begin late**, after an outage or a slow previous run. Hosts keep trying until the
+///   period ends, and missed periods are not backfilled.
 ///
-/// A *mark* on the key `NAME:ID` tells later hosts that a period has had its run. If the server
-/// loses the mark, the run can come again. The hosts' clocks must differ by less than 10 minutes.
+/// A *mark* on the key `NAME:ID` records that a period has had its run. If the server loses the
+/// mark, the period can run again. Host clocks must differ by less than 10 minutes. See [the
+/// manual](crate::guide::jobs) for schedule changes and monitoring.
 ///
 /// ```no_run
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> anyhow::Result<()> {
@@ -83,24 +84,25 @@ pub struct Job<B: ?Sized = dyn LockBackend> {
     backend: Typed<B>,
 }
 
-/// How a call of [`Job::once`] ended.
+/// The outcome of [`Job::once`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the work may have failed, or not have run"]
 pub enum JobOutcome<T> {
-    /// The work ran here, and returned this.
+    /// The work ran on this host and returned this value.
     Ran(T),
     /// Another host or an earlier call has begun this run, or with [`Job::until_done`] has
     /// completed it.
     DoneElsewhere,
-    /// The run could not begin because of this holder. It had the job's key until the period was
-    /// over, as a run does that hangs. Or it is no job, and has the key of the mark.
+    /// Another holder prevented the run. Either it held the job's key until the period ended, as a
+    /// hung run does, or it is an ordinary lock on the mark's key.
     Blocked(Contention),
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// The job of this name, which is a key like any other. The period is a whole number of
-    /// seconds, from 1 s to 29 days, and the same on every host. A bad name or period is reported
-    /// when the job is run.
+    /// Creates a periodic job. Its name is an ordinary lock key.
+    ///
+    /// The period must be a whole number of seconds from 1 s to 29 days, and the same on every
+    /// host. An invalid name or period is reported when the job is run.
     pub fn job(&self, name: impl IntoLockKey, period: Duration) -> Job<B> {
         let settings = Settings::new(self.erased(), name.into_lock_key(), period);
         Job { locker: self.erased(), settings, backend: PhantomData }
@@ -108,27 +110,28 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: ?Sized> Job<B> {
-    /// Takes part in the current period and all later ones, so a new job runs at once. Returns when
-    /// the job is [stopped](Self::stop_on) or the locker is shut down.
+    /// Runs the job until it is [stopped](Self::stop_on) or the locker is shut down.
     ///
-    /// `work` gets the lease and the start of its period. Without an [`offset`](Self::offset) or a
-    /// [`calendar`](Self::calendar), periods are counted from 1970 in UTC. They follow the
+    /// This begins with the current period, so a new job runs immediately. `work` receives the
+    /// lease and the start of its period. Without an [`offset`](Self::offset) or a
+    /// [`calendar`](Self::calendar), periods are counted from the Unix epoch. They follow the
     /// [clock](crate::Clock::system_time) of the locker's runtime.
     ///
-    /// Work that fails and a period that is missed are logged as warnings, and
-    /// [counted](crate::observe::metric::JOB_RUNS). The job outlasts outages, and also a refused
-    /// login once the server has accepted this process. An error or a panic that ends the job is
-    /// logged as an error.
+    /// Failed runs and missed periods are logged as warnings and
+    /// [counted](crate::observe::metric::JOB_RUNS). The job survives outages, and also
+    /// authentication failures once the server has accepted this process. An error or panic that
+    /// ends the job is logged as an error.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad name, period, offset or calendar;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as a
-    /// quorum; or the backend failed in a way that does not pass, such as a missing permission or
-    /// a login that has never worked.
+    /// - [`Invalid`](crate::ErrorKind::Invalid) for an invalid name, period, offset or calendar.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as
+    ///   a quorum.
+    /// - Any permanent backend error, such as a missing permission or credentials that have never
+    ///   worked.
     ///
     /// # Cancellation safety
-    /// The work is dropped and the lease released in the background. The run counts as after a
-    /// crash.
+    /// Dropping the future drops the work and releases the lease in the background. The run is
+    /// treated as if the host had crashed.
     pub fn run<E, F, Fut>(
         &self,
         mut work: F,
@@ -158,27 +161,32 @@ impl<B: ?Sized> Job<B> {
         }
     }
 
-    /// Lets each period of [`run`](Self::run) begin this much later. A daily job with an offset of
-    /// three hours runs at 03:00 UTC. Without one, a day begins at midnight and a week on Thursday.
+    /// Shifts the start of each period of [`run`](Self::run).
     ///
-    /// The offset is a whole number of seconds below the period, and the same on every host.
+    /// A daily job with an offset of three hours runs at 03:00 UTC. By default, a daily job starts
+    /// at midnight UTC and a weekly job on Thursday. The offset must be a whole number of seconds,
+    /// less than the period, and the same on every host.
     pub fn offset(mut self, offset: Duration) -> Self {
         self.settings = self.settings.and_then(|settings| settings.with_offset(offset));
         self
     }
 
-    /// Lets a function name the starts of [`run`](Self::run), for a time zone, a month or a cron
-    /// expression. `next_start` returns the first start after the instant that it is given, which
-    /// may be in the past. The [guide](crate::guide#a-time-zone-a-month-or-a-cron-expression) has
-    /// an example.
+    /// Schedules [`run`](Self::run) with a function, for cron expressions, time zones or months.
     ///
-    /// The job's period then says for how long after its start a run may begin, at most until the
-    /// next start. A host that starts within that time takes part.
+    /// `next_start` returns the first start after its argument, which may lie in the past or the
+    /// future. Starts must be whole seconds, and must not depend on which host calls the function
+    /// or when. [The manual](crate::guide::jobs#cron-expressions-and-time-zones) has an example.
     ///
-    /// Starts are whole seconds, are the same on every host, and don't depend on when a host asks,
-    /// as those of `|after| Some(after + HOUR)` would. `run` fails with
-    /// [`Invalid`](crate::ErrorKind::Invalid) if it sees the function break these rules, if `None`
-    /// leaves it without a further start, or if the job also has an [`offset`](Self::offset).
+    /// The job's period then says how late a run may begin, and the next start cuts it short. With
+    /// [`until_done`](Self::until_done), make the period longer than the run and its retries, or
+    /// the waiting hosts report a missed period.
+    ///
+    /// Some functions return an invalid start or `None` around a daylight saving change. If the
+    /// function recovers within a year, the job logs a warning and skips to the next usable start.
+    ///
+    /// `run` fails with [`Invalid`](crate::ErrorKind::Invalid) if the function is always wrong,
+    /// like `|after| Some(after + HOUR)`, if it has no further start, or if the job also has an
+    /// [`offset`](Self::offset).
     #[doc(alias = "cron", alias = "schedule")]
     pub fn calendar(
         mut self,
@@ -189,11 +197,11 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Repeats a run until its work has returned `Ok` on some host, or its period is over. The work
-    /// must be idempotent: it comes again after a crash, even one just after its last step.
+    /// Retries a run until its work returns `Ok` on some host, or its period ends.
     ///
-    /// The next host takes over at once after an error, and within a ttl after a crash. The host
-    /// that failed tries again after a pause, which grows from a second to a minute.
+    /// The work must be idempotent, because it is retried even after a crash just past its last
+    /// step. Another host takes over immediately after an error, and within one TTL after a crash.
+    /// The host that failed retries with a backoff from one second to one minute.
     pub fn until_done(mut self) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.until_done = true;
@@ -201,11 +209,11 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Treats a panic of the work as a failed run, so that the job goes on. By default the panic
-    /// reaches the caller, which ends the job on this host.
+    /// Treats a panic in the work as a failed run, so that the job continues.
     ///
-    /// The work is called again after its panic, so what it shares between runs must stay usable.
-    /// Nothing is caught in a program that is built with `panic = "abort"`.
+    /// By default the panic propagates to the caller, which ends the job on this host. With this
+    /// option the work is called again, so state that it shares between runs must remain usable. It
+    /// has no effect with `panic = "abort"`.
     pub fn catch_panics(mut self) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.on_panic = OnPanic::FailRun;
@@ -213,9 +221,10 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Names the job and its lock in the metrics. Under [`run`](Self::run), the alert
-    /// `LeaseholdJobOverdue` then fires if a success is missing. Give each job its own family,
-    /// since a success counts for all jobs that share one.
+    /// Sets the `family` label of the job and its lock in the metrics.
+    ///
+    /// With [`run`](Self::run), this enables the `LeaseholdJobOverdue` alert. Give each job its own
+    /// family, because a success counts for all jobs that share one.
     pub fn family(mut self, name: &'static str) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.family = Some(name);
@@ -223,8 +232,10 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Takes no further run once `stop` is cancelled. A run that this host has taken goes on. A
-    /// [`shutdown`](Locker::shutdown) does the same, but during that the work gets no other locks.
+    /// Stops the job gracefully when `stop` is cancelled, letting a run in progress finish.
+    ///
+    /// [`Locker::shutdown`] does the same, but the work cannot acquire other locks during a
+    /// shutdown.
     pub fn stop_on(mut self, stop: &CancellationToken) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.stop = stop.clone();
@@ -232,12 +243,14 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Takes part in one run, which `id` names, such as `2027-01`. Unlike [`run`](Self::run), it
-    /// does not outlive a restart: if all callers end, the run is lost until somebody calls again.
+    /// Takes part in a single run, identified by an `id` such as `2027-01`.
     ///
-    /// Here the period is for how long after this call the run may begin, and an offset or a
-    /// calendar has no effect. The run is remembered for that time and 10 minutes more, so a later
-    /// call repeats it. The call waits while another host works.
+    /// The call waits while another host works. Unlike [`run`](Self::run), it does not survive a
+    /// restart: if all callers exit, nothing runs until somebody calls again.
+    ///
+    /// The period says how long after this call the run may begin, and an offset or calendar has no
+    /// effect. The run is remembered for that time plus 10 minutes, after which the same `id` runs
+    /// again.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
@@ -255,13 +268,16 @@ impl<B: ?Sized> Job<B> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`run`](Self::run); [`Unavailable`](crate::ErrorKind::Unavailable) if the server
-    /// was away until the period was over; [`LeaseLost`](crate::ErrorKind::LeaseLost) if the work
-    /// was dropped; [`Closed`](crate::ErrorKind::Closed) after a stop or a shutdown;
-    /// [`Internal`](crate::ErrorKind::Internal) for a panic that was [caught](Self::catch_panics).
+    /// In addition to the errors of [`run`](Self::run):
+    ///
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the server was unreachable until the
+    ///   period ended.
+    /// - [`LeaseLost`](crate::ErrorKind::LeaseLost) if the work was dropped for a lost lease.
+    /// - [`Closed`](crate::ErrorKind::Closed) after a stop or a shutdown.
+    /// - [`Internal`](crate::ErrorKind::Internal) for a [caught](Self::catch_panics) panic.
     ///
     /// # Cancellation safety
-    /// As [`run`](Self::run).
+    /// The same as for [`run`](Self::run).
     pub fn once<T, E, F, Fut>(
         &self,
         id: &str,

@@ -1,4 +1,4 @@
-//! One host's part in the run of one period: all that comes before and after the work.
+//! What a host does around the work in one period: locking, checking the mark, and retrying.
 
 use std::{ops::ControlFlow, pin::pin, time::Duration};
 
@@ -20,13 +20,13 @@ use crate::{
     },
 };
 
-/// The pauses after failed requests.
-const REQUEST_PAUSES: Backoff =
+/// The backoff for retrying a failed request to the server.
+const REQUEST_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
-/// The pauses before work that has failed is repeated.
-const WORK_PAUSES: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
-/// The pauses before a waiting host looks for a mark to copy.
-const PEEK_PAUSES: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
+/// The backoff for retrying failed work.
+const WORK_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
+/// The backoff with which a waiting host polls for a mark to copy.
+const PEEK_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
 
 pub(super) struct Run {
     job: Settings,
@@ -174,7 +174,7 @@ impl Run {
         }
 
         // The lock is free during the pause, so another host can take the run over.
-        self.pause(WORK_PAUSES, self.failures).await;
+        self.pause(WORK_BACKOFF, self.failures).await;
         self.failures = self.failures.saturating_add(1);
         if !self.left().is_zero() {
             return ControlFlow::Continue(());
@@ -204,7 +204,7 @@ impl Run {
                 has_warned = true;
             }
 
-            self.pause(REQUEST_PAUSES, tries).await;
+            self.pause(REQUEST_BACKOFF, tries).await;
             if self.left().is_zero() {
                 break error;
             }
@@ -260,7 +260,7 @@ impl Run {
         let runtime = self.job.locker.runtime();
         let mut tries = 0;
         while !self.has_copy {
-            runtime.sleep(PEEK_PAUSES.delay(tries, runtime.entropy())).await;
+            runtime.sleep(PEEK_BACKOFF.delay(tries, runtime.entropy())).await;
             tries = tries.saturating_add(1);
 
             if let Some(label) = self.mark.peek().await {
@@ -325,7 +325,7 @@ impl Run {
                 Err(error) => return Err(error),
             };
 
-            runtime.sleep(REQUEST_PAUSES.delay(tries, runtime.entropy())).await;
+            runtime.sleep(REQUEST_BACKOFF.delay(tries, runtime.entropy())).await;
             tries = tries.saturating_add(1);
 
             let is_within_first_ttl = lock.is_valid() && runtime.now() < first_ttl_end;
@@ -354,9 +354,9 @@ impl Run {
         by_wall_clock.min(self.deadline.since(self.job.locker.runtime().now()))
     }
 
-    /// Sleeps for the delay that follows `earlier` pauses, but not beyond the period or a stop.
-    async fn pause(&self, pauses: Backoff, earlier: u32) {
-        let delay = pauses.delay(earlier, self.job.locker.runtime().entropy());
+    /// Backs off after this many `retries`, but not beyond the end of the period or a stop.
+    async fn pause(&self, backoff: Backoff, retries: u32) {
+        let delay = backoff.delay(retries, self.job.locker.runtime().entropy());
         self.job.pause(delay.min(self.left())).await;
     }
 

@@ -1,4 +1,4 @@
-//! The loop of a job from one period to the next. All instants here are times since 1970.
+//! A job's main loop, which waits for each period. All instants are durations since the Unix epoch.
 
 use std::{
     convert::Infallible,

@@ -1,4 +1,4 @@
-//! The checked settings of a job, with its clock and its stop.
+//! A job's validated settings, with access to its clock and its stop signal.
 
 use std::{
     sync::Arc,

@@ -1,4 +1,4 @@
-//! One call of the user's work, and how it has ended.
+//! Runs the user's work until it returns, panics or loses its lease.
 
 use std::{
     any::Any,
