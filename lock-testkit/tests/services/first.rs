@@ -1,8 +1,8 @@
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{Config, Locker, async_trait};
 use leasehold_testkit::{
-    harness::{Harness, Node, Scenario, SimStore},
+    harness::{Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
 };
 
@@ -43,23 +43,23 @@ impl Tickets for FakeTickets {
     }
 }
 
-#[test]
-fn no_ticket_is_sold_twice() {
+pub(crate) fn harness() -> Harness<impl Subject> {
     let start = |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         BoxOffice { locker, tickets: Box::new(FakeTickets(store)) }
     };
-    let scenario =
-        Scenario::new(
-            Vec::new,
-            start,
-            Just(()),
-            |office, ()| async move { office.buy().await.ok() },
-        )
-        .holds(|end| match end.store.is_sorted_by(|one, next| one < next) {
-            true => Ok(()),
-            false => Err(format!("sold twice: {:?}", end.store)),
-        });
-    // 30 s is the ttl of `Config::default()`.
-    Harness::new(scenario).strict().ttl(Duration::from_secs(30)).unfenced().check(200);
+    let request = |office: Arc<BoxOffice>, ()| async move { office.buy().await.ok() };
+
+    let scenario = Scenario::new(Vec::new, start, Just(()), request).holds(|end| {
+        let is_unique = end.store.is_sorted_by(|one, next| one < next);
+        if is_unique { Ok(()) } else { Err(format!("sold twice: {:?}", end.store)) }
+    });
+
+    // 30 s is the TTL of `Config::default()`.
+    Harness::new(scenario).strict().ttl(Duration::from_secs(30))
+}
+
+#[test]
+fn no_ticket_is_sold_twice() {
+    harness().unfenced().check(200);
 }

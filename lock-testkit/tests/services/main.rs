@@ -94,6 +94,7 @@ fn the_guide_shows_code_that_is_tested() {
         include_str!("shop.rs"),
         include_str!("invoices.rs"),
         include_str!("on_redis.rs"),
+        include_str!("../../../example-service/tests/simulated.rs"),
         include_str!("../../../lock-postgres/sqlx/src/simulated.rs"),
     ];
     let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
@@ -101,5 +102,19 @@ fn the_guide_shows_code_that_is_tested() {
     assert!(pieces.len() >= 2);
     for piece in pieces {
         assert!(tested.iter().any(|file| file.contains(piece)), "not in a tested file:\n{piece}");
+    }
+}
+
+/// A page may wrap the report's lines, leave some out, and shorten others with `…`.
+#[cfg(feature = "__slow_tests")]
+#[test]
+fn the_manual_quotes_a_real_report() {
+    let report = first::harness().hunt(0, 200).failure.unwrap().to_string();
+    for page in [include_str!("../../../README.md"), include_str!("../../../docs/simulator.md")] {
+        let (_, quote) = page.split_once("```text\n").unwrap();
+        let (quote, _) = quote.split_once("```").unwrap();
+        for piece in quote.split(['\n', '…']) {
+            assert!(report.contains(piece.trim()), "{piece:?} is not in:\n{report}");
+        }
     }
 }

@@ -42,6 +42,8 @@ pub(crate) use words::is_point;
 /// );
 /// # Ok::<(), leasehold_testkit::sim::ParsePlanError>(())
 /// ```
+///
+#[doc = include_str!("grammar.md")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FaultPlan {
     /// The faults. Faults of the same instant happen in this order.
