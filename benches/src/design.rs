@@ -121,8 +121,8 @@ impl fmt::Display for Design {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Leasehold | Self::Postgres => "Leasehold",
-            Self::ShortTtl => "Leasehold, ttl 3 s",
-            Self::LongTtl => "Leasehold, ttl 2 min",
+            Self::ShortTtl => "Leasehold, TTL 3 s",
+            Self::LongTtl => "Leasehold, TTL 2 min",
             Self::Bare => "bare",
             Self::Hop => "bare on another thread",
             Self::Poller => "polling",

@@ -32,8 +32,8 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     }
 
     let columns = designs.iter().map(Design::to_string);
-    let rows = vec![Row::new("grants a second", rates)];
-    Ok(Table::new("The highest rate of one key", machine, columns, rows))
+    let rows = vec![Row::new("locks/s", rates)];
+    Ok(Table::new("Contended key without work, maximum throughput", machine, columns, rows))
 }
 
 /// Takes turns for the given time, and reports their number.

@@ -47,10 +47,10 @@ pub(crate) fn bench(machine: &Machine, effort: Effort, leases: Option<usize>) ->
     };
     let cost = measure::alone(&[WORKER, &serde_json::to_string(&setting)?])?;
     let Cost { client, server, bytes, lost } = serde_json::from_str(&cost)?;
-    let name = format!("{} leases, ttl {:?}", setting.leases, setting.ttl);
+    let name = format!("{} leases, TTL {:?}", setting.leases, setting.ttl);
     let row = Row::new(name, [lost as f64, bytes, client, server]).targets([Target::AtMost(0.0)]);
-    let columns = ["lost", "bytes a lease", "client, % of a core", "server, % of a core"];
-    Ok(Table::new("Keep-alive", machine, columns, vec![row]))
+    let columns = ["lost", "bytes per lease", "client, % of a core", "server, % of a core"];
+    Ok(Table::new("Renewal overhead", machine, columns, vec![row]))
 }
 
 /// The work of the process: `SETTING`; prints what it took.

@@ -101,12 +101,17 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     ];
     if let [_, finish, _, _, rslock, distributed_lock] = &near[..] {
         let least = less(0.0, [0.0, 0.0, 1.2, 1.2]);
-        rows.push(over("`finish` over rslock", finish, rslock).targets(least));
-        rows.push(over("`finish` over distributed-lock", finish, distributed_lock));
+        rows.push(over("`finish` ÷ rslock", finish, rslock).targets(least));
+        rows.push(over("`finish` ÷ distributed-lock", finish, distributed_lock));
     }
-    rows.push(Row::new("bare pairs a second", near[0].iter().cloned().map(measure::median)));
+    rows.push(Row::new("bare, pairs/s", near[0].iter().cloned().map(measure::median)));
     let columns = TASKS.map(|tasks| format!("{tasks} task{}", if tasks == 1 { "" } else { "s" }));
-    Ok(Table::new(format!("Free keys, {}", machine.major_server()), machine, columns, rows))
+    Ok(Table::new(
+        format!("Uncontended throughput, {}", machine.major_server()),
+        machine,
+        columns,
+        rows,
+    ))
 }
 
 /// The bare commands, `finish` and a dropped guard, on the default settings.

@@ -85,7 +85,12 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
             rows.push(note(name, count()?).targets(most.map(|most| Target::AtMost(most.into()))));
         }
     }
-    let table = Table::new("Instructions and allocations", &machine, ["for one"], rows);
+    let table = Table::new(
+        "Valgrind instruction and allocation counts",
+        &machine,
+        ["per pair or renewal"],
+        rows,
+    );
     let missed: Vec<_> = table.missed().collect();
 
     if update {

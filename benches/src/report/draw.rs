@@ -20,7 +20,8 @@ const FONT: &str = "sans-serif";
 pub(super) fn draw(table: &Table, file: &Path) -> Outcome<()> {
     let page = SVGBackend::new(file, (680, 400)).into_drawing_area();
     page.fill(&WHITE)?;
-    let mut area = page.titled("Waits for a busy key on Redis (shorter is better)", (FONT, 22))?;
+    let mut area =
+        page.titled("Wait time for a contended key on Redis (lower is better)", (FONT, 22))?;
     for line in table.load.iter().flat_map(|load| load.lines()) {
         area = area.titled(line, (FONT, 15))?;
     }

@@ -37,10 +37,11 @@ impl Machine {
     }
 }
 
+/// Everything but the server, which varies between the tables of one run.
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { date, cores, processor, server, compiler } = self;
-        write!(f, "{date}, {server}, {compiler}, {cores} cores ({processor})")
+        let Self { date, cores, processor, compiler, .. } = self;
+        write!(f, "{date} with {cores} cores ({processor}), {compiler}")
     }
 }
 

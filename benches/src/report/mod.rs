@@ -35,7 +35,7 @@ impl Report {
 
     /// Prints the table, and keeps it.
     pub(crate) fn add(&mut self, table: Table) {
-        println!("{table}");
+        println!("{}", table.markdown(None));
         self.put(table);
     }
 
@@ -73,7 +73,14 @@ impl Report {
     }
 
     fn markdown(&self) -> String {
-        self.tables.iter().map(Table::to_string).collect::<Vec<_>>().join("\n")
+        let Some(first @ Table { measured, server, .. }) = self.tables.first() else {
+            return String::new();
+        };
+        let tables: Vec<_> = self.tables.iter().map(|table| table.markdown(Some(first))).collect();
+        format!(
+            "Measured on {measured},\nagainst {server}, unless a table says otherwise.\n\n{}",
+            tables.join("\n")
+        )
     }
 
     /// The table that the plot shows.
@@ -104,7 +111,7 @@ mod tests {
     fn the_plot_names_its_bars_and_shows_their_figures() -> Outcome<()> {
         let file = tempfile::NamedTempFile::new()?;
         let rows = vec![Row::new("ours", [21.0, 123.0]), Row::new("theirs", [1.75, 456.0])];
-        let table = Table::new("A busy key", &Machine::look(), ["median", "tail"], rows);
+        let table = Table::new("Contended key", &Machine::look(), ["median", "tail"], rows);
         Report { tables: vec![table.under("Five processes".into())] }.write_svg(file.path())?;
 
         let plot = std::fs::read_to_string(file)?;

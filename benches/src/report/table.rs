@@ -1,7 +1,5 @@
 //! The figures of one part.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::Machine;
@@ -18,6 +16,10 @@ pub(crate) struct Table {
     pub(super) load: Option<String>,
     /// When and where.
     pub(super) measured: String,
+    pub(super) server: String,
+    /// The percentage of all cores that other processes used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    background_load: Option<f64>,
     pub(super) columns: Vec<String>,
     pub(super) rows: Vec<Row>,
 }
@@ -70,7 +72,15 @@ impl Table {
         rows: Vec<Row>,
     ) -> Self {
         let columns = columns.into_iter().map(Into::into).collect();
-        Self { title: title.into(), load: None, measured: machine.to_string(), columns, rows }
+        Self {
+            title: title.into(),
+            load: None,
+            measured: machine.to_string(),
+            server: machine.server.clone(),
+            background_load: None,
+            columns,
+            rows,
+        }
     }
 
     /// Says under which load the rows were measured.
@@ -80,8 +90,7 @@ impl Table {
 
     /// Records which percentage of the machine other processes used.
     pub(crate) fn note_other_work(&mut self, percent: f64) {
-        let warning = if percent > QUIET { " (busy: times may be off)" } else { "" };
-        self.measured += &format!(", other work {percent:.0} %{warning}");
+        self.background_load = Some(percent.round());
     }
 
     /// A line for each figure that misses its target.
@@ -95,6 +104,29 @@ impl Table {
         })
     }
 
+    /// The table in Markdown. It names its machine and server only where they differ from those of
+    /// the `baseline`.
+    pub(super) fn markdown(&self, baseline: Option<&Self>) -> String {
+        let mut text = format!("### {}\n\n", self.title);
+        if let Some(load) = &self.load {
+            text += &format!("{load}\n\n");
+        }
+        text += &self.grid();
+
+        let mut notes = Vec::new();
+        if baseline.is_none_or(|baseline| baseline.measured != self.measured) {
+            notes.push(format!("Measured on {}.", self.measured));
+        }
+        if baseline.is_none_or(|baseline| baseline.server != self.server) {
+            notes.push(format!("Server: {}.", self.server));
+        }
+        if let Some(percent) = self.background_load.filter(|percent| *percent > QUIET) {
+            notes.push(format!("Other processes used {percent}% of the CPU, so times may be off."));
+        }
+
+        if notes.is_empty() { text } else { format!("{text}\n{}\n", notes.join(" ")) }
+    }
+
     /// The columns and rows in Markdown.
     fn grid(&self) -> String {
         let rule = "--:|".repeat(self.columns.len());
@@ -104,16 +136,6 @@ impl Table {
             text += &format!("| {} | {} |\n", row.name, figures.join(" | "));
         }
         text
-    }
-}
-
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "### {}\n", self.title)?;
-        if let Some(load) = &self.load {
-            writeln!(f, "{load}\n")?;
-        }
-        writeln!(f, "{}\n{}", self.grid(), self.measured)
     }
 }
 

@@ -50,11 +50,11 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
             let micros = served.processor_micros();
             let each_second = served.count() / (seconds * f64::from(rounds));
             let figures = [micros / of_bare, micros, median, slow, each_second];
-            let row = Row::new(format!("{rate} a second, {design}"), figures);
+            let row = Row::new(format!("{rate}/s, {design}"), figures);
             rows.push(row.targets((design == Design::Leasehold).then_some(Target::AtMost(most))));
         }
     }
 
-    let columns = ["CPU over bare", "CPU, µs", "median, µs", "p99, µs", "served a second"];
-    Ok(Table::new("A service on free keys", machine, columns, rows))
+    let columns = ["CPU ÷ bare", "CPU, µs", "median, µs", "p99, µs", "requests/s"];
+    Ok(Table::new("Overhead per lock, without work", machine, columns, rows))
 }

@@ -83,13 +83,13 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
             let client = served.processor_micros();
             let (bare_time, bare_client) = *of_bare.get_or_insert((time, client));
             let figures = [commands, bytes, time / bare_time, client / bare_client];
-            let row = Row::new(format!("{} a second{}, {design}", case.rate, case.label), figures);
+            let row = Row::new(format!("{}/s{}, {design}", case.rate, case.label), figures);
             rows.push(row.targets(case.target.filter(|_| design == Design::Leasehold)));
         }
     }
 
-    let columns = ["commands", "bytes", "server time over bare", "client time over bare"];
-    Ok(Table::new("A service in ten processes, with work under its locks", machine, columns, rows))
+    let columns = ["commands", "bytes", "server CPU ÷ bare", "client CPU ÷ bare"];
+    Ok(Table::new("Overhead per lock, with work", machine, columns, rows))
 }
 
 /// The commands, the bytes and the seconds of processor time that the server has spent.

@@ -122,10 +122,10 @@ impl Waits {
     fn cells(&self) -> impl Iterator<Item = (&'static str, f64)> {
         let cells = [
             ("median wait, ms", Some(self.median_ms)),
-            ("99th percentile, ms", Some(self.p99_ms)),
-            ("served a second", Some(self.served_a_second)),
-            ("commands a lock", self.commands_a_lock),
-            ("% of the machine", self.machine_busy),
+            ("p99 wait, ms", Some(self.p99_ms)),
+            ("requests/s", Some(self.served_a_second)),
+            ("commands per lock", self.commands_a_lock),
+            ("total CPU, %", self.machine_busy),
         ];
         cells.into_iter().filter_map(|(column, figure)| Some((column, figure?)))
     }

@@ -43,7 +43,7 @@ pub(crate) struct Load {
 }
 
 const BUSY: Load = Load {
-    title: "A busy key",
+    title: "Contended key",
     designs: &[Design::Leasehold, Design::ShortTtl, Design::PubSub, Design::Poller, Design::Rslock],
     round_trip: Duration::from_millis(1),
     hold: Duration::from_millis(10),
@@ -54,7 +54,8 @@ const BUSY: Load = Load {
     requests: 1_000,
     side_by_side: 1,
 };
-const MOSTLY_FREE: Load = Load { title: "A mostly free key", busy: 0.3, side_by_side: 5, ..BUSY };
+const MOSTLY_FREE: Load =
+    Load { title: "Lightly contended key", busy: 0.3, side_by_side: 5, ..BUSY };
 const ON_POSTGRES: &[Design] = &[Design::Postgres, Design::Listening, Design::Advisory];
 
 impl Scenario {
@@ -63,7 +64,7 @@ impl Scenario {
             Self::Busy => Load { requests: 1_400, ..BUSY },
             Self::MostlyFree => MOSTLY_FREE,
             Self::ShortWork => Load {
-                title: "A busy key with short work",
+                title: "Contended key with short work",
                 round_trip: Duration::from_micros(500),
                 hold: Duration::from_millis(1),
                 processes: 2,
@@ -71,7 +72,7 @@ impl Scenario {
                 ..BUSY
             },
             Self::LongWork => Load {
-                title: "A busy key with long work",
+                title: "Contended key with long work",
                 round_trip: Duration::from_millis(2),
                 hold: Duration::from_millis(50),
                 processes: 20,
@@ -80,14 +81,14 @@ impl Scenario {
                 ..BUSY
             },
             Self::ManyKeys => Load {
-                title: "A hundred keys",
+                title: "Contention across 100 keys",
                 hold: Duration::from_millis(20),
                 processes: 10,
                 keys: 100,
                 ..BUSY
             },
             Self::Permits => Load {
-                title: "A busy semaphore",
+                title: "Contended semaphore",
                 designs: &[Design::Leasehold, Design::ShortTtl, Design::PubSub, Design::Poller],
                 hold: Duration::from_millis(40),
                 processes: 10,
@@ -97,10 +98,10 @@ impl Scenario {
                 ..BUSY
             },
             Self::PostgresBusy => {
-                Load { title: "A busy key on PostgreSQL", designs: ON_POSTGRES, ..BUSY }
+                Load { title: "Contended key on PostgreSQL", designs: ON_POSTGRES, ..BUSY }
             }
             Self::PostgresMostlyFree => Load {
-                title: "A mostly free key on PostgreSQL",
+                title: "Lightly contended key on PostgreSQL",
                 designs: ON_POSTGRES,
                 ..MOSTLY_FREE
             },
@@ -150,13 +151,13 @@ impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let filled = match self.kind {
             Kind::PermitOf(limit) => format!("{limit} permits"),
-            Kind::Exclusive if self.keys > 1 => "the most wanted key".to_owned(),
+            Kind::Exclusive if self.keys > 1 => "the hottest key".to_owned(),
             Kind::Exclusive => "the key".to_owned(),
         };
         write!(
             f,
-            "{} processes get {} requests, {:.0} a second. The network adds {} ms to a round trip.\n\
-             Work of {} ms fills {filled} for {:.0} % of the time.",
+            "{} processes, {} requests at {:.0} per second, {} ms network round trip.\n\
+             Each request works for {} ms, which occupies {filled} {:.0}% of the time.",
             self.processes,
             self.requests,
             self.rate(),
