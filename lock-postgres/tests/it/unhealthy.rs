@@ -91,12 +91,11 @@ fn alter_user(server: &PostgresServer, change: &str) {
 async fn check(state: &State) {
     let name = state.name;
     let server = PostgresServer::start_with(&["hot_standby=off", "password_encryption=md5"]);
-    server.write("data/pg_hba.conf", "host all shop all md5\nhost all postgres all trust");
+    server.write("data/pg_hba.conf", "local all shop md5\nhost all postgres all trust");
     server.sql("SELECT pg_reload_conf()");
     server.sql("CREATE ROLE shop LOGIN PASSWORD 'secret'; GRANT ALL ON DATABASE postgres TO shop");
-    let relay = Relay::to_port(server.port());
-    let locker =
-        process(format!("postgres://shop:secret@127.0.0.1:{}/postgres", relay.port())).await;
+    let relay = Relay::to_postgres(&server, "postgres");
+    let locker = process(relay.url().replace("postgres@", "shop:secret@")).await;
     let guard = locker.lock("kept").ttl(LONG * 4).keep_alive().await.unwrap();
 
     (state.enter)(&server);
