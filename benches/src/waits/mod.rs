@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-pub(crate) use self::{scenario::Scenario, worker::work};
 use self::{
+    scenario::Load,
     server::Server,
     worker::{Order, Served},
 };
+pub(crate) use self::{scenario::Scenario, worker::work};
 use crate::{
     Outcome,
     arguments::Arguments,
@@ -35,6 +36,7 @@ struct Waits {
     design: Design,
     median_ms: f64,
     p99_ms: f64,
+    idle_ms: Option<f64>,
     served_a_second: f64,
     commands_a_lock: Option<f64>,
     /// The percentage of all cores that was in use, by whatever process.
@@ -82,11 +84,11 @@ pub(crate) async fn bench(
     }
 
     let row = |waits: &Waits| {
-        let row = Row::new(waits.design.to_string(), waits.cells().map(|(_, figure)| figure));
+        let row = Row::new(waits.design.to_string(), waits.cells(&load).map(|(_, figure)| figure));
         if scenario == Scenario::Busy { row.targets(targets(waits.design, &measured)) } else { row }
     };
     let rows = measured.iter().map(row).collect();
-    let columns = measured[0].cells().map(|(column, _)| column);
+    let columns = measured[0].cells(&load).map(|(column, _)| column);
     Ok(Table::new(load.title, &first_server.on(machine), columns, rows).under(load.to_string()))
 }
 
@@ -111,6 +113,7 @@ async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> O
         design,
         median_ms: measure::percentile(&waits, 50) / 1e6,
         p99_ms: measure::percentile(&waits, 99) / 1e6,
+        idle_ms: (kind.holders() == 1).then(|| idle_ns_per_handoff(&served) / 1e6),
         served_a_second: count / (last - first) as f64 * 1e9,
         commands_a_lock: commands.map(|commands| commands / count),
         machine_busy,
@@ -119,10 +122,11 @@ async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> O
 
 impl Waits {
     /// The column and the figure of everything that could be measured.
-    fn cells(&self) -> impl Iterator<Item = (&'static str, f64)> {
+    fn cells(&self, load: &Load) -> impl Iterator<Item = (&'static str, f64)> {
         let cells = [
-            ("median wait, ms", Some(self.median_ms)),
-            ("p99 wait, ms", Some(self.p99_ms)),
+            ("median wait, ms", load.is_sustainable().then_some(self.median_ms)),
+            ("p99 wait, ms", load.is_sustainable().then_some(self.p99_ms)),
+            ("idle per handoff, ms", self.idle_ms),
             ("requests/s", Some(self.served_a_second)),
             ("commands per lock", self.commands_a_lock),
             ("total CPU, %", self.machine_busy),
@@ -146,6 +150,26 @@ fn targets(design: Design, measured: &[Waits]) -> Vec<Target> {
     vec![Target::AtMost(median), Target::AtMost(0.5 * best(|waits| waits.p99_ms))]
 }
 
+/// The mean time between two holders of an exclusive key, over the releases for which a request
+/// was already waiting. Zero if there was none.
+fn idle_ns_per_handoff(served: &[Served]) -> f64 {
+    let mut turns: Vec<_> = served.iter().collect();
+    turns.sort_unstable_by_key(|request| (request.key, request.began));
+
+    let mut gaps = Vec::new();
+    for turns in turns.chunk_by(|left, right| left.key == right.key) {
+        // Without a FIFO queue, the request that was waiting may be any of the later holders.
+        let mut earliest_arrival = u64::MAX;
+        for (holder, next) in turns.iter().zip(&turns[1..]).rev() {
+            earliest_arrival = earliest_arrival.min(next.arrived);
+            if earliest_arrival <= holder.ended {
+                gaps.push(next.began - holder.ended);
+            }
+        }
+    }
+    gaps.iter().sum::<u64>() as f64 / gaps.len().max(1) as f64
+}
+
 /// The greatest number of requests that worked on one key at once.
 fn most_holders(served: &[Served]) -> i64 {
     let mut changes: Vec<_> = served
@@ -166,6 +190,19 @@ fn most_holders(served: &[Served]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn idle_time_counts_only_while_a_request_waits_for_that_key() {
+        let work = |key, arrived, began, ended| Served { key, arrived, began, ended };
+        let first = work(0, 0, 1, 10);
+        let overtaking = work(0, 11, 12, 20);
+        let overtaken = work(0, 5, 26, 30);
+        let uncontended = work(0, 90, 91, 99);
+        let other_key = work(1, 0, 200, 210);
+
+        let idle = idle_ns_per_handoff(&[overtaken, other_key, first, uncontended, overtaking]);
+        assert!((idle - 4.0).abs() < f64::EPSILON, "{idle}");
+    }
 
     #[test]
     fn only_work_on_the_same_key_at_the_same_time_overlaps() {

@@ -21,6 +21,7 @@ pub(crate) enum Scenario {
     ManyKeys,
     Permits,
     PostgresBusy,
+    PostgresSaturated,
     PostgresMostlyFree,
 }
 
@@ -97,9 +98,20 @@ impl Scenario {
                 side_by_side: 2,
                 ..BUSY
             },
-            Self::PostgresBusy => {
-                Load { title: "Contended key on PostgreSQL", designs: ON_POSTGRES, ..BUSY }
-            }
+            // Handoffs take longer on PostgreSQL, so the load of `BUSY` would overload the key.
+            Self::PostgresBusy => Load {
+                title: "Contended key on PostgreSQL",
+                designs: ON_POSTGRES,
+                busy: 0.5,
+                ..BUSY
+            },
+            Self::PostgresSaturated => Load {
+                title: "Contended key on PostgreSQL, maximum throughput",
+                designs: ON_POSTGRES,
+                busy: 1.0,
+                requests: 600,
+                ..BUSY
+            },
             Self::PostgresMostlyFree => Load {
                 title: "Lightly contended key on PostgreSQL",
                 designs: ON_POSTGRES,
@@ -119,6 +131,11 @@ pub(super) struct Request {
 }
 
 impl Load {
+    /// Whether any design can keep up. Otherwise waits only measure the length of the run.
+    pub(super) fn is_sustainable(&self) -> bool {
+        self.busy < 1.0
+    }
+
     fn key_weights(&self) -> impl Iterator<Item = f64> {
         (1..=self.keys).map(|rank| 1.0 / f64::from(rank))
     }
@@ -154,16 +171,20 @@ impl fmt::Display for Load {
             Kind::Exclusive if self.keys > 1 => "the hottest key".to_owned(),
             Kind::Exclusive => "the key".to_owned(),
         };
+        let effect = if self.is_sustainable() {
+            format!("occupies {filled} {:.0}% of the time", self.busy * 100.0)
+        } else {
+            format!("overloads {filled}")
+        };
         write!(
             f,
             "{} processes, {} requests at {:.0} per second, {} ms network round trip.\n\
-             Each request works for {} ms, which occupies {filled} {:.0}% of the time.",
+             Each request works for {} ms, which {effect}.",
             self.processes,
             self.requests,
             self.rate(),
             self.round_trip.as_secs_f64() * 1e3,
             self.hold.as_millis(),
-            self.busy * 100.0,
         )?;
 
         match self.side_by_side.min(Design::built_in(self.designs).len()) {
