@@ -1,4 +1,4 @@
-# The steps of `.ci/run`, in jobs that run side by side. `./test workflow` checks that none is missing.
+# The steps of `.ci/run` and a plain `cargo test`, in jobs that run side by side. `./test workflow` checks that none is missing.
 name: CI
 
 on:
@@ -48,6 +48,9 @@ jobs:
           fetch-depth: 0 # the released versions are built from the history
       # The lints and the expected compiler messages are those of this version.
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.name }}
       - uses: mamba-org/setup-micromamba@v2 # for the newest Redis and Valkey, and for some tools
       - run: ./test --slow ${{ matrix.checks }}
 
