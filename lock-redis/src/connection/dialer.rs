@@ -40,6 +40,10 @@ use crate::{
 /// to wait for room, a later one could overtake it.
 const BUFFERED_COMMANDS: usize = 1 << 20;
 
+/// The time that a sidecar which originates TLS may need for its DNS lookup and its handshakes. It
+/// accepts a knock at once, so this time would otherwise make an idle server look busy.
+const SIDECAR_SETUP_TIME: Duration = Duration::from_millis(400);
+
 /// Messages that are published. The channel closes when the connection ends.
 pub(crate) type Messages = mpsc::UnboundedReceiver<Msg>;
 
@@ -67,6 +71,8 @@ pub(crate) struct Dialer {
     pub(crate) response_timeout: Timeout,
     pub(crate) outwaits_stalls: bool,
     pub(crate) connection_timeout: Timeout,
+    /// How much later than usual a server may react to a knock without counting as busy.
+    pub(crate) knock_allowance: Duration,
     pub(crate) runtime: Runtime,
     /// The runtime with a real clock, for the wait for an answer: a server does not follow a
     /// virtual clock.
@@ -85,6 +91,8 @@ impl Dialer {
         let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
         let transport = Transport::new(config)?;
         let sentinel_login = config.sentinel_credentials()?;
+        // The simulator charges a handshake for each connection, so it counts as TLS.
+        let may_have_sidecar = !is_tls && config.machine.is_none();
 
         Ok(Arc::new_cyclic(|me| Self {
             info,
@@ -96,6 +104,7 @@ impl Dialer {
             response_timeout: config.response_timeout,
             outwaits_stalls: config.outwaits_stalls,
             connection_timeout: config.connection_timeout,
+            knock_allowance: if may_have_sidecar { SIDECAR_SETUP_TIME } else { Duration::ZERO },
             runtime: config.runtime.clone(),
             real_time: match config.runtime.clone() {
                 runtime if runtime.is_background() => runtime,
@@ -222,8 +231,9 @@ impl Dialer {
             let connecting = async {
                 let began = self.real_time.now();
                 let (connection, driver) = self.transport.connect(info, config).await?;
-                let patience =
-                    Patience::new(self.response_timeout).guarding(Weak::clone(&self.holdings));
+                let patience = Patience::new(self.response_timeout)
+                    .guarding(Weak::clone(&self.holdings))
+                    .with_knock_allowance(self.knock_allowance);
                 let commands = Commands::new(connection, patience, &self.real_time);
                 // Connecting has taken two round trips or more.
                 commands.patience().note_latency(self.real_time.now().since(began) / 2);

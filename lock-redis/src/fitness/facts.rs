@@ -46,6 +46,10 @@ pub(crate) struct Facts {
     pub(crate) round_trip: Duration,
     /// Whether nothing has reacted to a knock.
     pub(crate) ignores_knocks: bool,
+    /// The fastest reaction to a knock, or zero if there was none.
+    pub(crate) knock_reaction: Duration,
+    /// The slowest reaction that the failure detector accepts.
+    pub(crate) knock_limit: Duration,
     /// What the client keeps on the server.
     pub(crate) stores: Stores,
     /// Whether the epoch id is a stored value, because `INFO` does not show it.

@@ -6,7 +6,7 @@ use super::{
     facts::{Facts, Offset, Replica},
     finding::{Check, Finding, Preflight, Severity, finding},
     lost_data::{failover, persistence},
-    network::{distance, ignored_knock},
+    network::{distance, ignored_knock, slow_knock},
     shards::sharding,
 };
 use crate::config::{Stores, UnsafeSettings};
@@ -61,6 +61,7 @@ pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
         clock(facts),
         distance(facts),
         ignored_knock(facts),
+        slow_knock(facts),
     ];
     all.into_iter().flatten().collect()
 }

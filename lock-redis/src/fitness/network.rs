@@ -32,3 +32,18 @@ pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
         )
     })
 }
+
+/// Warns of a proxy behind which an idle server looks busy, unless a full quarantine makes up for
+/// it.
+pub(super) fn slow_knock(facts: &Facts) -> Option<Finding> {
+    let has_full_quarantine = facts.quarantine > Some(SHORTEST_QUARANTINE);
+    (!has_full_quarantine && facts.knock_reaction > facts.knock_limit).then(|| {
+        let reason = format!(
+            "the fastest of three knocks took {} ms, and the failure detector allows {} ms: if the server is replaced, a holder on this host notices that too late, so two processes can hold one key",
+            facts.knock_reaction.as_micros().div_ceil(1_000),
+            facts.knock_limit.as_millis()
+        );
+        let remedy = "speed up the proxy's connection setup, for example by caching DNS, or connect directly, or use `full_quarantine()` in all processes";
+        finding(Check::Network, Severity::Warn, reason, remedy)
+    })
+}

@@ -5,6 +5,8 @@ mod permissions;
 mod quorum;
 mod seen;
 
+use std::time::Duration;
+
 use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
@@ -72,7 +74,11 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).boxed().await?;
 
-    facts.ignores_knocks = !connector.answers_knock(DIAL_INTERVAL + facts.round_trip * 2).await;
+    let reaction = fastest_knock(connector, DIAL_INTERVAL + facts.round_trip * 2).await;
+    facts.ignores_knocks = reaction.is_none();
+    facts.knock_reaction = reaction.unwrap_or_default();
+    facts.knock_limit = link.commands().patience().knock_limit();
+
     facts.quarantine = link.registration().map(|registration| registration.quarantine());
     facts.stores = connector.stores();
     facts.stored_epoch_id = link.dialect().stored_epoch_id;
@@ -97,4 +103,13 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
         clock: facts.clock,
         findings,
     })
+}
+
+/// The fastest reaction to three knocks, or `None` if each of them times out.
+async fn fastest_knock(connector: &Connector, timeout: Duration) -> Option<Duration> {
+    let mut reactions = Vec::new();
+    for _ in 0..3 {
+        reactions.extend(connector.knock(timeout).await);
+    }
+    reactions.into_iter().min()
 }

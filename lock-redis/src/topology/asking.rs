@@ -78,7 +78,8 @@ impl Cluster {
         // The kernel repeats a lost knock ever more seldom, so it gets no more time than a dial.
         let limit = self.dialer.connection_timeout.get();
         let reaction = timeout(self.runtime().clock(), limit, self.dialer.knock(at)).await;
-        if reaction.ok_or_else(|| unavailable("the node answers no knock"))? > PROMPT_REACTION {
+        let reaction = reaction.ok_or_else(|| unavailable("the node answers no knock"))?;
+        if reaction > PROMPT_REACTION + self.dialer.knock_allowance {
             // The node is busy, so it is dialled only if no other has helped by then.
             self.runtime().sleep(DIAL_INTERVAL).await;
         }

@@ -52,6 +52,8 @@ pub struct Patience {
     /// The time between two looks for a missing answer.
     step: Duration,
     holdings: Option<Weak<dyn Holdings>>,
+    /// Extra time for the reaction to a knock.
+    knock_allowance: Duration,
     state: Mutex<State>,
     /// The answers whose callers may give up.
     overdue: Gauge,
@@ -98,6 +100,7 @@ impl Patience {
             timeout,
             step: timeout.get() / timeout.steps(),
             holdings: None,
+            knock_allowance: Duration::ZERO,
             state: Mutex::default(),
             overdue: Gauge::default(),
             suspects: Gauge::default(),
@@ -109,6 +112,12 @@ impl Patience {
     #[must_use]
     pub fn guarding(self, holdings: Weak<dyn Holdings>) -> Self {
         Self { holdings: Some(holdings), ..self }
+    }
+
+    /// Raises the [knock limit](Self::knock_limit) by the time that a proxy may need to connect.
+    #[must_use]
+    pub fn with_knock_allowance(self, knock_allowance: Duration) -> Self {
+        Self { knock_allowance, ..self }
     }
 
     /// Waits for an answer. `None` if the connection is [silent](Timeout::silence), or if the

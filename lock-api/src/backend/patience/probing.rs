@@ -157,7 +157,7 @@ impl Patience {
         // On a connection that was slow before, a late answer to a knock is no sign of a stall.
         let was_prompt = self.is_suspicious(CATCHING_UP / 2);
         let until = clock.now() + if was_prompt { CATCHING_UP } else { Duration::ZERO };
-        let round_trip = self.round_trip();
+        let limit = self.knock_limit();
 
         let mut state = self.state.lock();
         state.latency = state.latency.min(reaction);
@@ -166,7 +166,13 @@ impl Patience {
             state.diagnosis = Diagnosis::PassedOver { until };
         }
 
-        is_silent && reaction <= PROMPT_REACTION + round_trip * 2
+        is_silent && reaction <= limit
+    }
+
+    /// The slowest reaction to a knock with which the server does not count as busy.
+    #[must_use]
+    pub fn knock_limit(&self) -> Duration {
+        PROMPT_REACTION + self.knock_allowance + self.round_trip() * 2
     }
 
     /// Whether the server answers neither this connection nor a knock.
@@ -323,6 +329,19 @@ mod tests {
             wait(&patience, round_trip, |_| pending()).await;
             let knock = async { SECOND / 4 };
             assert_eq!(patience.await_knock(runtime.clock(), knock).await, is_probed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_allowance_raises_the_knock_limit_and_keeps_the_latency() {
+        let runtime = Runtime::tokio();
+        for (reaction, is_probed) in [(SECOND / 2, true), (SECOND, false)] {
+            let patience = Patience::new(DEFAULT).with_knock_allowance(SECOND / 2);
+            wait(&patience, Duration::ZERO, |_| pending()).await;
+            patience.note_latency(SECOND * 2);
+
+            assert_eq!(patience.await_knock(runtime.clock(), async { reaction }).await, is_probed);
+            assert_eq!(patience.state().latency, reaction);
         }
     }
 

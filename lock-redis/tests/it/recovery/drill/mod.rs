@@ -5,6 +5,7 @@ mod load;
 mod partitions;
 mod planned;
 mod servers;
+mod sidecar;
 mod silence;
 mod versions;
 
