@@ -19,6 +19,7 @@ use crate::{
     info::ServerInfo,
     key::Keyspace,
     scripts::{Dialect, Op, Scripts, constants::VERIFY_EPOCH},
+    timing::PROMPT_ROUND_TRIP,
 };
 
 /// How old a connection must be before it is replaced because its server lacks replicas.
@@ -39,6 +40,7 @@ struct Inner {
     address: ConnectionAddr,
     ended: Ended,
     abandoned: AtomicBool,
+    loading_slowly: AtomicBool,
     /// The refusal of a server that is a replica or has lost our login, once it has come.
     refusal: OnceLock<Error>,
     scripts: Arc<Scripts>,
@@ -69,6 +71,7 @@ impl Connection {
             address,
             ended,
             abandoned: AtomicBool::new(false),
+            loading_slowly: AtomicBool::new(false),
             refusal: OnceLock::new(),
             scripts,
             uploads: Default::default(),
@@ -252,7 +255,22 @@ impl Connection {
 
     /// Runs a command that is no script.
     pub(crate) fn command<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, Result<Value>> {
-        Box::pin(async move { self.send(command).await.map_err(|error| self.failed(error)) })
+        Box::pin(async move {
+            let sent = self.0.runtime.now();
+            let reply = self.send(command).await.map_err(|error| self.failed(error));
+
+            if reply.as_ref().is_err_and(error::is_loading)
+                && self.0.runtime.now().since(sent) > PROMPT_ROUND_TRIP
+            {
+                self.0.loading_slowly.store(true, Ordering::Relaxed);
+            }
+            reply
+        })
+    }
+
+    /// Whether a [command](Self::command) got `LOADING` later than the first promise allows.
+    pub(crate) fn is_loading_slowly(&self) -> bool {
+        self.0.loading_slowly.load(Ordering::Relaxed)
     }
 
     fn send(&self, command: &Cmd) -> impl Future<Output = Result<Value, RedisError>> {

@@ -159,6 +159,11 @@ pub(crate) fn may_have_another_server(error: &Error) -> bool {
     has_moved(error) || error.code() == Some("CLUSTERDOWN")
 }
 
+/// Whether the server is still loading its data.
+pub(crate) fn is_loading(error: &Error) -> bool {
+    error.code() == Some("LOADING")
+}
+
 /// Whether the key's slot is being migrated to another server.
 pub(crate) fn is_migrating(error: &Error) -> bool {
     matches!(error.code(), Some("ASK" | "TRYAGAIN"))

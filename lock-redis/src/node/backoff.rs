@@ -1,36 +1,73 @@
-//! The pauses between attempts to connect.
+//! The backoff between connection attempts.
 
 use std::time::Duration;
 
-use leasehold::{__internal::Mutex, Backoff, Runtime, Timestamp};
+use leasehold::{
+    __internal::{DIAL_INTERVAL, Mutex, PROBE_DELAY},
+    Backoff, ErrorKind, Result, Runtime, Timestamp, timeout_at,
+};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause after failed attempts. It is short, since the server may be back and callers
-/// wait.
-const LONGEST_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// The longest pause after connections that did not last. With jitter it is below the default
-/// `response_timeout`.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-const AFTER_FAILURE: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_AFTER_FAILURE);
-const AFTER_CONNECTION: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
-/// After this time without an attempt, the pauses begin again with the shortest.
-const CALM: Duration = Duration::from_secs(5);
+use super::link::Link;
+use crate::error::is_loading;
 
-/// Makes attempts to connect wait if they follow each other closely. Otherwise every command would
-/// try a server that is full, or one that accepts connections and is of no use, such as a replica
-/// behind its primary's address.
+const MIN_DELAY: Duration = Duration::from_millis(20);
+/// Short, because the server may be back while callers wait.
+const MAX_DELAY_AFTER_FAILURE: Duration = Duration::from_millis(100);
+/// For connections that did not last. With jitter it is below the default `response_timeout`.
+const MAX_DELAY_AFTER_CONNECTION: Duration = Duration::from_millis(500);
+
+const AFTER_FAILURE: Backoff = Backoff::doubling(MIN_DELAY, MAX_DELAY_AFTER_FAILURE);
+const AFTER_CONNECTION: Backoff = Backoff::doubling(MIN_DELAY, MAX_DELAY_AFTER_CONNECTION);
+/// Each rejection costs the server a handshake. The first promise allows no longer delay.
+const AFTER_REJECTION: Backoff = Backoff::doubling(MAX_DELAY_AFTER_FAILURE, DIAL_INTERVAL);
+
+/// After this time without an attempt, the backoff starts again from its shortest delay.
+const RESET_AFTER: Duration = Duration::from_secs(5);
+
+/// The longest wait on one connection for a slow server to load its data. The address may lead to
+/// another server by then.
+const MAX_LOADING_WAIT: Duration = Duration::from_secs(4);
+
+/// How a connection attempt ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Connected,
+    /// Authentication failed, or the server replied with `BUSY` or `LOADING`.
+    Rejected,
+    /// Any other failure, such as a closed port.
+    Failed,
+}
+
+impl Outcome {
+    pub(super) fn of(attempt: &Result<Link>) -> Self {
+        match attempt {
+            Ok(_) => Self::Connected,
+            Err(error) if error.kind() == ErrorKind::Denied => Self::Rejected,
+            Err(error) if is_loading(error) || error.code() == Some("BUSY") => Self::Rejected,
+            Err(_) => Self::Failed,
+        }
+    }
+}
+
+/// Delays connection attempts that follow each other closely. Otherwise every command would try a
+/// server that is full, or one that accepts connections and is of no use, such as a replica behind
+/// its primary's address.
 #[derive(Debug, Default)]
-pub(super) struct ReconnectBackoff(Mutex<Last>);
+pub(super) struct ReconnectBackoff(Mutex<LastAttempt>);
 
-/// The result of the last attempt.
 #[derive(Debug, Default)]
-struct Last {
+struct LastAttempt {
     /// Since when all attempts have failed.
     failing: Option<Timestamp>,
     /// How many attempts came closely before it.
     attempts: u32,
-    /// When the pause after the last attempt is over.
+    /// How many attempts of this series were rejected. They are counted separately, so that a
+    /// brief `LOADING` after a long outage causes only a short delay.
+    rejections: u32,
+    /// When the delay after it is over.
     next: Timestamp,
+    /// Its connection to a slow server that is loading, and until when to wait there.
+    loading: Option<(Link, Timestamp)>,
 }
 
 impl ReconnectBackoff {
@@ -38,24 +75,56 @@ impl ReconnectBackoff {
     pub(super) async fn wait(&self, runtime: &Runtime) {
         let next = self.0.lock().next;
         runtime.sleep_until(next).await;
+
+        let loading = self.0.lock().loading.take();
+        if let Some((link, until)) = loading {
+            timeout_at(runtime.clock(), until, wait_while_loading(&link)).await;
+        }
     }
 
     /// Since when every attempt has failed. `None` if the last one succeeded, or was long ago.
     pub(super) fn failing_since(&self, now: Timestamp) -> Option<Timestamp> {
         let last = self.0.lock();
-        last.failing.filter(|_| now.since(last.next) <= CALM)
+        last.failing.filter(|_| now.since(last.next) <= RESET_AFTER)
     }
 
-    /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.
-    pub(super) fn note_attempt(&self, runtime: &Runtime, failed: bool) {
+    /// Makes the next attempt wait on `link` while the server loads its data. The thread that loads
+    /// also does the handshakes, so a fleet that reconnects would keep it from finishing.
+    ///
+    /// This is only for a slow server. At a prompt one the first promise applies, and a holder must
+    /// keep reconnecting to notice a changed address in time.
+    pub(super) fn note_slow_loading(&self, link: Link) {
+        let until = link.runtime().now() + MAX_LOADING_WAIT;
+        self.0.lock().loading = Some((link, until));
+    }
+
+    /// Records an attempt. The next one has to wait, longer each time, with jitter.
+    pub(super) fn note_attempt(&self, runtime: &Runtime, outcome: Outcome) {
         let now = runtime.now();
         let mut last = self.0.lock();
-        let calm = last.next == Timestamp::ORIGIN || now.since(last.next) > CALM;
-        let pauses = if failed { AFTER_FAILURE } else { AFTER_CONNECTION };
+        if last.next == Timestamp::ORIGIN || now.since(last.next) > RESET_AFTER {
+            last.attempts = 0;
+            last.rejections = 0;
+            last.failing = None;
+        } else {
+            last.attempts = last.attempts.saturating_add(1);
+        }
 
-        last.attempts = if calm { 0 } else { last.attempts.saturating_add(1) };
-        last.next = now + pauses.delay(last.attempts, runtime.entropy());
-        last.failing = failed.then(|| last.failing.filter(|_| !calm).unwrap_or(now));
+        let delay = match outcome {
+            Outcome::Connected => AFTER_CONNECTION.delay(last.attempts, runtime.entropy()),
+            Outcome::Rejected => AFTER_REJECTION.delay(last.rejections, runtime.entropy()),
+            Outcome::Failed => AFTER_FAILURE.delay(last.attempts, runtime.entropy()),
+        };
+        last.next = now + delay;
+        last.rejections = last.rejections.saturating_add((outcome == Outcome::Rejected).into());
+        last.failing = (outcome != Outcome::Connected).then(|| last.failing.unwrap_or(now));
+    }
+}
+
+async fn wait_while_loading(link: &Link) {
+    let ping = redis::cmd("PING");
+    while !link.has_ended() && link.command(&ping).await.as_ref().is_err_and(is_loading) {
+        link.runtime().sleep(PROBE_DELAY).await;
     }
 }
 
@@ -67,26 +136,43 @@ mod tests {
 
     #[test]
     fn attempts_that_follow_each_other_closely_come_ever_more_slowly() {
-        for (failed, longest) in [(false, LONGEST_PAUSE), (true, LONGEST_AFTER_FAILURE)] {
+        for (outcome, first, longest) in [
+            (Outcome::Connected, MIN_DELAY, MAX_DELAY_AFTER_CONNECTION),
+            (Outcome::Failed, MIN_DELAY, MAX_DELAY_AFTER_FAILURE),
+            (Outcome::Rejected, MAX_DELAY_AFTER_FAILURE, DIAL_INTERVAL),
+        ] {
             let (runtime, clock) = Runtime::manual(1);
             let backoff = ReconnectBackoff::default();
             assert!(backoff.wait(&runtime).now_or_never().is_some(), "the first comes at once");
             let mut pauses = Vec::new();
             for _ in 0..9 {
-                backoff.note_attempt(&runtime, failed);
+                backoff.note_attempt(&runtime, outcome);
                 assert!(backoff.wait(&runtime).now_or_never().is_none());
                 pauses.push(backoff.0.lock().next.since(runtime.now()));
                 clock.jump_to(backoff.0.lock().next);
                 assert!(backoff.wait(&runtime).now_or_never().is_some());
             }
-            assert!(pauses[0] >= FIRST_PAUSE / 2 && pauses[0] <= FIRST_PAUSE, "{pauses:?}");
+            assert!(pauses[0] >= first / 2 && pauses[0] <= first, "{pauses:?}");
             assert!(pauses[8] >= longest / 2 && pauses[8] <= longest, "{pauses:?}");
-            clock.jump_to(runtime.now() + CALM * 2);
-            backoff.note_attempt(&runtime, failed);
+            clock.jump_to(runtime.now() + RESET_AFTER * 2);
+            backoff.note_attempt(&runtime, outcome);
             assert!(
-                backoff.0.lock().next.since(runtime.now()) <= FIRST_PAUSE,
+                backoff.0.lock().next.since(runtime.now()) <= first,
                 "a calm time ends the series"
             );
+        }
+    }
+
+    #[test]
+    fn a_closed_port_and_a_rejection_do_not_lengthen_the_delay_after_each_other() {
+        let (runtime, _clock) = Runtime::manual(1);
+        let backoff = ReconnectBackoff::default();
+        for outcome in [Outcome::Failed, Outcome::Rejected, Outcome::Failed] {
+            backoff.note_attempt(&runtime, outcome);
+            assert!(backoff.0.lock().next.since(runtime.now()) <= MAX_DELAY_AFTER_FAILURE);
+            for _ in 0..9 {
+                backoff.note_attempt(&runtime, outcome);
+            }
         }
     }
 }

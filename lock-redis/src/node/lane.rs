@@ -9,7 +9,7 @@ use leasehold::{
 };
 
 use super::{
-    backoff::ReconnectBackoff,
+    backoff::{Outcome, ReconnectBackoff},
     connector::{Connector, Dialing},
     link::Link,
     outage::OutageLog,
@@ -167,8 +167,7 @@ impl Lane {
                 if !hangs && attempt.progress.has_changed().is_ok() {
                     return Err(attempt.clone());
                 }
-                let failed = true;
-                self.backoff.note_attempt(self.connector.runtime(), failed);
+                self.backoff.note_attempt(self.connector.runtime(), Outcome::Failed);
                 (attempt.last_error.clone(), Dialing::EachSecond)
             }
         };
@@ -191,8 +190,9 @@ impl Lane {
             let runtime = connector.runtime();
             let connecting = pin!(async {
                 backoff.wait(runtime).await;
-                let connected = connector.connect(dialing).await;
-                backoff.note_attempt(runtime, connected.is_err());
+                let keep = |link| backoff.note_slow_loading(link);
+                let connected = connector.connect_or_keep(dialing, keep).await;
+                backoff.note_attempt(runtime, Outcome::of(&connected));
 
                 if reconnects {
                     observe::backend::reconnected(

@@ -1,4 +1,4 @@
-//! The rule by which a stall costs the servers few handshakes.
+//! The rules by which a stall, or a rejected password, costs the servers few handshakes.
 
 use std::{ops::Range, time::Duration};
 
@@ -16,8 +16,39 @@ const SETTLING: Duration = Duration::from_secs(4);
 /// The connections that a process may make at any time, for a sweep or a listing.
 const FOR_THE_POOL: usize = 2;
 
-/// Describes a process that has made too many handshakes, in a run whose only fault is a stall.
+/// Describes a process that has made too many handshakes.
 pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
+    in_a_stall(facts, run).or_else(|| while_rejected(facts, run))
+}
+
+/// Checks a run in which a standalone server only rejects authentication and closes connections.
+fn while_rejected(facts: &Facts<'_>, run: &Run) -> Option<String> {
+    let [rejection, disconnect] = &run.faults[..] else { return None };
+    if facts.site.setup != Setup::One
+        || !rejection.words.starts_with("refuse logins")
+        || !disconnect.words.starts_with("disconnect")
+    {
+        return None;
+    }
+    let during = Time::from_nanos(rejection.from_ns) + SETTLING..Time::from_nanos(rejection.to_ns);
+
+    // With jitter, the lanes and the subscription each back off for at least half a second.
+    let seconds = usize::try_from(during.end.checked_sub(during.start)?.as_secs()).ok()? + 1;
+    let allowed = FOR_THE_POOL + (facts.site.lanes + 1) * seconds * 2;
+
+    facts.pages.processes.iter().find_map(|&((client, _), ..)| {
+        let is_its = |(at, by): &&(Time, u32)| *by == client && during.contains(at);
+        let made = facts.seen.dials.iter().filter(is_its).count();
+        (made > allowed).then(|| {
+            format!(
+                "a rejection has cost handshakes: {made} of client {client}, which needs {allowed}"
+            )
+        })
+    })
+}
+
+/// Checks a run whose only fault is a stall.
+fn in_a_stall(facts: &Facts<'_>, run: &Run) -> Option<String> {
     let [stall] = &run.faults[..] else { return None };
     if !stall.words.starts_with("freeze server") {
         return None;

@@ -7,6 +7,8 @@ mod planned;
 mod servers;
 mod sidecar;
 mod silence;
+#[cfg(feature = "tls")]
+mod unhealthy;
 mod versions;
 
 use std::ops::RangeInclusive;

@@ -100,4 +100,15 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
     );
     // A process has two connections.
     assert!(pause < SECOND * 10 && connections <= size * 2 + 20 && others <= size * 2);
+
+    // The thread that loads a snapshot also does the handshakes.
+    let fill = "for n = 1, 10000 do redis.call('SET', ARGV[1] .. n, string.format('%019d', n)) end";
+    for batch in 0..60 {
+        server.command(&["EVAL", fill, "0", &format!("fill:{batch}:")]);
+    }
+    server.restart_with_data();
+    let pause = fleet.recover(server).await;
+    let handshakes = server.calls("hello");
+    println!("a restart with data: a pause of {pause:?}, {handshakes} handshakes");
+    assert!(handshakes <= size * 10);
 }

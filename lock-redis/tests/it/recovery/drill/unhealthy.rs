@@ -1,0 +1,190 @@
+//! How often a process connects to an unhealthy server, and that its locks resume afterwards.
+
+use futures::future::join_all;
+use tokio::{runtime::Handle, task::spawn_blocking};
+
+use super::*;
+use crate::support::{resp::Reply, secured::secured};
+
+/// The backoff has reached its maximum after this time.
+const WARM_UP: Duration = Duration::from_secs(2);
+/// For how long connections are counted.
+const WINDOW: Duration = Duration::from_secs(6);
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Hung,
+    Loading,
+    /// Each reply takes longer than the first promise allows.
+    LoadingSlowly,
+    Busy,
+    RejectingPassword,
+    AtConnectionLimit,
+    ReadOnly,
+}
+
+/// The most connections per second in each state, including knocks and the subscription.
+const BOUNDS: [(State, f64); 7] = [
+    (State::Hung, 3.0),
+    (State::Loading, 2.5),
+    (State::LoadingSlowly, 0.7),
+    (State::Busy, 3.5),
+    (State::RejectingPassword, 3.5),
+    (State::AtConnectionLimit, 21.0),
+    (State::ReadOnly, 6.0),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unhealthy_server_gets_few_connections_and_locks_resume() {
+    // Each state gets a thread, since controlling a server blocks.
+    let measure =
+        |state| spawn_blocking(move || Handle::current().block_on(connection_rate(state)));
+    let rates = join_all(BOUNDS.map(|(state, _)| measure(state))).await;
+
+    let mut exceeded = Vec::new();
+    for ((state, bound), rate) in BOUNDS.into_iter().zip(rates) {
+        let rate = rate.unwrap();
+        println!("{state:?}: {rate:.1} connections per second, of at most {bound}");
+        exceeded.extend((rate > bound).then_some(state));
+    }
+    assert!(exceeded.is_empty(), "too many connections: {exceeded:?}");
+}
+
+/// Returns the connections per second of a process that holds one lock and keeps trying another.
+async fn connection_rate(state: State) -> f64 {
+    let mut secured = secured();
+    let relay = Relay::to_port(secured.port);
+    let config = RedisConfig::new(format!("rediss://localhost:{}", relay.port()));
+    let config = config.root_certificate(secured.authority.clone());
+    let locker = Locker::new(config.connect().await.unwrap());
+    let guard = locker.lock("kept").keep_alive().await.unwrap();
+
+    let repair = state.enter(&mut secured.server, &relay);
+    fail_to_lock_for(WARM_UP, &locker, state).await;
+    let before = relay.connections();
+    let ((), elapsed) = timed(fail_to_lock_for(WINDOW, &locker, state)).await;
+    let connections = relay.connections() - before;
+
+    repair();
+    eventually(&format!("locks resume after {state:?}"), async || {
+        locker.try_acquire("free").await.is_ok_and(|guard| guard.is_some())
+    })
+    .await;
+    guard.finish().await.unwrap_or_else(|error| panic!("{state:?}: {error}"));
+
+    connections as f64 / elapsed.as_secs_f64()
+}
+
+async fn fail_to_lock_for(duration: Duration, locker: &Locker, state: State) {
+    let clock = locker.runtime();
+    let until = clock.now() + duration;
+    while clock.now() < until {
+        let result = locker.try_acquire("wanted").await;
+        assert!(result.is_err(), "{state:?}: {result:?}");
+        clock.sleep(SECOND / 10).await;
+    }
+}
+
+impl State {
+    /// Puts the server into this state, and returns the function that repairs it.
+    fn enter<'a>(
+        self,
+        server: &'a mut RedisServer,
+        relay: &Relay,
+    ) -> Box<dyn FnOnce() + Send + 'a> {
+        // A new connection could not repair a server that rejects it.
+        let mut admin = server.client();
+        let mut run = move |command: &str| {
+            let reply = admin.call(&command.split(' ').collect::<Vec<_>>()).unwrap();
+            assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
+        };
+
+        let repair = match self {
+            Self::Hung => {
+                server.pause();
+                return Box::new(|| server.resume());
+            }
+            Self::Loading => {
+                restart_and_load(server);
+                return Box::new(|| {});
+            }
+            Self::LoadingSlowly => {
+                relay.delay(Duration::from_millis(30));
+                return Self::Loading.enter(server, relay);
+            }
+            Self::Busy => {
+                run("CONFIG SET lua-time-limit 100");
+                server.client().send(&["EVAL", "while true do end", "0"]).unwrap();
+                let is_busy = || matches!(server.try_command(&["GET", "k"]), Reply::Error(_));
+                until("the server is busy", is_busy);
+                "SCRIPT KILL"
+            }
+            Self::RejectingPassword => {
+                run("AUTH default any");
+                run("ACL SETUSER default >changed");
+                "ACL SETUSER default nopass"
+            }
+            Self::AtConnectionLimit => {
+                run("CONFIG SET maxclients 1");
+                "CONFIG SET maxclients 100"
+            }
+            Self::ReadOnly => {
+                run(&format!("REPLICAOF 127.0.0.1 {}", crate::support::server::free_port()));
+                "REPLICAOF NO ONE"
+            }
+        };
+        relay.disconnect();
+        Box::new(move || run(repair))
+    }
+}
+
+/// Restarts the server with a snapshot that takes 11 s to load. It responds every 5 ms meanwhile.
+fn restart_and_load(server: &mut RedisServer) {
+    let fill = "for n = 1, 2200 do redis.call('SET', 'fill:' .. n, string.rep('x', 1024)) end";
+    server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
+    server.command(&["EVAL", fill, "0"]);
+    server.command(&["SAVE"]);
+
+    server.kill();
+    let options = ["--key-load-delay", "5000", "--loading-process-events-interval-bytes", "1024"];
+    server.start_again_with(&options);
+}
+
+/// Lets a holder's server restart, and waits until the holder's callers learn that it is loading.
+async fn hold_while_loading(server: &mut RedisServer, address: &Relay) -> (Locker, Guard) {
+    let locker = process(address.url()).await;
+    let guard = locker.lock("k").keep_alive().await.unwrap();
+
+    restart_and_load(server);
+    eventually("callers learn the reason", async || {
+        locker.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
+    })
+    .await;
+    (locker, guard)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_key() {
+    let [mut old, new] = [(); 2].map(|()| RedisServer::start());
+    let address = Relay::to(&old);
+    let (_locker, guard) = hold_while_loading(&mut old, &address).await;
+
+    address.redirect(&new);
+    let rejected = process(new.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
+    assert_eq!(rejected.held().map(|held| held.reason), Some(ContentionReason::Lease));
+    guard.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_slow_loading_server_after_four_seconds() {
+    let [mut old, new] = [(); 2].map(|()| RedisServer::start());
+    let address = Relay::to(&old);
+    address.delay(Duration::from_millis(30));
+    let (locker, guard) = hold_while_loading(&mut old, &address).await;
+
+    address.redirect(&new);
+    let following = eventually("the holder follows", async || locker.is_locked("k").await.is_ok());
+    let ((), took) = timed(following).await;
+    assert!(took < SECOND * 5 + ALLOWANCE, "{took:?}");
+    guard.finish().await.unwrap();
+}
