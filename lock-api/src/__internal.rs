@@ -5,8 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
-    backend::patience::{
-        DIAL_INTERVAL, Holdings, PROBE_DELAY, PROMPT_REACTION, Patience, SILENCE, Timeout, respite,
+    backend::failure_detector::{
+        DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION, SILENCE_TIMEOUT,
+        Timeout, wait_for_late_response,
     },
     kind::is_for_job_mark,
     mutex::Mutex,

@@ -11,7 +11,7 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{Mutex, SILENCE},
+    __internal::{Mutex, SILENCE_TIMEOUT},
     Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, timeout_at,
 };
 use tokio::sync::Notify;
@@ -89,7 +89,7 @@ impl FaultInjector {
                 _ => {}
             }
 
-            let end = *deadline.get_or_insert_with(|| runtime.now() + SILENCE);
+            let end = *deadline.get_or_insert_with(|| runtime.now() + SILENCE_TIMEOUT);
             if timeout_at(runtime.clock(), end, reachability_changed).await.is_none() {
                 return error("the backend is set unreachable");
             }

@@ -1,4 +1,4 @@
-//! What a server says of itself.
+//! Parses a server's `INFO`, and checks its version.
 
 use leasehold::{Error, Result};
 use redis::{Cmd, RedisResult, Value};

@@ -25,21 +25,22 @@ use crate::{
     watch,
 };
 
-/// The pauses between attempts.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(1));
+/// The backoff between connection attempts.
+const RETRY_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(100), Duration::from_secs(1));
 
-/// For how long calls wait for the first attempt to connect, unless a `connection_timeout` is set.
-const ALLOWANCE: Duration = Duration::from_secs(1);
-/// How much longer they wait while the server answers promptly. That covers the other steps of
-/// connecting, and a quarantine in which nobody is awaited.
-const PROMPT_ALLOWANCE: Duration = Duration::from_secs(5);
+/// How long calls wait for the first connection attempt, unless a `connection_timeout` is set.
+const FIRST_CONNECT_WAIT: Duration = Duration::from_secs(1);
+/// How much longer they wait while the server responds promptly. That covers the rest of the
+/// connection setup, and a quarantine that awaits no process.
+const PROMPT_SERVER_WAIT: Duration = Duration::from_secs(5);
 
-/// `connect()` waits for a quarantine that ends within this time, as one does after a flush, or
+/// `connect()` waits for a quarantine that ends within this time, such as one after a flush, or
 /// after a restart from which a process stays absent.
-const OUTLASTED: Duration = Duration::from_secs(5);
+const MAX_QUARANTINE_WAIT: Duration = Duration::from_secs(5);
 
-/// How many causes are logged at most, since their text may differ each time.
-const CAUSES: usize = 8;
+/// The most causes that are logged, since their text may differ each time.
+const MAX_LOGGED_CAUSES: usize = 8;
 
 /// What a backend has before it is connected, and the way to all that it has afterwards.
 pub(crate) struct Startup {
@@ -95,11 +96,11 @@ impl Startup {
             let runtime = &self.config.runtime;
             runtime
                 .sleep(match self.config.connection_timeout {
-                    Timeout::Default(_) => ALLOWANCE,
+                    Timeout::Default(_) => FIRST_CONNECT_WAIT,
                     Timeout::Set(timeout) => timeout,
                 })
                 .await;
-            dialer.first_contact.wait_while_prompt(runtime.now() + PROMPT_ALLOWANCE).await;
+            dialer.first_contact.wait_while_prompt(runtime.now() + PROMPT_SERVER_WAIT).await;
 
             let message = "not connected yet: the server is slow or silent, and connecting goes on";
             let error = connecting_to(&self.config.server.addresses()?, unavailable(message));
@@ -148,7 +149,7 @@ impl Startup {
                 {
                     registration.wait_for_short_quarantine(connected + SHORT_QUARANTINE).await;
                     if outlasts_quarantine {
-                        registration.outlast_quarantine(connected + OUTLASTED).await;
+                        registration.outlast_quarantine(connected + MAX_QUARANTINE_WAIT).await;
                     }
                 }
             }
@@ -231,7 +232,7 @@ async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<E
 
         observe::backend::reconnected(observe::backend::Link::Commands, false);
         let cause = error.to_string();
-        if causes.len() < CAUSES && !causes.contains(&cause) {
+        if causes.len() < MAX_LOGGED_CAUSES && !causes.contains(&cause) {
             causes.push(cause);
             let error: &(dyn std::error::Error + 'static) = &error;
             observe::warn!(error, "not connected to the server yet, trying again");
@@ -239,7 +240,7 @@ async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<E
         failure.send_replace(Some(error));
 
         let runtime = &startup.config.runtime;
-        let sleep = runtime.sleep(PAUSES.delay(failed, runtime.entropy()));
+        let sleep = runtime.sleep(RETRY_BACKOFF.delay(failed, runtime.entropy()));
         drop(startup);
         sleep.await;
         failed = failed.saturating_add(1);

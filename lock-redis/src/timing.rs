@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use leasehold::__internal::{DIAL_INTERVAL, PROBE_DELAY};
 
-/// How often a process renews its entry in the registry, checks that the server is in the same
-/// epoch, and asks the Sentinels or the Cluster for the primary.
-pub(crate) const BEAT: Duration = Duration::from_secs(3);
+/// How often a process renews its registry entry, checks that the server is in the same epoch, and
+/// asks the Sentinels or the Cluster for the primary.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How much longer than its longest lease a process is registered. This covers a late heartbeat,
+/// How long a registry entry outlasts its process's longest lease. This covers a late heartbeat,
 /// and an entry that the server loses in a crash.
-pub(crate) const REGISTERED_LONGER: Duration = Duration::from_secs(5);
+pub(crate) const REGISTRATION_MARGIN: Duration = Duration::from_secs(5);
 
 /// The renewal pause: the first second of an epoch, in which no lease is extended. The waits for
 /// absent processes and for old primaries count from its end.
@@ -22,36 +22,36 @@ pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 /// even if nobody knows of it.
 pub(crate) const SHORTEST_QUARANTINE: Duration = Duration::from_secs(2);
 
-/// How often a process that holds a lease glances at its server between the heartbeats.
-pub(crate) const GLANCE: Duration = Duration::from_millis(500);
+/// How often a process that holds a lease checks its server's epoch between heartbeats.
+pub(crate) const EPOCH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest round trip to a server that answers *promptly*.
 pub(crate) const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
-pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);
+/// With Sentinel or Cluster: how long a primary's grants count after the majority confirmed it.
+pub(crate) const CONFIRMATION_TTL: Duration = Duration::from_secs(3);
 
 /// In a Cluster with replicas, a grant or a renewal must also have arrived within this time of the
 /// confirmation, or before it. A successor there gives an old primary only its first second.
 pub(crate) const CLUSTER_WINDOW: Duration = Duration::from_millis(900);
 
-/// The time between two heartbeats while only the replicas confirm a primary. They report each
-/// within a second, so one of them is always recent enough.
-pub(crate) const FOR_REPLICAS: Duration = Duration::from_millis(1_500);
+/// The heartbeat interval while only the replicas confirm a primary. They acknowledge each
+/// heartbeat within a second, so one is always recent enough.
+pub(crate) const REPLICA_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_500);
 
-/// After this long without contact, a process gives up the leases that no replicated manifest
-/// covers.
-pub(crate) const DOUBT: Duration = Duration::from_secs(4);
+/// After this long without contact with its server, a process gives up the leases that no
+/// replicated manifest covers.
+pub(crate) const CONTACT_LOSS_LIMIT: Duration = Duration::from_secs(4);
 
-/// A manifest covers the renewals of a lease in advance, up to this ttl. A longer lease is
+/// A manifest covers the renewals of a lease in advance, up to this TTL. A longer lease is
 /// published with each grant and renewal, before its holder relies on it.
-pub(crate) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
+pub(crate) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
 
 const _: () = {
-    let noticing = GLANCE.as_millis() + PROBE_DELAY.as_millis();
-    // With TLS: the last glance, a knock and a probe, each with a respite for the old connection,
-    // the Sentinels, and a new connection up to its announcement. In a Cluster, the search runs
-    // beside the probe, and takes as long.
+    let noticing = EPOCH_CHECK_INTERVAL.as_millis() + PROBE_DELAY.as_millis();
+    // With TLS: the last epoch check; a knock and a probe, each followed by a wait for the old
+    // connection; the Sentinels; and a new connection up to its announcement. In a Cluster,
+    // discovery runs alongside the probe, and takes as long.
     let round_trips = 1 + (2 + 1) + (4 + 1) + 1 + 9;
     let returning = round_trips * PROMPT_ROUND_TRIP.as_millis();
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
@@ -66,7 +66,7 @@ const _: () = {
 
     let window = CLUSTER_WINDOW.as_millis();
     // The epochs of the other primaries, their slot maps, and a new connection.
-    let following = GLANCE.as_millis() + (1 + 1 + 9) * PROMPT_ROUND_TRIP.as_millis();
+    let following = EPOCH_CHECK_INTERVAL.as_millis() + (1 + 1 + 9) * PROMPT_ROUND_TRIP.as_millis();
     assert!(
         window <= RENEWAL_PAUSE.as_millis(),
         "an old primary must be done before a lease is extended"
@@ -76,11 +76,17 @@ const _: () = {
         "its last holder must follow in time"
     );
 
-    let beat = BEAT.as_millis();
+    let beat = HEARTBEAT_INTERVAL.as_millis();
     assert!(
-        beat < REGISTERED_LONGER.as_millis(),
+        beat < REGISTRATION_MARGIN.as_millis(),
         "an entry must outlast a lease since its heartbeat"
     );
-    assert!(beat <= CONFIRMED_FOR.as_millis(), "a new primary must be found within its quarantine");
-    assert!(beat < DOUBT.as_millis(), "a process that is in contact must give up nothing");
+    assert!(
+        beat <= CONFIRMATION_TTL.as_millis(),
+        "a new primary must be found within its quarantine"
+    );
+    assert!(
+        beat < CONTACT_LOSS_LIMIT.as_millis(),
+        "a process that is in contact must give up nothing"
+    );
 };

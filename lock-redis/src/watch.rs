@@ -19,11 +19,11 @@ use tokio::{
 pub(crate) struct Sender<T> {
     value: watch::Sender<T>,
     /// Dropped after `value`, so that the receivers find the channel closed.
-    bell: Bell,
+    bell: Notifier,
 }
 
 #[derive(Debug, Default)]
-struct Bell(Arc<Notify>);
+struct Notifier(Arc<Notify>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Receiver<T> {
@@ -39,7 +39,7 @@ pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Sender<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { value: watch::Sender::new(value), bell: Bell::default() }
+        Self { value: watch::Sender::new(value), bell: Notifier::default() }
     }
 
     pub(crate) fn subscribe(&self) -> Receiver<T> {
@@ -75,7 +75,7 @@ impl<T> Sender<T> {
     }
 }
 
-impl Drop for Bell {
+impl Drop for Notifier {
     fn drop(&mut self) {
         self.0.notify_waiters();
     }

@@ -123,8 +123,8 @@ impl CheckedRequest {
                 Box::pin(pending.resume(request, deadline, backoff.as_deref())).await
             } else if waits {
                 pending.wait(deadline, backoff.as_deref()).await
-            } else if let Some(patience) = wait_for_server(record.request(), core.config()) {
-                Box::pin(pending.try_until_answered(started + patience)).await
+            } else if let Some(max_wait) = wait_for_server(record.request(), core.config()) {
+                Box::pin(pending.try_until_answered(started + max_wait)).await
             } else {
                 pending.try_once().await
             }

@@ -15,7 +15,9 @@ use futures::{
     future::{join, select_all},
 };
 use leasehold::{
-    __internal::{DIAL_INTERVAL, Patience, SILENCE, Timeout, respite},
+    __internal::{
+        DIAL_INTERVAL, FailureDetector, SILENCE_TIMEOUT, Timeout, wait_for_late_response,
+    },
     Error, Result, Timestamp,
     observe::backend::Link as Purpose,
     timeout_at,
@@ -49,7 +51,7 @@ pub(super) struct Connection<'a> {
     shared: &'a Shared,
     /// `None` also while it is in use.
     link: Option<Link>,
-    patience: Arc<Patience>,
+    detector: Arc<FailureDetector>,
     backoff: ReconnectBackoff<'a>,
     /// How long the last successful attempt to connect has taken.
     connecting_time: Option<Duration>,
@@ -60,7 +62,7 @@ impl<'a> Connection<'a> {
         Self {
             shared,
             link: None,
-            patience: Arc::new(Patience::new(shared.settings.response_timeout)),
+            detector: Arc::new(FailureDetector::new(shared.settings.response_timeout)),
             backoff: ReconnectBackoff::new(&shared.settings.dialer, Purpose::Commands),
             connecting_time: None,
         }
@@ -84,8 +86,8 @@ impl<'a> Connection<'a> {
         readiness.attempted(link.is_ok());
 
         let link = link?;
-        self.patience = Arc::new(Patience::new(settings.response_timeout));
-        self.patience.note_established();
+        self.detector = Arc::new(FailureDetector::new(settings.response_timeout));
+        self.detector.note_established();
         self.connecting_time = Some(settings.dialer.runtime.now().since(began));
         if was_connected {
             inbox.revocations.notify_may_have_missed();
@@ -101,9 +103,9 @@ impl<'a> Connection<'a> {
     /// user has set a `response_timeout`, it always says no, since that holds for any server.
     pub(super) fn work_detector(&self) -> impl Fn() -> bool + use<'a> {
         let settings = &self.shared.settings;
-        let patience = Arc::clone(&self.patience);
+        let detector = Arc::clone(&self.detector);
         let is_default = matches!(settings.response_timeout, Timeout::Default(_));
-        move || is_default && patience.is_stalled(settings.dialer.runtime.now())
+        move || is_default && detector.is_stalled(settings.dialer.runtime.now())
     }
 
     /// Sends batches in one round trip. `when_overdue` runs from the time at which the answer is
@@ -137,7 +139,7 @@ impl<'a> Connection<'a> {
     }
 
     fn begin_round_trip(&self, link: &Link) -> Timestamp {
-        self.patience.note_latency(link.latency.expected());
+        self.detector.note_latency(link.latency.expected());
         self.shared.settings.dialer.runtime.now()
     }
 
@@ -152,7 +154,7 @@ impl<'a> Connection<'a> {
     ) -> Option<T> {
         let settings = &self.shared.settings;
         let runtime = &settings.dialer.runtime;
-        let patience = &*self.patience;
+        let detector = &*self.detector;
 
         let note_stall = || {
             // A timeout that the user has set also limits the wait for a server that is at work.
@@ -160,32 +162,32 @@ impl<'a> Connection<'a> {
                 Timeout::Default(_) => runtime.now(),
                 set @ Timeout::Set(_) => (sent + set.silence()).before(DIAL_INTERVAL),
             };
-            patience.note_stall(runtime.now().min(latest));
+            detector.note_stall(runtime.now().min(latest));
         };
         let probe = || async {
             let began = runtime.now();
             let is_due =
-                probe::answer_is_due(settings, patience, statement, sent, note_stall).boxed().await;
-            respite(runtime.clock(), runtime.now().since(began)).await;
+                probe::answer_is_due(settings, detector, statement, sent, note_stall).boxed().await;
+            wait_for_late_response(runtime.clock(), runtime.now().since(began)).await;
             is_due.unwrap_or(false)
         };
 
         // The connection to a hung server is kept, but the outage still belongs in the log.
         let log_hang = async {
-            runtime.sleep_until(sent + SILENCE).await;
-            while !patience.is_server_silent() {
+            runtime.sleep_until(sent + SILENCE_TIMEOUT).await;
+            while !detector.is_server_silent() {
                 runtime.sleep(DIAL_INTERVAL).await;
             }
-            self.backoff.failed(&Error::no_answer("batch", SILENCE));
+            self.backoff.failed(&Error::no_answer("batch", SILENCE_TIMEOUT));
         };
         let when_overdue = join(when_overdue, log_hang);
 
         let asking = pin!(asking);
         tokio::select! {
             biased;
-            answer = patience.wait(runtime.clock(), asking, || false) => answer,
-            () = patience.until_dead(runtime.clock(), probe) => None,
-            never = patience.overdue().then(|()| when_overdue).then(|_| pending()) => never,
+            answer = detector.wait(runtime.clock(), asking, || false) => answer,
+            () = detector.until_dead(runtime.clock(), probe) => None,
+            never = detector.overdue().then(|()| when_overdue).then(|_| pending()) => never,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{Patience, SILENCE, Timeout},
+    __internal::{FailureDetector, SILENCE_TIMEOUT, Timeout},
     Result, Timestamp,
 };
 use serde::Deserialize;
@@ -63,17 +63,19 @@ enum Progress {
 /// running, this keeps polling and calls `note_stall`.
 ///
 /// In a stall all processes probe, just when the application needs more connections itself. So the
-/// probe closes its connection as soon as it has seen a stall, and dials again after [`SILENCE`].
+/// probe closes its connection as soon as it has seen a stall, and dials again after
+/// [`SILENCE_TIMEOUT`].
 pub(super) async fn answer_is_due(
     settings: &ValidatedConfig,
-    patience: &Patience,
+    detector: &FailureDetector,
     statement: &str,
     sent: Timestamp,
     note_stall: impl Fn() + Send,
 ) -> Result<bool> {
     let runtime = &settings.dialer.runtime;
-    let dial =
-        || async { Result::<_>::Ok((connect(settings, patience).await?, runtime.now() + SILENCE)) };
+    let dial = || async {
+        Result::<_>::Ok((connect(settings, detector).await?, runtime.now() + SILENCE_TIMEOUT))
+    };
     let stall_age = (runtime.now().since(sent) / 2).as_secs_f64().to_string();
 
     let (mut link, mut next_dial) = dial().await?;
@@ -115,7 +117,7 @@ pub(super) async fn answer_is_due(
 ///
 /// Until the server accepts or rejects an attempt, the detector keeps the main connection. A new
 /// one would do no better, and after a hang it would queue behind the attempts of the whole fleet.
-async fn connect(settings: &ValidatedConfig, patience: &Patience) -> Result<Link> {
+async fn connect(settings: &ValidatedConfig, detector: &FailureDetector) -> Result<Link> {
     let runtime = &settings.dialer.runtime;
     let connecting = settings.dialer.dial(|link| ready(Ok(link)));
     if matches!(settings.response_timeout, Timeout::Set(_)) {
@@ -125,10 +127,10 @@ async fn connect(settings: &ValidatedConfig, patience: &Patience) -> Result<Link
     let report_silence = async {
         // An observed stall says more than silence, so take over only just before it expires.
         runtime.sleep(CONNECT_GRACE_PERIOD).await;
-        while patience.is_stalled(runtime.now() + CONNECT_GRACE_PERIOD * 2) {
+        while detector.is_stalled(runtime.now() + CONNECT_GRACE_PERIOD * 2) {
             runtime.sleep(CONNECT_GRACE_PERIOD).await;
         }
-        patience.await_knock(runtime.clock(), pending()).await;
+        detector.await_knock(runtime.clock(), pending()).await;
         pending().await
     };
     let link = tokio::select! {
@@ -137,9 +139,9 @@ async fn connect(settings: &ValidatedConfig, patience: &Patience) -> Result<Link
         never = report_silence => never,
     };
 
-    if patience.is_server_silent() && !link.as_ref().is_err_and(is_unresponsive) {
+    if detector.is_server_silent() && !link.as_ref().is_err_and(is_unresponsive) {
         // Connection setup says nothing about the latency of calls, so it must not lower that.
-        patience.await_knock(runtime.clock(), ready(Duration::MAX)).await;
+        detector.await_knock(runtime.clock(), ready(Duration::MAX)).await;
     }
     link
 }

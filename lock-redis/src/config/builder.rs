@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{
-    __internal::{SILENCE, Timeout},
+    __internal::{SILENCE_TIMEOUT, Timeout},
     Runtime,
 };
 
@@ -40,7 +40,7 @@ impl RedisConfig {
             lanes: 1,
             response_timeout: Timeout::Default(Duration::from_millis(500)),
             outwaits_stalls: false,
-            connection_timeout: Timeout::Default(SILENCE),
+            connection_timeout: Timeout::Default(SILENCE_TIMEOUT),
             user_timeout: Timeout::Default(Duration::from_secs(5)),
             tombstone_ttl: None,
             retention: None,

@@ -1,4 +1,4 @@
-//! What a backend takes from its machine, besides its runtime.
+//! The interface through which the simulator replaces the operating system.
 
 use std::{io, pin::Pin, time::Duration};
 

@@ -8,9 +8,9 @@ use leasehold::{Error, Result, setting};
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo};
 
-/// What an option decides, going by the names that the usual clients have for it.
+/// What a URL option controls, judging by the names that common clients use for it.
 #[derive(Clone, Copy)]
-enum Decides {
+enum OptionKind {
     Database,
     User,
     Password,
@@ -25,7 +25,7 @@ enum Decides {
     TlsDetail,
 }
 
-impl Decides {
+impl OptionKind {
     /// `None` for an option that does no harm if it is ignored, such as `family`.
     fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
@@ -99,7 +99,7 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let name = decode(name);
         let value = decode(value);
-        match Decides::of(&name) {
+        match OptionKind::of(&name) {
             Some(decides) if decides.is_obeyed(&value, info) => Ok(true),
             Some(decides) => Err(refused(&name, &decides.remedy(&value, info))),
             None => Ok(false),

@@ -1,4 +1,4 @@
-//! Where a server is now, and when connections to it have become useless.
+//! The current address of a server, and notifications that its connections are obsolete.
 
 use std::{fmt, pin::pin};
 

@@ -25,12 +25,13 @@ use super::stream::Stream;
 use super::tls::Tls;
 use crate::config::{Machine, RedisConfig, Socket};
 
-/// For how long sent data may by default stay unacknowledged, beyond the round trip of connecting.
+/// The default time that sent data may stay unacknowledged, on top of the TCP handshake's round
+/// trip.
 ///
-/// A host that is back resets the connection when a repeated packet reaches it. The kernel repeats
-/// after 0.2, 0.4, 0.9 and 1.7 s, and then not for longer than a quarantine. A server that is
-/// only slow still acknowledges what it gets.
-const UNACKNOWLEDGED: Duration = Duration::from_millis(2_500);
+/// A rebooted host resets the connection when a retransmission reaches it. The kernel retransmits
+/// after 0.2, 0.4, 0.9 and 1.7 s, and then waits for longer than a quarantine. A server that is
+/// only slow still acknowledges what it receives.
+const DEFAULT_ACK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The knock without TLS. A server that asks for a login refuses it, which is a reaction too.
 const PLAIN_KNOCK: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -200,7 +201,7 @@ impl Transport {
     /// For how long sent data may stay unacknowledged, if `connecting` has taken so long.
     fn unacknowledged(&self, connecting: Duration) -> Duration {
         match self.user_timeout {
-            Timeout::Default(_) => UNACKNOWLEDGED + connecting,
+            Timeout::Default(_) => DEFAULT_ACK_TIMEOUT + connecting,
             Timeout::Set(timeout) => timeout,
         }
     }

@@ -1,9 +1,9 @@
-//! Sends commands on a socket, and waits for their answers until it falls silent.
+//! Sends commands on a socket, and awaits their replies under the failure detector.
 
 use std::{fmt, io, pin::pin, sync::Arc};
 
 use futures::future::{BoxFuture, join_all, try_join_all};
-use leasehold::{__internal::Patience, Result, Runtime, Timestamp};
+use leasehold::{__internal::FailureDetector, Result, Runtime, Timestamp};
 use redis::{
     Cmd, Msg, PushInfo, RedisResult, Value,
     aio::{AsyncPushSender, MultiplexedConnection, SendError},
@@ -18,7 +18,7 @@ pub(crate) struct Commands(Arc<Inner>);
 
 struct Inner {
     connection: MultiplexedConnection,
-    patience: Patience,
+    detector: FailureDetector,
     /// Its clock is the real one.
     runtime: Runtime,
 }
@@ -57,11 +57,11 @@ impl Commands {
     /// `connection` must have no timeout of its own.
     pub(super) fn new(
         connection: MultiplexedConnection,
-        patience: Patience,
+        detector: FailureDetector,
         runtime: &Runtime,
     ) -> Self {
         let runtime = runtime.clone();
-        Self(Arc::new(Inner { connection, patience, runtime }))
+        Self(Arc::new(Inner { connection, detector, runtime }))
     }
 
     /// The first poll adds the command to the socket's queue. A refusal is an error, and so is a
@@ -76,13 +76,13 @@ impl Commands {
         command: &Cmd,
         is_given_up: impl Fn() -> bool + Send + Sync,
     ) -> RedisResult<Value> {
-        let Inner { patience, runtime, .. } = &*self.0;
+        let Inner { detector, runtime, .. } = &*self.0;
         let answer = pin!(self.ask_patiently(command));
-        let answer = patience.wait(runtime.clock(), answer, is_given_up).await;
+        let answer = detector.wait(runtime.clock(), answer, is_given_up).await;
         let answer = answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
 
         if matches!(&answer, Err(error) if error.code().is_none()) {
-            patience.note_broken();
+            detector.note_broken();
         }
         answer
     }
@@ -95,20 +95,20 @@ impl Commands {
         runtime: &'a Runtime,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let Inner { patience, runtime: real_time, .. } = &*self.0;
-            patience.overdue().await;
+            let Inner { detector, runtime: real_time, .. } = &*self.0;
+            detector.overdue().await;
             real_time.sleep(gives_up.since(runtime.now())).await;
-            patience.overdue().await;
+            detector.overdue().await;
         })
     }
 
-    pub(crate) fn patience(&self) -> &Patience {
-        &self.0.patience
+    pub(crate) fn detector(&self) -> &FailureDetector {
+        &self.0.detector
     }
 
     /// Whether an answer has lately come after its time.
     pub(crate) fn is_slow(&self) -> bool {
-        self.0.patience.is_slow(self.0.runtime.now())
+        self.0.detector.is_slow(self.0.runtime.now())
     }
 
     /// As [`ask`](Self::ask), for however long it takes.

@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::{BoxFuture, pending};
 use leasehold::{
-    __internal::{Holdings, PROBE_DELAY, Patience, Timeout},
+    __internal::{FailureDetector, HeldLeases, PROBE_DELAY, Timeout},
     Effect, Error, ErrorKind, Result, Runtime, observe,
     runtime::SystemClock,
     timeout_at,
@@ -27,7 +27,7 @@ use super::{
     client::{Transport, tcp},
     commands::{Closed, Commands},
     first_contact::FirstContact,
-    probing::answers_another,
+    probing::responds_to_probe,
     socket::Socket,
 };
 use crate::{
@@ -78,12 +78,15 @@ pub(crate) struct Dialer {
     /// virtual clock.
     pub(crate) real_time: Runtime,
     pub(crate) first_contact: FirstContact,
-    holdings: Weak<dyn Holdings>,
+    held_leases: Weak<dyn HeldLeases>,
     me: Weak<Self>,
 }
 
 impl Dialer {
-    pub(crate) fn new(config: &RedisConfig, holdings: Weak<dyn Holdings>) -> Result<Arc<Self>> {
+    pub(crate) fn new(
+        config: &RedisConfig,
+        held_leases: Weak<dyn HeldLeases>,
+    ) -> Result<Arc<Self>> {
         let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout.get()));
         // Only this version of the protocol lets a client notice that its connection was closed.
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
@@ -115,7 +118,7 @@ impl Dialer {
                 is_tls,
                 &config.runtime,
             ),
-            holdings,
+            held_leases,
             me: Weak::clone(me),
         }))
     }
@@ -175,7 +178,7 @@ impl Dialer {
 
             socket.commands.ask(command).await.map_err(error::command)?;
             self.note_first_answer(&socket);
-            socket.commands.patience().note_established();
+            socket.commands.detector().note_established();
             Ok(socket)
         };
 
@@ -231,12 +234,12 @@ impl Dialer {
             let connecting = async {
                 let began = self.real_time.now();
                 let (connection, driver) = self.transport.connect(info, config).await?;
-                let patience = Patience::new(self.response_timeout)
-                    .guarding(Weak::clone(&self.holdings))
+                let detector = FailureDetector::new(self.response_timeout)
+                    .with_held_leases(Weak::clone(&self.held_leases))
                     .with_knock_allowance(self.knock_allowance);
-                let commands = Commands::new(connection, patience, &self.real_time);
+                let commands = Commands::new(connection, detector, &self.real_time);
                 // Connecting has taken two round trips or more.
-                commands.patience().note_latency(self.real_time.now().since(began) / 2);
+                commands.detector().note_latency(self.real_time.now().since(began) / 2);
 
                 let death = self.until_dead(commands.clone(), at.clone(), peer);
                 let socket = Socket::new(commands, closed, driver, death, &self.runtime);
@@ -271,12 +274,13 @@ impl Dialer {
         Box::pin(async move {
             let Some(dialer) = dialer else { return pending().await };
             let runtime = &dialer.real_time;
-            let patience = commands.patience();
+            let detector = commands.detector();
             let probe = || async {
-                patience.await_knock(runtime.clock(), dialer.knock(&at)).await
-                    && answers_another(|| dialer.connect(&at, peer, None), patience, runtime).await
+                detector.await_knock(runtime.clock(), dialer.knock(&at)).await
+                    && responds_to_probe(|| dialer.connect(&at, peer, None), detector, runtime)
+                        .await
             };
-            patience.until_dead(runtime.clock(), probe).await;
+            detector.until_dead(runtime.clock(), probe).await;
             observe::debug!(server = %at, "a connection is silent, and another answers: replacing it");
         })
     }

@@ -1,7 +1,7 @@
-//! Whether the server of a new backend is prompt, so that a first call should wait for it.
+//! Tracks whether a new backend's server responds promptly, so that a first call should wait.
 //!
-//! With TLS, the first question is answered only after four round trips. Until then, a far server
-//! differs from a slow or silent one in that each step of connecting ends in time.
+//! With TLS, the first reply takes four round trips. Until then, a distant server differs from a
+//! slow or silent one in that each step of the connection setup completes in time.
 
 use std::{future::poll_fn, pin::Pin, time::Duration};
 

@@ -22,13 +22,13 @@ use crate::{
     timing::PROMPT_ROUND_TRIP,
 };
 
-/// How old a connection must be before it is replaced because its server lacks replicas.
-const WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
+/// The minimum age of a connection that is replaced after a `NOREPLICAS` error.
+const NOREPLICAS_RECONNECT_AGE: Duration = Duration::from_secs(5);
 
 /// How often a script checks that the server is still in the epoch that this connection knows. A
-/// connection always leads to the same process. So only a demotion and a promotion within this time
-/// could go unnoticed.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// connection always leads to the same process, so only a demotion and a promotion within this
+/// interval could go unnoticed.
+const SCRIPT_EPOCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A multiplexed connection. Clones share it; commands go out in the order in which they were
 /// handed over.
@@ -77,7 +77,7 @@ impl Connection {
             uploads: Default::default(),
             declared,
             epoch: Mutex::new(Arc::new(Epoch::untracked())),
-            next_look: AtomicU64::new((runtime.now() + LOOK_AGAIN).as_nanos()),
+            next_look: AtomicU64::new((runtime.now() + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos()),
             made: runtime.now(),
             runtime: runtime.clone(),
         }))
@@ -130,7 +130,8 @@ impl Connection {
             return quarantine;
         }
 
-        let postpone = |due| (due <= now.as_nanos()).then(|| (now + LOOK_AGAIN).as_nanos());
+        let postpone =
+            |due| (due <= now.as_nanos()).then(|| (now + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos());
         let looks = self.0.next_look.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
         if looks.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
     }
@@ -250,7 +251,7 @@ impl Connection {
     /// The error of an operation that is not sent, because the connection is broken. If a refusal
     /// has ended it, that is the answer: the next connection may do no better.
     pub(crate) fn why_unsent(&self) -> Error {
-        self.0.refusal.get().cloned().unwrap_or_else(|| error::Again::Unsent.error())
+        self.0.refusal.get().cloned().unwrap_or_else(|| error::RetryCause::Unsent.error())
     }
 
     /// Runs a command that is no script.
@@ -294,7 +295,9 @@ impl Connection {
             }
             // Connecting again may help if this server was cut off while another took over. But its
             // replicas may only be away for a moment.
-            Some("NOREPLICAS") if self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS => {
+            Some("NOREPLICAS")
+                if self.0.runtime.now().since(self.0.made) >= NOREPLICAS_RECONNECT_AGE =>
+            {
                 self.abandon();
             }
             _ if is_dead => self.abandon(),

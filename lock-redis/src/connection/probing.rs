@@ -1,10 +1,10 @@
-//! What a second connection to a server shows of a silent one.
+//! Probes a server on a second connection, to find out whether a silent connection is dead.
 
 use std::{pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, pending, select};
 use leasehold::{
-    __internal::{PROBE_DELAY, Patience, respite},
+    __internal::{FailureDetector, PROBE_DELAY, wait_for_late_response},
     Result, Runtime,
 };
 use redis::{RedisResult, Value};
@@ -12,27 +12,27 @@ use redis::{RedisResult, Value};
 use super::socket::Socket;
 use crate::{info::field, reply};
 
-/// For how long the first witness is asked. Each further one is asked for twice as long.
-const FIRST_TESTIMONY: Duration = Duration::from_secs(3);
+/// How long the first monitor connection is polled. Each further one lives twice as long.
+const FIRST_MONITOR_LIFETIME: Duration = Duration::from_secs(3);
 
-/// Whether the server answers a script on a new connection. It would have answered the silent one
-/// before, had it got its commands.
+/// Whether the server responds to a script on a new connection. If so, it would have responded on
+/// the silent connection too, had it received its commands.
 ///
-/// A server that has paused its writes accepts the connection, and holds the script back like those
-/// of the silent one. A third connection, the witness, then shows whether that server is still
-/// there, and whether the address still leads to it.
-pub(super) async fn answers_another<'a>(
+/// During a write pause, the server accepts the probe and blocks its script as well. A third
+/// connection, the monitor, then shows whether the server is still alive, and whether the address
+/// still leads to it.
+pub(super) async fn responds_to_probe<'a>(
     dial: impl Fn() -> BoxFuture<'a, Result<Socket>> + Send + Sync,
-    patience: &Patience,
+    detector: &FailureDetector,
     runtime: &Runtime,
 ) -> bool {
     let began = runtime.now();
     let Ok(probe) = dial().await else { return false };
 
-    let witnessing = async {
+    let monitoring = async {
         if let Some(server) = run_id(&probe).await {
             runtime.sleep(runtime.now().since(began) / 2 + PROBE_DELAY).await;
-            if watch_for_replacement(&server, &dial, patience, runtime).await {
+            if watch_for_replacement(&server, &dial, detector, runtime).await {
                 return true;
             }
         }
@@ -44,32 +44,32 @@ pub(super) async fn answers_another<'a>(
     };
 
     // The question for the id goes first, so that no pause holds it back.
-    let has_answered = select(pin!(witnessing), pin!(script)).await.factor_first().0;
+    let has_answered = select(pin!(monitoring), pin!(script)).await.factor_first().0;
 
     // With TLS, the probe has taken four round trips. The silent connection gets one more.
-    respite(runtime.clock(), runtime.now().since(began) / 4).await;
+    wait_for_late_response(runtime.clock(), runtime.now().since(began) / 4).await;
     has_answered
 }
 
-/// Reports a stall for as long as witnesses reach this server. Returns whether one has reached
-/// another.
+/// Reports a stall for as long as monitor connections reach this server. Returns whether one has
+/// reached another server.
 async fn watch_for_replacement<'a>(
     server: &str,
     dial: &(impl Fn() -> BoxFuture<'a, Result<Socket>> + Sync),
-    patience: &Patience,
+    detector: &FailureDetector,
     runtime: &Runtime,
 ) -> bool {
-    let mut testimony = FIRST_TESTIMONY;
-    while let Ok(witness) = dial().await {
-        let until = runtime.now() + testimony;
+    let mut lifetime = FIRST_MONITOR_LIFETIME;
+    while let Ok(monitor) = dial().await {
+        let until = runtime.now() + lifetime;
         while runtime.now() < until {
-            match run_id(&witness).await {
-                Some(id) if id == server => patience.note_stall(runtime.now()),
+            match run_id(&monitor).await {
+                Some(id) if id == server => detector.note_stall(runtime.now()),
                 other => return other.is_some(),
             }
             runtime.sleep(PROBE_DELAY).await;
         }
-        testimony *= 2;
+        lifetime *= 2;
     }
     false
 }

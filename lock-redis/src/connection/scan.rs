@@ -1,4 +1,4 @@
-//! Walks through the names on a server.
+//! Iterates over the keys of a server with `SCAN`.
 
 use leasehold::Result;
 use redis::Value;

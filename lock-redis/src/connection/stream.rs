@@ -1,4 +1,4 @@
-//! The stream under a connection, which lets no reason for its end get lost.
+//! A stream wrapper that preserves the server's reason for closing a connection.
 
 use std::{
     io,

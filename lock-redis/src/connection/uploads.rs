@@ -1,4 +1,4 @@
-//! Which calls of a script bring its text.
+//! Decides when a script is sent with `EVAL` instead of `EVALSHA`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 

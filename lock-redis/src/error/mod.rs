@@ -8,19 +8,19 @@ use std::{borrow::Cow, error::Error as _, fmt};
 use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use redis::RedisError;
 
-pub(crate) use refusal::Lack;
+pub(crate) use refusal::MissingPermission;
 
-/// How many characters of a server's text an error message repeats.
-const SHOWN: usize = 200;
+/// How many characters of a server's text an error message quotes.
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// The error for an operation that was not sent, or that the server can't do now.
 pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Unavailable, Effect::None, message)
 }
 
-/// Why an operation has done nothing, and can be sent again as if for the first time.
+/// Why an operation had no effect, so that it can be retried as if it had never been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum RetryCause {
     /// It was still waiting to be sent when its connection failed.
     Unsent,
     /// The server has begun another epoch, or has just ended its quarantine.
@@ -32,7 +32,7 @@ pub(crate) enum Again {
     Overloaded,
 }
 
-impl Again {
+impl RetryCause {
     pub(crate) fn error(self) -> Error {
         let message = match self {
             Self::Unsent => "the connection failed before this was sent",
@@ -48,7 +48,7 @@ impl Again {
     }
 }
 
-impl fmt::Display for Again {
+impl fmt::Display for RetryCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unsent => "it has ended, or does not answer",
@@ -59,7 +59,7 @@ impl fmt::Display for Again {
     }
 }
 
-impl std::error::Error for Again {}
+impl std::error::Error for RetryCause {}
 
 /// The error for a call of a script whose text the server does not have.
 pub(crate) fn no_script() -> Error {
@@ -185,8 +185,8 @@ pub(crate) fn is_unknown_refusal(error: &Error) -> bool {
 }
 
 /// The permission that this user lacks, if that is why a command was refused.
-pub(crate) fn lack_of(error: &Error) -> Option<Lack> {
-    Lack::read(&text_of(error.source()?.downcast_ref()?))
+pub(crate) fn lack_of(error: &Error) -> Option<MissingPermission> {
+    MissingPermission::read(&text_of(error.source()?.downcast_ref()?))
 }
 
 /// The error for a command that failed after it was handed to a connection.
@@ -263,7 +263,7 @@ const REPEATS: &str = ", with args beginning with";
 /// A server's text, shortened and without what must stay secret.
 pub(crate) fn sanitize(text: &str) -> String {
     let text = text.split(REPEATS).next().unwrap_or_default();
-    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(SHOWN).collect()
+    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_QUOTED_CHARS).collect()
 }
 
 /// The same error without arguments that must stay secret.

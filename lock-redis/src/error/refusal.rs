@@ -1,23 +1,23 @@
-//! What a server's refusal means, and what to do about it. The texts differ between versions of the
-//! server, the codes hardly.
+//! Maps error replies to error kinds and remedies. Their texts differ between server versions, but
+//! their codes rarely do.
 
 use std::borrow::Cow;
 
 use leasehold::{Effect, Error, ErrorKind};
 
-/// A refusal that is known by a part of its text, or by its code.
-struct Known {
+/// An error reply that is recognized by a part of its text, or by its code.
+struct KnownError {
     by: &'static str,
     kind: ErrorKind,
     message: &'static str,
 }
 
-const fn known(by: &'static str, kind: ErrorKind, message: &'static str) -> Known {
-    Known { by, kind, message }
+const fn known(by: &'static str, kind: ErrorKind, message: &'static str) -> KnownError {
+    KnownError { by, kind, message }
 }
 
 /// Refusals that all have the code `ERR`.
-const BY_WORDS: [Known; 7] = [
+const BY_WORDS: [KnownError; 7] = [
     known(
         "No such master with that name",
         ErrorKind::Invalid,
@@ -56,7 +56,7 @@ const BY_WORDS: [Known; 7] = [
 ];
 
 /// Refusals with a code of their own. A command that is refused with one of them has done nothing.
-const BY_CODE: [Known; 19] = [
+const BY_CODE: [KnownError; 19] = [
     known(
         "DENIED",
         ErrorKind::Denied,
@@ -134,9 +134,9 @@ const BY_CODE: [Known; 19] = [
     ),
 ];
 
-/// A permission that a user lacks.
+/// An ACL permission that the user lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum MissingPermission {
     /// This command, as in `+command` of `ACL SETUSER`. `None` if a script needed it on Redis
     /// before 7.2, which does not name it.
     Command(Option<String>),
@@ -146,7 +146,7 @@ pub(crate) enum Lack {
     Channels,
 }
 
-impl Lack {
+impl MissingPermission {
     /// Finds the missing permission in a server's text.
     pub(crate) fn read(text: &str) -> Option<Self> {
         // These texts are for a client, for a script on Redis 6.2 and 7.0, and for a script on
@@ -191,7 +191,7 @@ impl Lack {
 /// The code and the error of a known refusal.
 pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
     let plain = |kind, message| Error::new(kind, Effect::None, message);
-    if let Some(lack) = Lack::read(text) {
+    if let Some(lack) = MissingPermission::read(text) {
         return Some(("NOPERM", plain(ErrorKind::Denied, lack.message())));
     }
     if let Some(known) = BY_WORDS.iter().find(|known| text.contains(known.by)) {

@@ -1,4 +1,4 @@
-//! What a preflight says.
+//! The report of a preflight, and its findings.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What the facts mean for locks.
+//! The checks that turn facts about a server into findings.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::config::{Stores, UnsafeSettings};
 
-/// From this difference between the clocks on, there is a note.
-const NOTED: Duration = Duration::from_secs(1);
-/// From this difference on, there is a warning: a synchronized clock is never that far off.
-const FAR_APART: Duration = Duration::from_secs(60);
+/// The clock skew from which the preflight adds a note.
+const CLOCK_SKEW_NOTE: Duration = Duration::from_secs(1);
+/// The clock skew from which the preflight warns. A synchronized clock is never that far off.
+const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(60);
 /// From this difference between two nodes of a Cluster on, there is a warning.
 const MAX_CLUSTER_SKEW: Duration = Duration::from_millis(100);
 /// A renewed lease of the default ttl has 20 s left at least. A failover takes up to one and a half
@@ -292,11 +292,11 @@ fn clock(facts: &Facts) -> Option<Finding> {
         Offset::Ahead(by) => (by, "ahead of"),
         Offset::Behind(by) => (by, "behind"),
     };
-    if by < NOTED {
+    if by < CLOCK_SKEW_NOTE {
         return None;
     }
 
-    let severity = if by >= FAR_APART { Severity::Warn } else { Severity::Note };
+    let severity = if by >= CLOCK_SKEW_WARNING { Severity::Warn } else { Severity::Note };
     Some(finding(
         Check::Clock,
         severity,

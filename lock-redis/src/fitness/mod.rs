@@ -1,5 +1,4 @@
-//! Judges from what a server says of itself whether it is fit for locks. Nothing here talks to a
-//! server.
+//! Decides from a server's `INFO` and configuration whether it is safe for locks. Does no I/O.
 
 mod facts;
 mod finding;

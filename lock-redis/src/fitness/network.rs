@@ -1,4 +1,4 @@
-//! Whether the way to a server lets a holder be back within a quarantine, as the first promise
+//! Checks that the network lets a holder reconnect within a quarantine, as the first promise
 //! assumes.
 
 use super::{

@@ -25,15 +25,15 @@ pub(super) struct Admission {
     policy: UnsafeSettings,
     pub(super) stores: Stores,
     scripts: scripts::Settings,
-    known: Mutex<Known>,
+    known: Mutex<AdmittedServer>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct AdmittedServer {
     /// The server process that was admitted last.
     process: Option<String>,
     /// What its trial has shown so far.
-    tried: Tried,
+    tried: TrialResults,
     /// The findings that were logged for it.
     logged: Vec<Finding>,
     /// The scripts of the last connection.
@@ -41,7 +41,7 @@ struct Known {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Tried {
+struct TrialResults {
     passed: bool,
     bulk: bool,
     no_flags: bool,
@@ -167,7 +167,7 @@ impl Admission {
     }
 }
 
-impl Known {
+impl AdmittedServer {
     /// Logs the findings that are new.
     fn log<'a>(&mut self, findings: impl Iterator<Item = &'a Finding>, connection: &Connection) {
         let findings: Vec<_> = findings.cloned().collect();

@@ -1,18 +1,18 @@
-//! The tries of one operation at one server. If its connection ends before the answer, the
-//! operation is sent again on the next one.
+//! Retries an operation on the next connection if its connection ends before the response.
 
 use std::future::pending;
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{__internal::SILENCE, Effect, Error, ErrorKind, Result, Timestamp};
+use leasehold::{__internal::SILENCE_TIMEOUT, Effect, Error, ErrorKind, Result, Timestamp};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
-use crate::error::{Again, is_no_answer};
+use crate::error::{RetryCause, is_no_answer};
 
-/// How often an operation is sent again because this process was not up to date. The first copy may
-/// find that the server has restarted, and the second that its quarantine has just ended.
-const OUTDATED: u8 = 2;
+/// How often an operation is retried because this process had a stale view of the epoch. The first
+/// attempt may find that the server has restarted, and the second that its quarantine has just
+/// ended.
+const MAX_STALE_EPOCH_RETRIES: u8 = 2;
 
 /// For how long an operation without an answer is sent again, and its caller waits. It is sent
 /// again only if its connection has ended. The first copy has at least one `response_timeout` for
@@ -42,16 +42,16 @@ impl Resend {
     }
 }
 
-/// The answer to an operation.
+/// The response to an operation.
 #[derive(Debug)]
-pub(crate) struct Called<T> {
+pub(crate) struct Response<T> {
     pub(crate) answer: T,
     /// Whether an earlier copy had no answer. It may have taken effect, or may still arrive.
     pub(crate) repeated: bool,
 }
 
-/// How far an operation has come. It must be idempotent, or have [`Resend::Never`].
-pub(crate) struct Tries {
+/// The retry state of an operation, which must be idempotent or have [`Resend::Never`].
+pub(crate) struct RetryState {
     resend: Resend,
     is_waiter: bool,
     /// Until when it is sent again.
@@ -64,7 +64,7 @@ pub(crate) struct Tries {
     outdated: u8,
 }
 
-impl Tries {
+impl RetryState {
     pub(crate) fn begin(node: &Node, resend: Resend) -> Self {
         node.ensure_watched();
         let now = node.connector.runtime().now();
@@ -114,7 +114,7 @@ impl Tries {
 
         // A locker ends a wait by its own timer. So the usual, long wait is spared the cost of
         // watching for an overdue answer.
-        let is_long_wait = self.is_waiter && self.until.since(self.written) > SILENCE * 2;
+        let is_long_wait = self.is_waiter && self.until.since(self.written) > SILENCE_TIMEOUT * 2;
         if self.resend == Resend::InBackground || (is_long_wait && link.serves_a_locker()) {
             return pending().await;
         }
@@ -130,11 +130,11 @@ impl Tries {
     pub(crate) fn failed(&mut self, node: &Node, error: Error) -> Result<()> {
         let now = node.connector.runtime().now();
         let did_nothing =
-            |cause: Again| error.effect() == Effect::None && cause.is_cause_of(&error);
+            |cause: RetryCause| error.effect() == Effect::None && cause.is_cause_of(&error);
 
-        if did_nothing(Again::Unsent) && now < self.until {
+        if did_nothing(RetryCause::Unsent) && now < self.until {
             self.written = now;
-        } else if did_nothing(Again::Outdated) && self.outdated < OUTDATED {
+        } else if did_nothing(RetryCause::Outdated) && self.outdated < MAX_STALE_EPOCH_RETRIES {
             self.outdated += 1;
         } else if error.code() == Some("NOAUTH") && !self.has_lost_login {
             // The next connection logs in again, or says why it can't.

@@ -13,7 +13,7 @@ use leasehold::{Effect, Result};
 use super::link::Link;
 use crate::{
     connection::Epoch,
-    error::Again,
+    error::RetryCause,
     recovery::{Intent, Outcome, Registration, Session, Verdict},
 };
 
@@ -21,7 +21,8 @@ impl Link {
     /// Has `send` make one call for an operation, once recovery admits that. `send` returns the
     /// answer and its outcome, by which recovery judges whether the caller may have the answer.
     ///
-    /// An error from [`Again`] says that the operation has done nothing, and should be repeated.
+    /// An error from [`RetryCause`] says that the operation has done nothing, and should be
+    /// repeated.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
     pub(crate) fn perform<T, F: Future<Output = Result<(T, Outcome)>>>(
         &self,
@@ -39,14 +40,14 @@ impl Link {
                     })
                     .await;
                 if epoch.is_over() {
-                    return Err(Again::Unsent.error());
+                    return Err(RetryCause::Unsent.error());
                 }
                 admitted.map_err(|error| error.with_effect(Effect::None))?;
             }
 
             let (answer, judging) = match send(Arc::clone(&epoch)).await {
                 Ok((answer, outcome)) => (answer, self.judge(&epoch, intent, outcome)),
-                Err(error) if Again::Outdated.is_cause_of(&error) => {
+                Err(error) if RetryCause::Outdated.is_cause_of(&error) => {
                     self.refresh_in_background().await?;
                     return Err(error);
                 }
@@ -55,7 +56,7 @@ impl Link {
 
             let Some(judging) = judging else { return Ok((answer, Verdict::Counts)) };
             match judging.await {
-                Ok(Verdict::Outdated) => Err(Again::Outdated.error()),
+                Ok(Verdict::Outdated) => Err(RetryCause::Outdated.error()),
                 Ok(verdict) => Ok((answer, verdict)),
                 Err(error) => Err(error.with_effect(Effect::Unknown)),
             }

@@ -1,4 +1,4 @@
-//! A connection that is made again when it has ended.
+//! A command connection that reconnects automatically.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -22,10 +22,11 @@ use crate::{
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
 
-/// How often an attempt to connect shows that it runs. It may take any time on a slow server.
-const PULSE: Duration = Duration::from_secs(1);
-/// An attempt that has shown no pulse for this long is on an executor that hangs.
-const HANGS: Duration = Duration::from_secs(3);
+/// How often a connection attempt reports that it is still running. On a slow server it may take
+/// any time.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// An attempt that has reported no progress for this long is on a blocked executor.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One of the connections to a server.
 #[derive(Debug)]
@@ -156,14 +157,14 @@ impl Lane {
             Progress::Ended(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
             // More dials would only make a slow server slower.
             Progress::Ended(Ok(broken))
-                if !broken.commands().patience().is_suspicious(DIAL_INTERVAL) =>
+                if !broken.commands().detector().is_suspicious(DIAL_INTERVAL) =>
             {
                 (None, Dialing::Once)
             }
             Progress::Ended(Ok(_broken)) => (None, Dialing::EachSecond),
             Progress::Ended(Err(cause)) => (Some(cause.clone()), Dialing::EachSecond),
             Progress::Running(pulse) => {
-                let hangs = self.connector.runtime().now() >= *pulse + HANGS;
+                let hangs = self.connector.runtime().now() >= *pulse + PROGRESS_TIMEOUT;
                 if !hangs && attempt.progress.has_changed().is_ok() {
                     return Err(attempt.clone());
                 }
@@ -217,7 +218,10 @@ impl Lane {
 
 /// Shows that an attempt runs, until nobody waits for it.
 async fn pulse(runtime: &Runtime, sender: &watch::Sender<Progress>) {
-    while timeout_at(runtime.clock(), runtime.now() + PULSE, sender.closed()).await.is_none() {
+    while timeout_at(runtime.clock(), runtime.now() + PROGRESS_INTERVAL, sender.closed())
+        .await
+        .is_none()
+    {
         sender.send_if_modified(|progress| {
             *progress = Progress::Running(runtime.now());
             false
@@ -238,7 +242,7 @@ impl Attempt {
     /// When it counts as hanging, unless another pulse comes before.
     fn hangs_from(&self) -> Timestamp {
         match *self.progress.borrow() {
-            Progress::Running(pulse) => pulse + HANGS,
+            Progress::Running(pulse) => pulse + PROGRESS_TIMEOUT,
             Progress::Ended(_) => Timestamp::MAX,
         }
     }

@@ -21,9 +21,9 @@ mod timers;
 mod trial;
 mod watch;
 
-pub(crate) use call::{Called, Resend, Tries, unsure};
+pub(crate) use call::{Resend, Response, RetryState, unsure};
 pub(crate) use connector::{Connector, Dialing};
 pub(crate) use link::Link;
 pub(crate) use resolver::{Fixed, Resolver};
-pub(crate) use send_queue::{Acquiring, Class, Decided};
+pub(crate) use send_queue::{AcquireResult, Acquiring, Priority};
 pub(crate) use server::Node;

@@ -1,4 +1,4 @@
-//! What the log says of a server that can't be reached.
+//! Logs when a server becomes unreachable, and when it is back.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use leasehold::{__internal::Mutex, Error, Timestamp, observe};
 
 use super::connector::Connector;
 
-/// How many causes of one outage are logged at most, since their text may differ each time.
-const CAUSES: usize = 8;
+/// The most causes that are logged for one outage, since their text may differ each time.
+const MAX_LOGGED_CAUSES: usize = 8;
 
 /// Logs the outages of one server. While a connection to it can't be made, each new cause is logged
 /// once. When all connections are back, that is logged too.
@@ -49,7 +49,7 @@ impl OutageLog {
         outage.failing.insert(connection);
 
         let cause = error.to_string();
-        if outage.causes.len() < CAUSES && !outage.causes.contains(&cause) {
+        if outage.causes.len() < MAX_LOGGED_CAUSES && !outage.causes.contains(&cause) {
             outage.causes.push(cause);
             let error: &(dyn std::error::Error + 'static) = error;
             observe::warn!(server, error, "the server can't be reached, trying again");

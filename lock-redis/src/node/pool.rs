@@ -1,4 +1,4 @@
-//! Connections for work other than locks, whose long answers must not delay the answer to a lock.
+//! A connection pool for work other than locks, whose large replies must not delay a lock.
 
 use std::time::Duration;
 
@@ -11,16 +11,17 @@ use super::{
 };
 use crate::error::unavailable;
 
-/// The greatest number of connections, and the time after which an unused one is closed.
-const CONNECTIONS: u32 = 4;
-const IDLE: Duration = Duration::from_secs(60);
-/// The pause after the first attempt to connect has failed. Each later one is twice as long.
-const FIRST_PAUSE: Duration = Duration::from_millis(400);
+/// The size of the pool.
+const MAX_CONNECTIONS: u32 = 4;
+/// The time after which an unused connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The delay after the first failed connection attempt. It doubles with each further one.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(400);
 
 pub(super) fn pool(connector: &Connector) -> Pool<Connector> {
     Pool::builder()
-        .max_size(CONNECTIONS)
-        .idle_timeout(Some(IDLE))
+        .max_size(MAX_CONNECTIONS)
+        .idle_timeout(Some(IDLE_TIMEOUT))
         .max_lifetime(None)
         .connection_timeout(connector.connection_timeout())
         .retry_connection(false)
@@ -55,7 +56,7 @@ impl ManageConnection for Connector {
         let runtime = self.runtime();
         let timeout = self.connection_timeout();
         let start = runtime.now();
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_RETRY_DELAY;
 
         loop {
             let outcome = Self::connect(self, Dialing::Once).await;

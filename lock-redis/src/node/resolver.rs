@@ -1,4 +1,4 @@
-//! Who knows the current address of a server.
+//! The trait for discovering the current address of a server.
 
 use std::time::Duration;
 

@@ -20,8 +20,8 @@ use crate::{
     reply,
 };
 
-/// For how long settings count after they were read.
-const FRESH: Duration = Duration::from_secs(1);
+/// How long the server's settings are cached.
+const MAX_SETTINGS_AGE: Duration = Duration::from_secs(1);
 
 /// The settings with which a connection was admitted.
 #[derive(Debug)]
@@ -55,8 +55,11 @@ impl Settings {
         now: Timestamp,
     ) -> Self {
         // What a server does not show is not asked for again.
-        let until =
-            if facts.maxmemory_policy.is_some() { (now + FRESH).as_nanos() } else { u64::MAX };
+        let until = if facts.maxmemory_policy.is_some() {
+            (now + MAX_SETTINGS_AGE).as_nanos()
+        } else {
+            u64::MAX
+        };
         let refusal = refusal(&facts, policy);
         Self {
             facts,
@@ -88,7 +91,7 @@ impl Settings {
 
         let (reading, sent) = {
             let mut latest = self.reading.lock();
-            let fresh = latest.as_ref().filter(|(_, sent)| now < *sent + FRESH);
+            let fresh = latest.as_ref().filter(|(_, sent)| now < *sent + MAX_SETTINGS_AGE);
             fresh.and_then(|(reading, sent)| Some((reading.upgrade()?, *sent))).unwrap_or_else(
                 || {
                     let sent = connection.runtime().now();
@@ -114,7 +117,7 @@ impl Settings {
             Err(error) => observe::debug!(%error, "the server no longer shows its settings"),
         }
 
-        self.fresh_until.fetch_max((sent + FRESH).as_nanos(), Relaxed);
+        self.fresh_until.fetch_max((sent + MAX_SETTINGS_AGE).as_nanos(), Relaxed);
         Ok(Checked::Same)
     }
 }

@@ -1,4 +1,4 @@
-//! What all connections to a server know of it.
+//! The state that all connections to a server share.
 
 use std::sync::{Arc, atomic::AtomicBool};
 

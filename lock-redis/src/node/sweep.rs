@@ -8,11 +8,12 @@ use leasehold::{ErrorKind, Result, observe};
 use super::{link::Link, server::Node};
 use crate::{reply, scripts::Op};
 
-/// The pause before the first round, and between later ones.
-const AT_FIRST: Duration = Duration::from_secs(3);
-const EVERY: Duration = Duration::from_secs(20);
-/// The pause if this user may not scan.
-const WHILE_DENIED: Duration = Duration::from_secs(3600);
+/// The delay before the first sweep.
+const INITIAL_DELAY: Duration = Duration::from_secs(3);
+/// The time between two sweeps.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
+/// The delay before the next sweep if this user may not scan.
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// How many names the server looks at in one step.
 const NAMES_PER_STEP: usize = 1000;
 /// After this many steps in a row that found nothing, a round ends. The next one goes on from
@@ -24,11 +25,11 @@ const RECORDS_PER_SCRIPT: usize = 128;
 /// Sweeps now and then, for as long as the node is in use.
 pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
-    let mut pause = AT_FIRST;
+    let mut pause = INITIAL_DELAY;
     let mut cursor = None;
     loop {
         runtime.sleep(pause).await;
-        pause = EVERY;
+        pause = SWEEP_INTERVAL;
 
         let node = weak.upgrade()?;
         match round(&node, cursor.unwrap_or(0)).await {
@@ -39,7 +40,7 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
             }
             Ok(next) => cursor = Some(next),
             Err(error) if error.kind() == ErrorKind::Denied => {
-                pause = WHILE_DENIED;
+                pause = DENIED_RETRY_DELAY;
                 let server = node.connector.address().to_string();
                 observe::warn!(server, %error, "the records of crashed holders are not removed");
             }

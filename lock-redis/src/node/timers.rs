@@ -1,4 +1,4 @@
-//! The timers of recovery, which ring between the heartbeats.
+//! Runs the recovery timers, which fire between heartbeats.
 
 use std::sync::Weak;
 
@@ -7,7 +7,7 @@ use leasehold::{observe, timeout_at};
 use super::server::Node;
 use crate::{
     recovery::{Duty, Timer},
-    timing::{BEAT, FOR_REPLICAS},
+    timing::{HEARTBEAT_INTERVAL, REPLICA_HEARTBEAT_INTERVAL},
 };
 
 impl Node {
@@ -39,7 +39,7 @@ pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
         if next.is_none() {
             change.changed().await.ok()?;
         }
-        let tick = runtime.now() + Timer::TICK;
+        let tick = runtime.now() + Timer::TIMER_INTERVAL;
         runtime.sleep_until(next.map_or(tick, |next| next.min(tick))).await;
     }
 }
@@ -51,11 +51,12 @@ pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
     loop {
         let node = weak.upgrade()?;
         let now = runtime.now();
-        let mut due = node.registration()?.replicas_need_heartbeat().unwrap_or(now + BEAT);
+        let mut due =
+            node.registration()?.replicas_need_heartbeat().unwrap_or(now + HEARTBEAT_INTERVAL);
         if due <= now {
             // The usual heartbeat deals with a failure.
             let _failed = node.publish().await;
-            due = now + FOR_REPLICAS;
+            due = now + REPLICA_HEARTBEAT_INTERVAL;
         }
 
         drop(node);

@@ -30,25 +30,25 @@ use crate::{
     connection::Ended,
     error::may_have_another_server,
     recovery::{Setup, Timer},
-    timing::{BEAT, GLANCE},
+    timing::{EPOCH_CHECK_INTERVAL, HEARTBEAT_INTERVAL},
 };
 
-/// How long to wait after a failure. Many processes may fail at the same time, and all must be back
+/// The delay after a failed check. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How often the majority is asked while a check goes on. The server may be silent because it was
 /// replaced.
-const MAJORITY_INTERVAL: Duration = GLANCE;
+const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 
 /// For how long the heartbeat may fail on a connection before that is replaced. If this does not
 /// help, the next connection gets twice as long.
 const FAILURE_TOLERANCE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(60);
 
-/// For how long a sign-off is repeated, and the pause before each repetition.
-const SIGN_OFF_TIME: Duration = Duration::from_millis(1_500);
-const SIGN_OFF_PAUSE: Duration = Duration::from_millis(50);
+/// For how long a sign-off is retried.
+const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
+const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Node {
     /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
@@ -70,7 +70,8 @@ impl Node {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
             duties.extend(
-                has_quarantine.then(|| while_holding(node(), |node| node.glance().boxed()).boxed()),
+                has_quarantine
+                    .then(|| while_holding(node(), |node| node.check_epoch().boxed()).boxed()),
             );
             if setup == Setup::Cluster && has_quarantine {
                 duties.push(while_holding(node(), |node| node.ask_voters().boxed()).boxed());
@@ -96,7 +97,7 @@ impl Node {
     /// Sends a last heartbeat to the present primary.
     pub(crate) async fn sign_off(&self) -> Result<()> {
         let now = self.connector.runtime().now();
-        let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIME;
+        let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
         self.check_until(until).await?;
 
         // A heartbeat removes only an entry whose end it knows. If the answer to an earlier one was
@@ -113,7 +114,7 @@ impl Node {
         loop {
             match self.check(None, &mut None).await {
                 Err(error) if error.is_retryable() && runtime.now() < until => {
-                    runtime.sleep(SIGN_OFF_PAUSE).await;
+                    runtime.sleep(SIGN_OFF_RETRY_DELAY).await;
                 }
                 result => return result,
             }
@@ -157,14 +158,14 @@ impl Node {
     }
 
     /// Lets a holder notice a new epoch, or a dead connection.
-    async fn glance(&self) {
+    async fn check_epoch(&self) {
         // Without a connection, this starts to make one, which begins with a look at the epoch.
         let Some(link) = self.try_nth(0) else { return };
         let Some(session) = link.session() else { return };
 
-        let glance = pin!(session.glance());
+        let epoch_check = pin!(session.check_epoch());
         let search = pin!(self.search_while_silent(&link));
-        self.asking_majority(pin!(select(glance, search))).await;
+        self.asking_majority(pin!(select(epoch_check, search))).await;
 
         // If the connection has ended, the regular check may still be waiting on it.
         drop(self.try_nth(0));
@@ -185,17 +186,17 @@ impl Node {
         let mut pause = PROBE_DELAY;
         while !link.has_ended() {
             self.connector.runtime().sleep(pause).await;
-            if link.commands().patience().is_suspicious(PROBE_DELAY) {
+            if link.commands().detector().is_suspicious(PROBE_DELAY) {
                 drop(self.connector.resolver().resolve(self.connector.address()).await);
             }
-            pause = RETRY_PAUSE;
+            pause = RETRY_DELAY;
         }
     }
 
     /// Looks for a successor while the server answers no knock, and never ends. The connections to
     /// such a server are kept, so no dial would find its successor.
     async fn search_while_hung<T>(&self) -> T {
-        let has_silent_server = |link: Link| link.commands().patience().is_server_silent();
+        let has_silent_server = |link: Link| link.commands().detector().is_server_silent();
         loop {
             self.connector.runtime().sleep(DIAL_INTERVAL).await;
             if self.try_nth(0).is_some_and(has_silent_server) {
@@ -283,7 +284,7 @@ async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) 
         if let Some(mut change) = change {
             change.changed().await.ok()?;
         }
-        runtime.sleep(GLANCE).await;
+        runtime.sleep(EPOCH_CHECK_INTERVAL).await;
     }
 }
 
@@ -298,8 +299,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut failures = None::<Failures>;
 
     loop {
-        let usual = node.registration().map_or(BEAT, |registration| registration.pause());
-        let pause = if failures.is_some() { RETRY_PAUSE } else { usual };
+        let usual =
+            node.registration().map_or(HEARTBEAT_INTERVAL, |registration| registration.pause());
+        let pause = if failures.is_some() { RETRY_DELAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
 

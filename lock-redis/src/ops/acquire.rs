@@ -11,13 +11,13 @@ use super::core::Core;
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
-    node::{Acquiring, Called, Class, Decided, Link, Resend},
+    node::{AcquireResult, Acquiring, Link, Priority, Resend, Response},
     recovery::{Intent, Outcome, Verdict},
     reply::AcquireReply,
 };
 
-/// The answer to an acquire.
-pub(crate) struct Answered {
+/// The response to an acquire.
+pub(crate) struct AcquireResponse {
     /// A local instant before the call was sent. If the call was granted a lease, this is when the
     /// lease began.
     pub(crate) sent: Timestamp,
@@ -30,7 +30,7 @@ impl Core {
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let args = Arc::new(AcquireArgs::new(request, &self.keyspace));
         let no_ticket = None;
-        let asking = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout);
+        let asking = self.acquire(&args, no_ticket, Priority::Holder, Resend::UntilTimeout);
         let answered = asking.await?.answer;
 
         match answered.acquired {
@@ -52,9 +52,9 @@ impl Core {
         &self,
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket>,
-        class: Class,
+        class: Priority,
         resend: Resend,
-    ) -> Result<Called<Answered>> {
+    ) -> Result<Response<AcquireResponse>> {
         let request = &args.request;
         self.check_ttl(request.ttl())
             .inspect_err(|error| self.refusal_log.refused(request.key(), error))?;
@@ -92,14 +92,14 @@ impl Core {
         link: &Link,
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket>,
-        class: Class,
+        class: Priority,
         deadline: Option<Timestamp>,
-    ) -> Result<Answered> {
+    ) -> Result<AcquireResponse> {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
 
             // This block lets the request and the answer share their room in the future.
-            let Decided { sent, reply } = {
+            let AcquireResult { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
                     let args = Arc::clone(args);
@@ -124,7 +124,7 @@ impl Core {
                 AcquireReply::Held { .. } if is_closed(&reply) => Outcome::Closed,
                 AcquireReply::Held { .. } => Outcome::Other,
             };
-            Ok((Answered { sent, epoch, acquired: reply }, outcome))
+            Ok((AcquireResponse { sent, epoch, acquired: reply }, outcome))
         });
 
         let (mut answered, verdict) = asking.await?;

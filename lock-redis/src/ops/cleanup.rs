@@ -1,4 +1,4 @@
-//! What is left to do when a caller is gone: abandoned acquires, and the end of the process.
+//! Cleans up after cancelled acquires, and when the process exits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,8 +8,8 @@ use leasehold::{__internal::is_thread_ending, Backoff, LeaseId, LockKey, Result,
 use super::core::Core;
 use crate::{args::ReleaseKind, node::Resend};
 
-/// The pauses between tries.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
+/// The backoff between attempts.
+const RETRY_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since
 /// it is called from `Drop`: it only queues the release, and a task does the rest.
@@ -29,7 +29,7 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
 /// themselves.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
-    let mut pauses = PAUSES.delays(core.runtime.entropy());
+    let mut pauses = RETRY_BACKOFF.delays(core.runtime.entropy());
 
     while let Err(error) = core.release(key, id, ReleaseKind::Abandon, Resend::InBackground).await {
         if !error.is_retryable() || core.runtime.now() >= until {

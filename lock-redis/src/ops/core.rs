@@ -1,4 +1,4 @@
-//! What all operations share, and those that run in the background as a whole.
+//! The state that all operations share, and the operations that run entirely in the background.
 
 use std::{fmt, sync::Arc, time::Duration};
 

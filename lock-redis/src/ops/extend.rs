@@ -4,7 +4,7 @@ use leasehold::{Extension, LeaseId, LockKey, Result, Timestamp, Ttl, backend::Ex
 
 use super::core::Core;
 use crate::{
-    error::Again,
+    error::RetryCause,
     node::{Link, Resend},
     recovery::{Intent, Outcome, SHORT_QUARANTINE, Verdict},
     reply,
@@ -44,7 +44,7 @@ impl Core {
             });
             match extending.await {
                 Err(error)
-                    if Again::TooEarly.is_cause_of(&error)
+                    if RetryCause::TooEarly.is_cause_of(&error)
                         && self.wait_to_extend(&records[0], until).await => {}
                 extended => return extended.map(|called| called.answer),
             }

@@ -7,10 +7,10 @@ use leasehold::{
     backend::{Grant, Resume, ResumeRequest},
 };
 
-use super::{acquire::Answered, core::Core};
+use super::{acquire::AcquireResponse, core::Core};
 use crate::{
     args::AcquireArgs,
-    node::{Class, Resend},
+    node::{Priority, Resend},
     reply::AcquireReply,
 };
 
@@ -27,8 +27,8 @@ pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) ->
 pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resume> {
     let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
     let no_ticket = None;
-    let Answered { sent, acquired, .. } =
-        core.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?.answer;
+    let AcquireResponse { sent, acquired, .. } =
+        core.acquire(&args, no_ticket, Priority::Holder, Resend::UntilTimeout).await?.answer;
 
     match acquired {
         AcquireReply::Granted { token, ttl, .. } => {

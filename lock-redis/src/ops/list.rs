@@ -18,18 +18,18 @@ use super::{
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 
-/// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty
-/// instead of slow.
-const STEPS: usize = 32;
+/// The most `SCAN` calls for one page. If few keys have the prefix, pages are empty instead of
+/// slow.
+const MAX_SCANS_PER_PAGE: usize = 32;
 /// A page begins no further step after this time. So far from the server, it still has time to read
 /// its keys within the default `op_timeout`.
 const SCAN_TIME: Duration = Duration::from_millis(400);
-/// The smallest `COUNT` for a step of `SCAN`.
-const LEAST_STEP: usize = 100;
+/// The smallest `COUNT` of a `SCAN` call.
+const MIN_SCAN_COUNT: usize = 100;
 /// How many keys one call of `summary.lua` reads.
-const LOOKS: usize = 256;
+const SUMMARY_BATCH_SIZE: usize = 256;
 /// How many calls of `inspect.lua` run at the same time.
-const READS: usize = 64;
+const INSPECT_CONCURRENCY: usize = 64;
 
 /// Returns one page. Its cursor consists of the server's own cursor and the id of the server's
 /// process. A restarted server has its names in another order, so the listing begins again. In a
@@ -91,9 +91,9 @@ async fn page(
 ) -> Result<(Vec<ListedKey>, u64)> {
     let pattern = core.keyspace.records_under(request.prefix());
     let mut found = BTreeSet::new();
-    for _ in 0..STEPS {
+    for _ in 0..MAX_SCANS_PER_PAGE {
         let left = request.page() - found.len();
-        let (next, names) = link.scan(cursor, &pattern, left.max(LEAST_STEP)).await?;
+        let (next, names) = link.scan(cursor, &pattern, left.max(MIN_SCAN_COUNT)).await?;
         cursor = next;
         found.extend(names.iter().filter_map(|name| core.keyspace.key(name)));
         if cursor == 0 || found.len() >= request.page() || core.runtime.now() >= scan_end {
@@ -134,7 +134,7 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
     let mut keys = keys.into_iter().peekable();
     let mut listed = Vec::new();
     while keys.peek().is_some() {
-        let some: Vec<_> = keys.by_ref().take(LOOKS).collect();
+        let some: Vec<_> = keys.by_ref().take(SUMMARY_BATCH_SIZE).collect();
         let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
         let looked = match look(link, &records).await {
             // The script declares the name of a single key. The server refuses it if the key has
@@ -162,7 +162,7 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
             }
         });
 
-        let mut reads = futures::stream::iter(each).buffered(READS);
+        let mut reads = futures::stream::iter(each).buffered(INSPECT_CONCURRENCY);
         while let Some((key, state)) = reads.next().await {
             match state {
                 Ok(state) if state.is_in_use() => {

@@ -14,7 +14,7 @@ mod summary;
 mod votes;
 
 pub(crate) use self::core::Core;
-pub(crate) use acquire::Answered;
+pub(crate) use acquire::AcquireResponse;
 pub(crate) use batch::extend_many;
 pub(crate) use cleanup::{leave, sign_off};
 pub(crate) use handover::{detach, resume};

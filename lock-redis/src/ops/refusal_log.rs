@@ -16,16 +16,16 @@ use crate::reply::AcquireReply;
 /// connection is made again.
 const PASSING: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
 
-/// How long nothing must be refused before a refusal counts as over. A server that is almost out of
-/// memory grants and refuses in turn.
-const OVER: Duration = Duration::from_secs(10);
+/// The time without a rejection after which the condition counts as resolved. A server that is
+/// almost out of memory alternates between grants and rejections.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// How long a refusal is remembered if it does not occur again. After that, the same refusal is
-/// logged again. Refusals of single locks have no other end, since a grant may be for another lock.
-const FORGOTTEN: Duration = Duration::from_secs(3600);
+/// How long after its last occurrence a rejection is not logged again. Rejections of single locks
+/// have no other end, since a grant may be for another lock.
+const LOG_SUPPRESSION_TIME: Duration = Duration::from_secs(3600);
 
-/// By how much a token may be ahead of the clock before that is logged.
-const FAR_AHEAD: Duration = Duration::from_secs(600);
+/// How far a token may be ahead of the server's clock before that is logged.
+const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
 
 /// Logs the refusals of one server.
 pub(crate) struct RefusalLog {
@@ -60,7 +60,7 @@ impl RefusalLog {
     /// passes that on to all keys, and fenced stores refuse such tokens.
     pub(crate) fn check_token(&self, token: FencingToken, now: u64) {
         let by = Duration::from_micros(token.get().saturating_sub(now));
-        if by > FAR_AHEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
+        if by > MAX_TOKEN_LEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
             observe::warn!(
                 server = self.server,
                 ?by,
@@ -91,7 +91,7 @@ impl RefusalLog {
 
         let last = self.runtime.now();
         let mut known = self.known.lock();
-        known.retain(|refusal| last.since(refusal.last) < FORGOTTEN);
+        known.retain(|refusal| last.since(refusal.last) < LOG_SUPPRESSION_TIME);
         let same = |known: &&mut Refusal| known.kind == kind && known.code.as_deref() == code;
         if let Some(known) = known.iter_mut().find(same) {
             known.last = last;
@@ -115,7 +115,7 @@ impl RefusalLog {
         let mut lasting = false;
         known.retain(|refusal| {
             let concerns_all = refusal.kind == ErrorKind::Unavailable;
-            let over = concerns_all && now.since(refusal.last) >= OVER;
+            let over = concerns_all && now.since(refusal.last) >= QUIET_PERIOD;
             if over {
                 observe::info!(
                     server = self.server,
@@ -154,10 +154,10 @@ mod tests {
         let (log, clock, key) = refusal_log();
         let refused = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
         refused(ErrorKind::Denied);
-        clock.advance(FORGOTTEN / 2).await;
+        clock.advance(LOG_SUPPRESSION_TIME / 2).await;
         refused(ErrorKind::Denied);
         refused(ErrorKind::Foreign);
-        clock.advance(FORGOTTEN).await;
+        clock.advance(LOG_SUPPRESSION_TIME).await;
         refused(ErrorKind::Foreign);
         let known = log.known.lock();
         assert!(known.len() == 1 && known[0].kind == ErrorKind::Foreign);
@@ -170,13 +170,13 @@ mod tests {
         let full = Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
         for _ in 0..3 {
             log.refused(&key, &full);
-            clock.advance(OVER / 2).await;
+            clock.advance(QUIET_PERIOD / 2).await;
             log.granted();
             assert_eq!(known(), 1, "said once, and not over yet");
         }
         // A grant of another key does not end this refusal.
         log.refused(&key, &Error::new(ErrorKind::Foreign, Effect::None, "not ours"));
-        clock.advance(OVER).await;
+        clock.advance(QUIET_PERIOD).await;
         log.granted();
         assert_eq!(known(), 1);
         assert!(!log.lasting.load(Ordering::Relaxed), "grants cost nothing again");

@@ -8,7 +8,7 @@ use leasehold::{__internal::is_unawaited, Effect, LeaseId, LockKey, Release, Res
 use super::core::Core;
 use crate::{
     args::{Record, ReleaseArgs, ReleaseKind},
-    node::{Called, Resend},
+    node::{Resend, Response},
     recovery::Releasing,
     reply::ReleaseReply,
 };
@@ -47,7 +47,7 @@ impl Core {
         if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
             self.sent_ids.add_unanswered_release(id);
         }
-        let Called { answer, repeated } = released?;
+        let Response { answer, repeated } = released?;
 
         // An earlier copy of this release, which had no answer, may have ended the lease.
         let sent_before =

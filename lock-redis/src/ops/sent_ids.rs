@@ -1,5 +1,5 @@
-//! What the release of an id depends on: which calls with this id had no answer, and may still
-//! reach the server.
+//! Tracks the lease ids of calls that got no response and may still reach the server. Releasing
+//! such an id needs a tombstone.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
 //! A backend that shares its locks with other libraries, by using the same keys.
 
-mod freed;
+mod listener;
 
 use std::{
     fmt,
@@ -28,7 +28,7 @@ use crate::{
     config::RedisConfig,
     health::Health,
 };
-use freed::{Freed, Watch};
+use listener::{KeyspaceListener, Watch};
 
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
@@ -87,7 +87,7 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub struct PlainRedis {
     pub(crate) redis: RedisBackend,
-    freed: Freed,
+    freed: KeyspaceListener,
 }
 
 impl PlainRedis {
@@ -100,7 +100,7 @@ impl PlainRedis {
     /// See [`RedisBackend::connect`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         let config = server.into().on_plain_keys();
-        let freed = Freed::new(config.database()?);
+        let freed = KeyspaceListener::new(config.database()?);
         Ok(Self { redis: config.connect().await?, freed })
     }
 
@@ -110,7 +110,7 @@ impl PlainRedis {
     /// See [`RedisConfig::validate`].
     pub fn connect_lazy(server: impl Into<RedisConfig>) -> Result<Self> {
         let config = server.into().on_plain_keys();
-        let freed = Freed::new(config.database()?);
+        let freed = KeyspaceListener::new(config.database()?);
         Ok(Self { redis: config.connect_lazy()?, freed })
     }
 

@@ -3,7 +3,7 @@
 mod gather;
 mod permissions;
 mod quorum;
-mod seen;
+mod report;
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{
     recovery::Setup,
 };
 pub(crate) use quorum::of_quorum;
-use seen::{Seen, together};
+use report::{ServerReport, together};
 
 impl RedisBackend {
     /// Checks whether the server is configured safely for locks.
@@ -57,7 +57,7 @@ impl RedisBackend {
 }
 
 /// Checks each server of a backend.
-pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
+pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<ServerReport>>> {
     Box::pin(async move {
         let looking = backend.run(|core| async move {
             let all = core.nodes.all().into_iter();
@@ -69,7 +69,7 @@ pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
     })
 }
 
-async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
+async fn check(connector: &Connector, runtime: &Runtime) -> Result<ServerReport> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).boxed().await?;
@@ -77,7 +77,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let reaction = fastest_knock(connector, DIAL_INTERVAL + facts.round_trip * 2).await;
     facts.ignores_knocks = reaction.is_none();
     facts.knock_reaction = reaction.unwrap_or_default();
-    facts.knock_limit = link.commands().patience().knock_limit();
+    facts.knock_limit = link.commands().detector().knock_limit();
 
     facts.quarantine = link.registration().map(|registration| registration.quarantine());
     facts.stores = connector.stores();
@@ -97,7 +97,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     findings.extend(of_the_majority);
     findings.extend(permissions::check(&link, &link.keyspace(), connector.user()).await?);
 
-    Ok(Seen {
+    Ok(ServerReport {
         server: connector.address().to_string(),
         process: facts.process,
         clock: facts.clock,

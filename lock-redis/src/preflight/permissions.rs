@@ -6,7 +6,7 @@ use redis::Cmd;
 
 use crate::{
     connection::Connection,
-    error::{Lack, is_no_answer, is_unknown_refusal, lack_of},
+    error::{MissingPermission, is_no_answer, is_unknown_refusal, lack_of},
     fitness::{Check, Finding, Severity},
     key::Keyspace,
 };
@@ -48,11 +48,11 @@ const ADMINISTRATION: &[&[&str]] = &[&["scan", "0"]];
 /// The same on a server where records in use have no time to live.
 const PINNED: &[&[&str]] = &[&["scan", "0"], &["persist", "k"]];
 
-/// What the server said to some commands.
+/// The server's replies to the queued commands.
 #[derive(Default)]
-struct Answers {
+struct Replies {
     /// The commands that are not allowed, and what each of them lacks.
-    lacks: Vec<(&'static str, Lack)>,
+    lacks: Vec<(&'static str, MissingPermission)>,
     /// Problems besides permissions, or that prevent the check.
     others: Vec<Finding>,
 }
@@ -111,9 +111,9 @@ async fn ask(
     connection: &Connection,
     keyspace: &Keyspace,
     commands: &[&[&'static str]],
-) -> Result<Answers> {
+) -> Result<Replies> {
     let probe = keyspace.probe();
-    let mut answers = Answers::default();
+    let mut answers = Replies::default();
     for words in commands {
         let mut command = Cmd::new();
         for word in *words {
@@ -141,13 +141,13 @@ async fn ask(
 
 /// The ACL rules that allow what is missing, and no more. With a pattern beside `~*` or `&*`, the
 /// server would refuse all rules.
-fn rules(lacks: &[(&'static str, Lack)], prefix: &str) -> Vec<String> {
+fn rules(lacks: &[(&'static str, MissingPermission)], prefix: &str) -> Vec<String> {
     let mut rules = Vec::new();
     for (name, lack) in lacks {
         let rule = match lack {
-            Lack::Command(_) => format!("+{name}"),
-            Lack::Keys => format!("~{prefix}:*"),
-            Lack::Channels => format!("&{prefix}:*"),
+            MissingPermission::Command(_) => format!("+{name}"),
+            MissingPermission::Keys => format!("~{prefix}:*"),
+            MissingPermission::Channels => format!("&{prefix}:*"),
         };
         if !rules.contains(&rule) {
             rules.push(rule);

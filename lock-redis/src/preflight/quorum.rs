@@ -1,16 +1,16 @@
-//! What is found on the servers of a quorum, and what is wrong with all of them together.
+//! The preflight of a quorum: each server, and their combination.
 
 use leasehold::Result;
 
-use super::seen::{Seen, together};
+use super::report::{ServerReport, together};
 use crate::fitness::{Check, Finding, Preflight, Severity};
 
 /// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs
 /// `needed` of the nodes.
-pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflight {
+pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) -> Preflight {
     let count = nodes.len();
     let mut away = Vec::new();
-    let mut seen = Vec::<(usize, Vec<Seen>)>::new();
+    let mut seen = Vec::<(usize, Vec<ServerReport>)>::new();
     for (number, node) in (1..).zip(nodes) {
         match node {
             Ok(servers) => seen.push((number, servers)),
@@ -39,8 +39,10 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflig
     }));
 
     let servers = seen.into_iter().flat_map(|(number, servers)| {
-        let named =
-            move |seen: Seen| Seen { server: format!("node {number} at {}", seen.server), ..seen };
+        let named = move |seen: ServerReport| ServerReport {
+            server: format!("node {number} at {}", seen.server),
+            ..seen
+        };
         servers.into_iter().map(named)
     });
     findings.extend(together(&servers.collect::<Vec<_>>()));
@@ -48,13 +50,14 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflig
 }
 
 /// Pairs of nodes that are the same server, the earlier one first.
-fn same_servers(seen: &[(usize, Vec<Seen>)]) -> Vec<(usize, usize)> {
-    let is_of = |server: &Seen, node: &[Seen]| {
+fn same_servers(seen: &[(usize, Vec<ServerReport>)]) -> Vec<(usize, usize)> {
+    let is_of = |server: &ServerReport, node: &[ServerReport]| {
         server.process.is_some() && node.iter().any(|other| other.process == server.process)
     };
     let twice = seen.iter().enumerate().filter_map(|(at, (number, servers))| {
-        let same =
-            |(_, before): &&(usize, Vec<Seen>)| servers.iter().any(|server| is_of(server, before));
+        let same = |(_, before): &&(usize, Vec<ServerReport>)| {
+            servers.iter().any(|server| is_of(server, before))
+        };
         seen[..at].iter().find(same).map(|(before, _)| (*before, *number))
     });
     twice.collect()
@@ -66,17 +69,17 @@ mod tests {
 
     use super::*;
 
-    fn node(process: &str) -> Result<Vec<Seen>> {
+    fn node(process: &str) -> Result<Vec<ServerReport>> {
         let server = format!("at-{process}");
         let process = Some(process.to_owned());
-        Ok(vec![Seen { server, process, clock: None, findings: Vec::new() }])
+        Ok(vec![ServerReport { server, process, clock: None, findings: Vec::new() }])
     }
 
-    fn away() -> Result<Vec<Seen>> {
+    fn away() -> Result<Vec<ServerReport>> {
         Err(Error::new(ErrorKind::Unavailable, Effect::None, "connection refused"))
     }
 
-    fn severities(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Vec<Severity> {
+    fn severities(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) -> Vec<Severity> {
         let found = of_quorum(needed, nodes);
         assert!(found.findings().iter().all(|finding| finding.check == Check::Quorum));
         found.findings().iter().map(|finding| finding.severity).collect()

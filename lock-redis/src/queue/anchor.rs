@@ -1,4 +1,4 @@
-//! Finds out when a lease began that the script of the previous holder granted to a waiter.
+//! Converts the server's time of a handoff to the waiter's local clock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The connection on which a backend listens to a server.
+//! The pub/sub connection on which a backend receives grants and revocations.
 
 use std::{
     pin::pin,
@@ -15,7 +15,7 @@ use redis::{Msg, Value};
 
 use super::{
     push::Push,
-    waiters::{Message, REMEMBERED, Waiters},
+    waiters::{GRANT_DEDUP_WINDOW, Message, Waiters},
 };
 use crate::{
     connection::Socket,
@@ -24,11 +24,12 @@ use crate::{
     watch,
 };
 
-/// The pauses before connecting again.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
+/// The backoff before reconnecting.
+const RECONNECT_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
 
 /// The message with which a process tests its own subscription.
-const BEAT: &str = "beat";
+const SELF_TEST_MESSAGE: &str = "beat";
 
 /// A handle to the listening task, which ends when this is dropped.
 #[derive(Debug)]
@@ -40,7 +41,7 @@ pub(super) struct Listener {
     /// The server to listen to. The task ends when nothing else uses this node.
     pub(super) node: Weak<Node>,
     pub(super) waiters: Arc<Waiters>,
-    pub(super) repairs: Repairs,
+    pub(super) repairs: RepairBackoff,
     /// Called when the server is no longer used.
     pub(super) on_server_gone: Box<dyn Fn() + Send + Sync>,
 }
@@ -100,7 +101,10 @@ impl Listener {
 
             is_reconnect = true;
             is_subscribed.send_replace(false);
-            self.core.runtime.sleep(PAUSES.delay(failures, self.core.runtime.entropy())).await;
+            self.core
+                .runtime
+                .sleep(RECONNECT_BACKOFF.delay(failures, self.core.runtime.entropy()))
+                .await;
         }
 
         (self.on_server_gone)();
@@ -191,7 +195,7 @@ impl Listener {
     async fn publish(&self, node: &Node, lane: usize) -> Option<Link> {
         let link = node.nth(lane).await.ok()?;
         let mut publish = redis::cmd("PUBLISH");
-        publish.arg(&*self.core.process.channel).arg(BEAT);
+        publish.arg(&*self.core.process.channel).arg(SELF_TEST_MESSAGE);
         matches!(link.command(&publish).await, Ok(Value::Int(0))).then_some(link)
     }
 
@@ -206,7 +210,7 @@ impl Listener {
         let node = self.node.upgrade();
         let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));
         let passed = now.map(|now| now.saturating_sub(at));
-        passed.is_none_or(|passed| Duration::from_micros(passed) >= REMEMBERED / 2)
+        passed.is_none_or(|passed| Duration::from_micros(passed) >= GRANT_DEDUP_WINDOW / 2)
     }
 
     fn deliver(&self, message: &Msg) {
@@ -235,19 +239,19 @@ impl Listener {
                     registration.note_new_epoch();
                 }
             }
-            None if text == BEAT => {}
+            None if text == SELF_TEST_MESSAGE => {}
             None => observe::warn!("a message on the channel is not Leasehold's"),
         }
     }
 }
 
-/// How many attempts in a row to replace the connections did not help, and how many checks to skip
-/// before the next one. An address can lead to the old server for a while, and some proxies report
-/// a wrong number of subscribers.
+/// How many reconnects in a row did not help, and how many checks to skip before the next one. An
+/// address can lead to the old server for a while, and some proxies report a wrong number of
+/// subscribers.
 #[derive(Debug, Default)]
-pub(super) struct Repairs(Mutex<(u32, u32)>);
+pub(super) struct RepairBackoff(Mutex<(u32, u32)>);
 
-impl Repairs {
+impl RepairBackoff {
     /// Records a check, and returns whether to connect again. `unheard`: no subscriber received the
     /// message.
     fn record_check(&self, unheard: bool) -> bool {
@@ -268,7 +272,7 @@ mod tests {
 
     #[test]
     fn repairs_that_do_not_help_come_ever_less_often() {
-        let repairs = Repairs::default();
+        let repairs = RepairBackoff::default();
         let acted = |beats: std::ops::Range<usize>| -> Vec<usize> {
             beats.filter(|_| repairs.record_check(true)).collect()
         };

@@ -11,21 +11,19 @@ use leasehold::{
 use super::{anchor::Anchor, push::Granted, subscriptions::Queue};
 use crate::{
     args::{AcquireArgs, ReleaseKind, Ticket},
-    node::{Class, Node, Resend},
-    ops::{self, Answered},
+    node::{Node, Priority, Resend},
+    ops::{self, AcquireResponse},
     reply::AcquireReply,
 };
 
-/// When a lease ends, the waiters for its key ask the server one after the other, with this much
-/// time between them.
-const BETWEEN_WAITERS: Duration = Duration::from_millis(10);
+/// When a lease expires, the waiters for its key poll one after the other, this far apart.
+const WAITER_STAGGER: Duration = Duration::from_millis(10);
 
-/// A grant whose message has lain unread for longer than this is in no manifest. It is asked for
-/// again.
-const UNREAD: Duration = Duration::from_millis(100);
+/// A grant whose message stayed unread for longer is in no manifest, so it is requested again.
+const MAX_GRANT_MESSAGE_AGE: Duration = Duration::from_millis(100);
 
-/// The answer to one request for the key.
-pub(super) enum Answer {
+/// The response to one request for the key.
+pub(super) enum Response {
     Granted(Grant),
     /// With the instant at which to ask again.
     NotYet(Standing, Timestamp),
@@ -91,9 +89,9 @@ impl Place {
     /// Asks once. `line_until`: see [`Ticket`].
     pub(super) async fn ask(
         &mut self,
-        class: Class,
+        class: Priority,
         line_until: Option<Timestamp>,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         self.needs_release = true;
         let ticket = self.ticket(line_until);
         let resend = Resend::AsWaiterUntil(self.deadline);
@@ -104,10 +102,10 @@ impl Place {
         // A copy of the request that had no answer may have joined the queue.
         self.maybe_queued |= called.repeated;
 
-        let Answered { sent, epoch, acquired } = called.answer;
+        let AcquireResponse { sent, epoch, acquired } = called.answer;
         let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
             AcquireReply::Granted { token, ttl, .. } => {
-                return Ok(Answer::Granted(Grant { token, ttl, since: sent }));
+                return Ok(Response::Granted(Grant { token, ttl, since: sent }));
             }
             AcquireReply::Waiting { now, ahead, held, is_new } => {
                 if self.anchor.is_none() {
@@ -125,7 +123,7 @@ impl Place {
         // If the key has moved, the waiter's place has moved too.
         self.node = self.queue.core.nodes.of(self.args.record());
         let ask_again = self.queue.core.runtime.now() + self.pause(&held, ahead);
-        Ok(Answer::NotYet(standing(*held), ask_again))
+        Ok(Response::NotYet(standing(*held), ask_again))
     }
 
     /// Records whether a failed call leaves an id to release, and returns the error for the caller.
@@ -150,7 +148,7 @@ impl Place {
 
         let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
         let ends =
-            held.retry_after.map(|end| end.saturating_add(BETWEEN_WAITERS.saturating_mul(ahead)));
+            held.retry_after.map(|end| end.saturating_add(WAITER_STAGGER.saturating_mul(ahead)));
         ends.map_or(longest, |end| end.min(longest))
     }
 
@@ -163,7 +161,7 @@ impl Place {
         let grant = Grant { token: message.token, ttl: message.ttl, since };
 
         let end = DriftAllowance::default().valid_until(since, grant.ttl);
-        if end.since(now) < grant.ttl.get() / 2 || now.since(received) > UNREAD {
+        if end.since(now) < grant.ttl.get() / 2 || now.since(received) > MAX_GRANT_MESSAGE_AGE {
             return None;
         }
 

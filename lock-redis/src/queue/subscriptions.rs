@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use leasehold::{__internal::Mutex, backend::Lines};
 
 use super::{
-    listener::{Listener, Repairs, Subscription},
+    listener::{Listener, RepairBackoff, Subscription},
     waiters::Waiters,
 };
 use crate::{node::Node, ops::Core};
@@ -55,7 +55,7 @@ impl Queue {
             core: Arc::clone(&self.core),
             node: Arc::downgrade(node),
             waiters: Arc::clone(&self.waiters),
-            repairs: Repairs::default(),
+            repairs: RepairBackoff::default(),
             // The other servers still publish revocations.
             on_server_gone: Box::new(move || {
                 if let Some(queue) = queue.upgrade() {

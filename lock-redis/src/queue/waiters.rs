@@ -12,9 +12,9 @@ use leasehold::{__internal::Mutex, LeaseId, Timestamp};
 
 use super::push::Granted;
 
-/// How long a grant is remembered after its waiter has taken it. If its message comes twice, the
-/// second must not count as a grant that nobody waits for.
-pub(super) const REMEMBERED: Duration = Duration::from_secs(60);
+/// How long a grant is remembered after its waiter has taken it. A duplicate of its message must
+/// not count as a grant that nobody waits for.
+pub(super) const GRANT_DEDUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The waiters of this process by id, and the latest grants that were taken.
 #[derive(Debug, Default)]
@@ -81,10 +81,10 @@ impl Waiters {
         let mut state = self.0.lock();
         if now >= state.forget_next {
             state.granted.retain(|_, until| *until > now);
-            state.forget_next = now + REMEMBERED / 4;
+            state.forget_next = now + GRANT_DEDUP_WINDOW / 4;
         }
 
-        state.granted.insert(id, now + REMEMBERED);
+        state.granted.insert(id, now + GRANT_DEDUP_WINDOW);
     }
 
     /// Delivers a message. False if no waiter here wants it, and none has taken a grant of this id.

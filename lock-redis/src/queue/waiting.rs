@@ -1,4 +1,4 @@
-//! The wait for a single key: what makes a waiter ask again.
+//! The wait loop for a single key, and the events that make a waiter retry.
 
 use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
@@ -13,17 +13,17 @@ use leasehold::{
 };
 
 use super::{
-    place::{Answer, Place},
+    place::{Place, Response},
     subscriptions::Queue,
     waiters::Message,
 };
-use crate::{error::Again, node::Class};
+use crate::{error::RetryCause, node::Priority};
 
-/// The average pause before a line tries again after a failed call.
-const AFTER_FAILURE: Duration = Duration::from_millis(100);
+/// The average delay before the first waiter retries a failed call.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How often a waiter looks whether a quarantine will outlast its deadline.
-const IN_QUARANTINE: Duration = Duration::from_secs(1);
+/// How often a waiter checks whether a quarantine will outlast its deadline.
+const QUARANTINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a waiter has waited for.
 enum Event {
@@ -42,8 +42,8 @@ impl Queue {
         deadline: Timestamp,
     ) -> Result<Acquire> {
         let mut place = Place::new(self, request, deadline);
-        let (place, acquired) = match place.ask(Class::Waiter, None).await {
-            Ok(Answer::Granted(grant)) => (place, Acquire::Granted(grant)),
+        let (place, acquired) = match place.ask(Priority::Waiter, None).await {
+            Ok(Response::Granted(grant)) => (place, Acquire::Granted(grant)),
             first => self.wait_in_background(place, first).await?,
         };
 
@@ -58,7 +58,7 @@ impl Queue {
     fn wait_in_background(
         &self,
         mut place: Place,
-        first: Result<Answer>,
+        first: Result<Response>,
     ) -> BoxFuture<'_, Result<(Place, Acquire)>> {
         Box::pin(self.core.runtime.run(async move {
             let acquired = wait(&mut place, first).await?;
@@ -69,7 +69,7 @@ impl Queue {
 
 /// Waits for the key, given the first `answer`. Each pass reports the last answer to the waiter's
 /// line, waits for an event, and gets the next answer.
-async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> {
+async fn wait(place: &mut Place, mut answer: Result<Response>) -> Result<Acquire> {
     let queue = Arc::clone(&place.queue);
     let args = Arc::clone(&place.args);
     let runtime = &queue.core.runtime;
@@ -80,16 +80,16 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
 
     loop {
         let (standing, ask_again) = match answer {
-            Ok(Answer::Granted(grant)) => return Ok(Acquire::Granted(grant)),
-            Ok(Answer::NotYet(standing, ask_again)) => (standing, ask_again),
+            Ok(Response::Granted(grant)) => return Ok(Acquire::Granted(grant)),
+            Ok(Response::NotYet(standing, ask_again)) => (standing, ask_again),
             // The waiter's time is nearly over, and asking again would put it behind all others.
-            Err(error) if Again::Overloaded.is_cause_of(&error) => {
+            Err(error) if RetryCause::Overloaded.is_cause_of(&error) => {
                 (Standing::Failed(error), place.deadline)
             }
             Err(error) if error.is_retryable() => {
                 observe::debug!(%error, "a waiter has to ask again");
                 // With jitter, so that processes do not all ask at once when the server is back.
-                let pause = AFTER_FAILURE.mul_f64(0.5 + runtime.entropy().unit());
+                let pause = RETRY_DELAY.mul_f64(0.5 + runtime.entropy().unit());
                 (Standing::Failed(error), runtime.now() + pause)
             }
             Err(error) => return Err(error),
@@ -116,10 +116,10 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
             }
             Event::Turn => match line.polls_until() {
                 // This poll keeps the places of the whole line, so it goes before new waiters.
-                Some(until) => place.ask(Class::Holder, Some(until)).await,
-                None => place.ask(Class::Waiter, None).await,
+                Some(until) => place.ask(Priority::Holder, Some(until)).await,
+                None => place.ask(Priority::Waiter, None).await,
             },
-            Event::Message(Message::Missed) => place.ask(Class::Waiter, None).await,
+            Event::Message(Message::Missed) => place.ask(Priority::Waiter, None).await,
             Event::Message(message) => {
                 // In a queue that moves fast, each waiter has its message before it could poll.
                 let _if_due = line.turn(runtime).now_or_never();
@@ -134,18 +134,18 @@ async fn take_up(
     place: &mut Place,
     message: Message,
     line_until: Option<Timestamp>,
-) -> Result<Answer> {
+) -> Result<Response> {
     let accepted = match message {
         Message::Granted(granted) => place.accept(&granted.0, granted.1),
         Message::Called | Message::Missed => None,
     };
 
     let answer = match accepted {
-        Some(grant) => Answer::Granted(grant),
-        None => place.ask(Class::Holder, line_until).await?,
+        Some(grant) => Response::Granted(grant),
+        None => place.ask(Priority::Holder, line_until).await?,
     };
 
-    if let Answer::Granted(grant) = &answer {
+    if let Response::Granted(grant) = &answer {
         observe::backend::handed_over(place.queue.core.runtime.now().since(grant.since));
     }
     Ok(answer)
@@ -168,7 +168,7 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
             return pending().await;
         };
         while !registration.quarantine_outlasts(place.deadline) {
-            if registration.wait_until_open(runtime.now() + IN_QUARANTINE).await {
+            if registration.wait_until_open(runtime.now() + QUARANTINE_CHECK_INTERVAL).await {
                 return Event::Message(Message::Missed);
             }
         }

@@ -1,10 +1,10 @@
-//! What the log and the metrics say of recovery.
+//! The log events and metrics of recovery.
 
 use leasehold::observe;
 use redis::ConnectionAddr;
 
 use super::decisions::Log;
-use crate::{key::Keyspace, timing::DOUBT};
+use crate::{key::Keyspace, timing::CONTACT_LOSS_LIMIT};
 
 pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
     let server = server.to_string();
@@ -62,7 +62,7 @@ pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
 pub(super) fn giving_up(leases: usize) {
     observe::warn!(
         leases,
-        "the primary has been out of reach for {DOUBT:?}: giving up the leases that its replicas \
+        "the primary has been out of reach for {CONTACT_LOSS_LIMIT:?}: giving up the leases that its replicas \
          have not confirmed"
     );
 }

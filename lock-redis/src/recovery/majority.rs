@@ -1,4 +1,4 @@
-//! Those who decide a failover: the Sentinels, or the primaries of a Cluster.
+//! The trait for asking those who decide a failover: the Sentinels, or a Cluster's primaries.
 
 use std::fmt;
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{Holdings, Mutex},
+    __internal::{HeldLeases, Mutex},
     LeaseId, LockKey, Result, Runtime, Timestamp, Ttl,
     backend::{RevocationListener, RevocationListeners},
 };
@@ -19,7 +19,7 @@ use leasehold::{
 use super::{
     decisions::broken_invariant,
     leases::{Ending, Leases, Releasing},
-    server::{Enrolment, Server},
+    server::{RegistrationSettings, Server},
 };
 use crate::{
     args::ReleaseKind,
@@ -79,7 +79,7 @@ impl ProcessState {
 
     /// Adds a server in place of the earlier ones of its shard that are no longer used. Returns the
     /// number of its registration.
-    pub(super) fn add(&mut self, settings: &Arc<Enrolment>) -> u64 {
+    pub(super) fn add(&mut self, settings: &Arc<RegistrationSettings>) -> u64 {
         let number = self.servers.last().map_or(0, |last| last.number + 1);
         self.servers.retain(|slot| slot.is_used() || slot.server.settings.shard != settings.shard);
 
@@ -115,7 +115,7 @@ impl ServerSlot {
     }
 }
 
-impl Holdings for Process {
+impl HeldLeases for Process {
     fn has_newer_than(&self, age: Duration) -> bool {
         let now = self.runtime.now();
         self.with(|state| state.leases.has_received_since(now.before(age), now))

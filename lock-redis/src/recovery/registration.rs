@@ -16,14 +16,14 @@ use super::{
     log,
     majority::Majority,
     process::{Process, ProcessState},
-    server::{Enrolment, Grants, Phase, Server, Setup},
+    server::{Grants, Phase, RegistrationSettings, Server, Setup},
 };
 use crate::{
     args::AcquireArgs,
     config::RedisConfig,
     connection::{Address, Epoch},
     key::Keyspace,
-    timing::{PROMPT_ROUND_TRIP, REGISTERED_LONGER, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
+    timing::{PROMPT_ROUND_TRIP, REGISTRATION_MARGIN, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
     watch,
 };
 
@@ -31,16 +31,16 @@ use crate::{
 /// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_QUARANTINE.saturating_add(RENEWAL_PAUSE);
 
-/// How long it may take to reclaim for the absent processes when they are due, and to learn that
-/// the server has opened.
-const TO_OPEN: Duration = Duration::from_secs(2);
+/// The time to reclaim for the absent processes once they are due, and to learn that the quarantine
+/// has ended.
+const OPENING_MARGIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(super) process: Arc<Process>,
     /// Its number among the registrations that the process has ever had.
     pub(super) number: u64,
-    pub(super) settings: Arc<Enrolment>,
+    pub(super) settings: Arc<RegistrationSettings>,
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
@@ -49,7 +49,7 @@ pub(crate) struct Registration {
     /// Interrupts a round that holds the round lock only for the reads of an idle process.
     pub(super) round_lock_is_wanted: Notify,
     /// How long to wait for the round lock. The executor of the round that has it may hang.
-    pub(super) patience: Duration,
+    pub(super) round_lock_timeout: Duration,
     /// When the majority has last answered. Locked while it is asked.
     pub(super) majority_answered: sync::Mutex<Timestamp>,
     /// What the last heartbeat has said.
@@ -71,7 +71,7 @@ impl Registration {
         let id = config.runtime.lease_id().expose_hex();
         let holder =
             config.machine.as_ref().map_or_else(Holder::this_process, |machine| machine.process());
-        let settings = Arc::new(Enrolment {
+        let settings = Arc::new(RegistrationSettings {
             shard,
             setup: majority.setup(),
             name: format!("{} {}", &id[..16], holder.encode()),
@@ -80,7 +80,7 @@ impl Registration {
             } else {
                 SHORTEST_QUARANTINE
             },
-            margin: config.quarantine_margin.max(REGISTERED_LONGER),
+            margin: config.quarantine_margin.max(REGISTRATION_MARGIN),
             older: whole,
             publishes_manifest: !config.full_quarantine,
             stores: config.stores,
@@ -96,7 +96,7 @@ impl Registration {
             address: Arc::clone(address),
             round_lock: sync::Mutex::default(),
             round_lock_is_wanted: Notify::new(),
-            patience: config.response_timeout.silence() * 4,
+            round_lock_timeout: config.response_timeout.silence() * 4,
             majority_answered: sync::Mutex::default(),
             grants: watch::Sender::default(),
             beat_is_due: Arc::default(),
@@ -312,7 +312,7 @@ impl Registration {
 
         let end = self.now() + self.remaining_quarantine();
         if end <= latest + PROMPT_ROUND_TRIP {
-            self.wait_until_open(end + TO_OPEN).await;
+            self.wait_until_open(end + OPENING_MARGIN).await;
         }
     }
 

@@ -11,7 +11,9 @@ use super::{
         USED_BEFORE_MIGRATION, USED_EARLIER, USED_IN_EPOCH,
     },
 };
-use crate::timing::{CONFIRMED_FOR, DOUBT, PUBLISHED_AHEAD, RENEWAL_PAUSE, SHORTEST_QUARANTINE};
+use crate::timing::{
+    CONFIRMATION_TTL, CONTACT_LOSS_LIMIT, MAX_PREPUBLISHED_TTL, RENEWAL_PAUSE, SHORTEST_QUARANTINE,
+};
 
 /// How much longer than the retention a record in use is kept. Older versions rely on it: they
 /// renew the record's TTL only with the first grant in each 1000 s of the server's clock.
@@ -113,9 +115,9 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
         "offer_ttl" => OFFER_TTL.as_micros().to_string(),
         "renewal_pause" => RENEWAL_PAUSE.as_micros().to_string(),
         "shortest_quarantine" => SHORTEST_QUARANTINE.as_micros().to_string(),
-        "confirmed_for" => CONFIRMED_FOR.as_micros().to_string(),
-        "contact_loss_limit" => DOUBT.as_micros().to_string(),
-        "published_ahead" => PUBLISHED_AHEAD.as_micros().to_string(),
+        "confirmed_for" => CONFIRMATION_TTL.as_micros().to_string(),
+        "contact_loss_limit" => CONTACT_LOSS_LIMIT.as_micros().to_string(),
+        "published_ahead" => MAX_PREPUBLISHED_TTL.as_micros().to_string(),
 
         // Character classes for Lua patterns. `STATE_HELD` is a dash, so it has to come last.
         "any_state" => format!("[{STATE_ON_HOLD}{STATE_RELEASED}{STATE_RELEASING}{STATE_HELD}]"),

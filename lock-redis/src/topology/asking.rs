@@ -1,7 +1,7 @@
-//! Asks the nodes of a Cluster for their reports, with as few handshakes as possible.
+//! Queries the nodes of a Cluster for its topology, with as few handshakes as possible.
 //!
-//! While a primary is away, each process asks several nodes twice a second. On new connections, the
-//! handshakes of a fleet would stall the nodes that are well.
+//! While a primary is down, each process queries several nodes twice a second. On new connections,
+//! the handshakes of a fleet would stall the healthy nodes.
 
 use std::{future::ready, time::Duration};
 
@@ -15,7 +15,7 @@ use leasehold::{
 use redis::ConnectionAddr;
 
 use super::{
-    cluster::{Cluster, Informant},
+    cluster::{Cluster, DiscoveryConnection},
     report::Report,
     round::Round,
 };
@@ -29,8 +29,8 @@ use crate::{
 /// How long the connections that exist have for their answers before any node gets a knock.
 const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
 
-/// For how long an informant is kept. Its address may lead to another node by then.
-const INFORMANT_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a discovery connection is kept. Its address may lead to another node by then.
+const DISCOVERY_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Asks one node, on a new connection that is not kept.
@@ -44,7 +44,7 @@ impl Cluster {
         &'a self,
         addresses: &'a [ConnectionAddr],
     ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
-        self.dismiss_informants();
+        self.expire_discovery_connections();
         let asking: FuturesUnordered<_> =
             addresses.iter().map(|address| self.ask_sparingly(address).boxed()).collect();
         let reports = asking.filter_map(|report| {
@@ -57,22 +57,22 @@ impl Cluster {
         Round::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
     }
 
-    /// Asks a primary on its connection for locks, which replaces itself if it is dead. Any other
-    /// node is asked by its informant, and is dialled if that is missing or late. The first useful
-    /// report ends a search, mostly within the head start.
+    /// Asks a primary on its lane, which reconnects by itself. Any other node is asked on its
+    /// discovery connection, or on a new one if that is missing or late. The first useful report
+    /// ends a discovery, usually within the head start.
     async fn ask_sparingly(&self, at: &ConnectionAddr) -> Result<Report> {
         if let Some(link) = self.link_to(at) {
             return self.ask_on(link.commands(), at).await;
         }
 
-        let informant = self.informant_at(at);
-        let on_informant = informant.iter().map(|socket| self.ask_on(&socket.commands, at).boxed());
-        let on_new = self.ask_new_informant(at).boxed();
-        let (report, _slower) = select_ok(on_informant.chain([on_new])).await?;
+        let connection = self.discovery_connection_to(at);
+        let on_existing = connection.iter().map(|socket| self.ask_on(&socket.commands, at).boxed());
+        let on_new = self.ask_on_new_connection(at).boxed();
+        let (report, _slower) = select_ok(on_existing.chain([on_new])).await?;
         Ok(report)
     }
 
-    async fn ask_new_informant(&self, at: &ConnectionAddr) -> Result<Report> {
+    async fn ask_on_new_connection(&self, at: &ConnectionAddr) -> Result<Report> {
         self.runtime().sleep(HEAD_START).await;
 
         // The kernel repeats a lost knock ever more seldom, so it gets no more time than a dial.
@@ -85,7 +85,7 @@ impl Cluster {
         }
 
         let socket = self.dialer.open(at, None).await?;
-        self.keep_informant(at.clone(), socket.clone());
+        self.keep_discovery_connection(at.clone(), socket.clone());
         self.ask_on(&socket.commands, at).await
     }
 
@@ -95,23 +95,24 @@ impl Cluster {
         links.find(|link| link.address() == at)
     }
 
-    fn informant_at(&self, at: &ConnectionAddr) -> Option<Socket> {
+    fn discovery_connection_to(&self, at: &ConnectionAddr) -> Option<Socket> {
         let state = self.state.lock();
-        let informant = state.informants.iter().find(|informant| informant.address == *at)?;
-        Some(informant.socket.clone())
+        let connection =
+            state.discovery_connections.iter().find(|connection| connection.address == *at)?;
+        Some(connection.socket.clone())
     }
 
-    fn keep_informant(&self, address: ConnectionAddr, socket: Socket) {
-        let until = self.runtime().now() + INFORMANT_LIFETIME;
-        let informants = &mut self.state.lock().informants;
-        informants.retain(|earlier| earlier.address != address);
-        informants.push(Informant { address, socket, until });
+    fn keep_discovery_connection(&self, address: ConnectionAddr, socket: Socket) {
+        let until = self.runtime().now() + DISCOVERY_CONNECTION_LIFETIME;
+        let discovery_connections = &mut self.state.lock().discovery_connections;
+        discovery_connections.retain(|earlier| earlier.address != address);
+        discovery_connections.push(DiscoveryConnection { address, socket, until });
     }
 
-    /// Closes the informants whose time is over.
-    pub(super) fn dismiss_informants(&self) {
+    /// Closes the discovery connections that have reached their lifetime.
+    pub(super) fn expire_discovery_connections(&self) {
         let now = self.runtime().now();
-        self.state.lock().informants.retain(|informant| now < informant.until);
+        self.state.lock().discovery_connections.retain(|connection| now < connection.until);
     }
 
     async fn ask_on(&self, commands: &Commands, at: &ConnectionAddr) -> Result<Report> {

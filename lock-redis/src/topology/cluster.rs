@@ -50,20 +50,20 @@ pub(super) struct State {
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.
-    pub(super) named: BTreeMap<usize, Named>,
+    pub(super) named: BTreeMap<usize, MajorityView>,
     /// At most one for each address.
-    pub(super) informants: Vec<Informant>,
+    pub(super) discovery_connections: Vec<DiscoveryConnection>,
 }
 
-/// A connection that a search has made, and that the next searches use too.
-pub(super) struct Informant {
+/// A connection that was opened to read the slot map, and is reused for that.
+pub(super) struct DiscoveryConnection {
     pub(super) address: ConnectionAddr,
     pub(super) socket: Socket,
     pub(super) until: Timestamp,
 }
 
-/// What a majority of the primaries has last said of a shard.
-pub(super) struct Named {
+/// What a majority of the primaries last reported about a shard.
+pub(super) struct MajorityView {
     /// The node id of its primary.
     pub(super) primary: String,
     /// How many replicas they know that have not failed.

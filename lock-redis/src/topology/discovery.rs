@@ -26,10 +26,11 @@ use crate::{
 
 /// How old the map may become before it is read again.
 const MAX_MAP_AGE: Duration = Duration::from_secs(2);
-/// For how long after a map was read an older one is refused.
-const MAP_MEMORY: Duration = Duration::from_secs(30);
-/// The pause between two searches. In an outage, each connection asks for one many times a second.
-const SEARCH_PAUSE: Duration = Duration::from_millis(250);
+/// For how long after a slot map was read an older one is rejected.
+const STALE_MAP_WINDOW: Duration = Duration::from_secs(30);
+/// The minimum time between two discoveries. In an outage, each connection requests many per
+/// second.
+const MIN_DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 /// How many known nodes a search asks at first. It asks the others only if none of these answers.
 const FIRST_NODES: usize = 6;
 
@@ -106,7 +107,8 @@ impl Cluster {
     /// is taken only if no known node answers, and only from a host in the url: the Cluster was
     /// then created again.
     pub(super) async fn search(&self, searched: &mut Option<Timestamp>, suspect: &ConnectionAddr) {
-        if searched.is_some_and(|ended| self.runtime().now().since(ended) < SEARCH_PAUSE) {
+        if searched.is_some_and(|ended| self.runtime().now().since(ended) < MIN_DISCOVERY_INTERVAL)
+        {
             return;
         }
 
@@ -197,7 +199,9 @@ impl Cluster {
         }
 
         state.reads += 1;
-        if report.epoch < state.epoch && self.runtime().now().since(state.updated) < MAP_MEMORY {
+        if report.epoch < state.epoch
+            && self.runtime().now().since(state.updated) < STALE_MAP_WINDOW
+        {
             return Err(unavailable("this server does not know the latest change of its Cluster"));
         }
         self.install(&mut state, report)

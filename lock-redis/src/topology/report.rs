@@ -1,4 +1,4 @@
-//! What one server says of its Cluster.
+//! One node's view of its Cluster.
 
 use futures::future::try_join_all;
 use leasehold::Result;

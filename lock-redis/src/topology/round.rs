@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use leasehold::{Runtime, Timestamp, timeout_at};
 
-/// How long the others have after enough have answered.
-const FOR_THE_REST: Duration = Duration::from_millis(200);
+/// How long the remaining servers get once enough have responded.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The wait for their answers. New connections wait for a round, so it must not last until a silent
 /// server counts as dead.
@@ -39,11 +39,11 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
 
     /// Called when a server has answered, so that not all are slow.
     pub(super) fn note_answer(&mut self) {
-        self.until = self.until.min(self.usual_end.max(self.runtime.now() + FOR_THE_REST));
+        self.until = self.until.min(self.usual_end.max(self.runtime.now() + STRAGGLER_TIMEOUT));
     }
 
     /// Called when the caller can do without further answers.
     pub(super) fn note_enough(&mut self) {
-        self.until = self.until.min(self.runtime.now() + FOR_THE_REST);
+        self.until = self.until.min(self.runtime.now() + STRAGGLER_TIMEOUT);
     }
 }

@@ -1,4 +1,4 @@
-//! The one loop that sends an operation until it is answered, and follows its key to other servers.
+//! The retry loop that follows an operation's key from server to server.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use super::{cluster::Cluster, nodes::Nodes};
 use crate::{
     error::may_have_another_server,
     key::slot,
-    node::{Called, Link, Node, Resend, Tries, unsure},
+    node::{Link, Node, Resend, Response, RetryState, unsure},
 };
 
-/// The pauses before an operation is sent again. It waits while its slot is being migrated, or
-/// while no server has the slot.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(50));
+/// The backoff while an operation's slot is being migrated, or while no server has it.
+const RETRY_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(2), Duration::from_millis(50));
 
 /// The server that an operation is sent to.
 enum Route<'a> {
@@ -47,10 +47,10 @@ impl Nodes {
         record: &str,
         resend: Resend,
         send: impl Fn(Link) -> F,
-    ) -> impl Future<Output = Result<Called<T>>> {
+    ) -> impl Future<Output = Result<Response<T>>> {
         async move {
             let mut route = Route::to(self, record)?;
-            let mut tries = Tries::begin(route.node(), resend);
+            let mut tries = RetryState::begin(route.node(), resend);
 
             loop {
                 let node = route.node();
@@ -69,7 +69,7 @@ impl Nodes {
                             .await
                         {
                             Either::Left((Ok(answer), _)) => {
-                                return Ok(Called {
+                                return Ok(Response {
                                     answer,
                                     repeated: tries.repeated || route.repeated(),
                                 });
@@ -84,7 +84,7 @@ impl Nodes {
                 if let Err(error) = failed {
                     let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
                     in_cluster.follow(error, resend).await?;
-                    tries = Tries::begin(route.node(), resend);
+                    tries = RetryState::begin(route.node(), resend);
                 }
             }
         }
@@ -150,7 +150,7 @@ impl InCluster<'_> {
                     .await;
             }
             if !has_moved || self.moves > 0 {
-                runtime.sleep(PAUSES.delay(self.moves, runtime.entropy())).await;
+                runtime.sleep(RETRY_BACKOFF.delay(self.moves, runtime.entropy())).await;
             }
 
             self.moves = self.moves.saturating_add(1);

@@ -8,7 +8,7 @@ use leasehold::{Result, Timestamp};
 use redis::ConnectionAddr;
 
 use super::{
-    cluster::{Cluster, Named, State, foreign_node},
+    cluster::{Cluster, MajorityView, State, foreign_node},
     report::{self, Report},
     round::Round,
     slots,
@@ -19,13 +19,12 @@ use crate::{
     info::ServerInfo,
     node::Resolver,
     recovery::{Confirmation, Majority, Setup},
-    timing::{BEAT, CONFIRMED_FOR},
+    timing::{CONFIRMATION_TTL, HEARTBEAT_INTERVAL},
 };
 
-/// For how long the answers of a Cluster are used again, for a new connection or for the
-/// confirmation of another shard. A holder that asks twice a second must get a new answer each
-/// time.
-const MAX_ANSWER_AGE: Duration = Duration::from_millis(400);
+/// How long a Cluster's replies are reused, for a new connection or to confirm another shard. A
+/// holder that asks twice a second must get a fresh reply each time.
+const MAX_REPLY_AGE: Duration = Duration::from_millis(400);
 
 /// How long after its vote a primary may learn the result.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
@@ -35,12 +34,12 @@ pub(super) struct Shard {
     pub(super) number: usize,
 }
 
-impl Named {
+impl MajorityView {
     /// The epoch that shows, without a slot map, that this is still so. An epoch grows with the
     /// vote, so a map that was read just then may lack the result.
     fn settled_epoch(&self, now: Timestamp) -> Option<u64> {
         let is_settled = self.read.since(self.epoch_since) >= ELECTION_TIME;
-        (is_settled && now.since(self.read) < BEAT).then_some(self.epoch)
+        (is_settled && now.since(self.read) < HEARTBEAT_INTERVAL).then_some(self.epoch)
     }
 }
 
@@ -50,7 +49,7 @@ impl State {
     }
 
     /// What the majority has said of a shard, if that is about its present primary.
-    fn named(&self, number: usize) -> Option<&Named> {
+    fn named(&self, number: usize) -> Option<&MajorityView> {
         let primary = &self.map.shard(number)?.primary.id;
         self.named.get(&number).filter(|named| named.primary == *primary)
     }
@@ -69,7 +68,8 @@ impl State {
                 let before = self.named(shard.number).filter(|named| named.epoch == epoch);
                 let epoch_since = before.map_or(asked, |named| named.epoch_since);
                 let primary = primary.clone();
-                let named = Named { primary, replicas, asked, read: asked, epoch, epoch_since };
+                let named =
+                    MajorityView { primary, replicas, asked, read: asked, epoch, epoch_since };
                 self.named.insert(shard.number, named);
             }
         }
@@ -84,7 +84,7 @@ impl Cluster {
         questions: impl Iterator<Item = F>,
     ) -> Round<'_, FuturesUnordered<F>> {
         let response_timeout = self.config.response_timeout.get();
-        Round::new(questions.collect(), self.runtime(), response_timeout, CONFIRMED_FOR)
+        Round::new(questions.collect(), self.runtime(), response_timeout, CONFIRMATION_TTL)
     }
 
     /// Asks the primaries for their epochs, and returns whether one has left this epoch. If most
@@ -162,7 +162,7 @@ impl Majority for Shard {
         };
 
         let now = cluster.runtime().now();
-        if last_asked().is_none_or(|asked| now.since(asked) >= MAX_ANSWER_AGE) {
+        if last_asked().is_none_or(|asked| now.since(asked) >= MAX_REPLY_AGE) {
             let epoch =
                 cluster.state.lock().named(self.number).and_then(|named| named.settled_epoch(now));
             match epoch {
@@ -202,7 +202,7 @@ impl Resolver for Shard {
     async fn resolve(&self, address: &Address) -> Result<()> {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let mut searched = cluster.searched.lock().await;
-        if cluster.runtime().now().since(cluster.state.lock().updated) >= MAX_ANSWER_AGE {
+        if cluster.runtime().now().since(cluster.state.lock().updated) >= MAX_REPLY_AGE {
             cluster.search(&mut searched, &address.get()).boxed().await;
         }
 
@@ -229,7 +229,7 @@ impl Resolver for Shard {
 
     async fn watch(&self, _address: &Address, connection: &Connection) {
         if let Some(cluster) = self.cluster.upgrade() {
-            cluster.dismiss_informants();
+            cluster.expire_discovery_connections();
             cluster.refresh(connection).await;
         }
     }

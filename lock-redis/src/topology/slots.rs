@@ -21,8 +21,8 @@ use crate::{
 /// slot.
 const MOST_TAGS: usize = 1 << 20;
 
-/// How long a number is not used as a tag after its slot did not finish a migration.
-const PASSED_OVER: Duration = Duration::from_secs(60);
+/// How long a number is not used as a hash tag after the migration of its slot got stuck.
+const TAG_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// One server, as the Cluster names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,7 +225,7 @@ impl Map {
     /// Gives a shard another tag. Called when the slot of its tag has been migrating for long.
     pub(super) fn pass_over(&mut self, number: usize, now: Timestamp) {
         self.passed_over
-            .extend(self.shard(number).map(|shard| (shard.tag, (number, now + PASSED_OVER))));
+            .extend(self.shard(number).map(|shard| (shard.tag, (number, now + TAG_COOLDOWN))));
         self.choose_tags();
     }
 
@@ -358,7 +358,7 @@ mod tests {
         let mut map = map(&whole);
         assert_eq!(map.shards[0].tag, 0);
         map.pass_over(0, Timestamp::ORIGIN);
-        for (passed, tag) in [(PASSED_OVER - Duration::from_secs(1), 1), (PASSED_OVER, 0)] {
+        for (passed, tag) in [(TAG_COOLDOWN - Duration::from_secs(1), 1), (TAG_COOLDOWN, 0)] {
             map.learn(&whole, Timestamp::ORIGIN + passed);
             assert_eq!(map.shards[0].tag, tag, "after {passed:?}");
         }

@@ -14,7 +14,7 @@ use crate::{
     args::{AcquireArgs, ReleaseKind, Ticket},
     backend::RedisBackend,
     config::ScriptPath,
-    node::{Class, Resend},
+    node::{Priority, Resend},
     reply::AcquireReply,
 };
 
@@ -72,7 +72,11 @@ impl Scripted {
     ) -> Result<AcquireReply> {
         let core = self.backend.core();
         let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
-        Ok(core.acquire(&args, ticket, Class::Holder, Resend::UntilTimeout).await?.answer.acquired)
+        Ok(core
+            .acquire(&args, ticket, Priority::Holder, Resend::UntilTimeout)
+            .await?
+            .answer
+            .acquired)
     }
 
     /// The messages of all scripts that have answered. They arrive before the answer to a ping.
@@ -283,7 +287,7 @@ async fn an_operation_takes_little_room() {
     let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
     let request = AcquireRequest::new(LockKey::new("a").unwrap(), id, ttl);
     let args = Arc::new(AcquireArgs::new(&request, &core.keyspace));
-    let acquiring = core.acquire(&args, None, Class::Holder, Resend::UntilTimeout);
+    let acquiring = core.acquire(&args, None, Priority::Holder, Resend::UntilTimeout);
     assert!(size_of_val(&acquiring) < 1_600, "{}", size_of_val(&acquiring));
     let releasing = core.release(request.key(), id, ReleaseKind::Plain, Resend::UntilTimeout);
     assert!(size_of_val(&releasing) < 1_200, "{}", size_of_val(&releasing));

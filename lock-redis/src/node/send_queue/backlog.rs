@@ -6,10 +6,10 @@ use leasehold::{__internal::Mutex, Timestamp};
 use tokio::runtime::Handle;
 
 use super::{delivery::WORTH_A_TASK, operation::Operation};
-use crate::{config::ScriptPath, error::Again};
+use crate::{config::ScriptPath, error::RetryCause};
 
-/// How many operations one script takes at most, so that it does not block the server for long.
-const GROUP: usize = 64;
+/// The most operations in one script call, so that it does not block the server for long.
+const MAX_GROUP_SIZE: usize = 64;
 
 /// How many operations may be in flight. It adapts, so that answers come in good time even if the
 /// server, the network or this process is slow.
@@ -18,12 +18,12 @@ const WINDOW: std::ops::RangeInclusive<usize> = 16..=512;
 /// With so few operations in flight, the time of an answer shows the distance and not the load.
 pub(super) const LIGHT_LOAD: usize = *WINDOW.start();
 
-/// A server whose fastest answer took longer than this is distant.
-const NEAR: Duration = Duration::from_millis(1);
+/// A server whose fastest response took longer than this counts as distant.
+const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(1);
 
-/// Who goes first. Within a class, operations keep their order.
+/// Which operations are sent first. Those of equal priority keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum Priority {
     Renewal,
     /// Releases, tries, reads, and waiters that are offered their key.
     Holder,
@@ -80,7 +80,7 @@ impl State {
 
     /// Whether callers give up, and it takes longer than `timeout` to send those of a class. In
     /// their order, each would be sent when its time is nearly over, and none would be served.
-    fn is_overloaded(&self, class: Class, timeout: Duration) -> bool {
+    fn is_overloaded(&self, class: Priority, timeout: Duration) -> bool {
         let waiting = self.classes[class as usize].len() as u128;
         self.has_lost_caller
             && self.unloaded.as_nanos() * waiting > timeout.as_nanos() * self.window as u128
@@ -91,10 +91,10 @@ impl State {
     /// costs more, so there a quarter is enough. No timer is needed, since an answer is on its way.
     fn is_due(&self) -> bool {
         let waiting = self.waiting();
-        let share = if self.fastest > NEAR { 4 } else { 1 };
+        let share = if self.fastest > MAX_NEARBY_LATENCY { 4 } else { 1 };
         waiting > 0
             && self.in_flight < self.window
-            && (self.is_urgent || waiting >= GROUP || waiting * share >= self.in_flight)
+            && (self.is_urgent || waiting >= MAX_GROUP_SIZE || waiting * share >= self.in_flight)
     }
 }
 
@@ -104,7 +104,7 @@ impl Backlog {
             classes: Default::default(),
             is_urgent: false,
             in_flight: 0,
-            window: 2 * GROUP,
+            window: 2 * MAX_GROUP_SIZE,
             fastest: Duration::MAX,
             unloaded: Duration::ZERO,
             has_lost_caller: false,
@@ -113,20 +113,20 @@ impl Backlog {
             is_closed: false,
             is_over: false,
         };
-        let group = if script_path == ScriptPath::Alone { 1 } else { GROUP };
+        let group = if script_path == ScriptPath::Alone { 1 } else { MAX_GROUP_SIZE };
         Self { state: Mutex::new(state), timeout, tolerance: timeout / 3, group }
     }
 
     /// Adds an operation, and wakes the sender if it is time to send. If the sender is gone, the
     /// operation is dropped, which its caller notices.
-    pub(super) fn add(&self, class: Class, operation: Operation, grouped: bool) {
+    pub(super) fn add(&self, class: Priority, operation: Operation, grouped: bool) {
         let mut state = self.state.lock();
         if state.is_over {
             return;
         }
         if operation.is_try() && state.is_overloaded(class, self.timeout) {
             drop(state);
-            return operation.fail(Again::Overloaded.error());
+            return operation.fail(RetryCause::Overloaded.error());
         }
 
         state.is_urgent |= !grouped || self.group == 1;
@@ -144,7 +144,8 @@ impl Backlog {
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
-            state.classes[Class::Holder as usize].push_front(Entry { operation, grouped: false });
+            state.classes[Priority::Holder as usize]
+                .push_front(Entry { operation, grouped: false });
             state.is_urgent = true;
         }
     }
@@ -213,15 +214,15 @@ impl Backlog {
         };
         state.window = window.clamp(*WINDOW.start(), *WINDOW.end());
 
-        if state.is_overloaded(Class::Waiter, self.timeout) {
+        if state.is_overloaded(Priority::Waiter, self.timeout) {
             // A grant may need a heartbeat too.
             let answer = now + took * 2;
-            let waiters = &mut state.classes[Class::Waiter as usize];
+            let waiters = &mut state.classes[Priority::Waiter as usize];
             let late =
                 waiters.iter().take_while(|entry| entry.operation.expires_before(answer)).count();
             let late: Vec<_> = waiters.drain(..late).collect();
             drop(state);
-            late.into_iter().for_each(|entry| entry.operation.fail(Again::Overloaded.error()));
+            late.into_iter().for_each(|entry| entry.operation.fail(RetryCause::Overloaded.error()));
         }
     }
 
@@ -260,7 +261,7 @@ mod tests {
         Operation::Script(script, oneshot::channel().0)
     }
 
-    fn add(backlog: &Backlog, class: Class, op: Op, count: usize) {
+    fn add(backlog: &Backlog, class: Priority, op: Op, count: usize) {
         for _ in 0..count {
             backlog.add(class, operation(op), true);
         }
@@ -277,11 +278,11 @@ mod tests {
     #[test]
     fn a_crowd_of_waiters_leaves_room_for_holders_and_is_not_starved_by_them() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
-        add(&backlog, Class::Waiter, Op::Acquire, 10_000);
+        add(&backlog, Priority::Waiter, Op::Acquire, 10_000);
         assert_eq!(take(&backlog), [Op::Acquire; 64]);
         assert_eq!(take(&backlog), []);
-        add(&backlog, Class::Holder, Op::Release, 1_000);
-        add(&backlog, Class::Renewal, Op::Extend, 1);
+        add(&backlog, Priority::Holder, Op::Release, 1_000);
+        add(&backlog, Priority::Renewal, Op::Extend, 1);
         let next = [&[Op::Extend][..], &[Op::Release; 47], &[Op::Acquire; 16]].concat();
         assert_eq!(take(&backlog), next);
     }
@@ -289,16 +290,16 @@ mod tests {
     #[tokio::test]
     async fn only_a_crowd_leaves_its_executor_and_that_is_taken_once() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
-        add(&backlog, Class::Holder, Op::Release, WORTH_A_TASK - 1);
+        add(&backlog, Priority::Holder, Op::Release, WORTH_A_TASK - 1);
         assert!(backlog.take_executor().is_none());
-        add(&backlog, Class::Holder, Op::Release, 1);
+        add(&backlog, Priority::Holder, Op::Release, 1);
         assert_eq!([(); 2].map(|()| backlog.take_executor().is_some()), [true, false]);
     }
 
     #[test]
     fn the_window_holds_as_many_operations_as_are_answered_in_good_time() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
-        add(&backlog, Class::Holder, Op::Release, 10_000);
+        add(&backlog, Priority::Holder, Op::Release, 10_000);
         let after = |takes: fn(u32) -> Duration| {
             let round = || {
                 let count = take(&backlog).len();

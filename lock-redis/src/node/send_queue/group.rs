@@ -74,15 +74,15 @@ pub(super) fn send<'a>(
     connection.start(op, &keys, &args)
 }
 
-/// What the script has answered to each operation.
-pub(super) struct Answers<'a> {
+/// The script's reply to each operation.
+pub(super) struct Replies<'a> {
     /// The usual answer: the server's time.
     now: Value,
     /// Pairs of an operation's number and its answer, for those without the usual answer.
     others: &'a [Value],
 }
 
-impl<'a> Answers<'a> {
+impl<'a> Replies<'a> {
     pub(super) fn read(answer: &'a Value) -> Result<Self> {
         let (now, others) = match answer {
             Value::Array(parts) => parts.split_first().unwrap_or((&Value::Nil, &[])),

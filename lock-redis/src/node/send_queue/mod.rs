@@ -17,8 +17,8 @@ use futures::{channel::oneshot, future::BoxFuture};
 use leasehold::{__internal::timeout, Effect, Error, ErrorKind, Result, Runtime};
 use redis::Value;
 
-pub(crate) use backlog::Class;
-pub(crate) use operation::{Acquiring, Decided, Released};
+pub(crate) use backlog::Priority;
+pub(crate) use operation::{AcquireResult, Acquiring, Released};
 
 use self::{
     backlog::Backlog,
@@ -66,12 +66,13 @@ impl SendQueue {
     }
 
     /// Adds an acquire. It is not sent if its caller is gone by then. It fails with
-    /// [`Again::Outdated`](crate::error::Again::Outdated) if the server is in another epoch.
+    /// [`RetryCause::Outdated`](crate::error::RetryCause::Outdated) if the server is in another
+    /// epoch.
     pub(crate) fn acquire(
         &self,
         acquiring: Acquiring,
-        class: Class,
-    ) -> impl Future<Output = Result<Decided>> {
+        class: Priority,
+    ) -> impl Future<Output = Result<AcquireResult>> {
         let grouped = acquiring.fits_group();
         self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
     }
@@ -79,7 +80,7 @@ impl SendQueue {
     /// Adds a release, which is sent in any case.
     pub(crate) fn release(&self, args: ReleaseArgs) -> impl Future<Output = Result<Released>> {
         let grouped = args.kind == ReleaseKind::Plain;
-        self.add(Class::Holder, grouped, |caller| Operation::Release(args, caller))
+        self.add(Priority::Holder, grouped, |caller| Operation::Release(args, caller))
     }
 
     /// Adds any other script. It is not sent if its caller is gone by then.
@@ -91,13 +92,13 @@ impl SendQueue {
     ) -> BoxFuture<'_, Result<Value>> {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         let script = Script { op, keys: keys.to_vec(), args };
-        let class = if op == Op::Extend { Class::Renewal } else { Class::Holder };
+        let class = if op == Op::Extend { Priority::Renewal } else { Priority::Holder };
         Box::pin(self.add(class, false, |caller| Operation::Script(script, caller)))
     }
 
     fn add<T, F: FnOnce(oneshot::Sender<Result<T>>) -> Operation>(
         &self,
-        class: Class,
+        class: Priority,
         grouped: bool,
         operation: F,
     ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
@@ -119,7 +120,7 @@ impl SendQueue {
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {
-            let answered = Some(self.connection.commands().patience().signs_of_life());
+            let answered = Some(self.connection.commands().detector().signs_of_life());
             if seen == [answered; 2] {
                 self.connection.abandon();
                 return Err(silent());

@@ -10,7 +10,7 @@ use super::super::state::ServerState;
 use crate::{
     args::{AcquireArgs, Record, ReleaseArgs, Ticket, micros, mode},
     connection::{Connection, Epoch},
-    error::Again,
+    error::RetryCause,
     recovery::Ending,
     reply::{self, AcquireReply, ReleaseReply},
     scripts::Op,
@@ -22,7 +22,7 @@ pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
 /// An operation, with the way back to its caller.
 #[derive(Debug)]
 pub(super) enum Operation {
-    Acquire(Acquiring, Sender<Result<Decided>>),
+    Acquire(Acquiring, Sender<Result<AcquireResult>>),
     Release(ReleaseArgs, Sender<Result<Released>>),
     Script(Script, Sender<Result<Value>>),
 }
@@ -41,9 +41,9 @@ pub(crate) struct Acquiring {
     pub(crate) quarantine: String,
 }
 
-/// The answer to an acquire. If it is a grant, the lease is in the table.
+/// The result of an acquire. If it is a grant, the lease is already in the table.
 #[derive(Debug)]
-pub(crate) struct Decided {
+pub(crate) struct AcquireResult {
     /// A local instant before the call was sent. If it was granted a lease, this is when the lease
     /// began.
     pub(crate) sent: Timestamp,
@@ -66,7 +66,7 @@ pub(super) struct Script {
 
 /// An answer that is recorded, with the way to its caller.
 pub(super) enum Delivery {
-    Acquire(Sender<Result<Decided>>, Result<Decided>),
+    Acquire(Sender<Result<AcquireResult>>, Result<AcquireResult>),
     Release(Sender<Result<Released>>, Result<Released>),
     Script(Sender<Result<Value>>, Result<Value>),
 }
@@ -116,9 +116,14 @@ impl Acquiring {
     }
 
     /// Reads the answer, and puts a granted lease into the table.
-    fn record(&self, answer: &Value, sent: Timestamp, server: &ServerState) -> Result<Decided> {
+    fn record(
+        &self,
+        answer: &Value,
+        sent: Timestamp,
+        server: &ServerState,
+    ) -> Result<AcquireResult> {
         let reply = reply::acquired(answer, self.args.request.ttl())?;
-        let reply = reply.ok_or_else(|| Again::Outdated.error())?;
+        let reply = reply.ok_or_else(|| RetryCause::Outdated.error())?;
         server.compare_clocks(sent, reply.now());
 
         if let AcquireReply::Granted { token, ttl, .. } = reply
@@ -129,7 +134,7 @@ impl Acquiring {
             let grant = Grant { token, ttl, since: sent };
             registration.granted(&self.epoch, (&self.args, &grant), by_fast_path)?;
         }
-        Ok(Decided { sent, reply })
+        Ok(AcquireResult { sent, reply })
     }
 }
 
@@ -196,7 +201,7 @@ impl Operation {
         match self {
             // Nobody reads this answer: its caller gives the id up.
             Self::Acquire(_, caller) if caller.is_canceled() => {
-                Delivery::Acquire(caller, Err(Again::Unsent.error()))
+                Delivery::Acquire(caller, Err(RetryCause::Unsent.error()))
             }
             Self::Acquire(acquiring, caller) => {
                 Delivery::Acquire(caller, acquiring.record(answer, sent, server))

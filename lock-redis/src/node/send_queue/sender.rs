@@ -20,13 +20,13 @@ use super::super::state::ServerState;
 use super::{
     backlog::{Backlog, Entry, LIGHT_LOAD},
     delivery::{Outbox, WORTH_A_TASK},
-    group::{self, Answers},
+    group::{self, Replies},
     operation::{Answer, Operation},
 };
 use crate::{
     args::Record,
     connection::Connection,
-    error::{Again, is_no_answer, lacks_script},
+    error::{RetryCause, is_no_answer, lacks_script},
     scripts::Op,
 };
 
@@ -265,7 +265,7 @@ impl Sender {
                     .into_iter()
                     .for_each(|operation| operation.record(&answer, sent, &self.server).pass());
             }
-            Ok(answer) => match Answers::read(&answer) {
+            Ok(answer) => match Replies::read(&answer) {
                 Ok(answers) => return self.record_group(operations, answers, sent),
                 Err(error) => error,
             },
@@ -278,14 +278,16 @@ impl Sender {
 
         // If the connection does not answer, those that still wait learn of it now.
         if is_no_answer(&error) {
-            self.backlog.take_all().for_each(|entry| entry.operation.fail(Again::Unsent.error()));
+            self.backlog
+                .take_all()
+                .for_each(|entry| entry.operation.fail(RetryCause::Unsent.error()));
         }
         operations.into_iter().for_each(|operation| operation.fail(error.clone()));
     }
 
     /// Records each answer of a group. The operations that it has left undecided are sent again
     /// alone.
-    fn record_group(&self, operations: Vec<Operation>, mut answers: Answers<'_>, sent: Timestamp) {
+    fn record_group(&self, operations: Vec<Operation>, mut answers: Replies<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
         let wants_help = operations.len() >= WORTH_A_TASK && self.has_own_thread();
         let executor = wants_help.then(|| self.backlog.take_executor()).flatten();

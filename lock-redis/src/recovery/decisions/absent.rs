@@ -20,13 +20,13 @@ use crate::recovery::{
 
 /// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
 /// them.
-const SLICE: usize = 4 * CLAIMS_PER_SCRIPT;
+const RECLAIM_BATCH_SIZE: usize = 4 * CLAIMS_PER_SCRIPT;
 /// After so many failed attempts in a row, that is a warning.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
-/// One attempt to reclaim for the absent. Its methods return what is to be done next, or `None`
-/// when it has ended.
-pub(crate) struct Rescue {
+/// One attempt to reclaim the leases of absent processes. Its methods return the next step, or
+/// `None` when it has ended.
+pub(crate) struct AbsentReclaim {
     /// While this lives, no other round makes an attempt.
     _exclusion: Arc<()>,
     /// The claims of the current slice that the server could not store.
@@ -35,7 +35,7 @@ pub(crate) struct Rescue {
     failure: Option<Error>,
 }
 
-pub(crate) enum RescuePart {
+pub(crate) enum AbsentReclaimStep {
     /// Reads the manifests of the processes that the server has named.
     Manifests(Call<Vec<String>>),
     Slice(Vec<Claim>),
@@ -43,17 +43,17 @@ pub(crate) enum RescuePart {
     Progress(Call<Box<Heartbeat>>),
 }
 
-impl Rescue {
+impl AbsentReclaim {
     /// Begins an attempt. `None` if another round makes one.
     pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
         Some(Self { _exclusion: cx.server.absent.begin()?, refusals: Vec::new(), failure: None })
     }
 
     /// Reads the manifests that are still unread, or else takes the next slice of leases.
-    pub(crate) fn go_on(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+    pub(crate) fn go_on(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let names = cx.server.absent.unread();
         if cx.is_current() && !names.is_empty() {
-            return Some(RescuePart::Manifests((copying::request(cx, &names), names)));
+            return Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names)));
         }
         self.next_slice(cx)
     }
@@ -63,24 +63,24 @@ impl Rescue {
         cx: &mut Context<'_>,
         names: Vec<String>,
         answer: &Value,
-    ) -> Result<Option<RescuePart>> {
+    ) -> Result<Option<AbsentReclaimStep>> {
         if copying::answered(cx, &names, answer)? {
-            return Ok(Some(RescuePart::Manifests((copying::request(cx, &names), names))));
+            return Ok(Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names))));
         }
         Ok(self.next_slice(cx))
     }
 
-    fn next_slice(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+    fn next_slice(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         if !cx.is_current() {
             return self.end(cx);
         }
 
         let Server { absent, copies, revoked, epoch, .. } = &mut *cx.server;
-        let slice = absent.next_slice(SLICE, copies, revoked, epoch.answer.at);
+        let slice = absent.next_slice(RECLAIM_BATCH_SIZE, copies, revoked, epoch.answer.at);
         if slice.is_empty() {
             return self.progress(cx).or_else(|| self.end(cx));
         }
-        Some(RescuePart::Slice(slice))
+        Some(AbsentReclaimStep::Slice(slice))
     }
 
     /// Notes the claims that the server could not store. A lease that is over is not among them.
@@ -105,7 +105,7 @@ impl Rescue {
         &mut self,
         cx: &mut Context<'_>,
         sent: Result<()>,
-    ) -> Option<RescuePart> {
+    ) -> Option<AbsentReclaimStep> {
         match sent {
             _ if !cx.is_current() => self.end(cx),
             Ok(()) => self.progress(cx).or_else(|| self.go_on(cx)),
@@ -117,17 +117,17 @@ impl Rescue {
     }
 
     /// Prepares a heartbeat that reports the progress, if there is any.
-    fn progress(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+    fn progress(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.refusals)) {
             cx.log(Log::ReclaimedForAbsent { process: who(&name), leases });
         }
 
         let has_news = cx.server.absent.has_news();
-        has_news.then(|| RescuePart::Progress(heartbeat::prepare(cx, Reason::Update)))
+        has_news.then(|| AbsentReclaimStep::Progress(heartbeat::prepare(cx, Reason::Update)))
     }
 
     /// Ends the attempt, and logs its failure if it had one.
-    fn end(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+    fn end(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let absent = &mut cx.server.absent;
         absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };
         if let Some(error) = self.failure.take() {

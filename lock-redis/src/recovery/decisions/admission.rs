@@ -8,7 +8,7 @@ use leasehold::{FencingToken, Holder, LeaseId, Result, Timestamp, Ttl, backend::
 use super::context::epoch_over;
 use crate::{
     args::AcquireArgs,
-    error::Again,
+    error::RetryCause,
     recovery::{
         leases::{Lease, Leases},
         server::{Server, Setup},
@@ -76,7 +76,7 @@ pub(crate) enum Verdict {
 /// Whether an operation may be sent at once in the epoch with this number.
 pub(crate) fn admits(server: &Server, epoch: u64, intent: Intent) -> Result<bool> {
     if !server.epoch.counts(epoch) {
-        return Err(Again::Unsent.error());
+        return Err(RetryCause::Unsent.error());
     }
     Ok(match intent {
         Intent::Acquire => server.epoch.is_settled() && !server.is_unconfirmed,

@@ -16,8 +16,8 @@ use crate::{
     reply,
 };
 
-/// What a new connection has found.
-pub(crate) enum Meeting {
+/// The epoch that a new connection has found.
+pub(crate) enum EpochLookup {
     Joined(Joined),
     /// An epoch that may be that of an old primary. The request asks when it began.
     Undecided(Request, Timestamp),
@@ -35,24 +35,24 @@ pub(crate) struct Joined {
 /// An epoch that began before the last one of this process is that of an old primary. With
 /// Sentinels and in a Cluster the numbers of their failovers say so, since an old primary that
 /// restarts has the later epoch. Behind one address, the server is asked when its epoch began.
-pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
+pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<EpochLookup> {
     if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
-        return join(cx).map(Meeting::Joined);
+        return join(cx).map(EpochLookup::Joined);
     }
-    if cx.surroundings.has_ended {
+    if cx.environment.has_ended {
         return Err(unavailable("the connection ended while it was made"));
     }
 
     let last = &cx.server.last;
-    let is_earlier = match cx.surroundings.failover {
+    let is_earlier = match cx.environment.failover {
         Some(failover) => failover < last.failover,
         None if last.epoch_id.is_empty() || last.epoch_id == id => false,
-        None => return Ok(Meeting::Undecided(get(cx.surroundings.keyspace.epoch()), cx.now)),
+        None => return Ok(EpochLookup::Undecided(get(cx.environment.keyspace.epoch()), cx.now)),
     };
-    switch_to(cx, id, cx.now, is_earlier).map(Meeting::Joined)
+    switch_to(cx, id, cx.now, is_earlier).map(EpochLookup::Joined)
 }
 
-/// Decides by the answer to the request of [`Meeting::Undecided`].
+/// Decides by the answer to the request of [`EpochLookup::Undecided`].
 pub(crate) fn decide(
     cx: &mut Context<'_>,
     id: &str,

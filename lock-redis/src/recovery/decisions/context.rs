@@ -1,4 +1,4 @@
-//! What a decision works on, and the requests that it prepares.
+//! The input of a decision, and the requests that it prepares.
 
 use leasehold::{Effect, Error, Result, Timestamp, runtime::Entropy};
 use redis::ConnectionAddr;
@@ -19,11 +19,11 @@ pub(crate) struct Context<'a> {
     /// The number of the epoch that the connection is in.
     pub(crate) epoch: u64,
     pub(crate) notices: &'a mut Vec<Notice>,
-    pub(crate) surroundings: &'a Surroundings<'a>,
+    pub(crate) environment: &'a Environment<'a>,
 }
 
-/// What the session has just read from the other parts of the backend.
-pub(crate) struct Surroundings<'a> {
+/// A snapshot of what the session has just read from other parts of the backend.
+pub(crate) struct Environment<'a> {
     /// The names on this server.
     pub(crate) keyspace: &'a Keyspace,
     /// Where the connection of the round leads, and whether it has ended.

@@ -1,5 +1,4 @@
-//! Completes what this process remembers of the others: the pieces of their manifests, and what was
-//! revoked.
+//! Fetches the manifest pieces and revocations that this process's copy of the registry lacks.
 
 use leasehold::{LeaseId, Result};
 use redis::Value;
@@ -18,7 +17,7 @@ pub(crate) fn what_is_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
 
 /// One call of `pieces.lua`, for the revocations and for the manifests of these processes.
 pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
-    let keyspace = cx.surroundings.keyspace;
+    let keyspace = cx.environment.keyspace;
     let mut args = vec![cx.server.revoked.last_read.clone()];
     for name in names {
         args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);

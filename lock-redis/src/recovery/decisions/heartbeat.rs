@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::{
     context::{Call, Context, Request},
-    heartbeat_args::{ROOM, args, pieces_after},
+    heartbeat_args::{MAX_PIECE_BYTES, args, pieces_after},
     notice::{Log, Notice},
     statement::{Heartbeat, Reason, Statement},
 };
@@ -22,7 +22,7 @@ use crate::{
     },
     reply::{self, HeartbeatReply, Registered, RegistrySummary},
     scripts::Op,
-    timing::{BEAT, REGISTERED_LONGER, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
+    timing::{HEARTBEAT_INTERVAL, REGISTRATION_MARGIN, RENEWAL_PAUSE, SHORTEST_QUARANTINE},
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
@@ -54,10 +54,10 @@ fn next_entry(cx: &mut Context<'_>, reason: Reason) -> [Duration; 2] {
     let longer = |ttl: Duration, by| if ttl.is_zero() { ttl } else { ttl + by };
     let term = match reason {
         // A heartbeat for a grant can't shorten the entry, so it need not look at the other leases.
-        Reason::Grant(ttl) if !ttl.is_zero() => ttl + REGISTERED_LONGER,
+        Reason::Grant(ttl) if !ttl.is_zero() => ttl + REGISTRATION_MARGIN,
         _ => {
             cx.leases.expire(cx.now);
-            longer(cx.leases.longest(cx.shard(), cx.now), REGISTERED_LONGER)
+            longer(cx.leases.longest(cx.shard(), cx.now), REGISTRATION_MARGIN)
         }
     };
 
@@ -109,7 +109,7 @@ fn next_manifest(
 
     // A holder that is not notified goes on with a lease that no manifest names. So the next
     // primary must wait for all that this process may hold.
-    if has_replicas && !cx.surroundings.notifies_holders {
+    if has_replicas && !cx.environment.notifies_holders {
         let none = pieces.end() + 1..=*pieces.end();
         return (
             manifest::head(number, rest.max(registered), settings.stores, &none),
@@ -125,11 +125,11 @@ fn call(cx: &mut Context<'_>, statement: Statement) -> Call<Box<Heartbeat>> {
         reads_registry: statement.is_beat() && cx.server.copies.are_due(cx.now),
         statement,
         sent: cx.now,
-        name: cx.surroundings.keyspace.epoch(),
-        failover: cx.surroundings.failover,
+        name: cx.environment.keyspace.epoch(),
+        failover: cx.environment.failover,
     };
 
-    let keys = cx.surroundings.keyspace.heartbeat_keys(&cx.server.epoch.id);
+    let keys = cx.environment.keyspace.heartbeat_keys(&cx.server.epoch.id);
     let request = Request::Script { op: Op::Heartbeat, keys, args: args(cx, &heartbeat) };
     (request, Box::new(heartbeat))
 }
@@ -226,7 +226,7 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     };
 
     // The connection to an old primary ends when this process learns of the next.
-    if server.epoch.is_open() && !cx.surroundings.has_ended {
+    if server.epoch.is_open() && !cx.environment.has_ended {
         server.settled_failover = server.last.failover;
     }
 
@@ -244,7 +244,8 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
     let server = &mut *cx.server;
     if let Some(RegistrySummary { ends, needs }) = reply.summary {
         // Some other process has read the registry within the last heartbeat.
-        let read_from = needs.unwrap_or_else(|| reply.now.saturating_sub(micros(BEAT)));
+        let read_from =
+            needs.unwrap_or_else(|| reply.now.saturating_sub(micros(HEARTBEAT_INTERVAL)));
         server.copies.summarize(read_from, server.last.local(ends), heartbeat.sent);
     } else if heartbeat.reads_registry {
         server.copy_registry(mem::take(&mut reply.others), heartbeat.sent);
@@ -294,7 +295,7 @@ fn conclude(
 
     // Renewals wait for a new connection, so a long manifest follows when that is in use.
     let lacking = server.writer.pieces.from(last_stored + 1).map(|(_, text)| text.len());
-    if lacking.sum::<usize>() > ROOM
+    if lacking.sum::<usize>() > MAX_PIECE_BYTES
         && !server.epoch.is_settled()
         && !matches!(reason, Reason::Grant(_))
     {
@@ -322,12 +323,12 @@ fn judge_primary(
     let known = &mut cx.server.trust;
     let before = known.take_if(|trust| trust.epoch_id != epoch.id);
     let trust = known.get_or_insert_with(|| {
-        Trust::new(&epoch.id, cx.surroundings.address, settings.setup, sent, before)
+        Trust::new(&epoch.id, cx.environment.address, settings.setup, sent, before)
     });
 
     let seen = Replication::read(&reply.replication);
     let replicated =
-        trust.called(&seen, covers, cx.surroundings.replicas, [sent, cx.now], settings.margin);
+        trust.called(&seen, covers, cx.environment.replicas, [sent, cx.now], settings.margin);
     if trust.is_followed && settings.setup == Setup::Sentinels {
         cx.server.epoch.followed_from.get_or_insert(reply.now);
     }

@@ -12,8 +12,8 @@ use crate::{
     timing::RENEWAL_PAUSE,
 };
 
-/// About how many bytes of pieces one heartbeat brings at most.
-pub(super) const ROOM: usize = 512 * 1024;
+/// The approximate limit on the manifest pieces in one heartbeat.
+pub(super) const MAX_PIECE_BYTES: usize = 512 * 1024;
 
 /// For how many round trips, and a second more, a process keeps its assignment to reclaim for the
 /// absent without a report of progress.
@@ -52,7 +52,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         micros(statement.term_beside_replicas).to_string(),
         last.latest_time(now).to_string(),
         micros(settings.older).to_string(),
-        if *reads_registry { copies.draw(cx.surroundings.entropy) } else { String::new() },
+        if *reads_registry { copies.draw(cx.environment.entropy) } else { String::new() },
         statement.head.clone(),
         setup,
         setup_with_replicas,
@@ -63,7 +63,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if brings_all { copies.fleet_arg(now) } else { String::new() },
         micros(RENEWAL_PAUSE + last.round_trip * ASSIGNMENT_ROUND_TRIPS).to_string(),
         if has_progressed { "1" } else { "" }.to_owned(),
-        if cx.surroundings.is_named { 0 } else { cx.surroundings.replicas }.to_string(),
+        if cx.environment.is_named { 0 } else { cx.environment.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
         if has_failed_over { "1" } else { "" }.to_owned(),
     ];
@@ -99,7 +99,7 @@ fn pieces(server: &Server, uploads: &[(String, u64)]) -> Vec<String> {
     let mut bytes = 0;
     for (name, last) in uploads {
         for (number, text) in pieces_after(server, name, *last) {
-            if bytes >= ROOM {
+            if bytes >= MAX_PIECE_BYTES {
                 return args;
             }
             bytes += name.len() + text.len();

@@ -21,9 +21,9 @@ use crate::{
 };
 
 /// How often an idle process checks that the server has not been flushed.
-const EPOCH_CHECK_INTERVAL: Duration = Duration::from_secs(20);
-/// How often it sends a whole heartbeat anyway, which tells it the server's time and its replicas.
-const IDLE_BEAT: Duration = Duration::from_secs(300);
+const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// How often an idle process sends a full heartbeat, to learn the server's time and its replicas.
+const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// Up to this many processes, reading their manifests takes fewer commands than a heartbeat.
 const MAX_IDLE_READS: usize = 16;
 
@@ -60,14 +60,14 @@ pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
     let is_due = server.copies.are_due(now);
 
     if !is_idle(server, cx.leases, now)
-        || now.since(server.last.sent) >= IDLE_BEAT
-        || server.last.had_another_name(&cx.surroundings.keyspace.epoch())
+        || now.since(server.last.sent) >= IDLE_HEARTBEAT_INTERVAL
+        || server.last.had_another_name(&cx.environment.keyspace.epoch())
         || server.revoked.has_unsent()
         || (is_due && server.copies.count() > MAX_IDLE_READS)
     {
         beat(cx)
     } else if is_due {
-        let registry = cx.surroundings.keyspace.registry();
+        let registry = cx.environment.keyspace.registry();
         let from = server.last.server_time(now);
         let args = vec![registry, from.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
         IdlePart::Registry(Request::Command("ZRANGEBYSCORE", args), read)
@@ -97,8 +97,8 @@ impl IdleRead {
         // A process that is gone before its time has signed off, or the server was flushed.
         let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
         let has_news = server.last_epoch_check <= server.last_announcement;
-        if one_is_gone || has_news || now.since(server.last_epoch_check) >= EPOCH_CHECK_INTERVAL {
-            return IdlePart::Epoch(get(cx.surroundings.keyspace.epoch()), self);
+        if one_is_gone || has_news || now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL {
+            return IdlePart::Epoch(get(cx.environment.keyspace.epoch()), self);
         }
         self.read_manifests(cx)
     }

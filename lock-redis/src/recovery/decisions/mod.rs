@@ -8,7 +8,7 @@ pub(super) mod admission;
 pub(super) mod connect;
 mod context;
 pub(super) mod copying;
-pub(super) mod glance;
+pub(super) mod epoch_check;
 pub(super) mod heartbeat;
 mod heartbeat_args;
 pub(super) mod idle;
@@ -20,7 +20,7 @@ pub(super) mod report;
 mod statement;
 pub(super) mod timers;
 
-pub(super) use context::{Call, Context, Request, Surroundings};
+pub(super) use context::{Call, Context, Environment, Request};
 pub(super) use invariants::broken_invariant;
 pub(super) use notice::{Log, Notice};
 pub(super) use statement::{Heartbeat, Reason};

@@ -1,4 +1,4 @@
-//! What a decision announces. That must wait until the mutex is free again.
+//! The side effects of a decision, which are deferred until the mutex is released.
 
 use std::time::Duration;
 

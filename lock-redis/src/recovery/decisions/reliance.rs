@@ -11,9 +11,9 @@ use super::{
     statement::Reason,
 };
 use crate::{
-    error::{Again, unavailable},
+    error::{RetryCause, unavailable},
     recovery::server::Setup,
-    timing::PUBLISHED_AHEAD,
+    timing::MAX_PREPUBLISHED_TTL,
 };
 
 /// What an operation still needs before it is sent.
@@ -60,7 +60,7 @@ pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
 /// Has the next heartbeat publish these revocations. The manifests of dead holders name revoked
 /// leases for some time, and would otherwise bring them back.
 pub(crate) fn publish_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) -> Reason {
-    let until = cx.now + left + PUBLISHED_AHEAD + cx.server.settings.margin;
+    let until = cx.now + left + MAX_PREPUBLISHED_TTL + cx.server.settings.margin;
     ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
     Reason::Update
 }
@@ -144,7 +144,7 @@ impl Purpose {
         match self {
             // An old primary that goes on would miss the extension.
             Self::Admission(Intent::Extend) if cx.now < cx.server.extends_from() => {
-                Err(Again::TooEarly.error())
+                Err(RetryCause::TooEarly.error())
             }
             // The next epoch may have refused the lease while its caller was blocked.
             Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_over()),

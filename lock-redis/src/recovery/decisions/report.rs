@@ -14,9 +14,9 @@ use super::{
 use crate::{
     recovery::{
         leases::OwnClaim,
-        server::{Grants, Phase, USUAL_RETURN},
+        server::{Grants, Phase, TYPICAL_RECONNECT_TIME},
     },
-    timing::{DOUBT, RENEWAL_PAUSE},
+    timing::{CONTACT_LOSS_LIMIT, RENEWAL_PAUSE},
 };
 
 /// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
@@ -98,7 +98,9 @@ pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
 
 /// Whether a quarantine that has lasted for `age` outlasts every one that ends by manifests.
 fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
-    age > USUAL_RETURN && left > RENEWAL_PAUSE && age + left > margin + DOUBT + RENEWAL_PAUSE
+    age > TYPICAL_RECONNECT_TIME
+        && left > RENEWAL_PAUSE
+        && age + left > margin + CONTACT_LOSS_LIMIT + RENEWAL_PAUSE
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a heartbeat says, and why it is sent.
+//! The contents of a heartbeat, and the reason for sending it.
 
 use std::time::Duration;
 

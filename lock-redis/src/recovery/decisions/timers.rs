@@ -10,7 +10,7 @@ use crate::{
         leases::{Leases, ManifestGap},
         server::{Server, Trust},
     },
-    timing::DOUBT,
+    timing::CONTACT_LOSS_LIMIT,
 };
 
 /// For how long the replicas are checked at full rate. A healthy replica takes a second.
@@ -47,9 +47,9 @@ pub(crate) enum Duty {
 }
 
 impl Timer {
-    /// How often a timer rings while it has something to watch. A change reaches the manifest
+    /// How often a timer fires while it has something to watch. A change reaches the manifest
     /// within this time.
-    pub(crate) const TICK: Duration = Duration::from_millis(200);
+    pub(crate) const TIMER_INTERVAL: Duration = Duration::from_millis(200);
 }
 
 pub(crate) fn ring(
@@ -70,7 +70,8 @@ fn keep_manifest(server: &mut Server, leases: &mut Leases, now: Timestamp) -> Al
     let lack = leases.lack(server.settings.shard, now, server.has_replicas());
 
     // If the manifest has lacked nothing so far, a change has woken this timer a tick ago.
-    let mut changed = server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TICK));
+    let mut changed =
+        server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TIMER_INTERVAL));
     let publishes = match lack {
         ManifestGap::Nothing => return Alarm::default(),
         ManifestGap::NewLease => false,
@@ -86,7 +87,7 @@ fn keep_manifest(server: &mut Server, leases: &mut Leases, now: Timestamp) -> Al
 
     server.writer.changed = Some(changed);
     let duty = publishes.then_some(Duty::Publish);
-    let next = Some(due.min(now + Timer::TICK));
+    let next = Some(due.min(now + Timer::TIMER_INTERVAL));
     Alarm { duty, next, ..Alarm::default() }
 }
 
@@ -98,6 +99,8 @@ fn keep_contact(server: &Server, leases: &mut Leases, now: Timestamp) -> Alarm {
     };
 
     let (unconfirmed, next) = leases.doubt(server.settings.shard, now, trusted);
-    let duty = next.filter(|next| next.since(now) + CONTACT_TIMEOUT < DOUBT).map(Duty::AskMajority);
+    let duty = next
+        .filter(|next| next.since(now) + CONTACT_TIMEOUT < CONTACT_LOSS_LIMIT)
+        .map(Duty::AskMajority);
     Alarm { unconfirmed, duty, next }
 }

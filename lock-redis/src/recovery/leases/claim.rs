@@ -1,4 +1,4 @@
-//! A lease on one key, in the words of `reclaim.lua`.
+//! A lease on one key, encoded as an argument of `reclaim.lua`.
 
 use std::time::Duration;
 

@@ -12,8 +12,9 @@ use super::{
 /// A lease that is held for less than this causes no manifest.
 const SHORT_HOLD: Duration = Duration::from_millis(200);
 
-/// A manifest names any other lease this much later at most. It also names those of this age.
-const LEEWAY: Duration = Duration::from_millis(50);
+/// Any other lease is published at most this much later. A manifest also includes leases of this
+/// age.
+const MAX_PUBLISH_DELAY: Duration = Duration::from_millis(50);
 
 /// A lease in some revision, and its end in a manifest.
 #[derive(Clone, Copy, Debug)]
@@ -43,11 +44,11 @@ impl Leases {
             self.all.values().filter(|lease| lease.is_live(shard, now) && !lease.coverage.sent);
         let due = new.map(|lease| lease.since).min()? + SHORT_HOLD;
         if due <= now {
-            self.taken_along = now.before(LEEWAY);
+            self.taken_along = now.before(MAX_PUBLISH_DELAY);
         }
 
         // The rest of the leeway is for a timer that is late.
-        (due > now).then(|| due + LEEWAY * 4 / 5)
+        (due > now).then(|| due + MAX_PUBLISH_DELAY * 4 / 5)
     }
 
     /// The leases that began by this instant belong in the manifest.

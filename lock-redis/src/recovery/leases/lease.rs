@@ -14,7 +14,7 @@ use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp, backend::Grant};
 use super::claim::Claim;
 use crate::{
     args::{AcquireArgs, mode},
-    timing::DOUBT,
+    timing::CONTACT_LOSS_LIMIT,
 };
 
 /// Some of the keys of a lease, a bit for each. They are released one by one.
@@ -153,7 +153,10 @@ impl Lease {
             loss: None,
             may_delete,
             // No caller gets the lease unless its grant counts as contact.
-            coverage: Coverage { replicated: grant.since + DOUBT, ..Coverage::default() },
+            coverage: Coverage {
+                replicated: grant.since + CONTACT_LOSS_LIMIT,
+                ..Coverage::default()
+            },
         }
     }
 
@@ -213,7 +216,7 @@ impl Lease {
         self.may_delete = false;
         self.coverage.revision = self.coverage.revision.wrapping_add(1);
         self.coverage.published = Timestamp::ORIGIN;
-        self.coverage.replicated = self.coverage.replicated.min(now + DOUBT);
+        self.coverage.replicated = self.coverage.replicated.min(now + CONTACT_LOSS_LIMIT);
     }
 
     /// The bit of this key. Zero if the lease has no such key.

@@ -1,4 +1,5 @@
-//! Which leases a server must learn of, because it may have lost them or has got their slots.
+//! Selects the leases to reclaim on a server that may have lost them, or has taken over their
+//! slots.
 
 use std::collections::BTreeSet;
 

@@ -14,8 +14,8 @@ use super::{
     recent_releases::RecentReleases,
 };
 
-/// A lease that is released within this time is over before any quarantine, and needs no knock.
-const MOMENT: Duration = Duration::from_millis(200);
+/// A lease that is released within this time ends before any quarantine does, so it needs no knock.
+const MIN_GUARDED_LEASE_AGE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
@@ -68,7 +68,10 @@ impl Leases {
     pub(crate) fn has_received_since(&self, instant: Timestamp, now: Timestamp) -> bool {
         self.all.values().any(|lease| {
             let goes_on = lease.is_live(lease.shard, now) || lease.hold_ends(now).is_some();
-            goes_on && lease.received.is_some_and(|at| (instant..now.before(MOMENT)).contains(&at))
+            goes_on
+                && lease
+                    .received
+                    .is_some_and(|at| (instant..now.before(MIN_GUARDED_LEASE_AGE)).contains(&at))
         })
     }
 

@@ -15,12 +15,12 @@ use crate::args::micros;
 /// About how many processes read the whole registry in each heartbeat.
 const READERS: u32 = 32;
 
-/// How old the remembered registry is at least before it is read again. In a quarantine,
-/// heartbeats come much faster.
-const MAX_ANSWER_AGE: Duration = Duration::from_secs(2);
+/// The minimum time between two reads of the registry. In a quarantine, heartbeats are much more
+/// frequent.
+const REGISTRY_CACHE_TIME: Duration = Duration::from_secs(2);
 
-/// For how long an older version counts as present after it was last in the registry.
-const OLDER_VERSIONS_MEMORY: Duration = Duration::from_secs(3600);
+/// How long a process of an older version counts as present after it was last in the registry.
+const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The other processes, by their names.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl Copy {
 impl Copies {
     /// Whether to read the registry or its summary again.
     pub(crate) fn are_due(&self, now: Timestamp) -> bool {
-        self.read.is_none_or(|read| now.since(read) >= MAX_ANSWER_AGE)
+        self.read.is_none_or(|read| now.since(read) >= REGISTRY_CACHE_TIME)
     }
 
     /// How many processes the registry had when it was read.
@@ -121,7 +121,7 @@ impl Copies {
         let mut known = mem::take(&mut self.all);
         for (name, until, manifest) in entries {
             if Manifest::read(&manifest).is_none_or(|head| head.pieces.is_none()) {
-                self.older_versions_until = now + OLDER_VERSIONS_MEMORY;
+                self.older_versions_until = now + OLD_VERSION_TIMEOUT;
             }
 
             let mut copy = known.remove(&name).unwrap_or_default();

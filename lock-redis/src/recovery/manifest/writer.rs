@@ -8,11 +8,11 @@ use leasehold::{LeaseId, Timestamp};
 use super::{pieces::Pieces, text};
 use crate::{
     recovery::leases::{Covered, Lease, Leases},
-    timing::PUBLISHED_AHEAD,
+    timing::MAX_PREPUBLISHED_TTL,
 };
 
 /// A piece ends with the lease that makes it longer than this.
-const PIECE: usize = 64 * 1024;
+const PIECE_SIZE: usize = 64 * 1024;
 
 /// A manifest is written again in part when it is this much longer than twice its live leases.
 const SLACK: usize = 4 * 1024;
@@ -130,12 +130,12 @@ impl Writer {
     /// the ttl is longer than what is published ahead.
     fn enter(&mut self, id: LeaseId, held: &mut Lease, drafting: Drafting) -> Covered {
         let first = self.pieces.first();
-        let ahead = held.ttl.min(PUBLISHED_AHEAD);
+        let ahead = held.ttl.min(MAX_PREPUBLISHED_TTL);
         let was_sent = held.enter_manifest();
 
         let is_current = |entry: &WrittenLease| {
             (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
-                && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
+                && (held.ttl <= MAX_PREPUBLISHED_TTL || held.until <= entry.until)
                 && entry.piece >= first
         };
 
@@ -174,7 +174,7 @@ impl Writer {
 
     /// Appends lines to the open piece, and returns the number of that piece.
     fn write(&mut self, lines: &str) -> u64 {
-        if self.open.len() >= PIECE {
+        if self.open.len() >= PIECE_SIZE {
             self.cut();
         }
         self.open.push_str(lines);

@@ -1,4 +1,4 @@
-//! The regular heartbeat, and all work that can wait for one.
+//! The periodic heartbeat, and the deferred work that runs with it.
 
 use std::pin::pin;
 
@@ -7,8 +7,8 @@ use leasehold::{Result, Timestamp};
 
 use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
-    absent::{self, Rescue, RescuePart},
-    copying, glance,
+    absent::{self, AbsentReclaim, AbsentReclaimStep},
+    copying, epoch_check,
     idle::{self, IdlePart},
     reclaim,
 };
@@ -27,9 +27,9 @@ impl Session<'_> {
     }
 
     /// Checks that the server is still there, is still a primary, and has kept its data.
-    pub(crate) async fn glance(self) {
-        let is_well = match self.send(self.with(glance::request)).await {
-            Ok(length) if self.with(|cx| glance::is_as_known(cx, &length)) => true,
+    pub(crate) async fn check_epoch(self) {
+        let is_well = match self.send(self.with(epoch_check::request)).await {
+            Ok(length) if self.with(|cx| epoch_check::is_as_known(cx, &length)) => true,
             // The epoch looks different: send a heartbeat now. The regular check would ask the
             // Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
@@ -79,17 +79,17 @@ impl Session<'_> {
 
     /// Reclaims the leases of the absent processes that the server has named, in slices.
     pub(super) async fn reclaim_for_absent(self) -> Result<()> {
-        let Some(mut rescue) = self.with(Rescue::begin) else { return Ok(()) };
+        let Some(mut rescue) = self.with(AbsentReclaim::begin) else { return Ok(()) };
         let mut guard = self.lock_round().await?;
         let mut next = self.with(|cx| rescue.go_on(cx));
 
         while let Some(part) = next {
             next = match part {
-                RescuePart::Manifests((request, names)) => {
+                AbsentReclaimStep::Manifests((request, names)) => {
                     let answer = self.send(request).await?;
                     self.with(|cx| rescue.record_manifests(cx, names, &answer))?
                 }
-                RescuePart::Slice(slice) => {
+                AbsentReclaimStep::Slice(slice) => {
                     // A slice may take long, so other rounds get the lock meanwhile.
                     drop(guard);
                     let scripts = self.with(|cx| absent::scripts(cx, &slice));
@@ -102,7 +102,7 @@ impl Session<'_> {
                     guard = self.lock_round().await?;
                     self.with(|cx| rescue.record_slice(cx, sent))
                 }
-                RescuePart::Progress(call) => {
+                AbsentReclaimStep::Progress(call) => {
                     self.heartbeat(&guard, call, |cx| rescue.go_on(cx)).await?
                 }
             };

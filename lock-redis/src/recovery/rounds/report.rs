@@ -1,5 +1,5 @@
-//! How a process reports to a server: it has itself awaited, reclaims its leases, and only then
-//! says that it is present.
+//! Reports to a server in three steps: the process announces itself so that the quarantine waits
+//! for it, reclaims its leases, and only then declares that it is done.
 
 use futures::future::BoxFuture;
 use leasehold::{Result, Timestamp, observe};
@@ -7,7 +7,7 @@ use leasehold::{Result, Timestamp, observe};
 use super::session::{RoundGuard, Session};
 use crate::recovery::decisions::{
     Call, Context, Reason,
-    connect::{self, Joined, Meeting},
+    connect::{self, EpochLookup, Joined},
     copying, reclaim, reliance,
     report::{self, ReportPart},
 };
@@ -18,8 +18,8 @@ impl<'a> Session<'a> {
     pub(crate) async fn connect(mut self, id: &str, stem: &str) -> Result<()> {
         let guard = self.lock_round().await?;
         let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id))? {
-            Meeting::Joined(joined) => joined,
-            Meeting::Undecided(question, met) => {
+            EpochLookup::Joined(joined) => joined,
+            EpochLookup::Undecided(question, met) => {
                 let answer = self.send(question).await?;
                 self.with(|cx| connect::decide(cx, id, stem, met, &answer))?
             }

@@ -17,7 +17,7 @@ use crate::{
     key::Keyspace,
     recovery::{
         decisions::{
-            Call, Context, Heartbeat, Notice, Request, Surroundings, heartbeat, reclaim::Reclaims,
+            Call, Context, Environment, Heartbeat, Notice, Request, heartbeat, reclaim::Reclaims,
         },
         log,
         process::ServerSlot,
@@ -27,8 +27,9 @@ use crate::{
     scripts::Op,
 };
 
-/// After this time, a release that was in flight has usually been answered.
-const TAKE_BACK_DELAY: Duration = Duration::from_secs(1);
+/// The delay before releasing a lease that nobody holds. A release that was in flight has usually
+/// completed by then.
+const ORPHAN_RELEASE_DELAY: Duration = Duration::from_secs(1);
 
 /// A registration on one connection. Its public methods are the rounds.
 #[derive(Clone, Copy)]
@@ -63,7 +64,7 @@ impl<'a> Session<'a> {
 
         let mut notices = Vec::new();
         let (decision, epoch) = process.with(|state| {
-            let surroundings = &Surroundings {
+            let environment = &Environment {
                 keyspace: &keyspace,
                 address: self.connection.address(),
                 has_ended,
@@ -82,7 +83,7 @@ impl<'a> Session<'a> {
                 leases,
                 epoch: self.epoch,
                 notices: &mut notices,
-                surroundings,
+                environment,
             });
             (decision, show_epoch(known))
         });
@@ -123,7 +124,7 @@ impl<'a> Session<'a> {
         }
 
         if_taken(registration);
-        let until = registration.now() + registration.patience;
+        let until = registration.now() + registration.round_lock_timeout;
         let guard =
             timeout_at(registration.process.runtime.clock(), until, registration.round_lock.lock())
                 .await;
@@ -209,7 +210,7 @@ fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value
 /// Releases a lease that nobody holds, in the background.
 fn take_back(connection: Connection, id: LeaseId, record: String) {
     connection.runtime().clone().spawn(Box::pin(async move {
-        connection.runtime().sleep(TAKE_BACK_DELAY).await;
+        connection.runtime().sleep(ORPHAN_RELEASE_DELAY).await;
         let args = vec![[&id.expose_hex(), " leave "].concat(), connection.epoch().release_arg()];
         let request = Request::Script { op: Op::Release, keys: vec![record], args };
         if let Err(error) = send(&connection, request).await {

@@ -6,7 +6,7 @@ use leasehold::{Holder, Timestamp, backend::ServerClock};
 
 use crate::{
     reply::Registered,
-    timing::{BEAT, RENEWAL_PAUSE},
+    timing::{HEARTBEAT_INTERVAL, RENEWAL_PAUSE},
 };
 
 /// How many of the awaited processes are named.
@@ -208,7 +208,11 @@ impl KnownEpoch {
     /// How long this epoch must stay closed if it is new to the server too. A flush ends no
     /// connection, so a holder that does not listen notices it only with its next heartbeat.
     pub(crate) fn least_quarantine(&self) -> Duration {
-        if self.origin == Origin::Again { BEAT + RENEWAL_PAUSE } else { Duration::ZERO }
+        if self.origin == Origin::Again {
+            HEARTBEAT_INTERVAL + RENEWAL_PAUSE
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// When it was first recorded, on our clock. That may have been a round trip later.

@@ -1,4 +1,4 @@
-//! What this process remembers of its last answered heartbeat, also in the next epoch.
+//! The result of the last successful heartbeat, which is kept across epochs.
 
 use std::time::Duration;
 

@@ -9,8 +9,8 @@ mod trust;
 
 pub(super) use epoch::{EpochStatus, Grants, KnownEpoch, Origin, Phase, who};
 pub(super) use last_heartbeat::LastHeartbeat;
-pub(super) use quarantine::USUAL_RETURN;
+pub(super) use quarantine::TYPICAL_RECONNECT_TIME;
 pub(super) use replicas::Replication;
-pub(super) use state::{Enrolment, Server};
+pub(super) use state::{RegistrationSettings, Server};
 pub(super) use trust::Trust;
 pub(crate) use trust::{Confirmation, Setup};

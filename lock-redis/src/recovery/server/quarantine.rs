@@ -5,29 +5,28 @@ use std::time::Duration;
 use leasehold::Timestamp;
 
 use super::{epoch::Grants, state::Server};
-use crate::timing::{BEAT, CONFIRMED_FOR, RENEWAL_PAUSE};
+use crate::timing::{CONFIRMATION_TTL, HEARTBEAT_INTERVAL, RENEWAL_PAUSE};
 
-/// Processes that come back after a restart usually do so within this time.
-pub(crate) const USUAL_RETURN: Duration = Duration::from_secs(5);
-/// An answer that is newer than this is used instead of asking again.
-const MAX_ANSWER_AGE: Duration = Duration::from_millis(50);
-/// How often a process asks the server again while the server waits for other processes.
-const CLOSED_BEAT: Duration = Duration::from_millis(250);
+/// After a restart, processes usually reconnect within this time.
+pub(crate) const TYPICAL_RECONNECT_TIME: Duration = Duration::from_secs(5);
+/// A reply that is newer than this is reused instead of asking again.
+const MAX_REPLY_AGE: Duration = Duration::from_millis(50);
+/// The heartbeat interval while the server waits for other processes.
+const QUARANTINE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// How many round trips it may take to learn that the server has opened.
 const ROUND_TRIPS_TO_OPEN: u32 = 3;
 
 impl Server {
     /// Whether it is known without asking again if the server grants new locks.
     pub(crate) fn knows_whether_open(&self, now: Timestamp) -> bool {
-        let is_fresh = now.since(self.epoch.answer.sent) < MAX_ANSWER_AGE;
+        let is_fresh = now.since(self.epoch.answer.sent) < MAX_REPLY_AGE;
         self.epoch.is_open() || (is_fresh && !self.closed_for(now).is_zero())
     }
 
     /// For how long to tell a caller that the server stays closed. Nobody knows how long it takes
     /// to reclaim for an absent process that is due, and a waiter must not ask without a pause.
     pub(crate) fn closed_for(&self, now: Timestamp) -> Duration {
-        let least =
-            if self.last.grants == Grants::Awaits { MAX_ANSWER_AGE } else { Duration::ZERO };
+        let least = if self.last.grants == Grants::Awaits { MAX_REPLY_AGE } else { Duration::ZERO };
         self.epoch.remaining_quarantine(now).max(least)
     }
 
@@ -46,7 +45,7 @@ impl Server {
     /// its first seconds this is false, since the wait for an old primary can still get shorter.
     pub(crate) fn quarantine_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
         !self.epoch.is_open()
-            && now.since(self.epoch.met) > USUAL_RETURN
+            && now.since(self.epoch.met) > TYPICAL_RECONNECT_TIME
             && self.epoch.answer.earliest_end > deadline
     }
 
@@ -55,7 +54,7 @@ impl Server {
     pub(crate) fn short_quarantine_ends(&self, mut usual: Timestamp, now: Timestamp) -> Timestamp {
         // After a failover by Sentinels, the quarantine is longer than usual.
         let left = self.epoch.remaining_quarantine(now);
-        if self.settings.publishes_manifest && left <= RENEWAL_PAUSE + CONFIRMED_FOR {
+        if self.settings.publishes_manifest && left <= RENEWAL_PAUSE + CONFIRMATION_TTL {
             usual = usual.max(now + left + RENEWAL_PAUSE);
         }
 
@@ -67,10 +66,10 @@ impl Server {
     pub(crate) fn pause(&self, now: Timestamp) -> Duration {
         let left = self.epoch.remaining_quarantine(now);
         let usual = match self.last.grants {
-            Grants::All => return BEAT,
-            Grants::Awaits if left.is_zero() => CLOSED_BEAT,
+            Grants::All => return HEARTBEAT_INTERVAL,
+            Grants::Awaits if left.is_zero() => QUARANTINE_HEARTBEAT_INTERVAL,
             Grants::Awaits | Grants::Soon => {
-                (left + Duration::from_millis(5)).mul_f64(1.25).min(CLOSED_BEAT)
+                (left + Duration::from_millis(5)).mul_f64(1.25).min(QUARANTINE_HEARTBEAT_INTERVAL)
             }
         };
 

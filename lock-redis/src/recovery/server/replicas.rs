@@ -15,8 +15,8 @@ use crate::info::field;
 /// A heartbeat writes more than this to the replicas. A `SELECT` in front of it writes less.
 const MIN_HEARTBEAT_BYTES: u64 = 64;
 
-/// How many heartbeats a [`Unreceived`] has at most.
-const MAX_UNRECEIVED: usize = 8;
+/// The most heartbeats in an [`Unreplicated`].
+const MAX_UNREPLICATED: usize = 8;
 
 /// The address of a replica, and how many before it show the same one.
 type Name = (String, usize);
@@ -68,14 +68,14 @@ impl Replication {
     }
 }
 
-/// Heartbeats that the replicas have still to receive, each with the offset from before it.
+/// Heartbeats that have not reached the replicas yet, each with the replication offset before it.
 #[derive(Debug, Default)]
-struct Unreceived<T>(VecDeque<(u64, T)>);
+struct Unreplicated<T>(VecDeque<(u64, T)>);
 
-impl<T> Unreceived<T> {
+impl<T> Unreplicated<T> {
     /// Adds the heartbeat that has come right after `seen`.
     fn push(&mut self, seen: &Replication, heartbeat: T) {
-        self.0.truncate(MAX_UNRECEIVED - 1);
+        self.0.truncate(MAX_UNREPLICATED - 1);
         self.0.push_back((seen.offset, heartbeat));
     }
 
@@ -91,8 +91,8 @@ impl<T> Unreceived<T> {
 pub(crate) struct Replicas<Manifest> {
     last_seen: BTreeMap<Name, Timestamp>,
     /// When each heartbeat was sent.
-    heartbeats: Unreceived<Timestamp>,
-    manifests: Unreceived<Manifest>,
+    heartbeats: Unreplicated<Timestamp>,
+    manifests: Unreplicated<Manifest>,
 }
 
 impl<Manifest> Replicas<Manifest> {

@@ -14,12 +14,12 @@ use crate::{
     config::Stores,
     recovery::manifest::{Absent, Copies, Revoked, Writer},
     reply,
-    timing::PUBLISHED_AHEAD,
+    timing::MAX_PREPUBLISHED_TTL,
 };
 
-/// What never changes about the registration at a server.
+/// The fixed settings of the registration at a server.
 #[derive(Debug)]
-pub(crate) struct Enrolment {
+pub(crate) struct RegistrationSettings {
     /// The number of the server's shard. It is 0 outside of a Cluster.
     pub(crate) shard: usize,
     pub(crate) setup: Setup,
@@ -41,7 +41,7 @@ pub(crate) struct Enrolment {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    pub(crate) settings: Arc<Enrolment>,
+    pub(crate) settings: Arc<RegistrationSettings>,
     pub(crate) epoch: KnownEpoch,
     /// When the last epoch was first recorded in which this process has reclaimed all its leases.
     pub(crate) settled_since: u64,
@@ -79,7 +79,7 @@ pub(crate) struct OwnEntry {
 
 impl Server {
     /// A server that this process has not connected to yet.
-    pub(crate) fn new(settings: Arc<Enrolment>) -> Self {
+    pub(crate) fn new(settings: Arc<RegistrationSettings>) -> Self {
         Self {
             settings,
             epoch: KnownEpoch::new(1, String::new(), Origin::New, Timestamp::ORIGIN),
@@ -155,7 +155,7 @@ impl Server {
     /// ttl. Otherwise the manifest follows in a moment.
     pub(crate) fn needs_manifest_first(&self, now: Timestamp, ttl: Duration) -> bool {
         !self.is_registered(now + ttl)
-            || (self.settings.publishes_manifest && ttl > PUBLISHED_AHEAD)
+            || (self.settings.publishes_manifest && ttl > MAX_PREPUBLISHED_TTL)
     }
 
     /// Returns whether a holder may rely on a lease with this ttl at once. Only then is its call,

@@ -12,7 +12,7 @@ use redis::ConnectionAddr;
 use super::replicas::{Replicas, Replication};
 use crate::{
     recovery::leases::Covered,
-    timing::{CLUSTER_WINDOW, CONFIRMED_FOR, DOUBT, FOR_REPLICAS},
+    timing::{CLUSTER_WINDOW, CONFIRMATION_TTL, CONTACT_LOSS_LIMIT, REPLICA_HEARTBEAT_INTERVAL},
 };
 
 /// Who decides which server is the primary.
@@ -43,7 +43,7 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Until when it lets the answers of that server count.
     pub(crate) fn ends(self) -> Timestamp {
-        (self.asked + CONFIRMED_FOR).before(self.age)
+        (self.asked + CONFIRMATION_TTL).before(self.age)
     }
 }
 
@@ -137,7 +137,7 @@ impl Trust {
     /// When its replicas need a heartbeat to go on confirming it, if the last one was `sent` then.
     /// They need none for as long as a majority confirms it.
     pub(crate) fn replicas_need_heartbeat(&self, sent: Timestamp) -> Option<Timestamp> {
-        self.replica_seen.map(|_| self.named_until.max(sent + FOR_REPLICAS))
+        self.replica_seen.map(|_| self.named_until.max(sent + REPLICA_HEARTBEAT_INTERVAL))
     }
 
     /// No grant has counted that came after this. `None` if all count.
@@ -151,7 +151,7 @@ impl Trust {
 
     /// Until when leases that no replicated manifest covers can be relied on.
     pub(crate) fn until(&self) -> Option<Timestamp> {
-        self.has_replicas.then(|| self.contact + DOUBT)
+        self.has_replicas.then(|| self.contact + CONTACT_LOSS_LIMIT)
     }
 
     /// Records a heartbeat. `covers`: the leases in its manifest, if it has looked at all of them.

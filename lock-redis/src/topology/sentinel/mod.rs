@@ -1,7 +1,7 @@
 //! Asks Sentinels where the primary is.
 
-mod answer;
-mod contact;
+mod client;
+mod response;
 mod tally;
 
 use std::{sync::Arc, time::Duration};
@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use leasehold::{__internal::Mutex, Effect, Error, Result, Timestamp, observe, timeout_at};
 use redis::ConnectionAddr;
 
-use self::{answer::Answer, contact::Contact, tally::Tally};
+use self::{client::SentinelClient, response::SentinelResponse, tally::Tally};
 use super::round::Round;
 use crate::{
     config::RedisConfig,
@@ -23,14 +23,14 @@ use crate::{
     recovery::{Confirmation, Majority, Setup},
 };
 
-/// For how long the result of a search serves all connections of a backend. In an outage each of
-/// them tries to connect many times a second.
-const SHARED_FOR: Duration = Duration::from_millis(400);
+/// How long all connections of a backend share the result of a discovery. In an outage, each of
+/// them tries to reconnect many times per second.
+const DISCOVERY_CACHE_TIME: Duration = Duration::from_millis(400);
 
 /// The Sentinels that watch a primary and its replicas, and choose the next primary.
 pub(super) struct Sentinels {
     dialer: Arc<Dialer>,
-    contacts: Vec<Arc<Contact>>,
+    contacts: Vec<Arc<SentinelClient>>,
     /// Their name for the primary.
     name: String,
     /// How long an old primary may go on after a failover.
@@ -45,7 +45,7 @@ struct Known {
     /// When the last search ended, and whether it found the primary.
     search: Option<(Timestamp, Result<()>)>,
     /// The answer with the latest failover, and when a Sentinel last knew of that failover.
-    latest: Option<(Answer, Timestamp)>,
+    latest: Option<(SentinelResponse, Timestamp)>,
     /// How many replicas the Sentinels know. Each of them may be promoted.
     replicas: usize,
     /// The primary that a majority has named last.
@@ -67,11 +67,11 @@ impl Resolver for Sentinels {
     async fn resolve(&self, address: &Address) -> Result<()> {
         let runtime = &self.dialer.runtime;
         // The executor of another search may hang.
-        let until = runtime.now() + self.longest_search() + SHARED_FOR;
+        let until = runtime.now() + self.longest_search() + DISCOVERY_CACHE_TIME;
         let _searching = timeout_at(runtime.clock(), until, self.searching.lock()).await;
 
         let ended = self.known.lock().search.as_ref().map(|(ended, _)| *ended);
-        if ended.is_none_or(|ended| runtime.now().since(ended) >= SHARED_FOR) {
+        if ended.is_none_or(|ended| runtime.now().since(ended) >= DISCOVERY_CACHE_TIME) {
             let found = self.search().await.map(|primary| address.set(primary));
             self.known.lock().search = Some((runtime.now(), found));
         }
@@ -159,7 +159,7 @@ impl Sentinels {
         at: Vec<ConnectionAddr>,
         name: String,
     ) -> Self {
-        let contact = |at| Contact::new(dialer, at, &name, &config.address_map);
+        let contact = |at| SentinelClient::new(dialer, at, &name, &config.address_map);
         let contacts = at.into_iter().map(contact).collect();
         let dialer = Arc::clone(dialer);
         Self {
@@ -208,7 +208,7 @@ impl Sentinels {
     /// Asks all Sentinels at once, until a majority names the primary of the latest failover.
     async fn ask_all(&self) -> (Tally, Option<Error>) {
         let Dialer { runtime, response_timeout, .. } = &*self.dialer;
-        let asking: FuturesUnordered<_> = self.contacts.iter().map(Contact::ask).collect();
+        let asking: FuturesUnordered<_> = self.contacts.iter().map(SentinelClient::ask).collect();
         let mut round = Round::new(asking, runtime, response_timeout.get(), self.longest_search());
         let mut tally = Tally { answers: Vec::new(), asked: self.contacts.len() };
         let mut failed = None;

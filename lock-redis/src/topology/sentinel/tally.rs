@@ -8,22 +8,22 @@ use std::{collections::BTreeSet, time::Duration};
 
 use redis::ConnectionAddr;
 
-use super::answer::{Answer, Peers};
+use super::response::{Peers, SentinelResponse};
 use crate::{
     fitness::{Check, Finding, Severity},
-    timing::CONFIRMED_FOR,
+    timing::CONFIRMATION_TTL,
 };
 
 /// The answers of one search.
 pub(super) struct Tally {
-    pub(super) answers: Vec<Answer>,
+    pub(super) answers: Vec<SentinelResponse>,
     /// How many addresses the url has.
     pub(super) asked: usize,
 }
 
 impl Tally {
     /// The answer with the latest failover.
-    pub(super) fn newest(&self) -> Option<&Answer> {
+    pub(super) fn newest(&self) -> Option<&SentinelResponse> {
         self.answers.iter().max_by_key(|answer| answer.failover)
     }
 
@@ -49,7 +49,7 @@ impl Tally {
             Peers::Reached(true) if answer.sentinels / 2 + 1 >= needed => Some(Duration::ZERO),
             Peers::Reached(_) | Peers::Unknown => None,
         });
-        ages.min().filter(|age| *age < CONFIRMED_FOR)
+        ages.min().filter(|age| *age < CONFIRMATION_TTL)
     }
 
     /// Whether these answers are no majority, and an address of the url may also lead to Sentinels
@@ -66,7 +66,7 @@ impl Tally {
         let mut seen = BTreeSet::new();
         let ids = self.answers.iter().filter_map(|answer| answer.id.as_ref());
         let repeated = ids.filter(|id| !seen.insert(*id)).count();
-        let least = self.answers.iter().map(Answer::needed).min().unwrap_or_default();
+        let least = self.answers.iter().map(SentinelResponse::needed).min().unwrap_or_default();
         least.max((self.asked - repeated) / 2 + 1)
     }
 
@@ -124,9 +124,9 @@ impl Tally {
 
 /// How many Sentinels have certainly given these answers. Without a run id, an answer is taken for
 /// that of another Sentinel only if it lists no hellos, which are the better evidence.
-fn voices<'a>(answers: impl Iterator<Item = &'a Answer>) -> usize {
+fn voices<'a>(answers: impl Iterator<Item = &'a SentinelResponse>) -> usize {
     let mut seen = BTreeSet::new();
-    let is_new = |answer: &&'a Answer| match (&answer.id, &answer.peers) {
+    let is_new = |answer: &&'a SentinelResponse| match (&answer.id, &answer.peers) {
         (Some(id), _) => seen.insert(id.as_str()),
         (None, Peers::Heard(_)) => seen.is_empty() && seen.insert(""),
         (None, Peers::Reached(_) | Peers::Unknown) => true,
@@ -149,7 +149,7 @@ mod tests {
         answers: &[(&str, usize, Peers)],
     ) -> Option<u64> {
         let primary = ConnectionAddr::Tcp("primary".to_owned(), 1);
-        let answer = |(id, sentinels, peers): &(&str, usize, Peers)| Answer {
+        let answer = |(id, sentinels, peers): &(&str, usize, Peers)| SentinelResponse {
             id: Some((*id).to_owned()).filter(|id| !id.is_empty()),
             quorum,
             failover: 0,

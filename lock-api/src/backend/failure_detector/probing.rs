@@ -7,7 +7,7 @@ use std::{future::pending, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::Patience;
+use super::FailureDetector;
 use crate::{
     Clock, Timestamp,
     time::{sleep, timeout, timeout_at},
@@ -30,12 +30,12 @@ const MAX_PROBES: usize = 4;
 /// A silence is worth a probe if it is so many times as long as answers have lately taken.
 const SUSPICION_FACTOR: u32 = 3;
 
-/// The shortest [`respite`]. The longest is a [`DIAL_INTERVAL`].
-const MIN_RESPITE: Duration = Duration::from_millis(50);
+/// The shortest [`wait_for_late_response`]. The longest is a [`DIAL_INTERVAL`].
+const MIN_LATE_RESPONSE_WAIT: Duration = Duration::from_millis(50);
 
-/// After a stall, Redis refuses the knocks first, and answers commands only when it has run all
-/// that have piled up. For this long after a knock, only a probe can end a connection.
-const CATCHING_UP: Duration = Duration::from_secs(3);
+/// After a stall, Redis rejects the knocks first, and replies to commands only when it has run its
+/// whole backlog. For this long after a knock, only a probe can end a connection.
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// What knocks and probes have shown since the last answer on a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,21 +61,21 @@ impl Diagnosis {
     }
 }
 
-/// Gives a silent connection about this much `more` time, after a new one has had an answer. A
-/// server that goes on after a stall answers both at about the same time, and in any order.
-pub async fn respite(clock: &dyn Clock, more: Duration) {
-    sleep(clock, more.clamp(MIN_RESPITE, DIAL_INTERVAL)).await;
+/// Gives a silent connection about this much `more` time after a new one got a response. A server
+/// that resumes after a stall responds to both at about the same time, in any order.
+pub async fn wait_for_late_response(clock: &dyn Clock, more: Duration) {
+    sleep(clock, more.clamp(MIN_LATE_RESPONSE_WAIT, DIAL_INTERVAL)).await;
 }
 
-impl Patience {
+impl FailureDetector {
     /// Ends when a probe has shown that the connection is dead. Run it beside the calls of
     /// [`wait`](Self::wait), for as long as the connection is used. It costs nothing while answers
     /// come as promptly as before.
     ///
     /// `probe` dials another connection. If the server's answer there shows that this connection
-    /// should have had its answer too, it grants a [`respite`] and returns `true`. It returns
-    /// `false` if it can't tell. When it sees that this connection waits for the server, it calls
-    /// [`note_stall`](Self::note_stall).
+    /// should have had its answer too, it calls [`wait_for_late_response`] and returns `true`. It
+    /// returns `false` if it can't tell. When it sees that this connection waits for the server, it
+    /// calls [`note_stall`](Self::note_stall).
     pub async fn until_dead<P>(&self, clock: &dyn Clock, probe: impl Fn() -> P + Send + Sync)
     where
         P: Future<Output = bool> + Send,
@@ -124,7 +124,7 @@ impl Patience {
             };
             if timeout_at(clock, now + PROBE_DELAY / 2, proof).await.is_some() {
                 // After a pause of this process, the answer may still lie in the socket.
-                sleep(clock, super::LAST_LOOK).await;
+                sleep(clock, super::IO_POLL_DELAY).await;
                 return is_silent();
             }
 
@@ -152,11 +152,11 @@ impl Patience {
         };
 
         let reaction = knock.await;
-        respite(clock, clock.now().since(began) / 2).await;
+        wait_for_late_response(clock, clock.now().since(began) / 2).await;
 
         // On a connection that was slow before, a late answer to a knock is no sign of a stall.
-        let was_prompt = self.is_suspicious(CATCHING_UP / 2);
-        let until = clock.now() + if was_prompt { CATCHING_UP } else { Duration::ZERO };
+        let was_prompt = self.is_suspicious(CATCH_UP_TIME / 2);
+        let until = clock.now() + if was_prompt { CATCH_UP_TIME } else { Duration::ZERO };
         let limit = self.knock_limit();
 
         let mut state = self.state.lock();
@@ -217,7 +217,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::{
-        super::{Holdings, Timeout},
+        super::{HeldLeases, Timeout},
         *,
     };
     use crate::Runtime;
@@ -229,7 +229,7 @@ mod tests {
     /// Whether the answer came, after how many tenths of a second the wait ended, and how many
     /// probes were dialled. Each probe gets its number.
     async fn wait<P: Future<Output = bool> + Send>(
-        patience: &Patience,
+        detector: &FailureDetector,
         takes: Duration,
         probe: impl Fn(u32) -> P + Send + Sync,
     ) -> (bool, u128, u32) {
@@ -238,8 +238,8 @@ mod tests {
         let dials = AtomicU32::new(0);
         let answer = pin!(runtime.sleep(takes));
         let came = tokio::select! {
-            answer = patience.wait(runtime.clock(), answer, || false) => answer.is_some(),
-            () = patience.until_dead(runtime.clock(), || probe(dials.fetch_add(1, SeqCst))) => false,
+            answer = detector.wait(runtime.clock(), answer, || false) => answer.is_some(),
+            () = detector.until_dead(runtime.clock(), || probe(dials.fetch_add(1, SeqCst))) => false,
         };
         (came, runtime.now().since(began).as_millis() / 100, dials.into_inner())
     }
@@ -250,7 +250,7 @@ mod tests {
             [(DEFAULT, 5), (Timeout::Set(SECOND * 9), 5), (Timeout::Set(SECOND / 5), 2)]
         {
             assert_eq!(
-                wait(&Patience::new(timeout), NEVER, |_| async { true }).await,
+                wait(&FailureDetector::new(timeout), NEVER, |_| async { true }).await,
                 (false, tenths, 1)
             );
         }
@@ -260,29 +260,33 @@ mod tests {
     async fn a_late_answer_puts_off_the_next_probe_unless_a_lease_is_newer() {
         struct ReceivedAgo(Duration);
 
-        impl Holdings for ReceivedAgo {
+        impl HeldLeases for ReceivedAgo {
             fn has_newer_than(&self, age: Duration) -> bool {
                 self.0 < age
             }
         }
 
         for (age, tenths) in [(Duration::ZERO, 5), (NEVER, 35)] {
-            let holdings: Arc<dyn Holdings> = Arc::new(ReceivedAgo(age));
-            let patience = Patience::new(DEFAULT).guarding(Arc::downgrade(&holdings));
-            wait(&patience, SECOND * 2, |_| pending()).await;
-            assert_eq!(wait(&patience, NEVER, |_| async { true }).await, (false, tenths, 1));
+            let held_leases: Arc<dyn HeldLeases> = Arc::new(ReceivedAgo(age));
+            let detector =
+                FailureDetector::new(DEFAULT).with_held_leases(Arc::downgrade(&held_leases));
+            wait(&detector, SECOND * 2, |_| pending()).await;
+            assert_eq!(wait(&detector, NEVER, |_| async { true }).await, (false, tenths, 1));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_hung_server_is_dialled_each_second_until_another_one_answers() {
         let probe = |number| async move { number == 2 || pending().await };
-        assert_eq!(wait(&Patience::new(DEFAULT), NEVER, probe).await, (false, 25, 3));
+        assert_eq!(wait(&FailureDetector::new(DEFAULT), NEVER, probe).await, (false, 25, 3));
     }
 
     #[tokio::test(start_paused = true)]
     async fn silence_has_a_limit_if_probes_are_refused() {
-        assert_eq!(wait(&Patience::new(DEFAULT), NEVER, |_| async { false }).await, (false, 40, 4));
+        assert_eq!(
+            wait(&FailureDetector::new(DEFAULT), NEVER, |_| async { false }).await,
+            (false, 40, 4)
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -291,16 +295,16 @@ mod tests {
             for (knock, tenths) in [(NEVER, 300), (SECOND / 10, 40)] {
                 // Its clock begins now, like that of `wait`.
                 let runtime = &Runtime::tokio();
-                let patience = &Patience::new(DEFAULT);
-                patience.note_established();
-                patience.note_latency(latency);
+                let detector = &FailureDetector::new(DEFAULT);
+                detector.note_established();
+                detector.note_latency(latency);
                 let refused_probe = |_| async move {
-                    patience
+                    detector
                         .await_knock(runtime.clock(), runtime.sleep(knock).map(|()| knock))
                         .await;
                     false
                 };
-                assert_eq!(wait(patience, NEVER, refused_probe).await.1, tenths);
+                assert_eq!(wait(detector, NEVER, refused_probe).await.1, tenths);
             }
         }
     }
@@ -308,27 +312,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_that_goes_on_after_a_long_stall_has_time_to_catch_up() {
         let runtime = Runtime::tokio();
-        let patience = Patience::new(DEFAULT);
-        patience.note_established();
+        let detector = FailureDetector::new(DEFAULT);
+        detector.note_established();
 
         let stall_end = runtime.now() + SECOND * 15;
         let probe = |_| async {
-            patience
+            detector
                 .await_knock(runtime.clock(), runtime.sleep_until(stall_end).map(|()| SECOND))
                 .await;
             pending().await
         };
-        assert!(wait(&patience, SECOND * 17, probe).await.0);
+        assert!(wait(&detector, SECOND * 17, probe).await.0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_server_gets_no_probe_and_a_far_one_does() {
         let runtime = Runtime::tokio();
         for (round_trip, is_probed) in [(Duration::ZERO, false), (SECOND / 4, true)] {
-            let patience = Patience::new(DEFAULT);
-            wait(&patience, round_trip, |_| pending()).await;
+            let detector = FailureDetector::new(DEFAULT);
+            wait(&detector, round_trip, |_| pending()).await;
             let knock = async { SECOND / 4 };
-            assert_eq!(patience.await_knock(runtime.clock(), knock).await, is_probed);
+            assert_eq!(detector.await_knock(runtime.clock(), knock).await, is_probed);
         }
     }
 
@@ -336,53 +340,53 @@ mod tests {
     async fn an_allowance_raises_the_knock_limit_and_keeps_the_latency() {
         let runtime = Runtime::tokio();
         for (reaction, is_probed) in [(SECOND / 2, true), (SECOND, false)] {
-            let patience = Patience::new(DEFAULT).with_knock_allowance(SECOND / 2);
-            wait(&patience, Duration::ZERO, |_| pending()).await;
-            patience.note_latency(SECOND * 2);
+            let detector = FailureDetector::new(DEFAULT).with_knock_allowance(SECOND / 2);
+            wait(&detector, Duration::ZERO, |_| pending()).await;
+            detector.note_latency(SECOND * 2);
 
-            assert_eq!(patience.await_knock(runtime.clock(), async { reaction }).await, is_probed);
-            assert_eq!(patience.state().latency, reaction);
+            assert_eq!(detector.await_knock(runtime.clock(), async { reaction }).await, is_probed);
+            assert_eq!(detector.state().latency, reaction);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn callers_give_up_on_a_slow_server_that_has_fallen_silent() {
         let runtime = Runtime::tokio();
-        let patience = Patience::new(DEFAULT);
-        let knock = |_| patience.await_knock(runtime.clock(), pending());
-        assert_eq!(wait(&patience, NEVER, knock).await.1, 40, "as long as it is connecting");
-        patience.note_established();
-        wait(&patience, SECOND, knock).await;
+        let detector = FailureDetector::new(DEFAULT);
+        let knock = |_| detector.await_knock(runtime.clock(), pending());
+        assert_eq!(wait(&detector, NEVER, knock).await.1, 40, "as long as it is connecting");
+        detector.note_established();
+        wait(&detector, SECOND, knock).await;
 
         let began = runtime.now();
         tokio::select! {
-            _ = wait(&patience, NEVER, knock) => panic!("the answer was never overdue"),
-            () = patience.overdue() => assert_eq!(runtime.now().since(began).as_secs(), 4),
+            _ = wait(&detector, NEVER, knock) => panic!("the answer was never overdue"),
+            () = detector.overdue() => assert_eq!(runtime.now().since(began).as_secs(), 4),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_server_is_probed_when_it_becomes_slow_and_not_while_it_stays_so() {
-        let patience = Patience::new(DEFAULT);
-        assert_eq!(wait(&patience, SECOND * 3, |_| pending()).await, (true, 30, 3));
-        assert_eq!(wait(&patience, SECOND * 3, |_| pending()).await, (true, 30, 0));
-        assert_eq!(wait(&patience, Duration::ZERO, |_| pending()).await, (true, 0, 0));
-        assert_eq!(wait(&patience, SECOND * 2 / 5, |_| pending()).await, (true, 4, 0));
-        assert_eq!(wait(&patience, NEVER, |_| async { true }).await, (false, 5, 1));
+        let detector = FailureDetector::new(DEFAULT);
+        assert_eq!(wait(&detector, SECOND * 3, |_| pending()).await, (true, 30, 3));
+        assert_eq!(wait(&detector, SECOND * 3, |_| pending()).await, (true, 30, 0));
+        assert_eq!(wait(&detector, Duration::ZERO, |_| pending()).await, (true, 0, 0));
+        assert_eq!(wait(&detector, SECOND * 2 / 5, |_| pending()).await, (true, 4, 0));
+        assert_eq!(wait(&detector, NEVER, |_| async { true }).await, (false, 5, 1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_waits_for_its_server_is_kept_with_one_probe() {
         let runtime = &Runtime::tokio();
         for (takes, expected) in [(SECOND * 20, (true, 200, 1)), (NEVER, (false, 300, 1))] {
-            let patience = &Patience::new(DEFAULT);
+            let detector = &FailureDetector::new(DEFAULT);
             let probe = |_| async move {
                 loop {
-                    patience.note_stall(runtime.now());
+                    detector.note_stall(runtime.now());
                     runtime.sleep(PROBE_DELAY).await;
                 }
             };
-            assert_eq!(wait(patience, takes, probe).await, expected);
+            assert_eq!(wait(detector, takes, probe).await, expected);
         }
     }
 }

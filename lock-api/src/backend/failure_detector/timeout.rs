@@ -9,14 +9,14 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::{PROBE_DELAY, SILENCE};
+use super::{PROBE_DELAY, SILENCE_TIMEOUT};
 use crate::{
     Clock, Timestamp,
     time::{timeout, timeout_at},
 };
 
-/// How long connecting may take by default while the server goes on answering.
-const LONGEST_CONNECT: Duration = Duration::from_secs(60);
+/// The default limit on connection setup while the server keeps responding.
+const MAX_CONNECT_TIME: Duration = Duration::from_secs(60);
 
 /// A timeout, which the user may have set.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ impl Timeout {
     /// With this as the time for one answer: after how long a silent connection is given up.
     #[must_use]
     pub fn silence(self) -> Duration {
-        SILENCE.max(self.get() * 2)
+        SILENCE_TIMEOUT.max(self.get() * 2)
     }
 
     /// Into how many equal steps it is cut, so that no probe comes late.
@@ -61,7 +61,7 @@ impl Timeout {
         })]);
 
         let due =
-            || (Timestamp::from_nanos(woken.load(SeqCst)) + step).min(began + LONGEST_CONNECT);
+            || (Timestamp::from_nanos(woken.load(SeqCst)) + step).min(began + MAX_CONNECT_TIME);
         loop {
             match timeout_at(clock, due(), when_woken.next()).await {
                 Some(connected) => return connected,

@@ -10,7 +10,7 @@ use futures::{
 use leasehold::{__internal::Mutex, Result};
 use redis::ConnectionAddr;
 
-use super::answer::{Answer, about_the_primary};
+use super::response::{SentinelResponse, about_the_primary};
 use crate::{
     config::AddressMap,
     connection::{Dialer, Socket},
@@ -20,7 +20,7 @@ use crate::{
 /// A connection, or the attempt to make it.
 type Connecting = Shared<BoxFuture<'static, Result<Socket>>>;
 
-pub(super) struct Contact {
+pub(super) struct SentinelClient {
     dialer: Arc<Dialer>,
     at: ConnectionAddr,
     /// The Sentinels' name for the primary.
@@ -29,7 +29,7 @@ pub(super) struct Contact {
     connection: Mutex<Option<Connecting>>,
 }
 
-impl Contact {
+impl SentinelClient {
     pub(super) fn new(
         dialer: &Arc<Dialer>,
         at: ConnectionAddr,
@@ -44,7 +44,7 @@ impl Contact {
 
     /// Asks in a task of its own. So the slowest Sentinel is not cut off when the others have
     /// answered, and a silent one is noticed.
-    pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<Answer>> + use<> {
+    pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<SentinelResponse>> + use<> {
         let (sender, answer) = oneshot::channel();
         let contact = Arc::clone(self);
         self.dialer.runtime.spawn(Box::pin(async move {
@@ -68,11 +68,13 @@ impl Contact {
         self.connection.lock().take_if(|connecting| connecting.peek().is_some());
     }
 
-    async fn ask_once(&self) -> Result<Answer> {
+    async fn ask_once(&self) -> Result<SentinelResponse> {
         let connecting = self.connection.lock().get_or_insert_with(|| self.connect()).clone();
         let answer = match connecting.clone().await {
             Ok(socket) => {
-                Answer::ask(&socket.commands, &self.at, &self.name, &self.address_map).boxed().await
+                SentinelResponse::ask(&socket.commands, &self.at, &self.name, &self.address_map)
+                    .boxed()
+                    .await
             }
             Err(error) => Err(error),
         };

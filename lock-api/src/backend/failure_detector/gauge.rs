@@ -1,4 +1,4 @@
-//! A count for whose rise a task can wait.
+//! A counter that a task can await until it is above zero.
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 

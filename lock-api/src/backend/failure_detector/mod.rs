@@ -1,8 +1,9 @@
-//! How long a backend waits for its server.
+//! The failure detector, which tells a dead connection from a slow server.
 //!
-//! A timeout says how long a caller waits. It does not say that the connection is dead, or that the
-//! answer is worthless. So an answer is awaited for as long as the server answers anything, and its
-//! callers only learn that it is *overdue*. A [probe](Patience::until_dead) tells slow from dead.
+//! A timeout only limits how long a caller waits. It does not show that the connection is dead, or
+//! that a late response is worthless. So a response is awaited for as long as the server responds
+//! to anything, and callers only learn that it is *overdue*. A [probe](FailureDetector::until_dead)
+//! decides whether to replace the connection.
 
 mod gauge;
 mod probing;
@@ -12,7 +13,7 @@ use std::{mem, pin::Pin, sync::Weak, time::Duration};
 
 use self::{gauge::Gauge, probing::Diagnosis};
 pub use self::{
-    probing::{DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, respite},
+    probing::{DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, wait_for_late_response},
     timeout::Timeout,
 };
 use crate::{
@@ -21,37 +22,37 @@ use crate::{
     time::{timeout, timeout_at},
 };
 
-/// A connection on which nothing is answered for this long counts as dead, unless its server is
-/// known to stall. No probe may be able to show that it is dead, since a full server refuses them.
-pub const SILENCE: Duration = Duration::from_secs(4);
+/// A connection without any response for this long counts as dead, unless its server is known to be
+/// stalled. Probes alone are not enough, since a server at its connection limit rejects them.
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// For how long a connection may be silent while knocks or probes show that its server stalls.
-const LONGEST_STALL: Duration = Duration::from_secs(30);
+/// How long a connection may be silent while knocks or probes show that its server is stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For how long after a late answer a server counts as slow.
-const SLOW_FOR: Duration = Duration::from_secs(10);
+/// How long a server counts as slow after a late response.
+const SLOW_PERIOD: Duration = Duration::from_secs(10);
 
-/// Long enough for the executor to look at its sockets. When a process that was stopped goes on,
-/// tokio fires its timers before it does that.
-const LAST_LOOK: Duration = Duration::from_millis(1);
+/// Long enough for the executor to poll its sockets. When a stopped process resumes, tokio fires
+/// its timers first.
+const IO_POLL_DELAY: Duration = Duration::from_millis(1);
 
-/// An answer that takes longer shows that the server is slow for new connections too. Otherwise a
+/// A response that takes longer shows that the server is slow for new connections too. Otherwise a
 /// probe would have replaced the connection by then.
-const SURELY_SLOW: Duration = Duration::from_secs(1);
+const SLOW_SERVER_LATENCY: Duration = Duration::from_secs(1);
 
-/// The leases of a process that must notice at once when its server is replaced.
-pub trait Holdings: Send + Sync {
+/// The leases of a process, for whose sake it must notice at once when its server is replaced.
+pub trait HeldLeases: Send + Sync {
     /// Whether it keeps a lease that its holder has received less than `age` ago.
     fn has_newer_than(&self, age: Duration) -> bool;
 }
 
-/// Waits for the answers on one connection.
+/// Waits for the responses on one connection, and decides when that connection is dead.
 #[derive(Debug)]
-pub struct Patience {
+pub struct FailureDetector {
     timeout: Timeout,
     /// The time between two looks for a missing answer.
     step: Duration,
-    holdings: Option<Weak<dyn Holdings>>,
+    held_leases: Option<Weak<dyn HeldLeases>>,
     /// Extra time for the reaction to a knock.
     knock_allowance: Duration,
     state: Mutex<State>,
@@ -74,7 +75,7 @@ struct State {
     round_trip: Option<Duration>,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
-    /// When the last command was sent whose answer was [surely slow](SURELY_SLOW).
+    /// When the last command was sent whose answer was [surely slow](SLOW_SERVER_LATENCY).
     slow_at: Timestamp,
     /// Whether connecting is over, so that the connection is worth keeping through a stall.
     is_established: bool,
@@ -92,14 +93,14 @@ impl State {
     }
 }
 
-impl Patience {
+impl FailureDetector {
     /// An answer is overdue after `timeout`.
     #[must_use]
     pub fn new(timeout: Timeout) -> Self {
         Self {
             timeout,
             step: timeout.get() / timeout.steps(),
-            holdings: None,
+            held_leases: None,
             knock_allowance: Duration::ZERO,
             state: Mutex::default(),
             overdue: Gauge::default(),
@@ -107,11 +108,12 @@ impl Patience {
         }
     }
 
-    /// Has a silence examined at once, however late the last answer was, while `holdings` has a
-    /// lease since whose grant the server may have been prompt.
+    /// Probes without delay while the process holds a lease that is newer than the last slow
+    /// response. A slow response normally postpones the next probe, but the first promise may apply
+    /// to such a lease.
     #[must_use]
-    pub fn guarding(self, holdings: Weak<dyn Holdings>) -> Self {
-        Self { holdings: Some(holdings), ..self }
+    pub fn with_held_leases(self, held_leases: Weak<dyn HeldLeases>) -> Self {
+        Self { held_leases: Some(held_leases), ..self }
     }
 
     /// Raises the [knock limit](Self::knock_limit) by the time that a proxy may need to connect.
@@ -158,7 +160,7 @@ impl Patience {
         let mut overdue = None;
 
         while !is_given_up() && self.state().diagnosis != Diagnosis::Dead {
-            if let Some(answer) = timeout(clock, LAST_LOOK, &mut answer).await {
+            if let Some(answer) = timeout(clock, IO_POLL_DELAY, &mut answer).await {
                 return Some(answer);
             }
             steps += 1;
@@ -168,7 +170,7 @@ impl Patience {
             let state = self.state();
             let before = mem::replace(&mut answers, state.answers);
             silence = if answers == before { silence + self.step } else { Duration::ZERO };
-            let is_excused = silence < LONGEST_STALL && state.excuses_silence(clock.now());
+            let is_excused = silence < STALL_TIMEOUT && state.excuses_silence(clock.now());
             if silence >= limit && !is_excused {
                 break;
             }
@@ -189,7 +191,7 @@ impl Patience {
 
             if let Some(answer) = timeout(clock, self.step, &mut answer).await {
                 if is_late {
-                    let slow_until = clock.now() + SLOW_FOR;
+                    let slow_until = clock.now() + SLOW_PERIOD;
                     self.state.lock().slow_until = slow_until;
                 }
                 return Some(answer);
@@ -205,16 +207,16 @@ impl Patience {
     /// Whether this process keeps a lease that it has received since the server was last slow.
     fn has_new_lease(&self, now: Timestamp) -> bool {
         let age = now.since(self.state().slow_at);
-        self.holdings
+        self.held_leases
             .as_ref()
             .and_then(Weak::upgrade)
-            .is_some_and(|holdings| holdings.has_newer_than(age))
+            .is_some_and(|held_leases| held_leases.has_newer_than(age))
     }
 
     fn note_late_answer(&self, sent: Timestamp, now: Timestamp) {
         let mut state = self.state.lock();
         state.latency = now.since(sent);
-        if state.latency > SURELY_SLOW {
+        if state.latency > SLOW_SERVER_LATENCY {
             state.slow_at = sent;
         }
     }
@@ -295,11 +297,15 @@ mod tests {
 
     /// Whether the answer came, whether it was overdue, and after how many whole seconds the wait
     /// ended.
-    async fn wait(patience: &Patience, runtime: &Runtime, takes: Duration) -> (bool, bool, u64) {
+    async fn wait(
+        detector: &FailureDetector,
+        runtime: &Runtime,
+        takes: Duration,
+    ) -> (bool, bool, u64) {
         let (began, mut was_overdue) = (runtime.now(), false);
-        let watching = patience.overdue().map(|()| was_overdue = true).then(|()| pending::<()>());
+        let watching = detector.overdue().map(|()| was_overdue = true).then(|()| pending::<()>());
         let answer = pin!(runtime.sleep(takes));
-        let waiting = patience.wait(runtime.clock(), answer, || false);
+        let waiting = detector.wait(runtime.clock(), answer, || false);
         let came = tokio::select! { answer = waiting => answer.is_some(), () = watching => false };
         (came, was_overdue, runtime.now().since(began).as_secs())
     }
@@ -309,20 +315,20 @@ mod tests {
         for (timeout, overdue_again) in
             [(Timeout::Default(STEP), false), (Timeout::Set(STEP), true)]
         {
-            let (patience, runtime) = (Patience::new(timeout), Runtime::tokio());
-            assert_eq!(wait(&patience, &runtime, STEP / 2).await, (true, false, 0));
-            assert_eq!(wait(&patience, &runtime, STEP * 6).await, (true, true, 3));
-            assert_eq!(wait(&patience, &runtime, STEP * 6).await, (true, overdue_again, 3));
-            runtime.sleep(SLOW_FOR).await;
-            assert_eq!(wait(&patience, &runtime, STEP * 100).await, (false, true, 4));
+            let (detector, runtime) = (FailureDetector::new(timeout), Runtime::tokio());
+            assert_eq!(wait(&detector, &runtime, STEP / 2).await, (true, false, 0));
+            assert_eq!(wait(&detector, &runtime, STEP * 6).await, (true, true, 3));
+            assert_eq!(wait(&detector, &runtime, STEP * 6).await, (true, overdue_again, 3));
+            runtime.sleep(SLOW_PERIOD).await;
+            assert_eq!(wait(&detector, &runtime, STEP * 100).await, (false, true, 4));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_not_silent_while_other_answers_come() {
-        let (patience, runtime) = (Patience::new(Timeout::Set(STEP)), Runtime::tokio());
+        let (detector, runtime) = (FailureDetector::new(Timeout::Set(STEP)), Runtime::tokio());
         let waits =
-            [3, 6, 9, 20].map(|takes| wait(&patience, &runtime, Duration::from_secs(takes)));
+            [3, 6, 9, 20].map(|takes| wait(&detector, &runtime, Duration::from_secs(takes)));
         let came: Vec<_> =
             join_all(waits).await.into_iter().map(|(came, _, seconds)| (came, seconds)).collect();
         assert_eq!(came, [(true, 3), (true, 6), (true, 9), (false, 13)]);

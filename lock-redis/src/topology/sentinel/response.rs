@@ -1,4 +1,4 @@
-//! What one Sentinel says of the primary, and of the other Sentinels.
+//! One Sentinel's view of the primary, and of the other Sentinels.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -14,17 +14,17 @@ use crate::{
     reply,
 };
 
-/// A Sentinel that starts takes the Sentinels in its file for heard just then. It has read the file
-/// within this time.
-const STARTING: Duration = Duration::from_millis(100);
+/// A starting Sentinel treats the peers in its configuration file as just seen. It has read that
+/// file within this time.
+const SENTINEL_STARTUP_TIME: Duration = Duration::from_millis(100);
 
 /// A Sentinel sends a ping no sooner than this after the last pong.
-const BETWEEN_PINGS: Duration = Duration::from_millis(10);
+const MIN_PING_INTERVAL: Duration = Duration::from_millis(10);
 
 type Fields = HashMap<String, String>;
 
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct SentinelResponse {
     /// Its run id, unless it refuses `SENTINEL MYID`.
     pub(super) id: Option<String>,
     /// The number of the last failover, and the primary's address after it.
@@ -51,7 +51,7 @@ pub(super) enum Peers {
     Unknown,
 }
 
-impl Answer {
+impl SentinelResponse {
     /// Asks the Sentinel at `at` about the primary with this name, in one round trip if it answers
     /// all questions.
     pub(super) async fn ask(
@@ -116,7 +116,8 @@ impl Peers {
     fn heard(list: &Value, watched_for: Duration) -> Self {
         let peers: Vec<Fields> = from_redis_value_ref(list).unwrap_or_default();
         let ages = peers.iter().filter_map(last_heard);
-        let mut ages: Vec<_> = ages.filter(|age| *age + STARTING < watched_for).collect();
+        let mut ages: Vec<_> =
+            ages.filter(|age| *age + SENTINEL_STARTUP_TIME < watched_for).collect();
         ages.sort_unstable();
         Self::Heard(ages)
     }
@@ -140,7 +141,7 @@ fn last_heard(peer: &Fields) -> Option<Duration> {
     let pong = millis(peer, "last-ok-ping-reply")?;
     let open_ping = millis(peer, "last-ping-sent")?;
     // For a peer that has never answered, both count from when the Sentinel has learned of it.
-    let has_answered = open_ping.is_zero() || open_ping + BETWEEN_PINGS < pong;
+    let has_answered = open_ping.is_zero() || open_ping + MIN_PING_INTERVAL < pong;
     has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
 }
 

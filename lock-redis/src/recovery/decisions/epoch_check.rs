@@ -1,8 +1,8 @@
-//! The glance: one cheap command by which a holder checks between its heartbeats that nothing has
-//! happened to its server.
+//! The epoch check: one cheap command by which a holder notices a restart, a flush or a demotion
+//! between heartbeats.
 //!
-//! It writes nothing to the name of the epoch. A server that has become a replica refuses that. Any
-//! other answers with the length of the value. After a flush that value is missing, or is that of a
+//! It is an empty write to the epoch key. A server that has become a replica rejects that, and any
+//! other replies with the length of the value. After a flush the value is missing, or is that of a
 //! closed epoch, which is longer than that of an open one. Two closed epochs look alike, but a
 //! process in a closed epoch sends a heartbeat each second.
 
@@ -12,7 +12,7 @@ use super::context::{Context, Request};
 use crate::{recovery::server::Setup, reply};
 
 pub(crate) fn request(cx: &mut Context<'_>) -> Request {
-    let name = cx.surroundings.keyspace.epoch();
+    let name = cx.environment.keyspace.epoch();
     Request::Command("SETRANGE", vec![name, "0".to_owned(), String::new()])
 }
 

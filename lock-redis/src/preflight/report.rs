@@ -2,9 +2,9 @@
 
 use crate::fitness::{Finding, Offset};
 
-/// What was found on one server.
+/// The preflight's results for one server.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ServerReport {
     /// Its address.
     pub(super) server: String,
     /// The `run_id` of its process, if it is known.
@@ -15,10 +15,10 @@ pub(crate) struct Seen {
 
 /// Combines the findings of all servers. A finding that all servers have appears once. Any other
 /// finding names its server.
-pub(super) fn together(seen: &[Seen]) -> Vec<Finding> {
+pub(super) fn together(seen: &[ServerReport]) -> Vec<Finding> {
     let on_all = |finding: &Finding| seen.iter().all(|other| other.findings.contains(finding));
     let mut all = Vec::new();
-    for Seen { server, findings, .. } in seen {
+    for ServerReport { server, findings, .. } in seen {
         for finding in findings {
             if !on_all(finding) {
                 let reason = format!("{server}: {}", finding.reason);

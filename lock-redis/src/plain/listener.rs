@@ -18,26 +18,27 @@ use tokio::sync::Notify;
 
 use crate::{backend::RedisBackend, error, node::Connector, ops::Core, watch};
 
-/// How long to wait before connecting again, and how long if this user may not subscribe.
-const PAUSE: Duration = Duration::from_secs(1);
-const WHILE_DENIED: Duration = Duration::from_secs(60);
+/// The delay before reconnecting.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The delay before reconnecting if this user may not subscribe.
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The events that free a key.
 const FREES: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"rename_from"];
 
 /// The channels of the keys that somebody waits for.
-type Watched = HashMap<String, Awaited>;
+type Watched = HashMap<String, WatchedKey>;
 
-/// The notification for a key, and how many wait for it.
+/// The notification for a key, and the number of its waiters.
 #[derive(Clone, Default)]
-struct Awaited {
+struct WatchedKey {
     freed: Arc<Notify>,
     by: usize,
 }
 
-/// One subscription for all waiters, made for the first of them.
+/// One subscription to keyspace notifications for all waiters. The first waiter starts it.
 #[derive(Clone)]
-pub(super) struct Freed {
+pub(super) struct KeyspaceListener {
     watched: Arc<watch::Sender<Watched>>,
     database: i64,
 }
@@ -49,7 +50,7 @@ pub(super) struct Watch {
     freed: Arc<Notify>,
 }
 
-impl Freed {
+impl KeyspaceListener {
     pub(super) fn new(database: i64) -> Self {
         Self { watched: Arc::default(), database }
     }
@@ -114,9 +115,9 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
         let pause = match listen_once(&mut watched, &connector, channels).boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 observe::debug!(%error, "this user may not listen for keys that become free");
-                WHILE_DENIED
+                DENIED_RETRY_DELAY
             }
-            Ok(()) | Err(_) => PAUSE,
+            Ok(()) | Err(_) => RECONNECT_DELAY,
         };
         runtime.sleep(pause).await;
     }
