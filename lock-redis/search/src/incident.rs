@@ -1,8 +1,8 @@
 //! Everyday faults that come one at a time, and what the manual lets each of them cost.
 //!
 //! A storm excuses nearly any delay. A single incident excuses only the times in
-//! `docs/redis-failovers.md`, so it shows a backend that is safe, but slow or wasteful. Times are
-//! in ms.
+//! `docs/redis-failovers.md` and `docs/internals/protocol.md`, so it shows a backend that is safe,
+//! but slow or wasteful. Times are in ms.
 
 use leasehold_testkit::__internal::slot;
 

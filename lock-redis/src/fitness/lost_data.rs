@@ -1,5 +1,5 @@
-//! When two processes can hold one key because the server has lost a lease. The findings say what
-//! the first table of `docs/guarantees.md` says.
+//! When two processes can hold one key because the server has lost a lease. The findings must agree
+//! with `docs/guarantees.md`.
 
 use super::{
     facts::Facts,
