@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
-    __internal::{Mutex, Opaque, Patience},
+    __internal::{FailureDetector, Mutex, Opaque},
     Backoff, BackoffDelays, Capabilities, Capability, Config, ConfigBuilder, Contention,
     ContentionReason, Cursor, Downgrade, DriftAllowance, Effect, Election, Error, ErrorKind,
     Expiring, Extension, FencingToken, FirstLost, Guard, GuardSet, Handover, HealthReport, Holder,
@@ -100,7 +100,7 @@ fn every_public_type_is_send_and_sync() {
         Mutex<u8>,
         Opaque<u8>,
         OsEntropy,
-        Patience,
+        FailureDetector,
         Prefix<MemoryBackend>,
         QuorumBackend,
         Raise,
