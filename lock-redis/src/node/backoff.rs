@@ -25,8 +25,8 @@ const AFTER_REJECTION: Backoff = Backoff::doubling(MAX_DELAY_AFTER_FAILURE, DIAL
 const RESET_AFTER: Duration = Duration::from_secs(5);
 
 /// The longest wait on one connection for a slow server to load its data. The address may lead to
-/// another server by then.
-const MAX_LOADING_WAIT: Duration = Duration::from_secs(4);
+/// another server by then. With only a few seconds, the handshakes of a fleet still starve it.
+const MAX_LOADING_WAIT: Duration = Duration::from_secs(30);
 
 /// How a connection attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,8 +122,7 @@ impl ReconnectBackoff {
 }
 
 async fn wait_while_loading(link: &Link) {
-    let ping = redis::cmd("PING");
-    while !link.has_ended() && link.command(&ping).await.as_ref().is_err_and(is_loading) {
+    while link.is_still_loading().await {
         link.runtime().sleep(PROBE_DELAY).await;
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct ServerState {
     pub(super) clock: ServerClock,
     /// Whether records without a time to live were written since the last sweep.
     pub(super) wrote_in_bulk: AtomicBool,
+    /// Whether an attempt has found it slow and loading, and no attempt has succeeded since.
+    pub(super) is_loading: AtomicBool,
 }
 
 impl ServerState {

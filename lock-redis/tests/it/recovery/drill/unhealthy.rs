@@ -27,7 +27,7 @@ enum State {
 const BOUNDS: [(State, f64); 7] = [
     (State::Hung, 3.0),
     (State::Loading, 2.5),
-    (State::LoadingSlowly, 0.7),
+    (State::LoadingSlowly, 0.5),
     (State::Busy, 3.5),
     (State::RejectingPassword, 3.5),
     (State::AtConnectionLimit, 21.0),
@@ -105,7 +105,7 @@ impl State {
                 return Box::new(|| server.resume());
             }
             Self::Loading => {
-                restart_and_load(server);
+                restart_and_load(server, 11);
                 return Box::new(|| {});
             }
             Self::LoadingSlowly => {
@@ -138,11 +138,11 @@ impl State {
     }
 }
 
-/// Restarts the server with a snapshot that takes 11 s to load. It responds every 5 ms meanwhile.
-fn restart_and_load(server: &mut RedisServer) {
-    let fill = "for n = 1, 2200 do redis.call('SET', 'fill:' .. n, string.rep('x', 1024)) end";
+/// Restarts the server with a snapshot that takes this long to load. It responds every 5 ms.
+fn restart_and_load(server: &mut RedisServer, seconds: u32) {
+    let fill = "for n = 1, ARGV[1] do redis.call('SET', 'fill:' .. n, string.rep('x', 1024)) end";
     server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
-    server.command(&["EVAL", fill, "0"]);
+    server.command(&["EVAL", fill, "0", &(seconds * 200).to_string()]);
     server.command(&["SAVE"]);
 
     server.kill();
@@ -151,23 +151,24 @@ fn restart_and_load(server: &mut RedisServer) {
 }
 
 /// Lets a holder's server restart, and waits until the holder's callers learn that it is loading.
-async fn hold_while_loading(server: &mut RedisServer, address: &Relay) -> (Locker, Guard) {
-    let locker = process(address.url()).await;
-    let guard = locker.lock("k").keep_alive().await.unwrap();
+async fn hold_while_loading(server: &mut RedisServer, address: &Relay) -> (RedisBackend, Guard) {
+    let backend = RedisBackend::connect(address.url()).await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let guard = locker.lock("k").ttl(SECOND * 60).keep_alive().await.unwrap();
 
-    restart_and_load(server);
+    restart_and_load(server, 45);
     eventually("callers learn the reason", async || {
         locker.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
     })
     .await;
-    (locker, guard)
+    (backend, guard)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_key() {
     let [mut old, new] = [(); 2].map(|()| RedisServer::start());
     let address = Relay::to(&old);
-    let (_locker, guard) = hold_while_loading(&mut old, &address).await;
+    let (_backend, guard) = hold_while_loading(&mut old, &address).await;
 
     address.redirect(&new);
     let rejected = process(new.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
@@ -176,15 +177,35 @@ async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_k
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_slow_loading_server_after_four_seconds() {
+async fn a_holder_leaves_a_slow_loading_server_within_30_seconds() {
+    let took = time_to_follow(async |_, _| {}).await;
+    assert!(took < SECOND * 34 + ALLOWANCE, "{took:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_slow_loading_server_that_hangs() {
+    let took = time_to_follow(async |old, _| old.pause()).await;
+    assert!(took < SECOND * 8 + ALLOWANCE, "{took:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_slow_loading_server_once_another_connection_succeeds() {
+    let took = time_to_follow(async |_, backend| drop(backend.preflight().await.unwrap())).await;
+    assert!(took < SECOND * 4 + ALLOWANCE, "{took:?}");
+}
+
+/// Moves the address of a slow loading server, and returns how long after `event` locks resume.
+/// That includes the new server's quarantine of 2 s.
+async fn time_to_follow(event: impl AsyncFnOnce(&RedisServer, &RedisBackend)) -> Duration {
     let [mut old, new] = [(); 2].map(|()| RedisServer::start());
     let address = Relay::to(&old);
     address.delay(Duration::from_millis(30));
-    let (locker, guard) = hold_while_loading(&mut old, &address).await;
+    let (backend, guard) = hold_while_loading(&mut old, &address).await;
 
     address.redirect(&new);
-    let following = eventually("the holder follows", async || locker.is_locked("k").await.is_ok());
-    let ((), took) = timed(following).await;
-    assert!(took < SECOND * 5 + ALLOWANCE, "{took:?}");
+    event(&old, &backend).await;
+
+    let took = opens(&backend).await;
     guard.finish().await.unwrap();
+    took
 }

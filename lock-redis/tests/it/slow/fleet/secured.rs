@@ -67,7 +67,7 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
     let identity = rsa_identity();
     let mut secured =
         Secured::start(&identity, &Authority::default(), &["--tls-auth-clients", "no"]);
-    let fleet = Fleet::start(size, &secured.url, &identity.certificate).await;
+    let mut fleet = Fleet::start(size, &secured.url, &identity.certificate).await;
     let server = &mut secured.server;
 
     runtime().sleep(SECOND * 7).await;
@@ -101,14 +101,16 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
     // A process has two connections.
     assert!(pause < SECOND * 10 && connections <= size * 2 + 20 && others <= size * 2);
 
-    // The thread that loads a snapshot also does the handshakes.
+    // The thread that loads a snapshot also does the handshakes, so half the fleet is enough.
+    fleet.guards.truncate(fleet.guards.len().div_ceil(2));
+    fleet.lockers.truncate(fleet.guards.len());
     let fill = "for n = 1, 10000 do redis.call('SET', ARGV[1] .. n, string.format('%019d', n)) end";
-    for batch in 0..60 {
+    for batch in 0..100 {
         server.command(&["EVAL", fill, "0", &format!("fill:{batch}:")]);
     }
     server.restart_with_data();
     let pause = fleet.recover(server).await;
     let handshakes = server.calls("hello");
     println!("a restart with data: a pause of {pause:?}, {handshakes} handshakes");
-    assert!(handshakes <= size * 10);
+    assert!(handshakes <= size.div_ceil(2) * 10);
 }
