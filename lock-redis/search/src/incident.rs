@@ -298,7 +298,9 @@ impl Kind {
             | Self::StalledSentinel
             | Self::ReplicaRestart => 0,
             Self::Stall | Self::PausedWrites => lasts,
-            Self::ResetInAStall | Self::Quota | Self::RefusedLogins => lasts + 500,
+            Self::ResetInAStall | Self::Quota => lasts + 500,
+            // The backoff after an authentication failure is up to 1 s instead of 100 ms.
+            Self::RefusedLogins => lasts + 1_400,
             // Only the majority can confirm the primary, and a dial to that may hang for 4 s.
             Self::Partition(replica)
                 if site.setup.has_majority() && replica != Replica::Follows =>
