@@ -7,7 +7,7 @@ use std::{
 };
 
 /// The modules, lowest first, as in ARCHITECTURE.md. Each may import only those before it.
-const ORDER: &str = "timing watch key error reply scripts args config info fitness connection \
+const ORDER: &str = "timing watch key error scripts reply args config info fitness connection \
     recovery node topology ops queue startup backend health preflight plain fenced quorum \
     __internal fuzzing vectors";
 
