@@ -5,7 +5,7 @@
 //! [simulator](Sim) under generated fault plans. It shrinks the first failing case until no fault
 //! or operation can be removed.
 //!
-//! Start with [the manual](leasehold::guide::simulator).
+//! Start with the manual, in `leasehold::guide::simulator`.
 
 mod aim;
 mod drawn;
