@@ -61,7 +61,7 @@ pub fn with_period_listener(runtime: Runtime, listener: Arc<dyn PeriodListener>)
     runtime.with_period_listener(listener)
 }
 
-/// The same settings, with at least this time for the answer to a single try. Unlike a longer
+/// The same settings, with at least this time for the response to a single attempt. Unlike a longer
 /// `op_timeout`, it delays no release and no shutdown.
 #[must_use]
 pub const fn with_min_try_timeout(mut config: Config, timeout: Duration) -> Config {

@@ -60,7 +60,7 @@ pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
         None => broken(&error).with_source(error),
     };
 
-    // A pooler can report a refused login in answer to any statement. The dialer clears this flag
+    // A pooler can report a refused login in response to any statement. The dialer clears this flag
     // until the server has accepted it once.
     let is_refused = refuses_login(&error);
     with_refused_relogin(error, is_refused)

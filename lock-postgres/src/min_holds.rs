@@ -9,7 +9,7 @@ use leasehold::{
     __internal::Mutex, Effect, LeaseId, Result, Runtime, Timestamp, backend::AcquireRequest,
 };
 
-/// Longer than a request without an answer can still be on its way.
+/// Longer than a request without a response can still be on its way.
 const MAX_TRANSIT: Duration = Duration::from_secs(90);
 
 /// How often outdated ids are forgotten.
@@ -18,7 +18,7 @@ const PRUNING_INTERVAL: Duration = Duration::from_secs(10);
 /// What has become of the grant for an id.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// The server may have granted the lease, but no caller has received that answer.
+    /// The server may have granted the lease, but no caller has received that response.
     Missing,
     /// A caller has the grant. No later call with the same id changes this.
     Received,
@@ -47,7 +47,7 @@ impl MinHoldTracker {
     }
 
     /// Call this before `request` is sent. Its grant counts as missing if the returned value is
-    /// dropped without an answer.
+    /// dropped without a response.
     pub(crate) const fn begin_call<'a>(&'a self, request: &'a AcquireRequest) -> OpenCall<'a> {
         OpenCall { holds: self, request, delivery: Some(Delivery::Missing) }
     }

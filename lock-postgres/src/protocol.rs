@@ -27,7 +27,7 @@ pub(crate) struct Op<'a> {
     pub(crate) terms: Option<Terms<'a>>,
     #[serde(flatten)]
     pub(crate) page: Option<Page<'a>>,
-    /// Whether its caller also waits for an answer that is overdue.
+    /// Whether its caller also waits for a response that is overdue.
     #[serde(skip)]
     pub(crate) is_patient: bool,
     /// Whether it comes from a waiter who has asked before.
@@ -133,7 +133,7 @@ impl Batch {
         Self { json: format!("[{}]", ops.join(",")), size: ops.len() }
     }
 
-    /// The form for schema 3, in which an operation can be answered with [`Answer::Busy`].
+    /// The form for schema 3, in which an operation can result in [`Answer::Busy`].
     pub(crate) fn as_line(&self) -> String {
         format!(r#"{{"ops":{}}}"#, self.json)
     }
@@ -151,7 +151,7 @@ pub(crate) struct Reply {
     pub(crate) messages: Option<Vec<String>>,
 }
 
-/// The answer to one operation.
+/// The response to one operation.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Answer {

@@ -95,7 +95,7 @@ async fn wait(
                 standing_and_pause(held, usual_pause)
             }
             Ok(other) => return Err(unexpected(&other)),
-            // These errors are answers of the server: the id has no place.
+            // These errors are responses from the server: the id has no place.
             Err(error)
                 if matches!(error.kind(), ErrorKind::IdReused | ErrorKind::LimitMismatch) =>
             {
@@ -139,7 +139,7 @@ async fn wait(
 struct Waiter {
     has_asked: bool,
     /// Whether one poll keeps all places of this process, as from schema 2 on. This and `position`
-    /// are `None` until the server has answered.
+    /// are `None` until the server has responded.
     has_ticket: Option<bool>,
     position: Option<Position>,
     may_have_place: bool,
@@ -155,7 +155,7 @@ struct Position {
 }
 
 impl Waiter {
-    /// Records the server's answer that this waiter has a place behind so many others.
+    /// Records the server's response that this waiter has a place behind so many others.
     fn record_place(&mut self, ahead: u16, now: Timestamp) -> Position {
         if self.position.is_none() {
             observe::backend::queued(ahead.into());

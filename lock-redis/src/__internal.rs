@@ -10,8 +10,8 @@ pub use crate::config::{Machine, Socket};
 
 /// The same settings for the command, whose options say how long it waits.
 ///
-/// `connect` waits only for the shortest quarantines. A single call waits for its answer while the
-/// server is seen to hold it back, as in a pause of writes, unless `response_timeout` is set.
+/// `connect` waits only for the shortest quarantines. A single call waits for its response while
+/// the server is seen to hold it back, as in a pause of writes, unless `response_timeout` is set.
 pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
     config.outlasts_quarantine = false;
     config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));

@@ -6,7 +6,7 @@ use leasehold::{LockKey, Ttl};
 
 use crate::{key::Keyspace, queue::Push, reply, topology};
 
-/// Reads one answer of a server, as bytes on the wire, with every reader.
+/// Reads one response of a server, as bytes on the wire, with every reader.
 pub fn read_reply(wire: &[u8]) {
     let Ok(answer) = redis::parse_redis_value(wire) else {
         return;

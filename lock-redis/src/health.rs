@@ -44,7 +44,7 @@ impl RedisBackend {
     }
 }
 
-/// The slowest answer and the longest quarantine of all servers, or the first error.
+/// The slowest response and the longest quarantine of all servers, or the first error.
 fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
     Box::pin(async move {
         nodes.ensure_all_slots_are_served()?;

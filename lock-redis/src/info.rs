@@ -5,7 +5,7 @@ use redis::{Cmd, RedisResult, Value};
 
 use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 
-/// The answers to what every connection asks first, in one round trip.
+/// The responses to what every connection asks first, in one round trip.
 #[derive(Debug)]
 pub(crate) struct ServerInfo {
     /// The sections `server`, `replication` and `memory` of `INFO`. The last one is missing if this
@@ -22,9 +22,9 @@ impl ServerInfo {
         sections.into_iter().chain(naming).collect()
     }
 
-    /// Reads the answers to the [`questions`](Self::questions).
+    /// Reads the responses to the [`questions`](Self::questions).
     pub(crate) fn read(answers: Vec<RedisResult<Value>>) -> Result<Self> {
-        // The last two commands may be refused, but each must be answered.
+        // The last two commands may be refused, but each must get a response.
         let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
         if let Some(error) = errors.find(|error| error.code().is_none()) {
             return Err(error::connecting(error.clone()));

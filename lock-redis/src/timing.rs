@@ -25,7 +25,7 @@ pub(crate) const SHORTEST_QUARANTINE: Duration = Duration::from_secs(2);
 /// How often a process that holds a lease checks its server's epoch between heartbeats.
 pub(crate) const EPOCH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The longest round trip to a server that answers *promptly*.
+/// The longest round trip to a server that responds *promptly*.
 pub(crate) const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
 
 /// With Sentinel or Cluster: how long a primary's grants count after the majority confirmed it.

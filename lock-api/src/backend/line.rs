@@ -56,7 +56,7 @@ const AT_ONCE: Timestamp = Timestamp::ORIGIN;
 #[derive(Debug)]
 struct State {
     waiters: BTreeMap<Position, Arc<Notify>>,
-    /// Counts the arrivals, and orders the answers.
+    /// Counts the arrivals, and orders the responses.
     count: u64,
     /// When the first waiter polls next.
     due: Timestamp,
@@ -72,9 +72,9 @@ pub struct Line<'a> {
     key: &'a LockKey,
     position: Position,
     woken: Arc<Notify>,
-    /// Whether this waiter is polling for the whole line, and has no answer yet.
+    /// Whether this waiter is polling for the whole line, and has no response yet.
     is_polling: bool,
-    /// Its own last answer, with its count.
+    /// Its own last response, with its count.
     answer: Option<(u64, Result<Contention>)>,
 }
 
@@ -145,7 +145,7 @@ impl Line<'_> {
         let was_poll = mem::take(&mut self.is_polling);
         let has_new_place = matches!(standing, Standing::NewPlace(_));
 
-        // Move the waiter to where the answer puts it.
+        // Move the waiter to where the response puts it.
         let (has_place, answer) = match standing {
             Standing::NewPlace(found) | Standing::SamePlace(found) => (true, Ok(found)),
             Standing::NoPlace(found) => (false, Ok(found)),
@@ -187,7 +187,7 @@ impl Line<'_> {
                 let is_first = state.first() == Some(self.position);
                 let due = if is_first { state.due } else { state.due + late_after };
                 if now >= due {
-                    // The answer sets the time of the next poll. This time applies if none comes.
+                    // The response sets the time of the next poll. This time applies if none comes.
                     state.due = now + late_after;
                     self.is_polling = true;
                     return;
@@ -238,8 +238,8 @@ impl Drop for Line<'_> {
         let Some(state) = lines.get_mut(self.key) else { return };
         state.waiters.remove(&self.position);
         if self.is_polling {
-            // This waiter's poll was granted, or has no answer. The key may have room for the next
-            // waiter too, which therefore asks at once.
+            // This waiter's poll was granted, or has no response. The key may have room for the
+            // next waiter too, which therefore asks at once.
             state.due = AT_ONCE;
         }
 
@@ -274,7 +274,7 @@ mod tests {
             Self { runtime, clock, lines: Lines::new(SECOND * 3), key: LockKey::new("k").unwrap() }
         }
 
-        /// Three waiters with places, a second after their answers.
+        /// Three waiters with places, a second after their responses.
         fn three(&self) -> Vec<Line<'_>> {
             let mut all: Vec<_> =
                 (0..3).map(|_| self.lines.join(&self.key, Timestamp::MAX)).collect();

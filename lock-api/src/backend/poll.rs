@@ -64,8 +64,8 @@ pub async fn poll_acquire_woken<W: Future<Output = ()>>(
     policy: &Backoff,
     woken: impl Fn() -> W,
 ) -> Result<Acquire> {
-    // A try ends after the ttl: a lease whose grant arrives later is over, and a lost answer must
-    // not hold up the wait.
+    // An attempt ends after the TTL: a lease whose grant arrives later is over, and a lost response
+    // must not hold up the wait.
     let ttl = request.ttl().get();
     let try_once = || async {
         let tried = timeout(backend.runtime().clock(), ttl, backend.try_acquire(request)).await;
@@ -93,7 +93,7 @@ pub(crate) async fn wait_by_trying<
         (Ok(TryAcquire::Granted(grant)), _) => return Ok(Acquire::Granted(grant)),
         (Ok(TryAcquire::Held(held)), _) => Ok(held),
         (Err(error), None) => return Err(error),
-        // The try without an answer may have used the id up.
+        // The attempt without a response may have used the id up.
         (Err(error), Some(cause)) if error.kind() == ErrorKind::IdReused => {
             return Err(cause.clone());
         }
@@ -157,8 +157,8 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
     }
 }
 
-/// Gives the id up, so that it is never granted after the wait. If every try was answered, the id
-/// holds nothing, and a failure here does no harm.
+/// Gives the id up, so that it is never granted after the wait. If every attempt got a response,
+/// the id holds nothing, and a failure here does no harm.
 async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest) -> Result<()> {
     let releases = request.keys().iter().map(|key| backend.release(key, request.id()));
     futures::future::join_all(releases)

@@ -95,7 +95,7 @@ impl ServerClock {
         Some(last?.server.saturating_add(passed.try_into().unwrap_or(u64::MAX)))
     }
 
-    /// Compares an answer with the last one. Answers may be seen out of order, and one that is
+    /// Compares a response with the last one. Responses may be seen out of order, and one that is
     /// older than the last is ignored.
     fn record(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
         let reading = Reading { sent, received, server };

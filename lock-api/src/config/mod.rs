@@ -57,7 +57,7 @@ pub struct Config {
     max_ttl: Ttl,
     wait: Duration,
     op_timeout: Duration,
-    /// The least time that a single try has for its answer. Only the `leasehold` command sets it.
+    /// The minimum response timeout of a single attempt. Only the `leasehold` command sets it.
     pub(crate) min_try_timeout: Duration,
     drift: DriftAllowance,
     keep_alive: bool,

@@ -136,7 +136,7 @@ impl Keeper {
         }
     }
 
-    /// Stops watching. The answer to a renewal under way no longer matters.
+    /// Stops watching. The response to a renewal under way no longer matters.
     pub(crate) fn forget(&self, id: LeaseId) {
         let mut schedule = self.shared.schedule.lock();
         if let Some(Entry { number, next_event: Some(at), .. }) = schedule.leases.remove(&id) {

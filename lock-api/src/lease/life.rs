@@ -55,7 +55,7 @@ pub(crate) struct Life {
 
 #[derive(Debug)]
 enum Phase {
-    /// Requested, and not yet answered.
+    /// Requested, with no response yet.
     Registered,
     Held(Holding),
     Ended(End),
@@ -65,7 +65,7 @@ enum Phase {
 struct Holding {
     token: FencingToken,
     valid_until: Timestamp,
-    /// When the request was sent whose answer gave `valid_until`.
+    /// When the request was sent whose response gave `valid_until`.
     since: Timestamp,
     /// Whether the holder was notified that the lease is expiring.
     warned: bool,
@@ -133,7 +133,7 @@ impl Life {
         }
     }
 
-    /// Notes that the backend's clock stepped forward by `by`. The answer to a request that was
+    /// Notes that the backend's clock stepped forward by `by`. The response to a request that was
     /// sent at `seen` showed the step. If `valid_until` is known from an earlier request, the lease
     /// ends sooner, and is renewed sooner.
     pub(crate) fn clock_stepped(&mut self, by: Duration, seen: Timestamp) {
@@ -162,7 +162,7 @@ impl Life {
         self.step_after(since).map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
     }
 
-    /// The clock steps that were seen after a request was sent at `since`. Its answer may not
+    /// The clock steps that were seen after a request was sent at `since`. Its response may not
     /// reflect them.
     fn step_after(&self, since: Timestamp) -> Option<(Timestamp, Duration)> {
         self.stepped.filter(|(seen, _)| since < *seen)
@@ -202,7 +202,7 @@ impl Life {
         self.next_try(|_, keep_alive| now + keep_alive.retry);
     }
 
-    /// Notes that the renewal under way will get no answer, because the task that sent it has
+    /// Notes that the renewal under way will get no response, because the task that sent it has
     /// ended.
     pub(crate) fn renewal_abandoned(&mut self) {
         if let Phase::Held(Holding { renewal: Some(renewal), .. }) = &mut self.phase {
@@ -230,7 +230,7 @@ impl Life {
     }
 
     /// Returns what is due at `now`. A lease past its end is lost from this call on, whatever the
-    /// backend answers later. A renewal is due up to `window` early, so that many are sent
+    /// backend reports later. A renewal is due up to `window` early, so that many are sent
     /// together. The other events are exact.
     pub(crate) fn tick(&mut self, now: Timestamp, window: Duration) -> Due {
         if self.tick_loss(now) {

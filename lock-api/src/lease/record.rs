@@ -208,7 +208,7 @@ impl Record {
         self.token().is_some()
     }
 
-    /// Called before an extension is sent, which may take effect even without an answer.
+    /// Called before an extension is sent, which may take effect even without a response.
     pub(crate) fn extending(&self, ttl: Ttl) {
         self.longest_ttl.fetch_max(nanos(ttl), Ordering::Relaxed);
     }

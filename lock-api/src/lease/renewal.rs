@@ -25,8 +25,8 @@ const LONG_CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before retrying a confirmation that got no response.
 const CONFIRM_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Renews these leases, whose tries all have the same timeout, and writes the answers into their
-/// records.
+/// Renews these leases, whose attempts all have the same timeout, and writes the responses into
+/// their records.
 pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: &[Arc<Record>]) {
     let keep_alive = leases.first().and_then(|lease| lease.terms().keep_alive);
     let timeout = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.timeout);
@@ -38,7 +38,7 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
     for (lease, answer) in leases.iter().zip(answers) {
         let renewal = match answer {
             Answer::Held => {
-                // A late answer revives no lease, since the holder may have seen it run out.
+                // A late response revives no lease, since the holder may have seen it expire.
                 lease.tick_loss(now);
                 lease.renewed(since);
                 Renewal::Renewed
@@ -47,8 +47,8 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
                 lease.renewal_failed(now);
                 Renewal::Unknown
             }
-            // The lease's release may have overtaken this renewal. A real loss shows in the answer
-            // to that release.
+            // The lease's release may have overtaken this renewal. A real loss shows in the
+            // response to that release.
             Answer::Lost(_) if lease.ended() == Some(End::Released) => continue,
             Answer::Lost(key) => {
                 lease.lose_on(key, Loss::Refused, now);
@@ -59,7 +59,7 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
     }
 }
 
-/// Asks whether these leases are still held, until each has an answer. This does not prolong them.
+/// Asks whether these leases are still held, until each has a response. This does not prolong them.
 pub(super) async fn confirm(
     backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
@@ -93,8 +93,8 @@ pub(super) async fn confirm(
     }
 }
 
-/// What became of one lease, the worst answer over its keys: a lease over several keys is lost with
-/// any of them.
+/// What became of one lease, the worst response over its keys: a lease over several keys is lost
+/// with any of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer<'a> {
     Held,
@@ -112,7 +112,7 @@ impl<'a> Answer<'a> {
     }
 }
 
-/// Makes each lease last at least `ttl` from now, in one batch. Returns an answer for each.
+/// Makes each lease last at least `ttl` from now, in one batch. Returns a response for each.
 async fn ask<'a>(
     backend: &dyn LockBackend,
     runtime: &Runtime,
@@ -133,14 +133,14 @@ async fn ask<'a>(
             let answer = answers.next().unwrap_or_else(|| Err(Error::no_answer("extend", timeout)));
             Answer::of(key, &observe::report_error("renew", Some(key), answer))
         });
-        // This reads the answers for all keys of the lease: those of the next lease come after
+        // This reads the responses for all keys of the lease: those of the next lease come after
         // them.
         each.max().unwrap_or(Answer::Unknown)
     });
     each.collect()
 }
 
-/// Extends all in one batch, or concurrently if the backend has no batches. Returns an answer for
+/// Extends all in one batch, or concurrently if the backend has no batches. Returns a response for
 /// each.
 pub(crate) async fn extend_all(
     backend: &dyn LockBackend,
@@ -149,13 +149,13 @@ pub(crate) async fn extend_all(
     timeout: Duration,
 ) -> Vec<Result<Extension>> {
     let since = runtime.now();
-    // The backend stops a little before the timeout, so that the answers that it has by then still
-    // arrive.
+    // The backend stops a little before the timeout, so that the responses that it has by then
+    // still arrive.
     let extending = extend(backend, requests, since + timeout * 7 / 8);
     let answers = timeout_at(runtime.clock(), since + timeout, extending).await;
 
     let mut answers = answers.unwrap_or_default();
-    // An answer that the backend left out counts as no answer.
+    // A result that the backend omitted counts as a missing response.
     answers.resize_with(requests.len(), || Err(Error::no_answer("extend", timeout)));
     answers
 }

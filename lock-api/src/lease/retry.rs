@@ -6,14 +6,14 @@ use crate::{Backoff, Timestamp};
 
 const RETRY_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
 
-/// Releases that wait for their next try. They share one pause, because the cause is not a single
-/// release: the backend can't be reached. The pauses grow until it answers again.
+/// Releases that wait for a retry. They share one backoff, because they share the cause: the
+/// backend is unreachable. The delay grows until it responds again.
 #[derive(Debug)]
 pub(super) struct Retries<T> {
     releases: VecDeque<T>,
     /// When the releases are tried again.
     at: Timestamp,
-    /// How many pauses there were since the backend last answered.
+    /// How many retry delays there were since the backend last responded.
     pauses: u32,
 }
 
@@ -26,7 +26,7 @@ impl<T> Retries<T> {
         self.releases.push_back(release);
     }
 
-    /// Makes the next pause short again, because the backend answered a release.
+    /// Resets the backoff, because the backend responded to a release.
     pub(super) fn answered(&mut self) {
         // Not if other releases still wait: then a part of the backend can't be reached.
         if self.releases.is_empty() {

@@ -24,7 +24,7 @@ pub(super) struct Core {
     pub(super) keeper: Keeper,
     /// Releases what was dropped, in the background.
     pub(super) reaper: Reaper,
-    /// The reaper's releases without an answer, if a later request can pass them in the backend.
+    /// The reaper's releases without a response, if a later request can pass them in the backend.
     pub(super) unanswered: Option<Arc<Unanswered>>,
     pub(super) seen_tokens: SeenTokens,
     pub(super) closing: Closing,
@@ -129,7 +129,7 @@ impl Core {
         )
     }
 
-    /// Runs one operation of the backend. No answer within `timeout` is an error with an unknown
+    /// Runs one operation of the backend. No response within `timeout` is an error with an unknown
     /// effect. The backend's first attempt to connect does not count against it, and a caller that
     /// polls late gets a further `op_timeout`.
     pub(super) async fn within<T>(

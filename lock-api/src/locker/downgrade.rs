@@ -56,7 +56,7 @@ impl Lease {
         error.with_operation("downgrade").with_key(self.key())
     }
 
-    /// Sends `ask` for each key. The lease is lost if any answer is [`Downgrade::Lost`].
+    /// Sends `ask` for each key. The lease is lost if any response is [`Downgrade::Lost`].
     async fn reduce(
         &self,
         ask: impl for<'a> Fn(

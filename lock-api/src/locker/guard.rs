@@ -204,8 +204,8 @@ impl Guard {
             let record = Arc::clone(&self.lease.record);
             let valid_until = self.valid_until();
             let was_valid = self.is_valid();
-            // The backend may answer `Released` for a lease that was over: to a repeated release,
-            // or if only a part of a quorum answers.
+            // The backend may return `Released` for a lease that was over: to a retried release, or
+            // if only a part of a quorum responds.
             let was_over = !was_valid && record.is_certainly_over();
             let ran_out_meanwhile = || core.runtime().now() >= valid_until;
 

@@ -62,7 +62,7 @@ impl Options {
     }
 
     /// How a lease of this ttl will be renewed, if it will. If the backend `detects_silence`, the
-    /// answer to a renewal is awaited for as long as it can save the lease.
+    /// response to a renewal is awaited for as long as it can save the lease.
     pub(super) fn renewals(
         &self,
         config: &Config,
@@ -95,10 +95,10 @@ impl Options {
     }
 }
 
-/// How long a request that does not wait for its key waits for a server that is away. Only a job
+/// How long a request that does not wait for its key waits for an unreachable server. Only a job
 /// that must run once does: all its hosts ask at about the same time, and would all skip it. Half
-/// of the hold is left for the difference of their clocks, so that no try comes after the hold of
-/// another host.
+/// of the hold is left for the difference of their clocks, so that no attempt comes after the hold
+/// of another host.
 pub(super) fn wait_for_server(request: &AcquireRequest, config: &Config) -> Option<Duration> {
     let hold = request.min_hold().filter(|_| request.mode().is_exclusive())?;
     Some(config.wait().min(hold / 2))

@@ -38,7 +38,7 @@ impl Core {
             };
 
             self.wait_for(earlier, self.config().op_timeout_for(request.ttl())).await;
-            // A copy of the first try that had no answer may still take effect.
+            // A copy of the first attempt that had no response may still take effect.
             let unsure = |error: Error| match effect {
                 Effect::None => error,
                 Effect::Unknown => error.with_effect(effect),
@@ -64,8 +64,8 @@ impl Core {
         };
 
         // Most waits may pass a release, since they get the key when that arrives. Three kinds may
-        // not: a short wait can end with its first answer, a backoff can run out of attempts, and a
-        // request with another limit is refused at once.
+        // not: a short wait can end with its first response, a backoff can run out of attempts, and
+        // a request with another limit is refused at once.
         let op_timeout = self.config().op_timeout_for(request.ttl());
         let has_limit = matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
         if deadline.since(began) < op_timeout || backoff.is_some() || has_limit {
@@ -75,7 +75,7 @@ impl Core {
     }
 
     /// Sends a call about these keys once their earlier releases have taken effect. The caller
-    /// waits for an answer for `op_timeout`.
+    /// waits for a response for `op_timeout`.
     pub(super) fn after_releases<'a, T: Send + 'a>(
         &'a self,
         keys: Keys<'a>,

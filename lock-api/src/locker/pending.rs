@@ -110,20 +110,20 @@ impl<'a> PendingAcquisition<'a> {
         self.decide(answer)
     }
 
-    /// Tries until the server answers, or until `deadline`. A quarantine is no answer. The tries
-    /// have one id, so that a grant whose answer was lost is found again.
+    /// Retries until the server responds, or until `deadline`. A quarantine does not count as a
+    /// response. All attempts share one id, so that a grant whose response was lost is found again.
     pub(super) async fn try_until_answered(
         &mut self,
         deadline: Timestamp,
     ) -> Result<Decision<TimedGuard>> {
         let mut failed = 0;
-        // Whether a try that had no answer may still take effect.
+        // Whether an attempt that had no response may still take effect.
         let mut unsure = false;
 
         loop {
             let answer = self.send_try(Some(deadline)).await;
             let kind = answer.as_ref().err().map(Error::kind);
-            // A backend may give up the id of a try that had no answer.
+            // A backend may give up the id of an attempt that had no response.
             let id_is_spent = unsure && kind == Some(ErrorKind::IdReused);
             let is_away = match &answer {
                 Ok(TryAcquire::Held(held)) => held.reason == ContentionReason::Quarantine,
@@ -249,7 +249,7 @@ impl Drop for PendingAcquisition<'_> {
     }
 }
 
-/// Waits for the answer to the request for a lease, and notes whether the request may hold it.
+/// Waits for the response to the request for a lease, and notes whether the request may hold it.
 async fn receive<T>(
     record: &Record,
     needs_release: &mut bool,

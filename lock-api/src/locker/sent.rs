@@ -16,7 +16,7 @@ use futures::{
 use super::{Guard, LockRequest};
 use crate::{Result, runtime::Exclusive};
 
-/// The future of the answer, once the request was polled. Its type depends on what the request
+/// The future of the response, once the request was polled. Its type depends on what the request
 /// locks.
 #[derive(Debug, Default)]
 pub(super) struct Sent(Option<Box<dyn Any + Send + Sync>>);

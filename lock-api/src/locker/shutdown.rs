@@ -157,7 +157,7 @@ impl Locker {
         }
     }
 
-    /// Waits for the answers to the releases, until `deadline` at the latest.
+    /// Waits for the responses to the releases, until `deadline` at the latest.
     async fn drain(&self, deadline: Timestamp) {
         let runtime = self.core.runtime();
         // Only a backend that detects silence lets a release wait for longer than `op_timeout`.

@@ -14,7 +14,7 @@ impl Locker {
     /// Tries once for the lease and releases it, or returns what is in its way. After `Ok(None)`
     /// its minimum hold is in effect.
     ///
-    /// Unlike a try for a guard, this waits for slow answers, and works during a shutdown.
+    /// Unlike an attempt for a guard, this waits for slow responses, and works during a shutdown.
     pub(crate) async fn touch(&self, request: AcquireRequest) -> Result<Option<Contention>> {
         let core = &*self.core;
         let key = request.key();

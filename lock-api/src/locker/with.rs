@@ -91,7 +91,7 @@ pub(crate) async fn run_under<T>(
     let (stopped, release) = held.split();
     let output = unless(stopped, body).await?;
 
-    // An output is kept, whatever the answer to the release is.
+    // An output is kept, whatever the response to the release is.
     log_release(&release.await);
     Ok(output)
 }

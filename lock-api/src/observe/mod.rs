@@ -124,7 +124,7 @@ pub(crate) fn renewing(lag: Duration) {
     emit::seconds(series!(RENEW_LAG), lag);
 }
 
-/// The answer to a renewal.
+/// The response to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
     Renewed,
@@ -159,7 +159,7 @@ pub(crate) fn reaped(key: &LockKey, answer: Option<Release>, held: bool) {
     }
 }
 
-/// Logs that the release of a lease had no answer, and is not tried again.
+/// Logs that the release of a lease had no response, and is not retried.
 pub(crate) fn unconfirmed(key: &LockKey) {
     warn!(%key, "release unconfirmed: the ttl will end the lease");
 }

@@ -6,7 +6,7 @@ thread_local! {
     static UNAWAITED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread is polling an operation whose caller goes on without its answer, as when a
+/// Whether this thread is polling an operation whose caller goes on without its response, as when a
 /// guard is dropped. The caller's next operation may then follow at once.
 #[inline]
 #[must_use]

@@ -157,7 +157,7 @@ impl<B: LockBackend> BatchBackend for Timeout<B> {
             return leases.iter().map(|_| error()).collect();
         };
 
-        // The inner backend stops a little sooner, so that the answers that it has by then still
+        // The inner backend stops a little sooner, so that the responses that it has by then still
         // arrive.
         let deadline = deadline.min(self.now() + self.timeout / 8 * 7);
         let extending = async { Ok(inner.extend_many(leases, deadline).await) };

@@ -55,7 +55,7 @@ impl LockBackend for MemoryBackend {
         let Shared { runtime, keys, .. } = &*self.shared;
         let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
 
-        // An outage that began during the wait keeps the answer from its caller.
+        // An outage that began during the wait keeps the response from its caller.
         if self.injects_faults()
             && let Some(error) =
                 Box::pin(self.faults().outage(runtime, Some(deadline), Effect::Unknown)).await

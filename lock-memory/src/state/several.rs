@@ -58,7 +58,7 @@ pub fn try_acquire_all(
     first.map(TryAcquire::Granted).ok_or(Refusal::IdReused)
 }
 
-/// Answers a repeated request. It is granted again if it still has its leases on all keys, and
+/// Handles a retried request. It is granted again if it still has its leases on all keys, and
 /// refused otherwise.
 fn repeat(
     now: Timestamp,

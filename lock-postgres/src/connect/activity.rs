@@ -34,7 +34,7 @@ impl IdleTracker {
         self.last = self.last.max(submission.came);
     }
 
-    /// Records a submission that was sent, with its answer if it has one.
+    /// Records a submission that was sent, with its response if it has one.
     pub(super) fn sent(
         &mut self,
         submission: &Submission,

@@ -93,7 +93,7 @@ impl Backlog {
     }
 
     /// Drops what nobody waits for. Under overload, the callers of the oldest requests would be
-    /// gone before their answers came, so the newest requests go first then.
+    /// gone before their responses came, so the newest requests go first then.
     fn triage(&mut self, room: usize, now: Timestamp) {
         for queue in &mut self.queues {
             queue.retain(|submission| {
@@ -150,7 +150,7 @@ impl Backlog {
         }
     }
 
-    /// Answers every submission with this error.
+    /// Fails every submission with this error.
     pub(super) fn fail(&mut self, error: &Error) {
         self.postponement_end = None;
 

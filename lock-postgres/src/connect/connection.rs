@@ -34,7 +34,7 @@ use crate::{
     protocol::{Batch, Reply},
 };
 
-/// How many dials are under way at most while nothing answers.
+/// The maximum number of concurrent connection attempts while the server does not respond.
 const MAX_DIALS: u32 = 5;
 
 /// After an idle period, callers wait for the previous connection time plus this margin.
@@ -108,7 +108,7 @@ impl<'a> Connection<'a> {
         move || is_default && detector.is_stalled(settings.dialer.runtime.now())
     }
 
-    /// Sends batches in one round trip. `when_overdue` runs from the time at which the answer is
+    /// Sends batches in one round trip. `when_overdue` runs from the time at which the response is
     /// overdue. The connection is not kept after a failure that a better server would not have,
     /// since the address may lead to one.
     pub(super) async fn call(
@@ -143,7 +143,7 @@ impl<'a> Connection<'a> {
         self.shared.settings.dialer.runtime.now()
     }
 
-    /// Waits for the answer to `statement`, and probes if it is late. `None` if the connection is
+    /// Waits for the response to `statement`, and probes if it is late. `None` if the connection is
     /// dead or silent.
     async fn await_answer<T: Send>(
         &mut self,
@@ -191,7 +191,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Keeps the connection after an answer, or after an error that `is_harmless` to it.
+    /// Keeps the connection after a response, or after an error that `is_harmless` to it.
     fn end_round_trip<T>(
         &mut self,
         mut link: Link,

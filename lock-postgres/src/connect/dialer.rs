@@ -199,7 +199,7 @@ impl Dialer {
         loop {
             running.extend(waiting.next());
             let next_attempt = self.runtime.now() + self.timeout.get() / 20;
-            // Without a further attempt no timer runs, since each wake counts as an answer.
+            // Without a further attempt no timer runs, since each wake counts as a response.
             let ended = match waiting.len() {
                 0 => Some(running.next().await),
                 _ => timeout_at(self.runtime.clock(), next_attempt, running.next()).await,

@@ -27,7 +27,7 @@ struct CompletedBatch {
 }
 
 impl Linger {
-    /// Records that a batch has its answer `now`.
+    /// Records that a batch has its response `now`.
     pub(super) fn answered(&mut self, callers: usize, took: Duration, now: Timestamp) {
         let next = CompletedBatch {
             at: now,

@@ -138,7 +138,7 @@ impl Link {
     }
 
     /// Does batches of operations by the statement `run`: the first, and as many more as the server
-    /// has time for. A reply has an answer for each operation of its batch.
+    /// has time for. A reply has a result for each operation of its batch.
     pub(crate) async fn run(
         &mut self,
         run: &str,
@@ -171,14 +171,14 @@ impl Link {
         }
     }
 
-    /// Cancels a statement that got no answer until it has ended, or for `timeout`, and only then
+    /// Cancels a statement that got no response until it has ended, or for `timeout`, and only then
     /// closes the connection. A commit that waits for a synchronous standby would keep its locks
     /// and its session, and a pooler passes no cancellation on for a client that has gone.
     pub(crate) async fn abandon(self, runtime: Runtime, timeout: Duration) {
         let Self { client, mut socket, peer: Some(mut peer), .. } = self else { return };
         let statement = client.cancel_token();
         let clock = runtime.clock();
-        // Without its client, the connection ends after the last answer.
+        // Without its client, the connection ends after the last response.
         drop(client);
 
         let deadline = runtime.now() + timeout;
@@ -205,7 +205,7 @@ impl Link {
         next_notification(&mut self.socket).await
     }
 
-    /// As [`notification`](Self::notification), but also sends an empty statement, whose answer
+    /// As [`notification`](Self::notification), but also sends an empty statement, whose response
     /// counts as an empty notification.
     pub(super) async fn ping(&mut self) -> Option<String> {
         tokio::select! {
@@ -231,8 +231,8 @@ async fn next_notification(socket: &mut Socket) -> Option<String> {
     }
 }
 
-/// Waits for the answer to a statement, and reads and writes its socket meanwhile. A commit that no
-/// synchronous standby has confirmed is an error, although the server only warns of it.
+/// Waits for the response to a statement, and reads and writes its socket meanwhile. A commit that
+/// no synchronous standby has confirmed is an error, although the server only warns of it.
 async fn driven<T>(
     socket: &mut Socket,
     statement: impl Future<Output = Result<T, tokio_postgres::Error>> + Send,
@@ -243,7 +243,7 @@ async fn driven<T>(
     let cause = loop {
         tokio::select! {
             biased;
-            // The socket first: after a pause of this thread, an answer that lies there has not
+            // The socket first: after a pause of this thread, a response in its buffer has not
             // timed out.
             message = socket.next() => match message {
                 Some(Ok(AsyncMessage::Notice(notice))) if is_about_standby(&notice) => {
@@ -257,7 +257,7 @@ async fn driven<T>(
         }
     };
 
-    // The statement has its answer already, or learns now that none will come.
+    // The statement has its response already, or learns now that none will come.
     *socket = stream::empty().boxed();
     let explained =
         |error: tokio_postgres::Error| cause.filter(|_| error.is_closed()).unwrap_or(error);

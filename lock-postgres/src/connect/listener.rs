@@ -15,7 +15,7 @@ use crate::inbox::Inbox;
 /// How often a test notification is sent until one arrives.
 const TEST_NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After so long without a message the server is pinged, and has as long to answer.
+/// After so long without a message the server is pinged, and has as long to respond.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Listens whenever the process `is_active`. While it receives nothing, waiters poll.

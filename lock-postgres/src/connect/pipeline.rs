@@ -138,7 +138,7 @@ impl Pipeline {
         }
     }
 
-    /// Does an operation whose answer nobody needs.
+    /// Does an operation whose response nobody needs.
     pub(crate) fn send(&self, priority: Priority, op: &Op<'_>) {
         let _unsent = self.push(priority, op, None);
     }

@@ -42,7 +42,7 @@ pub(super) struct Submission {
     /// A try, or the first question of a waiter.
     pub(super) is_new_request: bool,
     is_patient: bool,
-    /// Whether its caller has gone on without the answer.
+    /// Whether its caller has gone on without the response.
     is_given_up: bool,
     caller: Option<oneshot::Sender<Result<Answer>>>,
 }
@@ -83,7 +83,7 @@ impl Submission {
         matches!(self.op, "leave" | "release") && (self.is_patient || self.caller.is_none())
     }
 
-    /// Lets its caller go on without the answer, unless that is patient or the server is at work.
+    /// Lets its caller go on without the response, unless that is patient or the server is at work.
     /// A health check fails even then, since a server whose commits stall is not ready.
     pub(super) fn overdue(&mut self, error: &Error, server_is_at_work: bool) {
         let waits_on = self.is_patient || server_is_at_work && self.op != "health";

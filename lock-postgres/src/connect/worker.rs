@@ -99,7 +99,7 @@ impl Intake {
         }
     }
 
-    /// Runs for as long as the answer for the `sent` submissions is overdue. It fails their
+    /// Runs for as long as the response for the `sent` submissions is overdue. It fails their
     /// callers, and those who wait behind them, unless they [wait on](Submission::overdue).
     async fn fail_overdue(
         &mut self,
@@ -236,7 +236,7 @@ impl Worker<'_> {
         self.gather().await;
         let link = match link {
             Ok(link) => link,
-            // The whole backlog fails, so that nothing piles up while the server is away.
+            // The whole backlog fails, so that nothing piles up while the server is unreachable.
             Err(error) => return self.intake.backlog.fail(&error),
         };
 
@@ -295,7 +295,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Passes an answer on, or tries again later if the key was busy.
+    /// Passes a response on, or retries later if the key was busy.
     fn settle(&mut self, submission: Submission, answer: Answer, now: Timestamp) {
         self.intake.activity.sent(&submission, Some(&answer), now);
         self.intake.unsent.answered(&submission, &answer);
@@ -333,7 +333,8 @@ impl Worker<'_> {
         }
     }
 
-    /// One round trip. Returns the answers to the first submissions, as far as the server had time.
+    /// One round trip. Returns the responses to the first submissions, as far as the server had
+    /// time.
     async fn call(
         &mut self,
         link: Link,

@@ -47,7 +47,7 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
     findings
 }
 
-/// Start and name of each primary at the addresses of one host. Fails if none of them answers.
+/// Start and name of each primary at the addresses of one host. Fails if none of them responds.
 async fn primaries_among(addresses: Result<Vec<Dialer>>) -> Result<Vec<(i64, String)>> {
     let addresses = addresses?;
     let answers = join_all(addresses.iter().map(|dialer| dialer.dial(started))).await;

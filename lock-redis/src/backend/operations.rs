@@ -70,7 +70,7 @@ impl LockBackend for RedisBackend {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         let core = &self.connected(None).await.map_err(about("release", key))?.core;
-        // An acquire of this id that had no answer may reach the server after this release. The
+        // An acquire of this id that had no response may reach the server after this release. The
         // server must then refuse it.
         let kind = core.sent_ids.release_kind(id);
         core.release(key, id, kind, Resend::UntilTimeout).await.map_err(about("release", key))

@@ -274,7 +274,7 @@ impl RedisConfig {
         self
     }
 
-    /// Runs the scripts without their fast paths. For tests: the answers must not change.
+    /// Runs the scripts without their fast paths. For tests: the responses must not change.
     #[doc(hidden)]
     pub const fn without_fast_paths(mut self) -> Self {
         self.script_path = ScriptPath::General;

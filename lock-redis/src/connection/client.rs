@@ -113,8 +113,9 @@ impl Transport {
         Ok((connection, driver.boxed()))
     }
 
-    /// Sends a few bytes on a bare connection, and waits for an answer or for its end. That costs a
-    /// server no handshake. A half close would not do: some proxies answer it, and some swallow it.
+    /// Sends a few bytes on a bare connection, and waits for a response or for its end. That costs
+    /// a server no handshake. A half close would not do: some proxies respond to it, and some
+    /// swallow it.
     ///
     /// Returns how long the reaction has taken, without the time to resolve the name and connect.
     pub(super) async fn knock(
@@ -173,7 +174,7 @@ impl Transport {
         }))
     }
 
-    /// Connects to whichever address of the host answers first.
+    /// Connects to whichever address of the host responds first.
     async fn open_tcp(
         &self,
         host: &str,

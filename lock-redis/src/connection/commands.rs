@@ -70,7 +70,7 @@ impl Commands {
         Box::pin(self.ask_unless(command, || false))
     }
 
-    /// As [`ask`](Self::ask), but a late answer is not awaited on a socket that `is_given_up`.
+    /// As [`ask`](Self::ask), but a late response is not awaited on a socket that `is_given_up`.
     pub(super) async fn ask_unless(
         &self,
         command: &Cmd,
@@ -87,7 +87,7 @@ impl Commands {
         answer
     }
 
-    /// Waits until some answer is overdue at `gives_up` or later. That is an instant on the clock
+    /// Waits until some response is overdue at `gives_up` or later. That is an instant on the clock
     /// of `runtime`.
     pub(crate) fn overdue<'a>(
         &'a self,
@@ -106,7 +106,7 @@ impl Commands {
         &self.0.detector
     }
 
-    /// Whether an answer has lately come after its time.
+    /// Whether a recent response arrived after the timeout.
     pub(crate) fn is_slow(&self) -> bool {
         self.0.detector.is_slow(self.0.runtime.now())
     }
@@ -135,8 +135,8 @@ impl Commands {
         self.for_each("UNSUBSCRIBE", channels).await
     }
 
-    /// Sends one command for each channel. A command for several channels has several answers, and
-    /// before version 1.8 the `redis` crate takes the further ones for the answers to later
+    /// Sends one command for each channel. A command for several channels has several responses,
+    /// and before version 1.8 the `redis` crate takes the further ones for the responses to later
     /// commands.
     async fn for_each(&self, command: &str, channels: &[String]) -> RedisResult<()> {
         let all: Vec<_> =

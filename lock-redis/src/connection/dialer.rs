@@ -74,7 +74,7 @@ pub(crate) struct Dialer {
     /// How much later than usual a server may react to a knock without counting as busy.
     pub(crate) knock_allowance: Duration,
     pub(crate) runtime: Runtime,
-    /// The runtime with a real clock, for the wait for an answer: a server does not follow a
+    /// The runtime with a real clock, for the wait for a response: a server does not follow a
     /// virtual clock.
     pub(crate) real_time: Runtime,
     pub(crate) first_contact: FirstContact,
@@ -163,11 +163,11 @@ impl Dialer {
     }
 
     /// Connects to a Sentinel. Unless it has a login of its own, it gets that of the server, but
-    /// only if it refuses to answer `command` without one.
+    /// only if it rejects `command` without one.
     pub(crate) async fn open_sentinel(&self, at: &ConnectionAddr, command: &Cmd) -> Result<Socket> {
         let ask = |shares| async move {
             let connect = |protocol| self.connect(at, Peer::Sentinel { shares, protocol }, None);
-            // RESP3 begins with a command, whose answer shows why a client is turned away.
+            // RESP3 begins with a command, whose response shows why a client is rejected.
             let socket = match connect(ProtocolVersion::RESP3).await {
                 // Version 5 has no `HELLO`.
                 Err(error) if error.kind() == ErrorKind::Unsupported => {
@@ -318,8 +318,8 @@ impl Dialer {
 
 /// The part of a login that the `redis` crate does, and the commands that must follow it.
 ///
-/// The crate gets a single command, since it loses the answer to the first if a later one fails. A
-/// server that turns a client away says why in that answer.
+/// The crate gets a single command, since it loses the response to the first if a later one fails.
+/// A server that rejects a client says why in that response.
 fn split_login(login: RedisConnectionInfo) -> (RedisConnectionInfo, Vec<Cmd>) {
     let select = (login.db() != 0).then(|| redis::cmd("SELECT").arg(login.db()).clone());
     // The crate leaves out a user who has no password, and stays the default user. This comes last:

@@ -18,7 +18,7 @@ pub(crate) struct FirstContact {
 enum Progress {
     /// No step of connecting is late before this instant.
     OnTimeUntil(Timestamp),
-    /// A server or a Sentinel has answered its first question within the `response_timeout`.
+    /// A server or a Sentinel has responded to its first command within the `response_timeout`.
     Answered,
 }
 

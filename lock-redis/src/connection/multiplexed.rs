@@ -96,7 +96,7 @@ impl Connection {
         &self.0.runtime
     }
 
-    /// The commands of the socket, which know how promptly the server answers.
+    /// The commands of the socket, which know how promptly the server responds.
     pub(crate) fn commands(&self) -> &Commands {
         &self.0.socket.commands
     }
@@ -249,7 +249,7 @@ impl Connection {
     }
 
     /// The error of an operation that is not sent, because the connection is broken. If a refusal
-    /// has ended it, that is the answer: the next connection may do no better.
+    /// has ended it, that is the error: the next connection may do no better.
     pub(crate) fn why_unsent(&self) -> Error {
         self.0.refusal.get().cloned().unwrap_or_else(|| error::RetryCause::Unsent.error())
     }
@@ -280,7 +280,7 @@ impl Connection {
 
     /// Takes note of a command's error.
     fn failed(&self, error: RedisError) -> Error {
-        // An answer that can't be parsed ends the connection, like one that is cut off.
+        // A response that can't be parsed ends the connection, like one that is cut off.
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };

@@ -83,7 +83,7 @@ async fn run_id(socket: &Socket) -> Option<String> {
     is_answer(answer).then_some(id)
 }
 
-/// Whether the server has answered. A refusal counts too, such as that of a replica or a Sentinel.
+/// Whether the server has responded. A refusal counts too, such as that of a replica or a Sentinel.
 fn is_answer(result: RedisResult<Value>) -> bool {
     result.err().is_none_or(|error| error.code().is_some())
 }

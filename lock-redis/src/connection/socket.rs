@@ -22,7 +22,7 @@ use super::commands::{Closed, Commands};
 /// How often a task is polled in a row before it yields to the others.
 const POLLS_IN_A_ROW: usize = 8;
 
-/// Clones share the socket. It is closed with the last one, also while answers are outstanding.
+/// Clones share the socket. It is closed with the last one, also while responses are outstanding.
 #[derive(Clone)]
 pub(crate) struct Socket {
     pub(crate) commands: Commands,
@@ -60,7 +60,7 @@ impl Socket {
         };
 
         runtime.spawn(Box::pin(async {
-            // The socket first: after a pause of this thread, an answer that lies there has not
+            // The socket first: after a pause of this thread, a response in its buffer has not
             // timed out.
             poll_when_woken([pin!(driving), pin!(hosting), pin!(watching)]).await;
         }));
@@ -68,7 +68,7 @@ impl Socket {
     }
 
     /// Runs `guest` in the socket's task, once any earlier one has ended. Its commands and their
-    /// answers then pass no scheduler, which might wake another thread for them. It is dropped if
+    /// responses then pass no scheduler, which might wake another thread for them. It is dropped if
     /// the task has ended with its executor.
     pub(crate) fn host(&self, guest: BoxFuture<'static, ()>) {
         drop(self.guests.send(guest));

@@ -17,8 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct Stream {
     inner: Pin<Box<dyn AsyncStream + Send + Sync>>,
     is_tls: bool,
-    /// Whether a write has failed. No later one may go out, or its answers would be taken for those
-    /// to the commands that are lost.
+    /// Whether a write has failed. No later one may go out, or its responses would be taken for
+    /// those to the commands that are lost.
     has_failed: bool,
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum RetryCause {
     /// It is too soon after a restart or a failover to extend leases. The operation is repeated at
     /// the instant that the server has named for that.
     TooEarly,
-    /// So many operations were ahead of it that its answer would have come too late.
+    /// So many operations were ahead of it that its response would have come too late.
     Overloaded,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn lacks_script(error: &Error) -> bool {
     error.code() == Some("NOSCRIPT")
 }
 
-/// The error for a caller whose answer is overdue.
+/// The error for a caller whose response is overdue.
 pub(crate) fn overdue() -> Error {
     let message = "no answer within the response_timeout of RedisConfig";
     Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
@@ -154,7 +154,7 @@ pub(crate) fn has_moved(error: &Error) -> bool {
 }
 
 /// Whether another server of the Cluster has the key, or will have it soon. During a failover, the
-/// other servers answer `CLUSTERDOWN`.
+/// other servers reply with `CLUSTERDOWN`.
 pub(crate) fn may_have_another_server(error: &Error) -> bool {
     has_moved(error) || error.code() == Some("CLUSTERDOWN")
 }
@@ -169,7 +169,7 @@ pub(crate) fn is_migrating(error: &Error) -> bool {
     matches!(error.code(), Some("ASK" | "TRYAGAIN"))
 }
 
-/// Whether the server did not answer. Any other error is an answer.
+/// Whether the server did not respond. Any other error is a response.
 pub(crate) fn is_no_answer(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable
         && error.effect() == Effect::Unknown
@@ -276,7 +276,7 @@ fn redact(error: RedisError) -> RedisError {
     }
 }
 
-/// The error for an answer that none of the scripts gives.
+/// The error for a response that none of the scripts gives.
 pub(crate) fn unexpected_reply(answer: &redis::Value) -> Error {
     let shown: String = format!("{answer:?}").chars().take(120).collect();
     Error::new(

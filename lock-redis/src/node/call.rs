@@ -14,17 +14,17 @@ use crate::error::{RetryCause, is_no_answer};
 /// ended.
 const MAX_STALE_EPOCH_RETRIES: u8 = 2;
 
-/// For how long an operation without an answer is sent again, and its caller waits. It is sent
-/// again only if its connection has ended. The first copy has at least one `response_timeout` for
-/// its answer.
+/// For how long an operation without a response is retried, and its caller waits. It is retried
+/// only if its connection has ended. The first copy has at least one `response_timeout` for its
+/// response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resend {
-    /// One `response_timeout` to write the operation, and one for its answer, including repeats.
+    /// One `response_timeout` to write the operation, and one for its response, including retries.
     UntilTimeout,
     /// As `UntilTimeout`, but the operation is not sent again once it may have been written: a late
     /// copy could affect another holder.
     Never,
-    /// As `UntilTimeout`, but no caller waits, so the first copy has any time for its answer.
+    /// As `UntilTimeout`, but no caller waits, so the first copy has any time for its response.
     InBackground,
     /// Until this instant.
     Until(Timestamp),
@@ -46,7 +46,7 @@ impl Resend {
 #[derive(Debug)]
 pub(crate) struct Response<T> {
     pub(crate) answer: T,
-    /// Whether an earlier copy had no answer. It may have taken effect, or may still arrive.
+    /// Whether an earlier copy had no response. It may have taken effect, or may still arrive.
     pub(crate) repeated: bool,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct RetryState {
     until: Timestamp,
     /// When its last copy was handed to a connection.
     written: Timestamp,
-    /// Whether an earlier copy had no answer.
+    /// Whether an earlier copy had no response.
     pub(crate) repeated: bool,
     has_lost_login: bool,
     outdated: u8,
@@ -103,7 +103,7 @@ impl RetryState {
         }))
     }
 
-    /// Waits for as long as the caller waits for the answer to the last copy. Returns the error
+    /// Waits for as long as the caller waits for the response to the last copy. Returns the error
     /// that the caller then gets.
     pub(crate) async fn give_up(&self, node: &Node, link: &Link) -> Error {
         if self.repeated {
@@ -113,7 +113,7 @@ impl RetryState {
         }
 
         // A locker ends a wait by its own timer. So the usual, long wait is spared the cost of
-        // watching for an overdue answer.
+        // watching for an overdue response.
         let is_long_wait = self.is_waiter && self.until.since(self.written) > SILENCE_TIMEOUT * 2;
         if self.resend == Resend::InBackground || (is_long_wait && link.serves_a_locker()) {
             return pending().await;
@@ -126,7 +126,7 @@ impl RetryState {
     }
 
     /// Records that a copy has failed. Returns `Ok` if another copy is to be sent, and otherwise
-    /// the error for the caller. A refusal counts as an answer.
+    /// the error for the caller. A refusal counts as a response.
     pub(crate) fn failed(&mut self, node: &Node, error: Error) -> Result<()> {
         let now = node.connector.runtime().now();
         let did_nothing =
@@ -142,7 +142,7 @@ impl RetryState {
         } else if !is_no_answer(&error) {
             return Err(unsure(error, self.repeated));
         } else {
-            // The connection has ended without an answer, so this copy may have taken effect.
+            // The connection has ended without a response, so this copy may have taken effect.
             if matches!(self.resend, Resend::UntilTimeout | Resend::InBackground) && !self.repeated
             {
                 self.until = self.written + node.connector.response_timeout();
@@ -157,7 +157,7 @@ impl RetryState {
     }
 }
 
-/// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may
+/// Marks the effect of an error as unknown if an earlier copy had no response, since that copy may
 /// have taken effect. The exception is `IdReused`, after which a release could end another
 /// acquisition.
 pub(crate) fn unsure(error: Error, repeated: bool) -> Error {

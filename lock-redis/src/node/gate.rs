@@ -1,9 +1,9 @@
 //! The one place where an operation meets recovery.
 //!
-//! A release does not come here: it is sent in any case, and no holder relies on its answer. The
-//! send queue puts grants and releases into the table of leases, in the order of their answers, so
-//! that a blocked caller delays nothing. A waiter takes a grant that comes as a message only if it
-//! needs no round, and otherwise asks for it here.
+//! A release does not come here: it is sent in any case, and no holder relies on its response. The
+//! send queue puts grants and releases into the table of leases, in the order of their responses,
+//! so that a blocked caller delays nothing. A waiter takes a grant that comes as a message only if
+//! it needs no round, and otherwise asks for it here.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
 
 impl Link {
     /// Has `send` make one call for an operation, once recovery admits that. `send` returns the
-    /// answer and its outcome, by which recovery judges whether the caller may have the answer.
+    /// response and its outcome, by which recovery judges whether the caller may have the response.
     ///
     /// An error from [`RetryCause`] says that the operation has done nothing, and should be
     /// repeated.
@@ -64,7 +64,7 @@ impl Link {
     }
 
     /// Records an outcome, and returns the round that must judge it. `None` if the caller may have
-    /// the answer at once.
+    /// the response at once.
     fn judge(
         &self,
         epoch: &Arc<Epoch>,

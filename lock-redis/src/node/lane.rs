@@ -102,7 +102,7 @@ impl Lane {
     }
 
     /// Returns the connection, or waits for the next one, at most until `until`. Only waiters go on
-    /// waiting when all attempts have failed for longer than an answer may take.
+    /// waiting when all attempts have failed for longer than a response may take.
     pub(super) fn link(&self, is_waiter: bool, until: Timestamp) -> BoxFuture<'_, Result<Link>> {
         Box::pin(async move {
             let runtime = self.connector.runtime();

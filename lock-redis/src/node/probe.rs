@@ -16,11 +16,12 @@ use crate::{
 };
 
 impl Node {
-    /// Runs a script on each connection, since a server that answers `PING` may still be a replica,
-    /// loading, stuck, or without memory for a lock. Returns how long the slowest answer took.
+    /// Runs a script on each connection, since a server that responds to `PING` may still be a
+    /// replica, loading, stuck, or without memory for a lock. Returns how long the slowest response
+    /// took.
     pub(crate) async fn probe(&self) -> Result<Duration> {
-        // Waits for all answers, also after an error: a connection learns only from its own answer
-        // that its server is now a replica.
+        // Waits for all responses, also after an error: a connection learns only from its own
+        // response that its server is now a replica.
         let each = join_all((0..self.count()).map(|lane| self.probe_lane(lane).boxed())).await;
         each.into_iter().try_fold(Duration::ZERO, |slowest, took| Ok(slowest.max(took?)))
     }

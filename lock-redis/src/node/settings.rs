@@ -80,7 +80,7 @@ impl Settings {
     }
 
     /// Reads the settings, unless they were fresh at `now`. Callers share a command that is under
-    /// way, if its answer will be fresh enough.
+    /// way, if its response will be fresh enough.
     pub(super) async fn check(&self, connection: &Connection, now: Timestamp) -> Result<Checked> {
         if self.are_fresh(now) {
             return Ok(Checked::Same);

@@ -19,7 +19,7 @@ pub(super) struct ServerState {
     /// The registration at the server, which tells it which processes may hold leases. `None`
     /// without quarantine.
     pub(super) registration: Option<Arc<Registration>>,
-    /// The server's clock, as all its answers show it.
+    /// The server's clock, as all its responses show it.
     pub(super) clock: ServerClock,
     /// Whether records without a time to live were written since the last sweep.
     pub(super) wrote_in_bulk: AtomicBool,
@@ -28,7 +28,7 @@ pub(super) struct ServerState {
 }
 
 impl ServerState {
-    /// Compares the server's time in an answer with the local clock. The call was sent at `sent`.
+    /// Compares the server's time in a response with the local clock. The call was sent at `sent`.
     /// If the server's clock stepped forward, leases end early, and their holders are notified. If
     /// it stepped back, leases only end late.
     pub(super) fn compare_clocks(&self, sent: Timestamp, server_time: u64) {

@@ -100,8 +100,8 @@ impl Node {
         let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
         self.check_until(until).await?;
 
-        // A heartbeat removes only an entry whose end it knows. If the answer to an earlier one was
-        // not read, this process has learnt that end only now.
+        // A heartbeat removes only an entry whose end it knows. If the response to an earlier one
+        // was not read, this process has learnt that end only now.
         if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
             self.check_until(until).await?;
         }
@@ -193,8 +193,8 @@ impl Node {
         }
     }
 
-    /// Looks for a successor while the server answers no knock, and never ends. The connections to
-    /// such a server are kept, so no dial would find its successor.
+    /// Looks for a successor while the server responds to no knock, and never ends. The connections
+    /// to such a server are kept, so no dial would find its successor.
     async fn search_while_hung<T>(&self) -> T {
         let has_silent_server = |link: Link| link.commands().detector().is_server_silent();
         loop {

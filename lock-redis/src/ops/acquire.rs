@@ -86,7 +86,7 @@ impl Core {
         Ok(called)
     }
 
-    /// Sends the request once on this connection, and has recovery judge the answer.
+    /// Sends the request once on this connection, and has recovery judge the response.
     async fn acquire_on(
         &self,
         link: &Link,
@@ -98,7 +98,7 @@ impl Core {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
 
-            // This block lets the request and the answer share their room in the future.
+            // This block lets the request and the response share their room in the future.
             let AcquireResult { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
@@ -129,7 +129,7 @@ impl Core {
 
         let (mut answered, verdict) = asking.await?;
 
-        // The end of the quarantine in the answer may be outdated.
+        // The end of the quarantine in the response may be outdated.
         if let Verdict::Closed(left, awaited) = verdict
             && let AcquireReply::Held { held, .. } = &mut answered.acquired
         {

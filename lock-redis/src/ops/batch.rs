@@ -15,7 +15,7 @@ use crate::node::Resend;
 const LEASES_PER_SCRIPT: usize = 256;
 
 /// Extends these leases, and returns their results in the same order. All connections are used at
-/// the same time. A lease without an answer at `deadline` gets an error.
+/// the same time. A lease without a response at `deadline` gets an error.
 pub(crate) async fn extend_many(
     core: &Core,
     leases: &[ExtendRequest],

@@ -25,8 +25,8 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
     }
 }
 
-/// Tries until the server has answered, or until the place in the queue and the lease have ended by
-/// themselves.
+/// Tries until the server has responded, or until the place in the queue and the lease have ended
+/// by themselves.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
     let mut pauses = RETRY_BACKOFF.delays(core.runtime.entropy());

@@ -33,7 +33,7 @@ pub(crate) struct Core {
     pub(crate) max_ttl: Option<Duration>,
     /// How long a waiter keeps its place in the queue without asking again.
     pub(crate) ticket_ttl: Duration,
-    /// How long a single call waits for an answer.
+    /// How long a single call waits for a response.
     pub(crate) response_timeout: Duration,
     /// An acquire may still reach the server this long after it was sent.
     pub(crate) max_transit: Duration,

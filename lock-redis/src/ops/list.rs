@@ -102,7 +102,7 @@ async fn page(
     }
 
     if found.is_empty() {
-        // A replica answers `SCAN` too, perhaps from old data. But it refuses this script, so an
+        // A replica serves `SCAN` too, perhaps from old data. But it refuses this script, so an
         // empty page is certainly from a primary.
         link.run(Op::Inspect, &[link.keyspace().probe()], &[]).await?;
     }

@@ -69,7 +69,7 @@ impl RefusalLog {
         }
     }
 
-    /// Takes note of the answer to an acquire.
+    /// Records the response to an acquire.
     pub(crate) fn answered(&self, key: &LockKey, answered: Result<&AcquireReply, &Error>) {
         match answered {
             Ok(AcquireReply::Granted { .. }) => self.granted(),

@@ -49,7 +49,7 @@ impl Core {
         }
         let Response { answer, repeated } = released?;
 
-        // An earlier copy of this release, which had no answer, may have ended the lease.
+        // An earlier copy of this release, which had no response, may have ended the lease.
         let sent_before =
             self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;
         Ok(match answer.reply {

@@ -14,13 +14,14 @@ use leasehold::{__internal::Mutex, LeaseId, Runtime, Timestamp, backend::Acquire
 
 use crate::args::{AcquireArgs, ReleaseKind};
 
-/// The ids of acquires and releases that had no answer, also because their caller dropped them, and
-/// of leases with a minimum hold. If an id is released whose acquire had no answer, the server
-/// keeps a tombstone of the id. With that it refuses the acquire if it arrives later.
+/// The ids of acquires and releases that had no response, also because their caller dropped them,
+/// and of leases with a minimum hold. If an id is released whose acquire had no response, the
+/// server keeps a tombstone of the id. With that it refuses the acquire if it arrives later.
 #[derive(Debug)]
 pub(crate) struct SentIds {
     ids: Mutex<Ids>,
-    /// How many ids have unanswered or withdrawn calls. While it is zero, most calls need no mutex.
+    /// How many ids have unacknowledged or withdrawn calls. While it is zero, most calls need no
+    /// mutex.
     count: AtomicUsize,
     runtime: Runtime,
     max_transit: Duration,
@@ -29,11 +30,11 @@ pub(crate) struct SentIds {
 /// Each id with the time until which it is remembered.
 #[derive(Debug, Default)]
 struct Ids {
-    /// Ids whose acquire had no answer.
+    /// Ids whose acquire had no response.
     acquires: BTreeMap<LeaseId, Timestamp>,
     /// Ids whose caller has received the lease, if that has a minimum hold or is in `acquires`.
     delivered: BTreeMap<LeaseId, Timestamp>,
-    /// Ids whose release had no answer. The next release may find that the lease has ended.
+    /// Ids whose release had no response. The next release may find that the lease has ended.
     releases: BTreeMap<LeaseId, Timestamp>,
     /// Ids whose caller gave up before any acquire was sent. They need no release.
     withdrawals: BTreeMap<LeaseId, Timestamp>,
@@ -61,8 +62,8 @@ impl SentIds {
         self.count.load(Ordering::Acquire) > 0 && self.ids.lock().withdrawals.contains_key(&id)
     }
 
-    /// Remembers a call without an answer. If its id is for one acquisition, and no earlier call
-    /// has lacked its answer, only this one can have reached a server.
+    /// Remembers a call without a response. If its id is for one acquisition, and no earlier call
+    /// has lacked its response, only this one can have reached a server.
     fn give_up(&self, args: &AcquireArgs) {
         let id = args.request.id();
         let now = self.runtime.now();
@@ -108,7 +109,7 @@ impl SentIds {
         }
     }
 
-    /// Remembers that an acquire of `id` had no answer.
+    /// Remembers that an acquire of `id` had no response.
     pub(crate) fn add_unanswered_acquire(&self, id: LeaseId) {
         let now = self.runtime.now();
         let mut ids = self.ids(now);
@@ -116,7 +117,7 @@ impl SentIds {
         self.update_count(&ids);
     }
 
-    /// Remembers that a release of `id` had no answer.
+    /// Remembers that a release of `id` had no response.
     pub(crate) fn add_unanswered_release(&self, id: LeaseId) {
         let now = self.runtime.now();
         let mut ids = self.ids(now);
@@ -124,7 +125,7 @@ impl SentIds {
         self.update_count(&ids);
     }
 
-    /// Whether an earlier release of `id` had no answer. This also forgets that release.
+    /// Whether an earlier release of `id` had no response. This also forgets that release.
     pub(crate) fn take_unanswered_release(&self, id: LeaseId) -> bool {
         self.count.load(Ordering::Acquire) > 0
             && self.ids(self.runtime.now()).releases.remove(&id).is_some()
@@ -160,7 +161,7 @@ pub(crate) struct OpenCall<'a> {
 }
 
 impl OpenCall<'_> {
-    /// The server has answered, so no copy of this call can arrive later.
+    /// The server has responded, so no copy of this call can arrive later.
     pub(crate) fn answered(mut self) {
         self.args = None;
     }

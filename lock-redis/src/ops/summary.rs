@@ -27,7 +27,7 @@ pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<T
     read_totals(&link.run_on_each(Op::Summary, records).await?, records.len())
 }
 
-/// Reads the answer of `summary.lua`, which must have one entry for each record.
+/// Reads the response of `summary.lua`, which must have one entry for each record.
 fn read_totals(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
     read(answer).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(answer))
 }

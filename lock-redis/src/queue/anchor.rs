@@ -7,8 +7,8 @@ use leasehold::{Timestamp, backend::ServerClock};
 use super::push::Granted;
 
 /// The same moment on two clocks, as far as is known: the server's clock showed `server` when it
-/// answered a call that was sent at the local instant `sent`. So `sent` is certainly not after that
-/// moment.
+/// responded to a call that was sent at the local instant `sent`. So `sent` is certainly not after
+/// that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Anchor {
     pub(crate) sent: Timestamp,

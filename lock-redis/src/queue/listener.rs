@@ -205,7 +205,7 @@ impl Listener {
     /// the grant by asking, and hold the key.
     ///
     /// In a Cluster the message also comes through servers whose clock is unknown, and there this
-    /// is true. The key's own server has answered the waiter, so its listener decides.
+    /// is true. The key's own server has responded to the waiter, so its listener decides.
     fn is_long_ago(&self, at: u64) -> bool {
         let node = self.node.upgrade();
         let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));

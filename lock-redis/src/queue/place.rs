@@ -37,15 +37,15 @@ pub(super) struct Place {
     pub(super) deadline: Timestamp,
     /// The server that has the key, once it is known.
     pub(super) node: Option<Arc<Node>>,
-    /// Converts the server's time of a grant to local time. `None` before the first answer from the
-    /// queue.
+    /// Converts the server's time of a grant to local time. `None` before the first response from
+    /// the queue.
     anchor: Option<Anchor>,
     /// Whether the waiter may join the queue: its process has been listening.
     may_join: bool,
     /// Whether the id must be released if the wait ends now: the server may have a place or a lease
     /// for it.
     needs_release: bool,
-    /// Whether the server has answered this waiter.
+    /// Whether the server has responded to this waiter.
     answered: bool,
     /// Whether the waiter may have been in the queue. Then a message about its grant can still
     /// arrive.
@@ -99,7 +99,7 @@ impl Place {
         let called = called.map_err(|error| self.failed(error))?;
 
         self.answered = true;
-        // A copy of the request that had no answer may have joined the queue.
+        // A copy of the request that had no response may have joined the queue.
         self.maybe_queued |= called.repeated;
 
         let AcquireResponse { sent, epoch, acquired } = called.answer;
@@ -184,7 +184,7 @@ impl Place {
     }
 
     /// Ends the wait at the deadline: after this the waiter has no place and no lease. Returns the
-    /// `last` answer of its line.
+    /// `last` response of its line.
     pub(super) async fn leave(&mut self, last: Result<Held>) -> Result<Held> {
         if !self.needs_release {
             return last;
@@ -192,7 +192,7 @@ impl Place {
 
         let request = &self.args.request;
         let core = &self.queue.core;
-        // The deadline is over, so this waits for an answer, but not for a new connection.
+        // The deadline is over, so this waits for a response, but not for a new connection.
         let resend = Resend::Until(core.runtime.now());
         if let Err(error) =
             core.release(request.key(), request.id(), ReleaseKind::Abandon, resend).await

@@ -63,7 +63,7 @@ impl Mailbox {
 
 impl Waiters {
     /// Registers a waiter. Call this before its first request is sent, since a message about a
-    /// grant may overtake the answer.
+    /// grant may overtake the response.
     pub(crate) fn enter(&self, id: LeaseId) {
         let mut state = self.0.lock();
         state.arrivals += 1;

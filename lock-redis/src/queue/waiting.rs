@@ -67,8 +67,8 @@ impl Queue {
     }
 }
 
-/// Waits for the key, given the first `answer`. Each pass reports the last answer to the waiter's
-/// line, waits for an event, and gets the next answer.
+/// Waits for the key, given the first `answer`. Each pass reports the last response to the waiter's
+/// line, waits for an event, and gets the next response.
 async fn wait(place: &mut Place, mut answer: Result<Response>) -> Result<Acquire> {
     let queue = Arc::clone(&place.queue);
     let args = Arc::clone(&place.args);

@@ -27,7 +27,7 @@ pub(crate) trait Majority: Send + Sync {
     }
 
     /// False if this primary may be known to a minority only. That can be so with Sentinels, whose
-    /// votes for a failover change none of their answers.
+    /// votes for a failover change none of their responses.
     fn has_named(&self, _primary: &ConnectionAddr) -> bool {
         true
     }

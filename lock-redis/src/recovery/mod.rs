@@ -13,7 +13,7 @@
 //! | [`leases`] | the one table of this process's leases, on all servers |
 //! | [`manifest`] | the manifest of this process, and its copies of the others' |
 //! | [`server`] | all else that this process knows of one server |
-//! | [`decisions`] | what an answer changes, and what to send next |
+//! | [`decisions`] | what a response changes, and what to send next |
 //!
 //! [`Process`] keeps all of that behind one mutex. A [`Registration`] is the handle for one server,
 //! and the [`rounds`] are the async functions that talk to it.

@@ -213,7 +213,7 @@ impl Process {
         })
     }
 
-    /// Called when that release is answered.
+    /// Called when that release is acknowledged.
     pub(crate) fn released(
         &self,
         id: LeaseId,

@@ -50,7 +50,7 @@ pub(crate) struct Registration {
     pub(super) round_lock_is_wanted: Notify,
     /// How long to wait for the round lock. The executor of the round that has it may hang.
     pub(super) round_lock_timeout: Duration,
-    /// When the majority has last answered. Locked while it is asked.
+    /// When the majority has last responded. Locked while it is asked.
     pub(super) majority_answered: sync::Mutex<Timestamp>,
     /// What the last heartbeat has said.
     pub(super) grants: watch::Sender<Grants>,

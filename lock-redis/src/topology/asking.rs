@@ -26,7 +26,7 @@ use crate::{
     timing::PROMPT_ROUND_TRIP,
 };
 
-/// How long the connections that exist have for their answers before any node gets a knock.
+/// How long the connections that exist have for their responses before any node gets a knock.
 const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
 
 /// How long a discovery connection is kept. Its address may lead to another node by then.
@@ -39,7 +39,7 @@ impl Cluster {
         self.ask_on(&socket.commands, at).await
     }
 
-    /// The reports of those nodes that answer, as they arrive.
+    /// The reports of those nodes that respond, as they arrive.
     pub(super) fn ask_all<'a>(
         &'a self,
         addresses: &'a [ConnectionAddr],
@@ -52,7 +52,7 @@ impl Cluster {
             ready(report.inspect_err(failed).ok())
         });
 
-        // A knock and a new connection take three answers or four, which may all be slow.
+        // A knock and a new connection take three or four round trips, which may all be slow.
         let timeout = self.config.response_timeout.get();
         Round::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
     }

@@ -106,8 +106,8 @@ impl Cluster {
         let mut connected = Vec::new();
 
         while let Some(Some(result)) = timeout_at(runtime.clock(), until, connecting.next()).await {
-            // A silent primary gets as long again as the first has taken, and the time of an
-            // answer.
+            // A silent primary gets as long again as the first has taken, and the time of a
+            // response.
             if result.is_ok() {
                 let now = runtime.now();
                 until = until.min(now + now.since(began) + config.response_timeout.get());

@@ -31,7 +31,7 @@ const STALE_MAP_WINDOW: Duration = Duration::from_secs(30);
 /// The minimum time between two discoveries. In an outage, each connection requests many per
 /// second.
 const MIN_DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
-/// How many known nodes a search asks at first. It asks the others only if none of these answers.
+/// How many known nodes a search asks at first. It asks the others only if none of these responds.
 const FIRST_NODES: usize = 6;
 
 impl Cluster {
@@ -50,8 +50,8 @@ impl Cluster {
         self.install(&mut self.state.lock(), &best)
     }
 
-    /// Reads the map from the server that answered `MOVED`, unless another task has read it since
-    /// the count was `reads`.
+    /// Reads the map from the server that replied with `MOVED`, unless another task has read it
+    /// since the count was `reads`.
     pub(super) async fn follow(&self, moved: &Address, reads: u64) {
         let mut searched = self.searched.lock().await;
         if self.state.lock().reads != reads {
@@ -86,7 +86,7 @@ impl Cluster {
                 // The node was reset. Connecting again begins a search.
                 connection.abandon();
             }
-            // If the map was read meanwhile, a later answer has overtaken this report.
+            // If the map was read meanwhile, a later response has overtaken this report.
             if self.state.lock().reads == reads { self.learn(&report) } else { Ok(()) }
         });
         if let Err(error) = learned {
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Asks several servers for the map, because the one at `suspect` can't be used. A foreign map
-    /// is taken only if no known node answers, and only from a host in the url: the Cluster was
+    /// is taken only if no known node responds, and only from a host in the url: the Cluster was
     /// then created again.
     pub(super) async fn search(&self, searched: &mut Option<Timestamp>, suspect: &ConnectionAddr) {
         if searched.is_some_and(|ended| self.runtime().now().since(ended) < MIN_DISCOVERY_INTERVAL)
@@ -173,7 +173,7 @@ impl Cluster {
             .collect();
         members.sort_by_cached_key(|_| self.runtime().entropy().unit().to_bits());
 
-        // Connected primaries answer without a handshake. But those connections may be dead, so as
+        // Connected primaries respond without a handshake. But those connections may be dead, so as
         // many other nodes are asked too.
         let (mut members, mut others): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|address| self.link_to(address).is_some());

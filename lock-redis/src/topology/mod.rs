@@ -13,7 +13,7 @@ mod slots;
 
 pub(crate) use nodes::Nodes;
 
-/// Reads an answer to `CLUSTER SLOTS` into a slot map, if it makes sense.
+/// Reads a response to `CLUSTER SLOTS` into a slot map, if it makes sense.
 #[cfg(feature = "__fuzzing")]
 pub(crate) fn learn_slots(answer: &redis::Value) {
     if let Some(ranges) = slots::read(answer) {

@@ -16,7 +16,7 @@ use crate::{
     recovery::Process,
 };
 
-/// How long a host of the url has to answer before the next one is dialled too.
+/// How long a host of the url has to respond before the next one is dialled too.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The servers of a backend. An operation goes to the one that has its key.
@@ -114,8 +114,8 @@ impl Nodes {
     }
 }
 
-/// The place of the host that answers first. Each is dialled a moment after the one before, or as
-/// soon as that has failed. If none answers, this is the error of the first.
+/// The place of the host that responds first. Each is dialled a moment after the one before, or as
+/// soon as that has failed. If none responds, this is the error of the first.
 async fn first_to_answer(dialer: &Dialer, hosts: &[ConnectionAddr]) -> Result<usize> {
     let mut rest = hosts.iter().enumerate();
     let mut dials = FuturesUnordered::new();

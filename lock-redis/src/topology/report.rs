@@ -14,7 +14,7 @@ use crate::{
     reply,
 };
 
-/// A server's answers to `CLUSTER INFO` and `CLUSTER SLOTS`.
+/// A server's responses to `CLUSTER INFO` and `CLUSTER SLOTS`.
 pub(super) struct Report {
     pub(super) from: ConnectionAddr,
     pub(super) ranges: Vec<SlotRange>,
@@ -84,7 +84,8 @@ impl Report {
     }
 }
 
-/// Asks only for the Cluster's epoch. Unlike a report, that answer does not grow with the Cluster.
+/// Asks only for the Cluster's epoch. Unlike a report, that response does not grow with the
+/// Cluster.
 pub(super) async fn ask_epoch(connection: &Connection) -> Result<u64> {
     let info = connection.command(&command("INFO")).await?;
     reply::text(&info).map(epoch_in).ok_or_else(|| unexpected_reply(&info))

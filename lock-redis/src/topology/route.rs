@@ -36,8 +36,8 @@ struct InCluster<'a> {
 }
 
 impl Nodes {
-    /// Calls `send` with the key's connection, until the operation is answered or its time is up.
-    /// The key's record has the name `record`.
+    /// Calls `send` with the key's connection, until the operation has a response or its time is
+    /// up. The key's record has the name `record`.
     ///
     /// This is compiled once for each operation, so all decisions stand in functions of their own.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]

@@ -77,7 +77,7 @@ impl State {
 }
 
 impl Cluster {
-    /// Waits for the answers of the primaries for as long as those can still confirm anything. A
+    /// Waits for the responses of the primaries for as long as those can still confirm anything. A
     /// primary that hangs must not keep the others from being asked again.
     fn round_of<F: Future + Send>(
         &self,
@@ -166,7 +166,7 @@ impl Majority for Shard {
             let epoch =
                 cluster.state.lock().named(self.number).and_then(|named| named.settled_epoch(now));
             match epoch {
-                // A new connection may have discarded the earlier answer meanwhile.
+                // A new connection may have discarded the earlier response meanwhile.
                 Some(epoch)
                     if !cluster.poll_for_new_epoch(epoch, now).await && last_asked().is_some() => {}
                 _ => cluster.ask_primaries(&id).await,

@@ -36,7 +36,7 @@ pub(super) struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Host {
     Named(String),
-    /// The host of the server that answered.
+    /// The host of the server that responded.
     Same,
     Unknown,
 }
@@ -103,7 +103,7 @@ impl SlotRange {
     }
 }
 
-/// Reads an answer to `CLUSTER SLOTS`.
+/// Reads a response to `CLUSTER SLOTS`.
 pub(super) fn read(answer: &Value) -> Option<Vec<SlotRange>> {
     let Value::Array(ranges) = answer else {
         return None;

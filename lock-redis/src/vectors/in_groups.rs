@@ -1,4 +1,4 @@
-//! Operations in one group get the same answers as one after the other.
+//! Operations in one group get the same responses as one after the other.
 
 use futures::future::join_all;
 use leasehold::Ttl;
@@ -54,7 +54,7 @@ impl Asked {
             .then(|| ticket(Duration::from_secs(5)))
     }
 
-    /// Its answer. A token is compared with the state of its key.
+    /// Its response. A token is compared with the state of its key.
     async fn answer(&self, machine: &Scripted) -> String {
         let core = machine.backend.core();
         let request = self.request();
@@ -70,7 +70,7 @@ impl Asked {
     }
 }
 
-/// The answers to all operations, which are one script: the sender runs on the caller's thread.
+/// The responses to all operations, which are one script: the sender runs on the caller's thread.
 async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
     let server = &machine.server;
     let scripts = || server.calls("eval") + server.calls("evalsha") - server.refusals("NOSCRIPT");
@@ -80,7 +80,7 @@ async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
     answers
 }
 
-/// The answers if each operation has a script of its own.
+/// The responses if each operation has a script of its own.
 async fn in_turn(machine: &Scripted, all: &[Asked]) -> Vec<String> {
     let mut answers = Vec::new();
     for asked in all {

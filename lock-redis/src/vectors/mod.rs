@@ -79,7 +79,7 @@ impl Scripted {
             .acquired)
     }
 
-    /// The messages of all scripts that have answered. They arrive before the answer to a ping.
+    /// The messages of all scripts that have completed. They arrive before the response to a ping.
     fn messages(&mut self) -> Vec<String> {
         self.pushes.send(&["PING"]).unwrap();
         let mut messages = Vec::new();

@@ -1,4 +1,4 @@
-//! The fast paths and the general scripts give the same answers, to any operations in any order.
+//! The fast paths and the general scripts give the same responses, to any operations in any order.
 
 use leasehold::{Limit, Mode, Ttl};
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
@@ -99,7 +99,7 @@ impl Step {
     }
 }
 
-/// The answer to each step, and the states of the keys after it.
+/// The response to each step, and the states of the keys after it.
 async fn answers(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<KeyState>)> {
     machine.server.command(&["FLUSHDB"]);
     machine.now = 0;

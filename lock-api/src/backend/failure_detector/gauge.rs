@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-/// Counts the answers that are in some state.
+/// Counts the responses that are in some state.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
     count: AtomicUsize,

@@ -50,32 +50,32 @@ pub trait HeldLeases: Send + Sync {
 #[derive(Debug)]
 pub struct FailureDetector {
     timeout: Timeout,
-    /// The time between two looks for a missing answer.
+    /// The interval between checks for a missing response.
     step: Duration,
     held_leases: Option<Weak<dyn HeldLeases>>,
     /// Extra time for the reaction to a knock.
     knock_allowance: Duration,
     state: Mutex<State>,
-    /// The answers whose callers may give up.
+    /// The responses whose callers may give up.
     overdue: Gauge,
-    /// The answers that are so late that the connection is examined.
+    /// The responses that are so late that the connection is examined.
     suspects: Gauge,
 }
 
 /// What is known of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
-    /// How many answers have come.
-    answers: u64,
-    /// How often an answer was found to be still missing.
-    looks: u64,
-    /// How long the last late answer has taken, or a quicker answer or knock since.
+    /// How many responses have arrived.
+    responses: u64,
+    /// How often a response was found to be still missing.
+    checks: u64,
+    /// The latency of the last late response, or of a faster response or knock since.
     latency: Duration,
-    /// How long the quickest answer has taken.
+    /// The lowest latency so far.
     round_trip: Option<Duration>,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
-    /// When the last command was sent whose answer was [surely slow](SLOW_SERVER_LATENCY).
+    /// When the last command was sent whose response was [certainly slow](SLOW_SERVER_LATENCY).
     slow_at: Timestamp,
     /// Whether connecting is over, so that the connection is worth keeping through a stall.
     is_established: bool,
@@ -94,7 +94,7 @@ impl State {
 }
 
 impl FailureDetector {
-    /// An answer is overdue after `timeout`.
+    /// A response is overdue after `timeout`.
     #[must_use]
     pub fn new(timeout: Timeout) -> Self {
         Self {
@@ -122,36 +122,38 @@ impl FailureDetector {
         Self { knock_allowance, ..self }
     }
 
-    /// Waits for an answer. `None` if the connection is [silent](Timeout::silence), or if the
-    /// answer is late and the connection `is_given_up` or was [found dead](Self::until_dead).
+    /// Waits for a response. `None` if the connection is [silent](Timeout::silence), or if the
+    /// response is late and the connection `is_given_up` or was [found dead](Self::until_dead).
     pub async fn wait<F: Future>(
         &self,
         clock: &dyn Clock,
-        mut answer: Pin<&mut F>,
+        mut response: Pin<&mut F>,
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
-        let answers = self.state().answers;
+        let responses = self.state().responses;
         let sent = clock.now();
 
-        let answer = if let Some(answer) = timeout_at(clock, sent + self.step, &mut answer).await {
-            answer
-        } else {
-            let answer = Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?;
-            self.note_late_answer(sent, clock.now());
-            answer
-        };
+        let response =
+            if let Some(response) = timeout_at(clock, sent + self.step, &mut response).await {
+                response
+            } else {
+                let response =
+                    Box::pin(self.wait_longer(clock, response, responses, is_given_up)).await?;
+                self.note_late_response(sent, clock.now());
+                response
+            };
 
-        self.note_answer(clock.now().since(sent));
-        Some(answer)
+        self.note_response(clock.now().since(sent));
+        Some(response)
     }
 
-    /// Waits for an answer that has not come within the first step. The silence is counted in
+    /// Waits for a response that has not come within the first step. The silence is counted in
     /// steps, so that a pause of this process counts as one step, however long it is.
     async fn wait_longer<F: Future>(
         &self,
         clock: &dyn Clock,
-        mut answer: Pin<&mut F>,
-        mut answers: u64,
+        mut response: Pin<&mut F>,
+        mut responses: u64,
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
         let limit = self.timeout.silence();
@@ -160,16 +162,16 @@ impl FailureDetector {
         let mut overdue = None;
 
         while !is_given_up() && self.state().diagnosis != Diagnosis::Dead {
-            if let Some(answer) = timeout(clock, IO_POLL_DELAY, &mut answer).await {
-                return Some(answer);
+            if let Some(response) = timeout(clock, IO_POLL_DELAY, &mut response).await {
+                return Some(response);
             }
             steps += 1;
-            self.state.lock().looks += 1;
+            self.state.lock().checks += 1;
 
-            // The answer to any other command ends the silence too.
+            // The response to any other command ends the silence too.
             let state = self.state();
-            let before = mem::replace(&mut answers, state.answers);
-            silence = if answers == before { silence + self.step } else { Duration::ZERO };
+            let before = mem::replace(&mut responses, state.responses);
+            silence = if responses == before { silence + self.step } else { Duration::ZERO };
             let is_excused = silence < STALL_TIMEOUT && state.excuses_silence(clock.now());
             if silence >= limit && !is_excused {
                 break;
@@ -189,12 +191,12 @@ impl FailureDetector {
                 || self.has_new_lease(clock.now());
             let _suspect = is_suspect.then(|| self.suspects.raise());
 
-            if let Some(answer) = timeout(clock, self.step, &mut answer).await {
+            if let Some(response) = timeout(clock, self.step, &mut response).await {
                 if is_late {
                     let slow_until = clock.now() + SLOW_PERIOD;
                     self.state.lock().slow_until = slow_until;
                 }
-                return Some(answer);
+                return Some(response);
             }
         }
         None
@@ -213,7 +215,7 @@ impl FailureDetector {
             .is_some_and(|held_leases| held_leases.has_newer_than(age))
     }
 
-    fn note_late_answer(&self, sent: Timestamp, now: Timestamp) {
+    fn note_late_response(&self, sent: Timestamp, now: Timestamp) {
         let mut state = self.state.lock();
         state.latency = now.since(sent);
         if state.latency > SLOW_SERVER_LATENCY {
@@ -221,66 +223,66 @@ impl FailureDetector {
         }
     }
 
-    /// Records an answer. It only lowers the latency here, since an answer that came in time must
-    /// not put off the next probe.
-    fn note_answer(&self, took: Duration) {
+    /// Records a response. It only lowers the latency here, since a response that came in time must
+    /// not postpone the next probe.
+    fn note_response(&self, took: Duration) {
         let mut state = self.state.lock();
-        state.answers += 1;
+        state.responses += 1;
         state.latency = state.latency.min(took);
         state.round_trip = Some(state.round_trip.map_or(took, |quickest| quickest.min(took)));
         state.diagnosis.change_to(Diagnosis::None);
     }
 
-    /// Records how long an answer has taken that [`wait`](Self::wait) has not seen, such as that to
-    /// a login.
+    /// Records the latency of a response that [`wait`](Self::wait) has not seen, such as one during
+    /// authentication.
     pub fn note_latency(&self, latency: Duration) {
         self.state.lock().latency = latency;
     }
 
-    /// Records that connecting is over. Until then a server that answers no knock is given up after
-    /// the usual silence, since the next attempt may find its successor.
+    /// Records that connection setup is complete. Until then, a server that ignores knocks is
+    /// abandoned after the usual silence, since the next attempt may find its successor.
     pub fn note_established(&self) {
         self.state.lock().is_established = true;
     }
 
-    /// Records that the connection has broken. Its error may have come late, but was no answer: the
-    /// kernel gives up on a host that is lost, and not on a slow one.
+    /// Records that the connection has broken. Its error may have come late, but was no response:
+    /// the kernel gives up on a host that is lost, and not on a slow one.
     pub fn note_broken(&self) {
         let mut state = self.state.lock();
         state.slow_until = Timestamp::ORIGIN;
         state.latency = Duration::ZERO;
     }
 
-    /// How long the quickest answer has taken, or before the first one a step of connecting.
+    /// The lowest latency so far. Before the first response, that of a step of connection setup.
     #[must_use]
     pub fn round_trip(&self) -> Duration {
         let state = self.state();
         state.round_trip.unwrap_or(state.latency)
     }
 
-    /// Whether an answer has lately come after its time.
+    /// Whether a recent response arrived after the timeout.
     #[must_use]
     pub fn is_slow(&self, now: Timestamp) -> bool {
         now < self.state().slow_until
     }
 
     /// Whether callers wait beyond the timeout, because it is the default and the server is slow.
-    /// Without that allowance, every try on such a server would give up before its answer.
+    /// Without that allowance, every attempt on such a server would give up before its response.
     fn makes_allowance(&self, now: Timestamp) -> bool {
         matches!(self.timeout, Timeout::Default(_)) && self.is_slow(now)
     }
 
-    /// Waits until an answer is overdue. That takes no timer, so every caller can afford it.
+    /// Waits until a response is overdue. That takes no timer, so every caller can afford it.
     pub async fn overdue(&self) {
         self.overdue.raised().await;
     }
 
-    /// A number that grows at least once in each timeout while an answer is awaited, unless the
+    /// A number that grows at least once in each timeout while a response is awaited, unless the
     /// executor stands still.
     #[must_use]
     pub fn signs_of_life(&self) -> u64 {
         let state = self.state();
-        state.answers + state.looks
+        state.responses + state.checks
     }
 }
 
@@ -295,7 +297,7 @@ mod tests {
 
     const STEP: Duration = Duration::from_millis(500);
 
-    /// Whether the answer came, whether it was overdue, and after how many whole seconds the wait
+    /// Whether the response came, whether it was overdue, and after how many whole seconds the wait
     /// ended.
     async fn wait(
         detector: &FailureDetector,
@@ -304,9 +306,10 @@ mod tests {
     ) -> (bool, bool, u64) {
         let (began, mut was_overdue) = (runtime.now(), false);
         let watching = detector.overdue().map(|()| was_overdue = true).then(|()| pending::<()>());
-        let answer = pin!(runtime.sleep(takes));
-        let waiting = detector.wait(runtime.clock(), answer, || false);
-        let came = tokio::select! { answer = waiting => answer.is_some(), () = watching => false };
+        let response = pin!(runtime.sleep(takes));
+        let waiting = detector.wait(runtime.clock(), response, || false);
+        let came =
+            tokio::select! { response = waiting => response.is_some(), () = watching => false };
         (came, was_overdue, runtime.now().since(began).as_secs())
     }
 

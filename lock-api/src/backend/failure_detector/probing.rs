@@ -16,18 +16,18 @@ use crate::{
 /// A connection that was prompt so far is probed after this silence, or after a shorter timeout.
 pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 
-/// The time between two dials while nothing answers. The address may lead to another server by
-/// then, which an earlier dial never reaches.
+/// The interval between connection attempts while the server does not respond. The address may lead
+/// to another server by then, which an earlier attempt never reaches.
 pub const DIAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A server that reacts to a knock later than this, beyond what its distance explains, is busy. It
-/// may owe its other connections their answers, and handshakes would only put those off.
+/// A server that reacts to a knock later than this, beyond what its distance explains, is busy.
+/// Handshakes would further delay the responses on its other connections.
 pub const PROMPT_REACTION: Duration = Duration::from_millis(100);
 
 /// How many probes of a connection are under way at most.
 const MAX_PROBES: usize = 4;
 
-/// A silence is worth a probe if it is so many times as long as answers have lately taken.
+/// A silence is worth a probe if it lasts this many times the recent latency.
 const SUSPICION_FACTOR: u32 = 3;
 
 /// The shortest [`wait_for_late_response`]. The longest is a [`DIAL_INTERVAL`].
@@ -37,19 +37,20 @@ const MIN_LATE_RESPONSE_WAIT: Duration = Duration::from_millis(50);
 /// whole backlog. For this long after a knock, only a probe can end a connection.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
-/// What knocks and probes have shown since the last answer on a connection.
+/// What knocks and probes have shown since the last response on a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Diagnosis {
     #[default]
     None,
-    /// No knock is answered, so a new connection would do no better than this one.
+    /// No knock gets a response, so a new connection would do no better than this one.
     ServerIsSilent,
-    /// A knock was answered, and this connection has stayed silent. Its server may still be
+    /// A knock got a response, and this connection has stayed silent. Its server may still be
     /// catching up with a stall.
     PassedOver { until: Timestamp },
     /// A probe sees that the server holds this connection's command back, or works on it.
     WaitsForServer { until: Timestamp },
-    /// A probe has had the answer that this connection should have had first. That is final.
+    /// A probe has received the response that this connection should have received first. That is
+    /// final.
     Dead,
 }
 
@@ -69,11 +70,11 @@ pub async fn wait_for_late_response(clock: &dyn Clock, more: Duration) {
 
 impl FailureDetector {
     /// Ends when a probe has shown that the connection is dead. Run it beside the calls of
-    /// [`wait`](Self::wait), for as long as the connection is used. It costs nothing while answers
-    /// come as promptly as before.
+    /// [`wait`](Self::wait), for as long as the connection is used. It costs nothing while
+    /// responses come as promptly as before.
     ///
-    /// `probe` dials another connection. If the server's answer there shows that this connection
-    /// should have had its answer too, it calls [`wait_for_late_response`] and returns `true`. It
+    /// `probe` dials another connection. If the server's response there shows that this connection
+    /// should have had its response too, it calls [`wait_for_late_response`] and returns `true`. It
     /// returns `false` if it can't tell. When it sees that this connection waits for the server, it
     /// calls [`note_stall`](Self::note_stall).
     pub async fn until_dead<P>(&self, clock: &dyn Clock, probe: impl Fn() -> P + Send + Sync)
@@ -92,14 +93,14 @@ impl FailureDetector {
         }
     }
 
-    /// Probes until that shows the connection to be dead, which gives `true`, or until no answer is
-    /// suspiciously late any more.
+    /// Probes until that shows the connection to be dead, which gives `true`, or until no response
+    /// is suspiciously late any more.
     async fn examine<P>(&self, clock: &dyn Clock, probe: &(impl Fn() -> P + Sync)) -> bool
     where
         P: Future<Output = bool> + Send,
     {
-        let answers = self.state().answers;
-        let is_silent = || self.state().answers == answers;
+        let responses = self.state().responses;
+        let is_silent = || self.state().responses == responses;
         let mut probes = FuturesUnordered::new();
         let mut next_dial = clock.now();
 
@@ -123,7 +124,7 @@ impl FailureDetector {
                 }
             };
             if timeout_at(clock, now + PROBE_DELAY / 2, proof).await.is_some() {
-                // After a pause of this process, the answer may still lie in the socket.
+                // After a pause of this process, the response may still be in the socket's buffer.
                 sleep(clock, super::IO_POLL_DELAY).await;
                 return is_silent();
             }
@@ -143,25 +144,25 @@ impl FailureDetector {
         knock: impl Future<Output = Duration> + Send,
     ) -> bool {
         let began = clock.now();
-        let answers = {
+        let responses = {
             let mut state = self.state.lock();
             if !matches!(state.diagnosis, Diagnosis::PassedOver { .. }) {
                 state.diagnosis.change_to(Diagnosis::ServerIsSilent);
             }
-            state.answers
+            state.responses
         };
 
         let reaction = knock.await;
         wait_for_late_response(clock, clock.now().since(began) / 2).await;
 
-        // On a connection that was slow before, a late answer to a knock is no sign of a stall.
+        // On a connection that was slow before, a late response to a knock is no sign of a stall.
         let was_prompt = self.is_suspicious(CATCH_UP_TIME / 2);
         let until = clock.now() + if was_prompt { CATCH_UP_TIME } else { Duration::ZERO };
         let limit = self.knock_limit();
 
         let mut state = self.state.lock();
         state.latency = state.latency.min(reaction);
-        let is_silent = state.answers == answers;
+        let is_silent = state.responses == responses;
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
             state.diagnosis = Diagnosis::PassedOver { until };
         }
@@ -175,14 +176,14 @@ impl FailureDetector {
         PROMPT_REACTION + self.knock_allowance + self.round_trip() * 2
     }
 
-    /// Whether the server answers neither this connection nor a knock.
+    /// Whether the server responds to neither this connection nor a knock.
     #[must_use]
     pub fn is_server_silent(&self) -> bool {
         self.state().diagnosis == Diagnosis::ServerIsSilent
     }
 
-    /// Records that the server has just answered a probe, and that this connection waits for it.
-    /// For a [`DIAL_INTERVAL`], no further probe is dialled, and silence does not end the wait.
+    /// Records that the server has just responded to a probe, and that this connection waits for
+    /// it. For a [`DIAL_INTERVAL`], no further probe is dialled, and silence does not end the wait.
     pub fn note_stall(&self, now: Timestamp) {
         self.diagnose(Diagnosis::WaitsForServer { until: now + DIAL_INTERVAL });
     }
@@ -226,7 +227,7 @@ mod tests {
     const NEVER: Duration = Duration::from_secs(3_600);
     const DEFAULT: Timeout = Timeout::Default(PROBE_DELAY);
 
-    /// Whether the answer came, after how many tenths of a second the wait ended, and how many
+    /// Whether the response came, after how many tenths of a second the wait ended, and how many
     /// probes were dialled. Each probe gets its number.
     async fn wait<P: Future<Output = bool> + Send>(
         detector: &FailureDetector,
@@ -236,9 +237,9 @@ mod tests {
         let runtime = Runtime::tokio();
         let began = runtime.now();
         let dials = AtomicU32::new(0);
-        let answer = pin!(runtime.sleep(takes));
+        let response = pin!(runtime.sleep(takes));
         let came = tokio::select! {
-            answer = detector.wait(runtime.clock(), answer, || false) => answer.is_some(),
+            response = detector.wait(runtime.clock(), response, || false) => response.is_some(),
             () = detector.until_dead(runtime.clock(), || probe(dials.fetch_add(1, SeqCst))) => false,
         };
         (came, runtime.now().since(began).as_millis() / 100, dials.into_inner())
@@ -360,7 +361,7 @@ mod tests {
 
         let began = runtime.now();
         tokio::select! {
-            _ = wait(&detector, NEVER, knock) => panic!("the answer was never overdue"),
+            _ = wait(&detector, NEVER, knock) => panic!("the response was never overdue"),
             () = detector.overdue() => assert_eq!(runtime.now().since(began).as_secs(), 4),
         }
     }

@@ -35,7 +35,7 @@ impl Timeout {
         timeout
     }
 
-    /// With this as the time for one answer: after how long a silent connection is given up.
+    /// How long a connection may be silent before it is abandoned, given this response timeout.
     #[must_use]
     pub fn silence(self) -> Duration {
         SILENCE_TIMEOUT.max(self.get() * 2)
@@ -47,7 +47,7 @@ impl Timeout {
     }
 
     /// Runs the steps of connecting within this timeout. By default each step has that time, since
-    /// `connecting` is woken whenever the server answers.
+    /// `connecting` is woken whenever the server responds.
     pub async fn connect<F: Future>(self, clock: &dyn Clock, connecting: F) -> Option<F::Output> {
         let Self::Default(step) = self else { return timeout(clock, self.get(), connecting).await };
 

@@ -292,7 +292,7 @@ impl Run {
             Found::Mark { is_lasting: false, .. } if !self.job.until_done => {
                 Err(unavailable("the mark of the period is not confirmed yet"))
             }
-            // An earlier try of this host has set the mark, and the answer was lost.
+            // An earlier attempt of this host has set the mark, and the response was lost.
             Found::Mark { label, .. } if self.is_own(&label) => Ok(JobOutcome::Ran(lock.clone())),
             Found::Mark { label, .. } => {
                 // A Redis that loses its data gets the mark back from any host that has a copy.
@@ -307,8 +307,8 @@ impl Run {
         }
     }
 
-    /// Sets the mark after the work. It tries for a ttl, also during a shutdown, and then goes on
-    /// while the server is away and the period lasts.
+    /// Sets the mark after the work. It retries for a TTL, also during a shutdown, and then
+    /// continues while the server is unreachable and the period lasts.
     async fn mark_as_done(&self, lock: &Lease) -> Result<()> {
         let runtime = self.job.locker.runtime();
         let first_ttl_end = runtime.now() + self.job.locker.config().ttl().get();

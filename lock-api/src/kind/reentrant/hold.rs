@@ -104,7 +104,7 @@ impl Hold {
 
     fn split(self: Arc<Self>) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
         let stopped = locker::stopped(&self.guard);
-        // If other guards still hold the lease, the last of them gets the answer.
+        // If other guards still hold the lease, the last of them gets the result.
         let released = self.release().map_ok(|last| last.unwrap_or(Release::Released));
         (stopped, Box::pin(released))
     }

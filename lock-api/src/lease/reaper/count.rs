@@ -29,7 +29,7 @@ impl Count {
         self.elsewhere.load(Ordering::SeqCst)
     }
 
-    /// Counts a release that ended without an answer.
+    /// Counts a release that ended without a response.
     pub(super) fn note_unconfirmed(&self) {
         self.unconfirmed.fetch_add(1, Ordering::SeqCst);
     }
@@ -50,7 +50,7 @@ impl Count {
 }
 
 impl CountedRelease<'_> {
-    /// Counts this release as one that ended without an answer.
+    /// Counts this release as one that ended without a response.
     pub(crate) fn note_unconfirmed(self) {
         self.0.note_unconfirmed();
     }

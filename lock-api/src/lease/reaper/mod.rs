@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// How many releases are sent at once. There are so many that a part of the backend that does not
-/// answer does not delay releases to the other parts.
+/// respond does not delay releases to the other parts.
 const IN_FLIGHT: usize = 1024;
 
 /// Releases leases and ids that were dropped. While the backend can't be reached, it tries again,
@@ -66,7 +66,7 @@ impl Reaper {
     ///
     /// With a background thread, the release is polled once here. That only queues it at a server's
     /// backend, ahead of the caller's next operation, with which it may share a round trip. The
-    /// task sleeps on until the release wakes it: with its answer, or else through its timeout. A
+    /// task sleeps on until the release wakes it: with its response, or else through its timeout. A
     /// thread that is ending can't set a timer, and leaves that poll to the task.
     pub(crate) fn hand_over(&self, mut release: PendingRelease, runtime: &Runtime) {
         let wake_signal = &self.releases.wake_signal;
@@ -85,7 +85,7 @@ impl Reaper {
 
         runtime.with_exit_guard(|exit_guard| {
             self.releases.push(release, exit_guard);
-            // The answer may have come before the release was in the queue.
+            // The response may have come before the release was in the queue.
             if !will_notify || wake_signal.notifications() != notifications {
                 wake_signal.notify();
             }
@@ -119,12 +119,12 @@ impl Reaper {
 
         match select(releasing, operation).await {
             Either::Left((_, operation)) => operation.await,
-            // Releases without an answer go back to the queue, and the task sends them once more.
+            // Releases without a response go back to the queue, and the task sends them once more.
             Either::Right((answer, _)) => answer,
         }
     }
 
-    /// Sends the releases that are left, once, and drops those that are not answered at once.
+    /// Sends the releases that are left, once, and drops those that get no immediate response.
     pub(crate) fn finish(&self, runtime: &Runtime) {
         for sending in self.releases.take_all_new() {
             let _unanswered = begin(runtime, sending);
@@ -133,8 +133,8 @@ impl Reaper {
         self.drop_exit_guards();
     }
 
-    /// Waits until every release has been answered or given up. If nobody held the lease, or it has
-    /// run out, one try is enough, and that is awaited only until `first_tries`.
+    /// Waits until every release has completed or been abandoned. If nobody held the lease, or it
+    /// has expired, one attempt is enough, and that is awaited only until `first_tries`.
     pub(crate) async fn drained(&self, runtime: &Runtime, first_tries: Option<Timestamp>) {
         loop {
             let one_ended = self.releases.count.next_end();
@@ -158,12 +158,12 @@ impl Reaper {
         self.releases.count.count_as_pending()
     }
 
-    /// How many releases are not answered yet.
+    /// How many releases are still pending.
     pub(crate) fn pending(&self) -> usize {
         self.releases.pending()
     }
 
-    /// How many releases ended without an answer so far.
+    /// How many releases ended without a response so far.
     pub(crate) fn unconfirmed(&self) -> u64 {
         self.releases.count.unconfirmed()
     }
@@ -195,7 +195,7 @@ async fn run(state: TaskState, runtime: Runtime) {
             return;
         }
 
-        // With no room for another try, there is nothing to wake for but an answer.
+        // With no room for another attempt, there is nothing to wake for but a response.
         let next_tries = next_tries.filter(|_| in_flight.len() < IN_FLIGHT);
         tokio::select! {
             biased;
@@ -252,10 +252,10 @@ async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
     }
 }
 
-/// Releases an id on each of its keys, within one `timeout` for all. The answer is
+/// Releases an id on each of its keys, within one `timeout` for all. The result is
 /// [`Release::Released`] if the lease was live on every key. `one_not_held` is called as soon as
-/// one of several keys says that it was not, since the others may fail or answer late. A
-/// caller that polls late gets `extra_time`.
+/// one of several keys says that it was not, since the others may fail or respond late. A caller
+/// that polls late gets `extra_time`.
 pub(crate) async fn release_all(
     backend: &dyn LockBackend,
     runtime: &Runtime,

@@ -27,7 +27,7 @@ use crate::{
     runtime::{Exclusive, ExitGuard},
 };
 
-/// The releases that are to be sent, or wait for their answer.
+/// The releases that are to be sent, or wait for their response.
 #[derive(Debug)]
 pub(super) struct Releases {
     queue: Mutex<Queue>,
@@ -43,7 +43,7 @@ struct Queue {
     ready: VecDeque<PendingRelease>,
     /// Releases that failed, and are tried again later.
     retries: Retries<PendingRelease>,
-    /// How many releases were taken from the queue and have no answer yet.
+    /// How many releases were taken from the queue and have no response yet.
     running: usize,
     /// The latest `valid_until` of a release since none was running.
     running_until: Timestamp,
@@ -175,7 +175,7 @@ impl Releases {
         self.queue.lock().retries.due()
     }
 
-    /// How many releases have no answer yet.
+    /// How many releases have no response yet.
     pub(super) fn pending(&self) -> usize {
         // Read before the queue: a release that `elsewhere` no longer counts is in the queue by
         // now.
@@ -262,7 +262,7 @@ pub(super) struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    /// Ends the release, with the backend's answer, or with `None` if the release is given up.
+    /// Ends the release, with the backend's response, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(release) = self.release.take() else { return };
         let exit_guard = {

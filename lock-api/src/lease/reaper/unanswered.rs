@@ -45,7 +45,7 @@ struct Releases {
     next: u64,
 }
 
-/// Counts one release as unanswered, until this is dropped.
+/// Counts one release as pending, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Entry {
     all: Arc<Unanswered>,
@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     number: u64,
 }
 
-/// The unanswered releases that are older than a request, and on its keys.
+/// The pending releases that are older than a request, and on its keys.
 pub(crate) struct Earlier<'a> {
     all: &'a Unanswered,
     keys: Keys<'a>,
@@ -71,7 +71,7 @@ impl Unanswered {
         Entry { all: Arc::clone(self), keys: keys.clone(), number }
     }
 
-    /// The releases on these keys that have no answer now; `None` if there are none.
+    /// The releases on these keys that have no response now; `None` if there are none.
     pub(crate) fn on<'a>(&'a self, keys: Keys<'a>) -> Option<Earlier<'a>> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
@@ -96,7 +96,7 @@ impl Earlier<'_> {
         }
     }
 
-    /// Waits until all are answered, or given up.
+    /// Waits until all have completed or been abandoned.
     pub(crate) async fn ended(self) {
         loop {
             let one_ended = self.all.ended.notified();

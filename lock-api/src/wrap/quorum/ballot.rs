@@ -53,12 +53,12 @@ impl<'a> Ballot<'a> {
             TryAcquire::Granted(grant) => Ok(grant.token),
             TryAcquire::Held(held) => Err(held),
         };
-        // Rivals may have split the votes. Then each must give its own back soon, so a node that is
-        // away is not waited for.
+        // Rivals may have split the votes. Then each must give its own back soon, so an unreachable
+        // node is not waited for.
         let answered =
             quorum.count_majority(&mut votes, &mut asked, node_timeout(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
-            // The other answers still show whether there is anything to release.
+            // The other responses still show whether there is anything to release.
             asked.in_background(&quorum.runtime, ttl.get());
             return self.too_few_votes(votes, answered).await;
         }
@@ -129,8 +129,8 @@ impl<'a> Ballot<'a> {
         Ok(TryAcquire::Held(contention(held, missing)))
     }
 
-    /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the try is
-    /// unknown unless every node that may have voted has answered by then.
+    /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the attempt
+    /// is unknown unless every node that may have voted has responded by then.
     pub(super) async fn give_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
         let Self { quorum, acquisition_id, vote, ttl } = self;
         let mut releasing = quorum.withdraw(&[Arc::clone(vote)]);
@@ -138,7 +138,7 @@ impl<'a> Ballot<'a> {
 
         let now = quorum.runtime.now();
         loop {
-            // The releases are sent even if no answer is awaited.
+            // The releases are sent even if no response is awaited.
             let waits = releasing.pending().any(&awaited);
             let deadline = if waits { now + node_timeout(*ttl) } else { now };
             let answers = releasing.answers(&quorum.runtime, deadline).await;
@@ -171,7 +171,7 @@ pub(super) const fn raised_or_lost(answer: Raise) -> Result<(), ()> {
     }
 }
 
-/// Combines what the nodes answered. The request can succeed once `missing` of them grant the key.
+/// Combines the nodes' responses. The request can succeed once `missing` of them grant the key.
 fn contention(mut held: Vec<Contention>, missing: usize) -> Contention {
     held.sort_by_key(|held| held.retry_after.unwrap_or(Duration::MAX));
 

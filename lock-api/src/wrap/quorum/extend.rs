@@ -24,7 +24,7 @@ impl Quorum {
     ///
     /// A minority that does not have the lease is asked for its votes again: in the background if
     /// the others are enough, and otherwise at once, as long as the lease is valid. So a lease
-    /// outlives nodes that are away in turn, but one that is over never comes back.
+    /// outlives nodes that are unreachable in turn, but one that is over never comes back.
     pub(super) async fn extend(
         &self,
         acquisition_id: &AcquisitionId,
@@ -59,8 +59,8 @@ impl Quorum {
             return Ok(Extension::Extended);
         }
 
-        // Neither answer has a majority. The lease is saved only if enough nodes vote for it again
-        // while it is still valid.
+        // Neither response has a majority. The lease is saved only if enough nodes vote for it
+        // again while it is still valid.
         let deadline = vote.valid_until().min(now + node_timeout(ttl));
         if tally.yes.len() + tally.no.len() < self.needed || now >= deadline {
             return Err(self.unanswered(tally, Effect::Unknown));
@@ -78,8 +78,8 @@ impl Quorum {
         Ok(Extension::Extended)
     }
 
-    /// Makes sure that each node which answers the extension, in `tally` or later in `rest`, votes
-    /// for the lease and has its token.
+    /// Makes sure that each node which responds to the extension, in `tally` or later in `rest`,
+    /// votes for the lease and has its token.
     fn regain(
         &self,
         lease: &Lease,
@@ -112,7 +112,7 @@ async fn extend_at(node: Arc<Node>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extensi
 }
 
 /// Asks a node for its vote if its `answer` says that it has none, then writes the token to it. It
-/// is asked until the deadline, because each try of a rival takes its vote for a moment.
+/// is asked until the deadline, because each attempt of a rival takes its vote for a moment.
 async fn regain_at(
     node: Arc<Node>,
     answer: Extension,

@@ -13,7 +13,7 @@ pub(super) type NodeCall<T> = (usize, BoxFuture<'static, Result<T>>);
 /// Concurrent calls to several nodes.
 pub(super) struct FanOut<T> {
     calls: Vec<NodeCall<T>>,
-    /// Until when the nodes may answer at least, because the caller has polled late.
+    /// The nodes have at least until then to respond, because the caller has polled late.
     end_of_extra_time: Option<Timestamp>,
 }
 
@@ -71,7 +71,7 @@ impl<T: Send + 'static> FanOut<T> {
         .await
     }
 
-    /// The nodes that have not answered yet.
+    /// The nodes that have not responded yet.
     pub(super) fn pending(&self) -> impl Iterator<Item = usize> {
         self.calls.iter().map(|(node, _)| *node)
     }

@@ -6,7 +6,7 @@ use super::{MAX_NODE_TIMEOUT, Quorum, tally::Tally};
 use crate::{Effect, HealthReport, Result, backend::Connecting};
 
 impl Quorum {
-    /// How long it took until enough nodes had answered, and how long until enough of them grant
+    /// How long it took until enough nodes had responded, and how long until enough of them grant
     /// new locks. The other nodes are waited for only if they can shorten that.
     pub(super) async fn health(&self) -> Result<HealthReport> {
         let mut asked = self.ask(|node| async move { node.server.check_health().await });

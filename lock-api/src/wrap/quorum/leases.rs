@@ -131,7 +131,7 @@ impl Leases {
         acquisition.votes.clone()
     }
 
-    /// Notes that a majority has answered the release of an acquisition.
+    /// Notes that a majority has responded to the release of an acquisition.
     pub(super) fn record_release(&self, acquisition_id: &AcquisitionId) {
         if let Some(acquisition) = self.known().acquisitions.get_mut(acquisition_id) {
             let given_up = Some(self.runtime.now());

@@ -205,7 +205,7 @@ fn node_timeout(ttl: Ttl) -> Duration {
     (ttl.get() / 10).clamp(Duration::from_millis(50), MAX_NODE_TIMEOUT).min(ttl.get())
 }
 
-/// The longest time that a node may take to answer. It applies also where no ttl is known.
+/// The longest time that a node may take to respond. It applies also where no ttl is known.
 const MAX_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Refuses a request that a quorum can't serve, and says why.

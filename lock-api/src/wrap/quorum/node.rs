@@ -13,14 +13,15 @@ use crate::{
     time::timeout,
 };
 
-/// How long a node has to answer a release, before that is sent again.
+/// How long a node has to respond to a release before it is retried.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff between release attempts while a node does not respond.
 const RELEASE_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
 
-/// How many releases are sent at once to a node that answers. One that does not gets one at a time.
+/// How many releases are sent at once to a node that responds. One that does not gets one at a
+/// time.
 const BATCH: usize = 128;
 
 /// A server and its number. Calls own their arguments, so that they can go on in the background.
@@ -43,7 +44,7 @@ impl Node {
         self.number.into()
     }
 
-    /// How long the next answer is expected to take: as long as the last one. Zero if none is
+    /// How long the next response is expected to take: as long as the last one. Zero if none is
     /// expected, because the last call failed or was waited for in vain.
     pub(super) fn round_trip(&self) -> Duration {
         *self.round_trip.lock()
@@ -141,8 +142,8 @@ impl Node {
         Ok(())
     }
 
-    /// Releases the vote in the background, and repeats that until the node answers or the vote has
-    /// run out. Without an executor it only runs out.
+    /// Releases the vote in the background, and retries until the node responds or the vote has
+    /// expired. Without an executor it only expires.
     pub(super) fn release_later(self: &Arc<Self>, vote: Arc<Vote>) {
         if !self.runtime.can_spawn() {
             return;

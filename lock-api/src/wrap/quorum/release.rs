@@ -41,8 +41,8 @@ impl Quorum {
 
         self.leases.record_release(acquisition_id);
 
-        // Nodes that did not answer are taken to have had the other votes, but only of a lease that
-        // was still valid. Later they may have voted for another.
+        // Nodes that did not respond are taken to have had the other votes, but only of a lease
+        // that was still valid. Later they may have voted for another.
         let was_likely_held = was_valid && tally.no.len() <= self.dispensable();
         Ok(if tally.yes.len() >= self.needed || was_likely_held {
             Release::Released
@@ -75,7 +75,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// Has all nodes release these votes. What is not answered goes to
+    /// Has all nodes release these votes. Releases without a response go to
     /// [`finish_releasing`](Self::finish_releasing).
     pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> FanOut<Release> {
         votes.iter().for_each(|vote| vote.withdraw());
@@ -83,15 +83,15 @@ impl Quorum {
         self.ask(|node| release_at(node, votes.to_vec(), now))
     }
 
-    /// Lets releases go on in the background, until each is answered or in its node's backlog.
+    /// Lets releases go on in the background, until each has completed or is in its node's backlog.
     pub(super) fn finish_releasing(&self, releasing: FanOut<Release>) {
         releasing.in_background(&self.runtime, 2 * RELEASE_TIMEOUT);
     }
 }
 
 /// Releases those votes that the node may have. It had one if it says so now, or did in an earlier
-/// call that too few other nodes answered. As with an extension, a vote that may have come after
-/// the end of the lease does not count.
+/// call to which too few other nodes responded. As with an extension, a vote that may have come
+/// after the end of the lease does not count.
 async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>, began: Timestamp) -> Result<Release> {
     let number = node.number();
     let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));

@@ -17,7 +17,7 @@ impl Quorum {
             return Ok(KeySummary::default());
         }
         if self.is_open(&tally) {
-            // A node that could decide was not waited for. Only its answer shows that it is back,
+            // A node that could decide was not waited for. Only its response shows that it is back,
             // and how long the next look must wait for it.
             asked.in_background(&self.runtime, MAX_NODE_TIMEOUT);
         }

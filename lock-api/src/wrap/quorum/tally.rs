@@ -5,7 +5,7 @@ use std::{fmt::Write as _, time::Duration};
 use super::{Quorum, fan_out::FanOut};
 use crate::{Effect, Error, ErrorKind, Result, Timestamp};
 
-/// What the nodes have answered, each with its number.
+/// The responses so far, each with the number of its node.
 #[derive(Debug)]
 pub(super) struct Tally<Y, N = ()> {
     pub(super) yes: Vec<(usize, Y)>,
@@ -34,7 +34,7 @@ impl<Y, N> Tally<Y, N> {
 const MIN_STRAGGLER_WAIT: Duration = Duration::from_millis(5);
 
 impl Quorum {
-    /// Counts answers until enough nodes have said yes or no to decide, or until no more come in
+    /// Counts responses until enough nodes have said yes or no to decide, or until no more come in
     /// time. `classify` returns `Ok` for a yes and `Err` for a no.
     pub(super) async fn count<T: Send + 'static, Y: Send, N: Send>(
         &self,
@@ -50,9 +50,9 @@ impl Quorum {
         {}
     }
 
-    /// As [`count`](Self::count), but a majority whose answers differ is enough, too. After that a
-    /// node is waited for only while it can decide and its answer is to be expected: so a slow
-    /// node counts, and one that is away holds nobody up. False if no majority answered.
+    /// As [`count`](Self::count), but a majority whose responses differ is enough, too. After that
+    /// a node is waited for only while it can decide and its response is to be expected: so a slow
+    /// node counts, and an unreachable one delays nobody. False if no majority responded.
     pub(super) async fn count_majority<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
@@ -80,18 +80,18 @@ impl Quorum {
         true
     }
 
-    /// Whether the other answers can still bring enough votes, which are not there yet.
+    /// Whether the other responses can still bring enough votes, which are not there yet.
     pub(super) fn is_open<Y, N>(&self, tally: &Tally<Y, N>) -> bool {
         tally.yes.len() < self.needed && tally.no.len() + tally.failed.len() <= self.dispensable()
     }
 
-    /// Whether a majority answered, or enough nodes said no to decide.
+    /// Whether a majority responded, or enough nodes said no to decide.
     fn has_answered<Y, N>(&self, tally: &Tally<Y, N>) -> bool {
         tally.yes.len() + tally.no.len() >= self.needed || tally.no.len() > self.dispensable()
     }
 
-    /// Adds the next answers to the tally. Returns false if none come by the deadline, and from
-    /// then on expects no answer of the silent nodes.
+    /// Adds the next responses to the tally. Returns false if none come by the deadline, and from
+    /// then on expects no response from the silent nodes.
     pub(super) async fn count_next<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
@@ -115,13 +115,13 @@ impl Quorum {
         has_answers
     }
 
-    /// The error if too few nodes answered.
+    /// The error if too few nodes responded.
     pub(super) fn unanswered<Y, N>(&self, tally: Tally<Y, N>, effect: Effect) -> Error {
         unanswered(self.needed, self.nodes.len(), tally, effect)
     }
 }
 
-/// The error if fewer than `needed` of the `nodes` answered. It names each node that did not, and
+/// The error if fewer than `needed` of the `nodes` responded. It names each node that did not, and
 /// why.
 pub(super) fn unanswered<Y, N>(
     needed: usize,

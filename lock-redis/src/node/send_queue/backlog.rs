@@ -11,11 +11,11 @@ use crate::{config::ScriptPath, error::RetryCause};
 /// The most operations in one script call, so that it does not block the server for long.
 const MAX_GROUP_SIZE: usize = 64;
 
-/// How many operations may be in flight. It adapts, so that answers come in good time even if the
+/// How many operations may be in flight. It adapts, so that responses come in good time even if the
 /// server, the network or this process is slow.
 const WINDOW: std::ops::RangeInclusive<usize> = 16..=512;
 
-/// With so few operations in flight, the time of an answer shows the distance and not the load.
+/// With so few operations in flight, the latency shows the distance and not the load.
 pub(super) const LIGHT_LOAD: usize = *WINDOW.start();
 
 /// A server whose fastest response took longer than this counts as distant.
@@ -31,7 +31,7 @@ pub(crate) enum Priority {
     Waiter,
 }
 
-/// An operation that is not answered yet.
+/// An operation that has no response yet.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) operation: Operation,
@@ -42,10 +42,10 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct Backlog {
     state: Mutex<State>,
-    /// How long an answer may take.
+    /// How long a response may take.
     pub(super) timeout: Duration,
-    /// By how much the load may delay the answers of a near server. Those of a distant one may take
-    /// twice their time.
+    /// By how much the load may delay the responses of a near server. Those of a distant one may
+    /// take twice their time.
     tolerance: Duration,
     /// The greatest size of a group.
     pub(super) group: usize,
@@ -59,7 +59,7 @@ struct State {
     in_flight: usize,
     window: usize,
     fastest: Duration,
-    /// How long an answer takes under a [light load](LIGHT_LOAD). A smaller window would not
+    /// How long a response takes under a [light load](LIGHT_LOAD). A smaller window would not
     /// shorten that.
     unloaded: Duration,
     /// Whether a caller has given up before its turn, and the load has not been light since.
@@ -88,7 +88,8 @@ impl State {
 
     /// Whether to send. A group waits until it has as many callers as are in flight: the server
     /// then works on one half of them while the other half prepares. Waiting for a distant server
-    /// costs more, so there a quarter is enough. No timer is needed, since an answer is on its way.
+    /// costs more, so there a quarter is enough. No timer is needed, since a response is on its
+    /// way.
     fn is_due(&self) -> bool {
         let waiting = self.waiting();
         let share = if self.fastest > MAX_NEARBY_LATENCY { 4 } else { 1 };
@@ -151,7 +152,7 @@ impl Backlog {
     }
 
     /// Takes the operations that are to be sent now, in their order. If there are none, `sender` is
-    /// woken when some are due. `None` once the backlog is closed and all are answered.
+    /// woken when some are due. `None` once the backlog is closed and all have completed.
     pub(super) fn take(&self, sender: &Waker) -> Option<Vec<Entry>> {
         let state = &mut *self.state.lock();
         let mut taken = Vec::new();
@@ -194,9 +195,9 @@ impl Backlog {
         state.has_lost_caller = true;
     }
 
-    /// Takes note that a script with so many operations is answered `now`. `was_light`: it was sent
-    /// under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose answers would
-    /// come too late.
+    /// Records that a script with so many operations has completed `now`. `was_light`: it was sent
+    /// under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose responses
+    /// would come too late.
     pub(super) fn answered(&self, count: usize, [sent, now]: [Timestamp; 2], was_light: bool) {
         let took = now.since(sent);
         let mut state = self.state.lock();
@@ -205,7 +206,7 @@ impl Backlog {
         state.fastest = state.fastest.min(took);
         state.unloaded = if was_light { took } else { state.unloaded.min(took) };
 
-        // The window grows while the load delays the answers little, and shrinks otherwise.
+        // The window grows while the load delays the responses little, and shrinks otherwise.
         let delay = took.saturating_sub(state.unloaded);
         let window = if delay < self.tolerance.max(state.unloaded) {
             state.window + count
@@ -226,7 +227,7 @@ impl Backlog {
         }
     }
 
-    /// Takes an executor on which callers of the next answers probably run.
+    /// Takes an executor on which callers of the next responses probably run.
     pub(super) fn take_executor(&self) -> Option<Handle> {
         self.state.lock().executor.take()
     }

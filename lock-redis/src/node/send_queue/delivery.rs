@@ -1,7 +1,7 @@
-//! Passes recorded answers to their callers.
+//! Passes recorded responses to their callers.
 //!
-//! A worker that is woken for one answer often takes the sender's core, runs that one caller, and
-//! sleeps again. So a task on the callers' executor helps with the answers of a group: it wakes
+//! A worker that is woken for one response often takes the sender's core, runs that one caller, and
+//! sleeps again. So a task on the callers' executor helps with the responses of a group: it wakes
 //! them from within. The sender never waits for that task, since its executor may be blocked.
 
 use std::{iter, sync::Arc, vec};
@@ -11,15 +11,15 @@ use tokio::runtime::Handle;
 
 use super::operation::Delivery;
 
-/// How many answers it takes for the help to be worth a task.
+/// How many responses it takes for the help to be worth a task.
 pub(super) const WORTH_A_TASK: usize = 4;
 
-/// The answers of a group that are still to be passed. Only the helping task has a clone.
+/// The responses of a group that are still to be passed. Only the helping task has a clone.
 #[derive(Clone, Default)]
 pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
 
 impl Outbox {
-    /// Passes all answers to their callers, with the help of `executor` if there is one.
+    /// Passes all responses to their callers, with the help of `executor` if there is one.
     pub(super) fn pass(&self, answers: impl Iterator<Item = Delivery>, executor: Option<Handle>) {
         // One task at a time: they would pile up on an executor that stands still.
         let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {

@@ -76,9 +76,9 @@ pub(super) fn send<'a>(
 
 /// The script's reply to each operation.
 pub(super) struct Replies<'a> {
-    /// The usual answer: the server's time.
+    /// The usual response: the server's time.
     now: Value,
-    /// Pairs of an operation's number and its answer, for those without the usual answer.
+    /// Pairs of an operation's number and its response, for those without the usual response.
     others: &'a [Value],
 }
 
@@ -94,8 +94,8 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The answer to the operation with this number, which counts from 1. Call it for each in turn.
-    /// `None` if the script did nothing, and the operation needs one of its own.
+    /// The response to the operation with this number, which counts from 1. Call it for each in
+    /// turn. `None` if the script did nothing, and the operation needs one of its own.
     pub(super) fn of(&mut self, number: u64) -> Option<&Value> {
         match self.others {
             [answered, answer, rest @ ..] if reply::number(answered) == Some(number) => {

@@ -1,8 +1,8 @@
 //! The operations on a connection, from their callers to the server and back.
 //!
-//! A caller adds its [`operation`] and awaits the answer, and holds nothing meanwhile. One task,
+//! A caller adds its [`operation`] and awaits the response, and holds nothing meanwhile. One task,
 //! the [`sender`], takes what the [`backlog`] lets through, sends it alone or in a [`group`], and
-//! records the answers in their order before their [`delivery`]. So a caller that is blocked or
+//! records the responses in their order before their [`delivery`]. So a caller that is blocked or
 //! gone holds up nobody.
 
 mod backlog;
@@ -34,7 +34,7 @@ use crate::{
     scripts::Op,
 };
 
-/// Where callers add their operations. Its task ends when this is dropped and all are answered.
+/// Where callers add their operations. Its task ends when this is dropped and all have completed.
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     backlog: Arc<Backlog>,
@@ -114,7 +114,7 @@ impl SendQueue {
         }
     }
 
-    /// Awaits an answer from a sender that runs on an executor of the program, which may stand
+    /// Awaits a response from a sender that runs on an executor of the program, which may stand
     /// still. A running sender shows a sign of life in each `response_timeout`, so the connection
     /// is abandoned after two without one.
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {

@@ -1,4 +1,4 @@
-//! One operation: how it is sent by itself, and what its answer means for the table of leases.
+//! One operation: how it is sent by itself, and what its response means for the table of leases.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
     scripts::Op,
 };
 
-/// The answer to a script. Its first poll adds the script to the socket's queue.
+/// The response to a script. Its first poll adds the script to the socket's queue.
 pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
 
 /// An operation, with the way back to its caller.
@@ -50,7 +50,7 @@ pub(crate) struct AcquireResult {
     pub(crate) reply: AcquireReply,
 }
 
-/// The answer to a release.
+/// The response to a release.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Released {
     pub(crate) reply: ReleaseReply,
@@ -64,7 +64,7 @@ pub(super) struct Script {
     pub(super) args: Vec<Vec<u8>>,
 }
 
-/// An answer that is recorded, with the way to its caller.
+/// A response that is recorded, with the way to its caller.
 pub(super) enum Delivery {
     Acquire(Sender<Result<AcquireResult>>, Result<AcquireResult>),
     Release(Sender<Result<Released>>, Result<Released>),
@@ -115,7 +115,7 @@ impl Acquiring {
         connection.start(op, &self.args.records().collect::<Vec<_>>(), &args)
     }
 
-    /// Reads the answer, and puts a granted lease into the table.
+    /// Reads the response, and puts a granted lease into the table.
     fn record(
         &self,
         answer: &Value,
@@ -129,7 +129,7 @@ impl Acquiring {
         if let AcquireReply::Granted { token, ttl, .. } = reply
             && let Some(registration) = &server.registration
         {
-            // Only the fast paths answer with the time alone.
+            // Only the fast paths reply with the time alone.
             let by_fast_path = !matches!(answer, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
             registration.granted(&self.epoch, (&self.args, &grant), by_fast_path)?;
@@ -195,11 +195,11 @@ impl Operation {
         }
     }
 
-    /// Records the answer in the table of leases. The sender does this, so that a lease is
+    /// Records the response in the table of leases. The sender does this, so that a lease is
     /// published and reclaimed even while its caller is blocked.
     pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
-            // Nobody reads this answer: its caller gives the id up.
+            // Nobody reads this response: its caller gives the id up.
             Self::Acquire(_, caller) if caller.is_canceled() => {
                 Delivery::Acquire(caller, Err(RetryCause::Unsent.error()))
             }

@@ -1,4 +1,4 @@
-//! The task that sends the operations of a connection, and records their answers in order.
+//! The task that sends the operations of a connection, and records their responses in order.
 
 use std::{
     collections::VecDeque,
@@ -69,14 +69,14 @@ struct Progress<'a> {
 impl Sender {
     pub(super) async fn run(self) {
         let mut progress = Progress::default();
-        // An answer that has come must be seen, whatever is left of the task's budget.
+        // A response that has come must be seen, whatever is left of the task's budget.
         unconstrained(poll_fn(|context| self.poll(&mut progress, context))).await;
     }
 
     fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
         let Progress { in_flight, rest, refused } = progress;
 
-        // Record the answers that have come, in the order in which their scripts were sent.
+        // Record the responses that have come, in the order in which their scripts were sent.
         while in_flight
             .front_mut()
             .is_some_and(|script| script.answer.poll_unpin(context).is_ready())
@@ -120,8 +120,8 @@ impl Sender {
             return Poll::Pending;
         }
 
-        // Callers that are answered together come back together, and then either they work or the
-        // server does. Two halves that are written apart keep both at work.
+        // Callers that get their responses together come back together, and then either they work
+        // or the server does. Two halves that are written apart keep both at work.
         if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
@@ -147,8 +147,8 @@ impl Sender {
         self.connection.runtime().is_background()
     }
 
-    /// Makes scripts of these entries: a group of those that follow each other and fit one.
-    /// Returns those that have to wait for an answer.
+    /// Makes scripts of these entries: a group of those that follow each other and fit one. Returns
+    /// those that have to wait for a response.
     fn send_all<'a>(
         &'a self,
         mut entries: Vec<Entry>,
@@ -251,7 +251,7 @@ impl Sender {
         InFlight { operations, grouped: true, sent, answer, goes_alone, is_light: false }
     }
 
-    /// Records the answer to one script, and passes it to the callers of its operations.
+    /// Records the response to one script, and passes it to the callers of its operations.
     fn record(
         &self,
         operations: Vec<Operation>,
@@ -276,7 +276,7 @@ impl Sender {
             Err(error) => error,
         };
 
-        // If the connection does not answer, those that still wait learn of it now.
+        // If the connection does not respond, those that still wait learn of it now.
         if is_no_answer(&error) {
             self.backlog
                 .take_all()
@@ -285,7 +285,7 @@ impl Sender {
         operations.into_iter().for_each(|operation| operation.fail(error.clone()));
     }
 
-    /// Records each answer of a group. The operations that it has left undecided are sent again
+    /// Records each response of a group. The operations that it has left undecided are sent again
     /// alone.
     fn record_group(&self, operations: Vec<Operation>, mut answers: Replies<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();

@@ -1,4 +1,4 @@
-//! Whether an operation needs a round of recovery before it is sent, or before its answer counts.
+//! Whether an operation needs a round of recovery before it is sent, or before its response counts.
 //! Most need none.
 
 use std::{sync::Arc, time::Duration};
@@ -30,7 +30,7 @@ pub(crate) enum Intent {
     Revoke,
 }
 
-/// What the server has answered to an operation.
+/// The server's response to an operation.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// Nothing that concerns recovery.
@@ -60,7 +60,7 @@ pub(crate) enum Outcome {
     Revoked(Vec<LeaseId>, Duration),
 }
 
-/// What an answer means for its operation, if the round for it has not failed.
+/// What a response means for its operation, if the round for it has not failed.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     /// The caller gets it as it is.
@@ -85,7 +85,7 @@ pub(crate) fn admits(server: &Server, epoch: u64, intent: Intent) -> Result<bool
     })
 }
 
-/// Records an answer from the epoch with this number. Returns whether its caller may have it at
+/// Records a response from the epoch with this number. Returns whether its caller may have it at
 /// once.
 pub(crate) fn record(
     server: &mut Server,
@@ -97,7 +97,7 @@ pub(crate) fn record(
     match *outcome {
         Outcome::Other => true,
         Outcome::Granted(_, Grant { ttl, since: sent, .. }) => {
-            // Contact is recorded also if the answer's epoch is over, so keep this order.
+            // Contact is recorded also if the response's epoch is over, so keep this order.
             server.record_contact_if_covered(sent, ttl.get(), now) && server.epoch.counts(epoch)
         }
         // A waiter can take a pushed grant only if it could rely on that lease at once.

@@ -52,7 +52,7 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<EpochLookup> {
     switch_to(cx, id, cx.now, is_earlier).map(EpochLookup::Joined)
 }
 
-/// Decides by the answer to the request of [`EpochLookup::Undecided`].
+/// Decides by the response to the request of [`EpochLookup::Undecided`].
 pub(crate) fn decide(
     cx: &mut Context<'_>,
     id: &str,
@@ -68,8 +68,8 @@ pub(crate) fn decide(
     switch_to(cx, id, met, is_earlier)
 }
 
-/// Switches to the epoch with this id. The answers of the last one no longer count, and the new one
-/// knows no lease yet. An epoch that `is_earlier` is refused until the margin has passed.
+/// Switches to the epoch with this id. The responses of the last one no longer count, and the new
+/// one knows no lease yet. An epoch that `is_earlier` is refused until the margin has passed.
 fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
     let shard = cx.shard();
     let server = &mut *cx.server;

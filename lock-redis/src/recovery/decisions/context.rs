@@ -50,7 +50,7 @@ pub(crate) enum Request {
     Command(&'static str, Vec<String>),
 }
 
-/// A request, and what is needed to record its answer.
+/// A request, and what is needed to record its response.
 pub(crate) type Call<T> = (Request, T);
 
 impl Context<'_> {
@@ -58,7 +58,7 @@ impl Context<'_> {
         self.server.settings.shard
     }
 
-    /// Whether the answers on the connection of this round count.
+    /// Whether the responses on the connection of this round count.
     pub(super) fn is_current(&self) -> bool {
         self.server.epoch.counts(self.epoch)
     }
@@ -87,7 +87,7 @@ pub(super) fn get(name: String) -> Request {
     Request::Command("GET", vec![name])
 }
 
-/// The error for an answer from an epoch that is over.
+/// The error for a response from an epoch that is over.
 pub(super) fn epoch_over() -> Error {
     unavailable("another server took over before the answer came").with_effect(Effect::Unknown)
 }

@@ -30,7 +30,7 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
     }
 }
 
-/// Records the answer to a [`request`]. Returns whether any piece came.
+/// Records the response to a [`request`]. Returns whether any piece came.
 pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
     let read = reply::pieces(answer)?;
     let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());

@@ -16,7 +16,7 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
     Request::Command("SETRANGE", vec![name, "0".to_owned(), String::new()])
 }
 
-/// Whether the answer shows the epoch as this process knows it.
+/// Whether the response shows the epoch as this process knows it.
 pub(crate) fn is_as_known(cx: &Context<'_>, length: &Value) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.

@@ -134,7 +134,7 @@ fn call(cx: &mut Context<'_>, statement: Statement) -> Call<Box<Heartbeat>> {
     (request, Box::new(heartbeat))
 }
 
-/// Records the answer. Returns a sequel if the server wants pieces of manifests that this process
+/// Records the response. Returns a sequel if the server wants pieces of manifests that this process
 /// has.
 pub(crate) fn answered(
     cx: &mut Context<'_>,
@@ -175,7 +175,7 @@ fn watch_migration(cx: &mut Context<'_>, sent: Timestamp, is_migrating: bool) {
     }
 }
 
-/// Called with the first answer in an epoch.
+/// Called with the first response in an epoch.
 fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     cx.server.absent = Absent::default();
     // The server may have refused to begin the epoch until now.
@@ -192,7 +192,7 @@ fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     }
 }
 
-/// Records what an answer says of this process's entry, of the epoch, and of the absent.
+/// Records what a response says of this process's entry, of the epoch, and of the absent.
 fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     let server = &mut *cx.server;
     let sent = heartbeat.sent;
@@ -239,7 +239,7 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     cx.notify(Notice::Answered(grants));
 }
 
-/// Keeps the registry that an answer has brought, or its summary.
+/// Keeps the registry that a response has brought, or its summary.
 fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Registered) {
     let server = &mut *cx.server;
     if let Some(RegistrySummary { ends, needs }) = reply.summary {
@@ -310,7 +310,7 @@ fn conclude(
     }
 }
 
-/// Records what an answer says of the replicas. The heartbeat was sent at `sent`, with a manifest
+/// Records what a response says of the replicas. The heartbeat was sent at `sent`, with a manifest
 /// that `covers` all leases, or with none that does.
 fn judge_primary(
     cx: &mut Context<'_>,

@@ -1,6 +1,6 @@
 //! The decisions of recovery for one server, without any I/O.
 //!
-//! A decision runs under the mutex of the process. It records an answer, and prepares the next
+//! A decision runs under the mutex of the process. It records a response, and prepares the next
 //! request from the same state. The [rounds](super::rounds) do the sending and the waiting.
 
 pub(super) mod absent;

@@ -10,7 +10,7 @@ use crate::recovery::server::Grants;
 pub(crate) enum Notice {
     /// The connection is in the current epoch from now on.
     Entered,
-    /// A heartbeat was answered. Those who wait for the end of a quarantine look again.
+    /// A heartbeat got its response. Callers that wait for the end of a quarantine check again.
     Answered(Grants),
     /// The next heartbeat can't wait.
     BeatIsDue,

@@ -32,7 +32,7 @@ pub(crate) struct Reclaims<T> {
 }
 
 /// The scripts that reclaim the held leases of this process. In a new epoch they also bring its
-/// minimum holds and unanswered releases.
+/// minimum holds and unacknowledged releases.
 pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let shard = cx.shard();
     let epoch = &cx.server.epoch;
@@ -50,7 +50,7 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }
 
-/// Chunks of about this size, each with all keys of its leases: one answer marks a lease as
+/// Chunks of about this size, each with all keys of its leases: one response marks a lease as
 /// reclaimed, and the next script may never arrive.
 fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[OwnClaim]> {
     iter::from_fn(move || {
@@ -60,7 +60,7 @@ fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[Ow
     })
 }
 
-/// Records the answer to one script of [`own`].
+/// Records the response to one script of [`own`].
 pub(crate) fn own_answered(
     cx: &mut Context<'_>,
     claims: &[OwnClaim],
@@ -161,7 +161,7 @@ pub(super) fn request<'a>(
     Request::Script { op: Op::ReclaimLeases, keys, args }
 }
 
-/// The answer to each of so many claims. None if another server has their key now.
+/// The response to each of so many claims. None if another server has their key now.
 pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
     match answer {
         Ok(answer) => reply::reclaimed(&answer, count),

@@ -213,7 +213,7 @@ impl Reliance {
     /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
     /// is needed.
     pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
-        // The answer to a renewal may be read after the release, and must not undo a sign-off.
+        // The response to a renewal may be read after the release, and must not undo a sign-off.
         let has_signed_off = matches!(self.purpose, Purpose::Renewal)
             && cx.leases.longest_ever().is_zero()
             && !cx.has_leases();

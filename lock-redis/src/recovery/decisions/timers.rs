@@ -42,7 +42,7 @@ pub(crate) struct Alarm {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Duty {
     Publish,
-    /// To ask the majority, and to wait for its answer until then.
+    /// To ask the majority, and to wait for its response until then.
     AskMajority(Timestamp),
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Claimed {
     OnHold {
         was_used: bool,
     },
-    /// Its release has no answer yet.
+    /// Its release has no response yet.
     Releasing {
         was_used: bool,
     },

@@ -1,7 +1,7 @@
 //! One lease of this process, and its states.
 //!
 //! ```text
-//! grant ──> Held ──────────────────> Releasing ──> answered, and no minimum hold: removed
+//! grant ──> Held ──────────────────> Releasing ──> acknowledged, and no minimum hold: removed
 //!            │ └─> PartlyReleased ──────┘
 //!            ├───> SetAside ──> ttl over: removed
 //!            └───> lost, revoked or run out: removed
@@ -51,7 +51,7 @@ pub(super) enum LeaseState {
     Held,
     /// The release of some of its keys has begun, and the others are held.
     PartlyReleased(Release),
-    /// Its release has no answer yet, or its minimum hold goes on.
+    /// Its release has no response yet, or its minimum hold goes on.
     Releasing(Release),
     /// This process must not reclaim it, but it is not over: a repeated acquire may find it, or
     /// another process resume it. If it is being reclaimed just now, that is not taken back.
@@ -90,8 +90,8 @@ pub(super) struct Release {
     pub(super) is_stored: bool,
     /// Whether it may have taken effect by being reclaimed.
     pub(super) was_reclaimed: bool,
-    /// Whether the server may have lost the lease while it was used, and has not answered its
-    /// reclaiming. Then a lease that is gone need not have been released.
+    /// Whether the server may have lost the lease while it was used, and has not responded to its
+    /// reclaim. Then a lease that is gone need not have been released.
     pub(super) may_be_lost: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The latest releases that were answered, which are reclaimed on a server that may have lost them.
+//! The latest releases that were acknowledged, which are reclaimed on a server that may have lost
+//! them.
 
 use std::{collections::HashMap, ops::Range, time::Duration};
 

@@ -44,7 +44,8 @@ impl Leases {
         self.recent_releases.forget(shard, counted);
     }
 
-    /// Forgets the answered releases of leases that were requested from this server after `since`.
+    /// Forgets the acknowledged releases of leases that were requested from this server after
+    /// `since`.
     pub(crate) fn forget_releases(&mut self, shard: usize, since: Timestamp) {
         self.recent_releases.forget_since(shard, since);
     }
@@ -119,7 +120,7 @@ impl Leases {
         claims
     }
 
-    /// The minimum holds and unanswered releases that a new epoch of this server must learn of.
+    /// The minimum holds and unacknowledged releases that a new epoch of this server must learn of.
     /// `lost_at`: since when it may have granted their keys to others, if at all.
     pub(crate) fn claim_releasing(
         &mut self,
@@ -138,7 +139,7 @@ impl Leases {
             let matters = lasts && (is_unanswered || hold_ends.is_some());
             let is_claimed = matters && lease.shard == shard && !release.is_stored;
 
-            // No answer comes from this server if the slot has moved, be that known or not.
+            // No response comes from this server if the slot has moved, be that known or not.
             let has_moved = release.began_at == shard && lease.shard != shard;
             release.may_be_lost |= was_used && (is_claimed || has_moved);
 
@@ -157,13 +158,13 @@ impl Leases {
         claims
     }
 
-    /// The answered releases that this server may have lost.
+    /// The acknowledged releases that this server may have lost.
     pub(crate) fn claim_released(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
         self.recent_releases.claims(shard, now)
     }
 
-    /// Records that a server has answered these claims, unless their leases have moved on. If an
-    /// attempt to reclaim very many leases is cut off, the next attempt leaves these out.
+    /// Records that a server has responded to these claims, unless their leases have moved on. If
+    /// an attempt to reclaim very many leases is cut off, the next attempt leaves these out.
     pub(crate) fn reclaimed(&mut self, shard: usize, claims: &[OwnClaim]) {
         for OwnClaim { id, claimed, .. } in claims {
             let Some(lease) = self.all.get_mut(id) else { continue };

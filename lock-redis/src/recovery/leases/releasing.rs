@@ -24,7 +24,7 @@ pub(crate) struct Releasing {
     pub(crate) deletes: Option<AsGranted>,
 }
 
-/// What the answer to a release does not show.
+/// What the response to a release does not show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ending {
     /// Whether the release may have taken effect by being reclaimed.
@@ -36,7 +36,7 @@ pub(crate) struct Ending {
 }
 
 impl Leases {
-    /// Called before the release of one key is sent, also if an earlier copy had no answer.
+    /// Called before the release of one key is sent, also if an earlier copy had no response.
     pub(crate) fn releasing(&mut self, id: LeaseId, key: &LockKey, now: Timestamp) -> Releasing {
         self.has_changed = true;
         let Some(lease) = self.all.get_mut(&id) else { return Releasing::default() };
@@ -61,7 +61,7 @@ impl Leases {
         Releasing { empties_manifest, deletes }
     }
 
-    /// Called when the release of one key is answered. Few answers need the time `now`.
+    /// Called when the release of one key is acknowledged. Few responses need the time `now`.
     pub(crate) fn released(
         &mut self,
         id: LeaseId,

@@ -23,7 +23,7 @@ pub(crate) struct Leases {
     pub(super) recent_releases: RecentReleases,
     /// The servers whose manifest names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
-    /// The servers at which the heartbeat that corrects such a manifest has no answer.
+    /// The servers at which the heartbeat that corrects such a manifest has no response.
     pub(super) correcting: BTreeSet<usize>,
     /// The servers that may not know of a lease.
     pub(super) unaware: BTreeSet<usize>,
@@ -57,7 +57,8 @@ impl Leases {
         self.all.values().filter(|lease| lease.is_held())
     }
 
-    /// Whether this process has a lease, a minimum hold or an unanswered release on this server.
+    /// Whether this process has a lease, a minimum hold or an unacknowledged release on this
+    /// server.
     pub(crate) fn has_any(&self, shard: usize, now: Timestamp) -> bool {
         let mut own = self.all.values().filter(|lease| !lease.is_set_aside());
         own.any(|lease| lease.shard == shard && lease.lasts_until() > now)
@@ -148,7 +149,7 @@ impl Leases {
     }
 
     /// Marks a lease whose key may have been granted to another. False if its holder has the
-    /// answer to its release.
+    /// response to its release.
     pub(crate) fn missed(&mut self, id: LeaseId) -> bool {
         let lease = self.all.get_mut(&id).filter(|lease| !lease.is_set_aside());
         lease.map(|lease| lease.loss = Some(Loss::Missed)).is_some()

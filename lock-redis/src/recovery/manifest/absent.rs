@@ -1,7 +1,7 @@
 //! The leases of absent processes that this process has still to reclaim.
 //!
 //! They are reclaimed in slices, and what is done stays done. So the work ends on any server that
-//! answers, however slow it is and however often the connection breaks.
+//! responds, however slow it is and however often the connection breaks.
 
 use std::{
     collections::BTreeMap,
@@ -53,8 +53,8 @@ struct Left {
 }
 
 impl Absent {
-    /// Records the answer to a heartbeat. Nothing more is reclaimed for a process that is back, or
-    /// for which another has finished.
+    /// Records the response to a heartbeat. Nothing more is reclaimed for a process that is back,
+    /// or for which another has finished.
     pub(crate) fn answered(&mut self, reply: &Registered) {
         let is_still_awaited =
             |name: &String| reply.awaited.iter().any(|(awaited, _)| awaited == name);
@@ -123,7 +123,7 @@ impl Absent {
         slice
     }
 
-    /// Records the answers to a slice: `refused` are the leases that the server could not store.
+    /// Records the responses to a slice: `refused` are the leases that the server could not store.
     /// Returns the processes for which nothing is left, with the numbers of their leases.
     pub(crate) fn reclaimed(&mut self, refused: &[Claim]) -> Vec<(String, usize)> {
         let mut completed = Vec::new();

@@ -52,7 +52,7 @@ impl Revoked {
         arg
     }
 
-    /// Records the answer to a heartbeat.
+    /// Records the response to a heartbeat.
     pub(crate) fn answered(&mut self, last_there: String) {
         self.unsent.clear();
         self.last_there = last_there;

@@ -1,7 +1,7 @@
 //! The conversations of recovery with one server. Each is a *round*: an async method of
 //! [`Session`], which belongs to whoever awaits it and may be dropped at any await.
 //!
-//! Other threads change the table of leases at any time. So a round records an answer and prepares
+//! Other threads change the table of leases at any time. So a round records a response and prepares
 //! its next request in one call of [`Session::with`], and what it has checked still holds for that
 //! request. The simulator has one thread, and would not notice a gap between two calls.
 

@@ -1,4 +1,4 @@
-//! The rounds before an operation is sent, and before its caller gets the answer.
+//! The rounds before an operation is sent, and before its caller gets the response.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Session<'_> {
         }
     }
 
-    /// Does what is needed before the caller gets an answer, and says what that answer means.
+    /// Does what is needed before the caller gets a response, and says what that response means.
     pub(crate) async fn judge(self, outcome: Outcome) -> Result<Verdict> {
         match outcome {
             Outcome::Other => {}
@@ -122,8 +122,8 @@ impl Session<'_> {
         self.with(reliance::refused)
     }
 
-    /// Records an answer by which the server lacks the `missing` leases. After a flush this fails,
-    /// and the operation is repeated in the next epoch.
+    /// Records a response by which the server lacks the `missing` leases. After a flush this fails,
+    /// and the operation is retried in the next epoch.
     async fn unless_flushed<T: Send>(
         self,
         missing: &[LeaseId],

@@ -66,7 +66,7 @@ impl<'a> Session<'a> {
         self.report(guard, first).await
     }
 
-    /// Sends a report from this part on. Each answer decides which parts can be left out.
+    /// Sends a report from this part on. Each response decides which parts can be left out.
     ///
     /// The order keeps invariant 3: the server awaits this process from its announcement to its
     /// settlement, and the leases are reclaimed in between.

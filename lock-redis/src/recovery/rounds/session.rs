@@ -135,7 +135,7 @@ impl<'a> Session<'a> {
         send(self.connection, request)
     }
 
-    /// Sends a heartbeat and its sequels. `then` runs in the hold that records the last answer.
+    /// Sends a heartbeat and its sequels. `then` runs in the hold that records the last response.
     pub(super) async fn heartbeat<T: Send>(
         self,
         _guard: &RoundGuard<'_>,
@@ -155,7 +155,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Sends these scripts, and records their answers in order. `then` runs in the hold that
+    /// Sends these scripts, and records their responses in order. `then` runs in the hold that
     /// records the last one.
     pub(super) async fn reclaim<S: Send, T: Send>(
         self,

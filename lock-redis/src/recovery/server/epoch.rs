@@ -20,10 +20,11 @@ pub(crate) struct KnownEpoch {
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
-    /// When this process has sent its first answered heartbeat in it, or else has first connected.
+    /// When this process has sent its first acknowledged heartbeat in it, or else has first
+    /// connected.
     pub(crate) met: Timestamp,
     phase: Phase,
-    /// The answer to the last heartbeat in it.
+    /// The response to the last heartbeat in it.
     pub(crate) answer: EpochStatus,
     /// When it has first become [settled](Phase::Settled). It has granted all later requests
     /// itself.
@@ -47,7 +48,7 @@ pub(crate) enum Phase {
     Settled,
     /// The latest releases were reclaimed too.
     Complete,
-    /// No answer from this epoch counts any more, and its connections are replaced.
+    /// No response from this epoch counts any more, and its connections are replaced.
     Over,
 }
 
@@ -80,7 +81,7 @@ pub(crate) struct EpochStatus {
     pub(crate) name: String,
     /// When the epoch was first recorded.
     pub(crate) since: u64,
-    /// When the server answered. Zero before the first answer.
+    /// When the server responded. Zero before the first response.
     pub(crate) at: u64,
     pub(crate) sent: Timestamp,
     /// The latest end of the quarantine. Zero if that is over.
@@ -95,7 +96,7 @@ pub(crate) struct EpochStatus {
 }
 
 impl EpochStatus {
-    /// Reads the answer to a heartbeat that was sent at `sent`, and is answered `now`.
+    /// Reads the response to a heartbeat that was sent at `sent`. It has arrived `now`.
     pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
@@ -126,7 +127,7 @@ impl EpochStatus {
         }
     }
 
-    /// How old the epoch was when the server answered.
+    /// How old the epoch was when the server responded.
     pub(crate) const fn age(&self) -> Duration {
         Duration::from_micros(self.at.saturating_sub(self.since))
     }
@@ -171,7 +172,7 @@ impl KnownEpoch {
         self.phase = self.phase.max(phase);
     }
 
-    /// Whether the answers from the epoch with this number count.
+    /// Whether the responses from the epoch with this number count.
     pub(crate) fn counts(&self, number: u64) -> bool {
         self.number == number && self.phase != Phase::Over
     }
@@ -186,7 +187,7 @@ impl KnownEpoch {
         self.is_settled() && !self.is_open() && self.settlement > Some(instant)
     }
 
-    /// Whether the server has answered a heartbeat of this process in this epoch.
+    /// Whether the server has responded to a heartbeat of this process in this epoch.
     pub(crate) const fn has_answer(&self) -> bool {
         self.answer.at != 0
     }

@@ -12,7 +12,7 @@ use crate::args::micros;
 pub(crate) struct LastHeartbeat {
     pub(crate) sent: Timestamp,
     pub(crate) round_trip: Duration,
-    /// When the server answered. Zero if it never has.
+    /// When the server responded. Zero if it never has.
     pub(crate) at: u64,
     /// The time of an earlier clock, if the epoch stays closed until the server's has reached that.
     pub(crate) awaited_time: u64,

@@ -58,7 +58,7 @@ impl Server {
             usual = usual.max(now + left + RENEWAL_PAUSE);
         }
 
-        // The last answer has just come. A slow server takes as long for each further one.
+        // The last response has just come. A slow server takes as long for each further one.
         usual + now.since(self.epoch.answer.sent) * ROUND_TRIPS_TO_OPEN
     }
 
@@ -75,7 +75,7 @@ impl Server {
 
         let answer = &self.epoch.answer;
         let age = Duration::from_micros(answer.at.saturating_sub(answer.since));
-        // With many absent processes, renewals wait for an answer from after the first second.
+        // With many absent processes, renewals wait for a response from after the first second.
         let news = match RENEWAL_PAUSE.checked_sub(age).filter(|_| answer.extends_from.is_none()) {
             Some(rest) => answer.sent + rest,
             None => answer.earliest_end,

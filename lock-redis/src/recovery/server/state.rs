@@ -1,4 +1,4 @@
-//! All that this process knows of one server, and whether a holder may rely on its answers.
+//! All that this process knows of one server, and whether a holder may rely on its responses.
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,7 +49,7 @@ pub(crate) struct Server {
     pub(crate) settled_failover: u64,
     pub(crate) last: LastHeartbeat,
     pub(crate) entry: OwnEntry,
-    /// What is known of the primary that has answered the last heartbeat.
+    /// What is known of the primary that has responded to the last heartbeat.
     pub(crate) trust: Option<Trust>,
     /// Whether nobody has confirmed the primary when that was last needed.
     pub(crate) is_unconfirmed: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Server {
 pub(crate) struct OwnEntry {
     /// Until when it certainly lasts.
     pub(crate) until: Timestamp,
-    /// Its end in the server's own words. Empty while a heartbeat has no answer.
+    /// Its end in the server's own words. Empty while a heartbeat has no response.
     pub(crate) stored_end: String,
     /// Whether the last heartbeat has left no entry, on a server without replicas.
     pub(crate) is_removed: bool,
@@ -135,7 +135,7 @@ impl Server {
         self.trust.as_ref().and_then(Trust::grants_until)
     }
 
-    /// Records a write that was sent at `sent` as contact with the primary, if its answer counts.
+    /// Records a write that was sent at `sent` as contact with the primary, if its response counts.
     /// Returns whether it does.
     pub(crate) fn try_record_contact(&mut self, sent: Timestamp, now: Timestamp) -> bool {
         self.trust.as_mut().is_none_or(|trust| trust.try_record_contact(sent, now))

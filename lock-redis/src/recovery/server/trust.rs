@@ -41,7 +41,7 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
-    /// Until when it lets the answers of that server count.
+    /// Until when it lets the responses of that server count.
     pub(crate) fn ends(self) -> Timestamp {
         (self.asked + CONFIRMATION_TTL).before(self.age)
     }
@@ -58,12 +58,12 @@ pub(crate) struct Trust {
     /// When a replica was last connected. A backup with `redis-cli --rdb` looks like one.
     replica_seen: Option<Timestamp>,
     replicas: Replicas<Vec<Covered>>,
-    /// The answers that come before this count, by a confirmation of all its replicas or of a
+    /// The responses that come before this count, by a confirmation of all its replicas or of a
     /// majority.
     confirmed_until: Option<Timestamp>,
     /// A grant or a renewal must also have arrived before this.
     window_ends: Timestamp,
-    /// Whether its replicas have confirmed it by the answer to the last heartbeat.
+    /// Whether its replicas have confirmed it by the response to the last heartbeat.
     pub(crate) is_followed: bool,
     /// As `confirmed_until`, by a majority alone.
     named_until: Timestamp,

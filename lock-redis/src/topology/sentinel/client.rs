@@ -43,7 +43,7 @@ impl SentinelClient {
     }
 
     /// Asks in a task of its own. So the slowest Sentinel is not cut off when the others have
-    /// answered, and a silent one is noticed.
+    /// responded, and a silent one is noticed.
     pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<SentinelResponse>> + use<> {
         let (sender, answer) = oneshot::channel();
         let contact = Arc::clone(self);

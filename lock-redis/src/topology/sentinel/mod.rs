@@ -44,7 +44,7 @@ pub(super) struct Sentinels {
 struct Known {
     /// When the last search ended, and whether it found the primary.
     search: Option<(Timestamp, Result<()>)>,
-    /// The answer with the latest failover, and when a Sentinel last knew of that failover.
+    /// The response with the latest failover, and when a Sentinel last knew of that failover.
     latest: Option<(SentinelResponse, Timestamp)>,
     /// How many replicas the Sentinels know. Each of them may be promoted.
     replicas: usize,
@@ -54,7 +54,7 @@ struct Known {
     finding: Option<Finding>,
     /// Whether the log has said that the Sentinels beyond the url may not be listed.
     has_warned: bool,
-    /// The `down-after-milliseconds` in the last answer.
+    /// The `down-after-milliseconds` in the last response.
     down_after: Option<Duration>,
     /// The epoch id of the primary that was connected last.
     primary: Option<String>,
@@ -62,7 +62,7 @@ struct Known {
 
 #[async_trait]
 impl Resolver for Sentinels {
-    /// Asks the Sentinels for the address, unless a search has just done so. If none answers, the
+    /// Asks the Sentinels for the address, unless a search has just done so. If none responds, the
     /// last address may still be right. `verify` checks that.
     async fn resolve(&self, address: &Address) -> Result<()> {
         let runtime = &self.dialer.runtime;
@@ -105,7 +105,7 @@ impl Resolver for Sentinels {
     /// Asks the Sentinels again, since after a planned failover the old primary accepts writes for
     /// some seconds more.
     async fn watch(&self, address: &Address, _connection: &Connection) {
-        // If no Sentinel answers, the current primary stays in use.
+        // If no Sentinel responds, the current primary stays in use.
         let _unchanged = self.resolve(address).await;
     }
 
@@ -252,7 +252,7 @@ impl Sentinels {
         }
     }
 
-    /// Returns the primary after the latest failover, if these answers name it. Those that know
+    /// Returns the primary after the latest failover, if these responses name it. Those that know
     /// only an earlier one may be cut off with the old primary. They count if they are a majority,
     /// and nobody has known the later one for the margin: the Sentinels were set up again.
     fn learn(&self, tally: &Tally, asked: Timestamp) -> Option<ConnectionAddr> {

@@ -52,8 +52,8 @@ pub(super) enum Peers {
 }
 
 impl SentinelResponse {
-    /// Asks the Sentinel at `at` about the primary with this name, in one round trip if it answers
-    /// all questions.
+    /// Asks the Sentinel at `at` about the primary with this name, in one round trip if it accepts
+    /// all commands.
     pub(super) async fn ask(
         sentinel: &Commands,
         at: &ConnectionAddr,
@@ -62,7 +62,7 @@ impl SentinelResponse {
     ) -> Result<Self> {
         let ask = async |question: Cmd| sentinel.ask(&question).await;
         // The address comes last, so it is no older than any hello. Besides, during a failover the
-        // first answer already has the new number, but still the old address.
+        // first response already has the new number, but still the old address.
         let ask_address = || ask(question(&["GET-MASTER-ADDR-BY-NAME", name]));
         let (master, id, list, info, mut address) = join5(
             ask(about_the_primary(name)),
@@ -111,8 +111,8 @@ impl SentinelResponse {
 }
 
 impl Peers {
-    /// Reads the answer to `SENTINEL SENTINELS`. `watched_for`: since when the Sentinel knows this
-    /// primary. Earlier hellos don't count.
+    /// Reads the response to `SENTINEL SENTINELS`. `watched_for`: since when the Sentinel knows
+    /// this primary. Earlier hellos don't count.
     fn heard(list: &Value, watched_for: Duration) -> Self {
         let peers: Vec<Fields> = from_redis_value_ref(list).unwrap_or_default();
         let ages = peers.iter().filter_map(last_heard);
@@ -122,7 +122,7 @@ impl Peers {
         Self::Heard(ages)
     }
 
-    /// Reads the answer to `SENTINEL CKQUORUM`.
+    /// Reads the response to `SENTINEL CKQUORUM`.
     fn reached(answer: RedisResult<Value>) -> Result<Self> {
         match answer {
             Ok(_) => Ok(Self::Reached(true)),
@@ -136,11 +136,11 @@ impl Peers {
 }
 
 /// How long ago a peer was certainly in contact. A hello alone does not show that: a Sentinel that
-/// has stood still reads old hellos as new ones. So the peer must also have answered a ping.
+/// has stood still reads old hellos as new ones. So the peer must also have responded to a ping.
 fn last_heard(peer: &Fields) -> Option<Duration> {
     let pong = millis(peer, "last-ok-ping-reply")?;
     let open_ping = millis(peer, "last-ping-sent")?;
-    // For a peer that has never answered, both count from when the Sentinel has learned of it.
+    // For a peer that has never responded, both count from when the Sentinel has learned of it.
     let has_answered = open_ping.is_zero() || open_ping + MIN_PING_INTERVAL < pong;
     has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
 }
@@ -166,7 +166,7 @@ fn unless_refused(answer: RedisResult<Value>) -> Result<Option<Value>> {
     }
 }
 
-/// The question that every Sentinel must answer.
+/// The command that every Sentinel must accept.
 pub(super) fn about_the_primary(name: &str) -> Cmd {
     question(&["MASTER", name])
 }

@@ -1,7 +1,7 @@
 //! Whether most of the Sentinels that exist name a primary.
 //!
 //! The url may name only some of them, or one address that leads to any of them. So they are
-//! counted by their run ids, and one that answers also speaks for those that it has just heard
+//! counted by their run ids, and one that responds also speaks for those that it has just heard
 //! from.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -14,7 +14,7 @@ use crate::{
     timing::CONFIRMATION_TTL,
 };
 
-/// The answers of one search.
+/// The responses of one search.
 pub(super) struct Tally {
     pub(super) answers: Vec<SentinelResponse>,
     /// How many addresses the url has.
@@ -22,7 +22,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// The answer with the latest failover.
+    /// The response with the latest failover.
     pub(super) fn newest(&self) -> Option<&SentinelResponse> {
         self.answers.iter().max_by_key(|answer| answer.failover)
     }
@@ -44,7 +44,7 @@ impl Tally {
         }
 
         let ages = naming().filter_map(|answer| match &answer.peers {
-            // The one that answers is a voice too.
+            // The Sentinel that responds counts too.
             Peers::Heard(ages) => ages.get(needed.checked_sub(2)?).copied(),
             Peers::Reached(true) if answer.sentinels / 2 + 1 >= needed => Some(Duration::ZERO),
             Peers::Reached(_) | Peers::Unknown => None,
@@ -52,15 +52,15 @@ impl Tally {
         ages.min().filter(|age| *age < CONFIRMATION_TTL)
     }
 
-    /// Whether these answers are no majority, and an address of the url may also lead to Sentinels
-    /// that have not answered, as that of a Kubernetes Service does.
+    /// Whether these responses are no majority, and an address of the url may also lead to
+    /// Sentinels that have not responded, as that of a Kubernetes Service does.
     pub(super) fn others_may_know_better(&self) -> bool {
         self.asked < self.existing()
             && self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_none())
     }
 
     /// How many Sentinels must name a primary. A Sentinel never forgets a dead one, but a later one
-    /// has never met it. So the answer that needs the fewest counts. It always takes most of the
+    /// has never met it. So the response that needs the fewest counts. It always takes most of the
     /// url.
     fn needed(&self) -> usize {
         let mut seen = BTreeSet::new();
@@ -70,12 +70,12 @@ impl Tally {
         least.max((self.asked - repeated) / 2 + 1)
     }
 
-    /// How many Sentinels exist, by the answer that knows the fewest.
+    /// How many Sentinels exist, by the response that knows the fewest.
     fn existing(&self) -> usize {
         self.answers.iter().map(|answer| answer.sentinels).min().unwrap_or_default()
     }
 
-    /// Whether there are Sentinels beyond the url, and each answer says only this of them.
+    /// Whether there are Sentinels beyond the url, and each response says only this of them.
     fn knows_others_only_as(&self, is_so: impl Fn(&Peers) -> bool) -> bool {
         self.asked < self.existing() && self.answers.iter().all(|answer| is_so(&answer.peers))
     }
@@ -86,8 +86,8 @@ impl Tally {
         self.knows_others_only_as(|peers| matches!(peers, Peers::Unknown))
     }
 
-    /// Whether these answers confirm the primary, although the Sentinels beyond the url may not be
-    /// listed.
+    /// Whether these responses confirm the primary, although the Sentinels beyond the url may not
+    /// be listed.
     pub(super) fn is_url_unsafe(&self) -> bool {
         self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_some())
             && self.knows_others_only_as(|peers| !matches!(peers, Peers::Heard(_)))
@@ -122,8 +122,8 @@ impl Tally {
     }
 }
 
-/// How many Sentinels have certainly given these answers. Without a run id, an answer is taken for
-/// that of another Sentinel only if it lists no hellos, which are the better evidence.
+/// How many Sentinels have certainly given these responses. Without a run id, a response is taken
+/// for that of another Sentinel only if it lists no hellos, which are the better evidence.
 fn voices<'a>(answers: impl Iterator<Item = &'a SentinelResponse>) -> usize {
     let mut seen = BTreeSet::new();
     let is_new = |answer: &&'a SentinelResponse| match (&answer.id, &answer.peers) {
@@ -142,7 +142,7 @@ mod tests {
         age_with_quorum(1, asked, answers)
     }
 
-    /// Of a url with so many addresses, with each answer as run id, known Sentinels, and peers.
+    /// Of a url with so many addresses, with each response as run id, known Sentinels, and peers.
     fn age_with_quorum(
         quorum: usize,
         asked: usize,
