@@ -151,21 +151,42 @@ async fn renewals_go_on_beside_any_number_of_absent_processes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn two_hundred_processes_return_in_few_commands() {
+/// Restarts a server under `count` holders, and counts its commands during the quarantine.
+async fn commands_until_open(count: usize) -> u64 {
     let mut server = RedisServer::start();
-    let all = processes(&server, 200).await;
+    let all = processes(&server, count).await;
     for (number, backend) in all.iter().enumerate() {
         granted(backend, &lease(&number.to_string(), 600)).await;
     }
     // Two heartbeats, in which each has copied the manifests of the others.
     runtime().sleep(SECOND * 7).await;
+
     server.restart_with_data();
+    let run = server.info("server", "run_id").unwrap();
+
+    // All processes send a heartbeat as the server opens, so a count after that races with them.
+    let mut commands = 0;
     until("all are back, and the server is open", || {
+        let so_far = stat(&server, "stats", "total_commands_processed");
         let life = server.command(&["MGET", "lh:life"]).list().remove(0).text();
-        let run = server.info("server", "run_id").unwrap();
-        life.starts_with(&run[..12]) && life.ends_with(" 0")
+        let is_open = life.starts_with(&run[..12]) && life.ends_with(" 0");
+        if !is_open {
+            commands = so_far;
+        }
+        is_open
     });
-    let commands = stat(&server, "stats", "total_commands_processed");
-    assert!(commands < 60_000, "{commands}");
+    commands
+}
+
+/// The count depends on jitter and on the order in which processes return, so this takes a median.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_processes_return_in_few_commands() {
+    let mut counts = [0; 3];
+    for count in &mut counts {
+        *count = commands_until_open(200).await;
+    }
+
+    counts.sort_unstable();
+    println!("commands: {counts:?}");
+    assert!((10_000..60_000).contains(&counts[1]), "{counts:?}");
 }
