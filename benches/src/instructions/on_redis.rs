@@ -50,6 +50,7 @@ pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> 
     // that.
     let turn = per_turn([6_400 / at_once, 102_400 / at_once], |turns| {
         let server = RedisServer::start();
+        valgrind::share_core_with_workers(&server.pid())?;
         count.of_worker(&[&server.url(), &serde_json::to_string(&(work, at_once, turns))?])
     })?;
     Ok(turn / at_once as f64)

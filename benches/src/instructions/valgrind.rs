@@ -50,6 +50,22 @@ impl Count {
     }
 }
 
+/// Schedules a running server like a worker. On another core, its responses would overtake the slow
+/// worker at random, and the worker would send more and smaller groups.
+pub(super) fn share_core_with_workers(pid: &str) -> Outcome<()> {
+    let core = first_core()?;
+    for (program, arguments) in
+        [("taskset", ["--cpu-list", "--pid", &core, pid]), ("chrt", ["--batch", "--pid", "0", pid])]
+    {
+        let output = Command::new(program).args(arguments).output();
+        let output = output.map_err(|error| format!("can't run `{program}`: {error}"))?;
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into());
+        }
+    }
+    Ok(())
+}
+
 /// The number of a core that this process may use.
 fn first_core() -> Outcome<String> {
     let status = std::fs::read_to_string("/proc/self/status")?;
