@@ -60,8 +60,8 @@ pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
         None => broken(&error).with_source(error),
     };
 
-    // A pooler can report a refused login in response to any statement. The dialer clears this flag
-    // until the server has accepted it once.
+    // A pooler can report an authentication failure in response to any statement. The dialer clears
+    // this flag until authentication has succeeded once.
     let is_refused = refuses_login(&error);
     with_refused_relogin(error, is_refused)
 }
