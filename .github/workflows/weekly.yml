@@ -1,5 +1,5 @@
-# The long searches of `./test --long`. The step `search` draws new seeds each time, and prints them.
-name: Search
+# The release checks, and the long searches of `./test --long`. The step `search` draws new seeds each time, and prints them.
+name: Weekly
 
 on:
   schedule:
@@ -13,18 +13,21 @@ env:
   LEASEHOLD_SUDO: "yes"
 
 jobs:
-  search:
+  checks:
     name: ${{ matrix.step }}
     runs-on: ubuntu-latest
     timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        step: [search, planted, searches, mutants]
+        step: [--all, cargo_test, search, planted, searches, mutants]
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the released versions are built from the history
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.step }}
+      - uses: mamba-org/setup-micromamba@v2 # for the newest Redis and Valkey, and for some tools
       - run: ./test ${{ matrix.step }}
