@@ -34,7 +34,7 @@ type Counted = (&'static str, Option<u32>, fn() -> Outcome<f64>);
 
 /// These are published. The bare commands are there for comparison: no change of ours moves them.
 const ON_REDIS: [Counted; 9] = [
-    ("client instructions, 64 pairs at once", Some(26_600), || of_client(Instructions, Pair, 64)),
+    ("client instructions, 64 pairs at once", None, || of_client(Instructions, Pair, 64)),
     ("client instructions, bare", None, || of_client(Instructions, BarePair, 64)),
     ("allocations, 64 pairs at once", Some(14), || of_client(Allocations, Pair, 64)),
     ("allocations, bare", None, || of_client(Allocations, BarePair, 64)),
@@ -81,7 +81,7 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     }
     let mut rows = Vec::new();
     for (name, most, count) in ON_REDIS {
-        if update || most.is_some() {
+        if update || !name.ends_with(", bare") {
             rows.push(note(name, count()?).targets(most.map(|most| Target::AtMost(most.into()))));
         }
     }

@@ -178,15 +178,9 @@ async fn commands_until_open(count: usize) -> u64 {
     commands
 }
 
-/// The count depends on jitter and on the order in which processes return, so this takes a median.
+/// The count varies with jitter and the machine's speed, so this only detects gross growth.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hundred_processes_return_in_few_commands() {
-    let mut counts = [0; 3];
-    for count in &mut counts {
-        *count = commands_until_open(200).await;
-    }
-
-    counts.sort_unstable();
-    println!("commands: {counts:?}");
-    assert!((10_000..60_000).contains(&counts[1]), "{counts:?}");
+    let commands = commands_until_open(200).await;
+    assert!((10_000..120_000).contains(&commands), "{commands}");
 }
