@@ -243,14 +243,18 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Takes part in a single run, identified by an `id` such as `2027-01`.
+    /// Takes part in a single run, identified by an `id` such as `2027-01-31`.
     ///
     /// The call waits while another host works. Unlike [`run`](Self::run), it does not survive a
     /// restart: if all callers exit, nothing runs until somebody calls again.
     ///
     /// The period says how long after this call the run may begin, and an offset or calendar has no
-    /// effect. The run is remembered for that time plus 10 minutes, after which the same `id` runs
-    /// again.
+    /// effect.
+    ///
+    /// **An `id` is remembered for the period plus 11 minutes after the last call with it**, and
+    /// then runs again. On a backend without read locks, that time counts from the call that ran.
+    /// A period is at most 29 days, so monthly billing needs [`run`](Self::run) with a
+    /// [`calendar`](Self::calendar), or your own record of the months that are done.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
@@ -258,7 +262,7 @@ impl<B: ?Sized> Job<B> {
     /// # use leasehold::JobOutcome;
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// let billing = locker.job("billing", Duration::from_secs(86_400));
-    /// match billing.once("2027-01", async |lease| send_bills(&lease).await).await? {
+    /// match billing.once("2027-01-31", async |lease| send_bills(&lease).await).await? {
     ///     JobOutcome::Ran(sent) => println!("sent {} bills", sent?),
     ///     JobOutcome::DoneElsewhere => {}
     ///     JobOutcome::Blocked(by) => eprintln!("no bills were sent: {by}"),

@@ -38,6 +38,39 @@ async fn a_mark_outlasts_the_longest_period_by_ten_minutes_without_a_long_ttl() 
     assert_eq!(once(&job, "01").await.unwrap(), JobOutcome::DoneElsewhere);
 }
 
+/// The intervals let a call find one, some or all copies of the mark in their last minute.
+#[tokio::test(start_paused = true)]
+async fn repeated_calls_with_one_id_return_immediately_until_it_is_forgotten() {
+    for mode in MODES {
+        for interval in [secs(20), secs(60), PERIOD, PERIOD + secs(630)] {
+            let locker = Locker::new(MemoryBackend::new());
+            let runtime = locker.runtime();
+            let job = mode(locker.job("bill", PERIOD));
+            assert_eq!(once(&job, "01").await.unwrap(), RAN);
+
+            for _ in 0..60 {
+                runtime.sleep(interval).await;
+                let called = runtime.now();
+                assert_eq!(once(&job, "01").await.unwrap(), JobOutcome::DoneElsewhere);
+                assert_eq!(runtime.now(), called, "blocked with a call every {interval:?}");
+            }
+
+            runtime.sleep(PERIOD + secs(661)).await;
+            assert_eq!(once(&job, "01").await.unwrap(), RAN);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mark_that_was_never_released_expires_and_allows_the_run() {
+    let locker = Locker::new(MemoryBackend::new());
+    let mark = locker.read("bill:01").label("job-mark 5").min_hold(secs(900));
+    let left_by_a_crash = mark.await.unwrap();
+
+    assert_eq!(once(&locker.job("bill", PERIOD), "01").await.unwrap(), RAN);
+    assert!(!left_by_a_crash.is_valid());
+}
+
 /// Processes of different releases must read each other's marks.
 #[tokio::test(start_paused = true)]
 async fn marks_have_their_stored_form() {
