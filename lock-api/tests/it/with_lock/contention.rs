@@ -6,7 +6,8 @@ use std::{
 };
 
 use leasehold::{
-    Clock as _, ContentionReason, Effect, Error, ErrorKind, Locker, Timestamp, with_lock,
+    Clock as _, ContentionReason, Effect, Error, ErrorKind, Locker, ReentrantScope, Timestamp,
+    with_lock,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -142,4 +143,20 @@ async fn a_permit_with_a_minimum_hold_is_waited_for() {
     let second = tokio::spawn(async move { call(&locker).await });
     clock.advance(secs(2)).await;
     assert_eq!(second.await.unwrap().unwrap().since(first), secs(1));
+}
+
+#[tokio::test]
+async fn a_call_is_skipped_behind_another_task_of_its_scope() {
+    #[with_lock(locker = scope, key = "tick", on_contention = skip)]
+    async fn tick(scope: &ReentrantScope) -> Result<Option<u32>, Error> {
+        Ok(Some(7))
+    }
+
+    let locker = Locker::new(MemoryBackend::new());
+    let _held = locker.acquire("tick").await.unwrap();
+    let scope = locker.reentrant();
+    let mut waiting = scope.lock("tick");
+    assert!(futures::poll!(&mut waiting).is_pending());
+
+    assert_eq!(tick(&scope).await.unwrap(), None);
 }
