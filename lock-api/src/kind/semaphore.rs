@@ -5,8 +5,8 @@ use std::fmt;
 use futures::future::BoxFuture;
 
 use crate::{
-    Error, Guard, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode,
-    Result,
+    Guard, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Result,
+    value::resizable::{self, BACKEND_LIMIT},
 };
 
 /// A distributed counting semaphore, created by [`Locker::semaphore`].
@@ -45,14 +45,6 @@ pub struct Semaphore<B: LockBackend + ?Sized = dyn LockBackend> {
     resizable: bool,
 }
 
-/// The limit that a resizable semaphore has at the backend. Each of its permits takes an equal
-/// share there. Every limit up to 22 divides this number without a remainder.
-const BACKEND_LIMIT: u32 = 3_491_888_400;
-
-/// The greatest limit of a resizable semaphore. Shares are rounded down, and up to this limit the
-/// rest is smaller than one share: it has no room for another holder.
-const MAX_RESIZABLE: u32 = 50_000;
-
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Creates a semaphore with `limit` permits.
     ///
@@ -73,19 +65,24 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// [`Guard`].
     #[doc(alias = "acquire_many")]
     pub fn permits(&self, permits: u32) -> LockRequest<B> {
-        self.request(permits).unwrap_or_else(|error| self.locker.request(Err(error)))
+        let request = self.locker.request(self.key.clone()).one_of(self.limit.clone());
+        request.permits(permits).resizable(self.resizable)
     }
 
     /// Allows the limit to change during a rolling deployment.
     ///
     /// Processes with different limits can share a resizable semaphore, and the number of holders
-    /// never exceeds the largest of their limits. The maximum limit is 50,000. Every process must
-    /// call this method from the first deployment on, or requests fail with
-    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch).
+    /// never exceeds the largest of their limits. The maximum limit is 50,000.
     ///
-    /// The backend stores a large, fixed number of permits, and each of your permits takes a
-    /// fraction of them: half with a limit of 2, or a quarter with a limit of 4.
-    /// [`inspect`](Locker::inspect) shows the backend's numbers.
+    /// Use this from the first deployment on. Fixed and resizable semaphores can't share a key:
+    /// while one kind is in use, requests of the other fail with
+    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch). The semaphores of `#[with_lock]`,
+    /// [`ReentrantScope`](crate::ReentrantScope) and the CLI are always fixed.
+    ///
+    /// The backend stores a limit of 3,491,888,400, and each of your permits takes a fraction of
+    /// it: half with a limit of 2, or a quarter with a limit of 4. [`inspect`](Locker::inspect) and
+    /// [`summary`](Locker::summary) return the backend's numbers, while
+    /// [`available`](Self::available) counts in your permits.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -102,39 +99,8 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// ```
     #[must_use]
     pub fn resizable(mut self) -> Self {
-        self.limit = self.limit.and_then(|limit| match limit.get() {
-            Some(number) if number <= MAX_RESIZABLE => Ok(limit),
-            _ => {
-                let bound = format!("at most {MAX_RESIZABLE} to be resizable");
-                Err(Error::invalid("limit", limit, bound))
-            }
-        });
         self.resizable = true;
         self
-    }
-
-    fn request(&self, permits: u32) -> Result<LockRequest<B>> {
-        let limit = self.limit.clone()?;
-        let (per_permit, _) = self.at_backend(1, limit)?;
-        let (permits, limit) = self.at_backend(permits, limit)?;
-        let request = self.locker.request(self.key.clone());
-        Ok(request.mode(Mode::Shared { limit }).permits(permits).per_permit(per_permit))
-    }
-
-    /// Converts a number of permits, and the limit, to those at the backend.
-    fn at_backend(&self, permits: u32, limit: Limit) -> Result<(u32, Limit)> {
-        let Some(all) = limit.get().filter(|_| self.resizable) else {
-            return Ok((permits, limit));
-        };
-        if permits > all {
-            let bound = format!("at most the limit of {all}");
-            return Err(Error::invalid("permits", permits, bound));
-        }
-
-        // Shares are rounded down. A request for all permits also takes the remainder.
-        let converted =
-            if permits == all { BACKEND_LIMIT } else { permits * (BACKEND_LIMIT / all) };
-        Ok((converted, Limit::new(BACKEND_LIMIT)?))
     }
 
     /// Acquires one permit with the default settings.
@@ -231,7 +197,12 @@ impl Semaphore {
         Box::pin(async move {
             let limit = self.limit.clone()?;
             let key = self.key.clone()?;
-            let (per_permit, backend_limit) = self.at_backend(1, limit)?;
+            let (per_permit, backend_limit) = match limit.get() {
+                Some(limit) if self.resizable => {
+                    (resizable::per_permit(limit)?, Limit::new(BACKEND_LIMIT)?)
+                }
+                _ => (1, limit),
+            };
 
             let summary = self.locker.summary(&key).await?;
             summary

@@ -48,6 +48,9 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// The result excludes leases whose guards this locker has already dropped.
     ///
+    /// For a [resizable](crate::Semaphore::resizable) semaphore, permits and limits are in the
+    /// backend's units.
+    ///
     /// # Errors
     ///
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the key is invalid. Backend errors are
@@ -65,6 +68,9 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// The cost does not depend on the number of holders and waiters, so this is suitable for
     /// frequent calls.
+    ///
+    /// For a [resizable](crate::Semaphore::resizable) semaphore, permits and limits are in the
+    /// backend's units.
     ///
     /// # Errors
     ///

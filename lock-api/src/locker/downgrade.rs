@@ -15,7 +15,10 @@ impl Lease {
             if let Mode::Shared { limit } = request.mode()
                 && (limit, request.permits()) != (Limit::UNLIMITED, 1)
             {
-                let value = format!("{} of {limit} permits", request.permits());
+                let (held, per_permit) = self.record.permits();
+                let limit =
+                    limit.get().map_or(Ok(limit), |limit| Limit::new(limit / per_permit))?;
+                let value = format!("{held} of {limit} permits");
                 let bound =
                     "exclusive, or a read lock already: a permit of a semaphore can't become one";
                 return Err(self.refused(Error::invalid("mode", value, bound)));

@@ -177,7 +177,8 @@ impl<B: ?Sized> Guard<B> {
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `permits` is 0 or more than the lease
     /// holds, and [`Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
     /// this. Backend errors are passed through. If the effect is unknown, the other permits may
-    /// already have been released, so retry the call.
+    /// already have been released. Use only the smaller number from then on, even if a later call
+    /// with a larger one succeeds, and retry to make sure that the rest are released.
     ///
     /// # Cancellation safety
     ///

@@ -13,9 +13,8 @@ pub(super) struct Options {
     pub(super) wait: Option<Duration>,
     pub(super) mode: Mode,
     pub(super) permits: u32,
-    /// How many permits of the backend one permit takes: many for a resizable semaphore,
-    /// otherwise 1.
-    pub(super) per_permit: u32,
+    /// Whether `mode` and `permits` are those of a resizable semaphore, and need converting.
+    pub(super) is_resizable: bool,
     pub(super) min_hold: Duration,
     pub(super) label: Option<String>,
     pub(super) family: Option<&'static str>,
@@ -33,7 +32,7 @@ impl Options {
             wait: None,
             mode: Mode::Exclusive,
             permits: 1,
-            per_permit: 1,
+            is_resizable: false,
             min_hold: Duration::ZERO,
             label: None,
             family: None,

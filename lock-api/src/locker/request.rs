@@ -14,6 +14,7 @@ use crate::{
     Runtime, Timestamp, Ttl,
     backend::{AcquireRequest, ResumeRequest},
     lease::{KeepAlive, Terms, record::Record},
+    value::resizable::BackendPermits,
 };
 
 /// A builder for a lock request, which is also the future that acquires the lock.
@@ -108,10 +109,9 @@ impl<B: ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// How many permits of the backend one permit takes: many for a resizable semaphore,
-    /// otherwise 1.
-    pub(crate) const fn per_permit(mut self, per_permit: u32) -> Self {
-        self.options.per_permit = per_permit;
+    /// Sets whether the permits are those of a resizable semaphore.
+    pub(crate) const fn resizable(mut self, is_resizable: bool) -> Self {
+        self.options.is_resizable = is_resizable;
         self
     }
 
@@ -167,6 +167,9 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     ///
     /// The default is the locker's `max_lifetime`. This is not a timeout for your work, because the
     /// lease lasts for up to one more TTL. Use `tokio::time::timeout` for that.
+    ///
+    /// In a [`ReentrantScope`](crate::ReentrantScope::lock), a nested request with `keep_alive` can
+    /// raise or remove this limit.
     pub const fn max_lifetime(mut self, lifetime: Duration) -> Self {
         self.options.max_lifetime = Some(lifetime);
         self
@@ -270,6 +273,8 @@ impl<B: ?Sized, T> LockRequest<B, T> {
         let Self { core, target, options, .. } = self;
         let config = core.config();
         let target = target?;
+        let BackendPermits { mode, permits, per_permit } =
+            BackendPermits::new(options.mode, options.permits, options.is_resizable)?;
 
         let deadline = started + options.effective_wait(config);
         let ttl = options.ttl.map_or(Ok(config.ttl()), |ttl| config.checked_ttl(ttl))?;
@@ -280,7 +285,7 @@ impl<B: ?Sized, T> LockRequest<B, T> {
             None => config.holder().clone(),
         };
         let request = request(target, core.runtime().lease_id(), ttl)?
-            .with_mode(options.mode, options.permits)?
+            .with_mode(mode, permits)?
             .with_min_hold(options.effective_min_hold())?
             .with_holder(holder)
             .with_single_use_id();
@@ -296,7 +301,7 @@ impl<B: ?Sized, T> LockRequest<B, T> {
             keep_alive,
         };
         let backoff = options.backoff.or_else(|| config.backoff().copied()).map(Box::new);
-        let record = Arc::new(Record::new(request, terms, options.family, options.per_permit));
+        let record = Arc::new(Record::new(request, terms, options.family, per_permit));
         Ok(CheckedRequest { core, record, started, deadline, backoff, resumes })
     }
 }

@@ -8,6 +8,7 @@ mod holder;
 mod lease_id;
 mod lock_key;
 mod mode;
+pub(crate) mod resizable;
 mod text;
 mod ttl;
 

@@ -90,6 +90,9 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     ///
     /// - The lease is extended to the request's TTL if the server responds, and is renewed from
     ///   then on if the request uses `keep_alive`.
+    /// - With `keep_alive`, renewal continues until the later of the two
+    ///   [`max_lifetime`](LockRequest::max_lifetime) limits, even after the nested guard is gone.
+    ///   A request without such a limit removes the lease's own.
     /// - The lease keeps its label. A minimum hold longer than the lease's own is rejected.
     /// - An exclusive lease can be joined in any mode, but a shared lease only with the same mode
     ///   and permit count.

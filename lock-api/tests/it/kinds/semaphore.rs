@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use leasehold::{ErrorKind, Guard, Locker, Result};
+use leasehold::{ErrorKind, Guard, Limit, Locker, Mode, Result};
 use proptest::{collection::vec, prelude::*};
 use tokio::task::JoinHandle;
 
@@ -268,4 +268,40 @@ async fn with_a_minimum_hold_a_reader_waits_and_a_writer_does_not() {
     clock.advance(secs(1)).await;
     writer.finish().await.unwrap();
     assert!(reader.await.unwrap().unwrap().is_valid());
+}
+
+#[tokio::test]
+async fn a_resizable_semaphore_keeps_its_limit_if_a_request_changes_its_permits() {
+    let (locker, ..) = manual();
+    let gpus = locker.semaphore("gpu", 4).resizable();
+
+    for overridden in [0, 1, 4, 5] {
+        let request = gpus.permits(overridden).permits(2);
+        let mut first = request.clone().await.unwrap();
+        let second = request.clone().await.unwrap();
+        assert!(request.try_acquire().await.unwrap().is_none());
+
+        first.keep_permits(1).await.unwrap().or_lost().unwrap();
+        assert_eq!(gpus.available().await.unwrap(), 1);
+        first.finish().await.unwrap();
+        second.finish().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn errors_of_a_resizable_semaphore_show_the_callers_numbers() {
+    let (locker, ..) = manual();
+    let request = locker.semaphore("gpu", 23).resizable().permits(2);
+    let huge = Mode::Shared { limit: Limit::new(u32::MAX).unwrap() };
+
+    let errors = [
+        (request.clone().await.unwrap().downgrade().await.unwrap_err(), "`2 of 23 permits`"),
+        (request.clone().permits(24).await.unwrap_err(), "limit of 23, value=`24`"),
+        (request.clone().permits(0).await.unwrap_err(), "at least 1, value=`0`"),
+        (request.clone().mode(Mode::Exclusive).await.unwrap_err(), "value=`2`"),
+        (request.mode(huge).await.unwrap_err(), "at most 50000"),
+    ];
+    for (error, expected) in errors {
+        assert!(error.to_string().contains(expected), "{error}");
+    }
 }
