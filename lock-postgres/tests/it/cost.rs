@@ -8,8 +8,12 @@ use leasehold_postgres::BACKEND_SQL;
 use leasehold_test_servers::PostgresServer;
 use tokio_postgres::Client;
 
-use crate::support::{
-    BUSY, Database, LONG, RUNTIME, connect, granted, number, patient, request, run, session, until,
+use crate::{
+    support::{
+        BUSY, Database, LONG, RUNTIME, connect, granted, number, patient, request, run, session,
+        until,
+    },
+    upgrade::SCHEMA_3,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -234,4 +238,45 @@ async fn beside_a_long_holder_and_an_old_snapshot_no_call_reads_the_dead_rows() 
     }
     assert_eq!(number(&measuring, "SELECT count(*) FROM leasehold.claims").await, 3);
     assert!(pages[2] <= 40, "{pages:?}");
+}
+
+/// Acquires and releases one key `count` times, and returns how many claims that reads.
+async fn rows_read_by_pairs(session: &Client, count: u32) -> i64 {
+    let rows_read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class
+        WHERE relnamespace = 'leasehold'::regnamespace AND relname LIKE 'claims%'";
+    let pairs = format!(
+        "DO $$ DECLARE id uuid; op text; BEGIN FOR n IN 1..{count} LOOP
+            id := gen_random_uuid();
+            FOREACH op IN ARRAY ARRAY['acquire', 'release'] LOOP
+                PERFORM leasehold.apply(json_build_array(json_build_object('op', op, 'id', id,
+                    'keys', ARRAY['a'], 'lim', 0, 'permits', 1, 'ttl', 30000000, 'holder', '')));
+            END LOOP;
+        END LOOP; END $$"
+    );
+
+    session.batch_execute("BEGIN").await.unwrap();
+    let before = number(session, rows_read).await;
+    session.batch_execute(&pairs).await.unwrap();
+    let after = number(session, rows_read).await;
+    session.batch_execute("COMMIT").await.unwrap();
+    after - before
+}
+
+#[tokio::test]
+async fn a_hot_key_reads_few_rows_after_an_idle_period() {
+    // No backend runs, so only this test deletes rows and updates the statistics.
+    let server = PostgresServer::start_with(&["fsync=off", "autovacuum=off"]);
+    let session = session(&server.url()).await;
+    session.batch_execute(SCHEMA_3).await.unwrap();
+    session.batch_execute(BACKEND_SQL).await.unwrap();
+    rows_read_by_pairs(&session, 600).await;
+
+    // The statistics then count no rows, but still describe the columns of the deleted ones.
+    for statement in ["ANALYZE", "DELETE FROM leasehold.claims", "VACUUM ANALYZE"] {
+        session.batch_execute(statement).await.unwrap();
+    }
+
+    rows_read_by_pairs(&session, 300).await;
+    let rows = rows_read_by_pairs(&session, 10).await;
+    assert!((10..=100).contains(&rows), "ten pairs read {rows} rows");
 }

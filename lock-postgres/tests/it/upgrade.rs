@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) const SCHEMA_1: &str = include_str!("released/schema_1.sql");
 pub(crate) const SCHEMA_2: &str = include_str!("released/schema_2.sql");
-const SCHEMA_3: &str = include_str!("released/schema_3.sql");
+pub(crate) const SCHEMA_3: &str = include_str!("released/schema_3.sql");
 const VERSION: &str = "SELECT version::bigint FROM leasehold.meta";
 
 /// The released schema with its data, which belongs to one user and is granted to another.
