@@ -4,12 +4,18 @@ use futures::future::join_all;
 use tokio::{runtime::Handle, task::spawn_blocking};
 
 use super::*;
-use crate::support::{resp::Reply, secured::secured};
+use crate::support::{
+    resp::Reply,
+    secured::{Authority, Secured, secured},
+    server::free_port,
+};
 
 /// The backoff has reached its maximum after this time.
 const WARM_UP: Duration = Duration::from_secs(2);
 /// For how long connections are counted.
 const WINDOW: Duration = Duration::from_secs(6);
+/// With this delay in each direction, a loading server counts as slow.
+const SLOW: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Copy, Debug)]
 enum State {
@@ -105,11 +111,11 @@ impl State {
                 return Box::new(|| server.resume());
             }
             Self::Loading => {
-                restart_and_load(server, 11);
+                restart_and_load(server, 11, &[]);
                 return Box::new(|| {});
             }
             Self::LoadingSlowly => {
-                relay.delay(Duration::from_millis(30));
+                relay.delay(SLOW);
                 return Self::Loading.enter(server, relay);
             }
             Self::Busy => {
@@ -129,7 +135,7 @@ impl State {
                 "CONFIG SET maxclients 100"
             }
             Self::ReadOnly => {
-                run(&format!("REPLICAOF 127.0.0.1 {}", crate::support::server::free_port()));
+                run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
                 "REPLICAOF NO ONE"
             }
         };
@@ -139,24 +145,28 @@ impl State {
 }
 
 /// Restarts the server with a snapshot that takes this long to load. It responds every 5 ms.
-fn restart_and_load(server: &mut RedisServer, seconds: u32) {
+fn restart_and_load(server: &mut RedisServer, seconds: u32, options: &[&str]) {
     let fill = "for n = 1, ARGV[1] do redis.call('SET', 'fill:' .. n, string.rep('x', 1024)) end";
     server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
     server.command(&["EVAL", fill, "0", &(seconds * 200).to_string()]);
     server.command(&["SAVE"]);
 
     server.kill();
-    let options = ["--key-load-delay", "5000", "--loading-process-events-interval-bytes", "1024"];
-    server.start_again_with(&options);
+    let slowly = ["--key-load-delay", "5000", "--loading-process-events-interval-bytes", "1024"];
+    server.start_again_with(&[&slowly, options].concat());
 }
 
 /// Lets a holder's server restart, and waits until the holder's callers learn that it is loading.
-async fn hold_while_loading(server: &mut RedisServer, address: &Relay) -> (RedisBackend, Guard) {
-    let backend = RedisBackend::connect(address.url()).await.unwrap();
+async fn hold_while_loading(
+    server: &mut RedisServer,
+    config: RedisConfig,
+    options: &[&str],
+) -> (RedisBackend, Guard) {
+    let backend = config.connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     let guard = locker.lock("k").ttl(SECOND * 60).keep_alive().await.unwrap();
 
-    restart_and_load(server, 45);
+    restart_and_load(server, 45, options);
     eventually("callers learn the reason", async || {
         locker.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
     })
@@ -164,21 +174,45 @@ async fn hold_while_loading(server: &mut RedisServer, address: &Relay) -> (Redis
     (backend, guard)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_key() {
-    let [mut old, new] = [(); 2].map(|()| RedisServer::start());
-    let address = Relay::to(&old);
-    let (_backend, guard) = hold_while_loading(&mut old, &address).await;
-
-    address.redirect(&new);
-    let rejected = process(new.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
+async fn assert_key_is_kept(new_server: &RedisServer, guard: Guard) {
+    let rejected = process(new_server.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
     assert_eq!(rejected.held().map(|held| held.reason), Some(ContentionReason::Lease));
     guard.finish().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn without_tls_a_holder_leaves_a_loading_server_before_a_new_process_gets_its_key() {
+    for delay in [Duration::ZERO, SLOW] {
+        let [mut old, new] = [(); 2].map(|()| RedisServer::start());
+        let address = Relay::to(&old);
+        address.delay(delay);
+        let config = RedisConfig::new(address.url());
+        let (_backend, guard) = hold_while_loading(&mut old, config, &[]).await;
+
+        address.redirect(&new);
+        address.delay(Duration::ZERO);
+        assert_key_is_kept(&new, guard).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_key() {
+    let moved = MovedAddress::start(Duration::ZERO, &[]).await;
+    assert_key_is_kept(&moved.new.server, moved.guard).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_slow_loading_replica_before_a_new_process_gets_its_key() {
+    let primary = free_port().to_string();
+    let moved = MovedAddress::start(SLOW, &["--replicaof", "127.0.0.1", &primary]).await;
+
+    moved.address.delay(Duration::ZERO);
+    assert_key_is_kept(&moved.new.server, moved.guard).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_holder_leaves_a_slow_loading_server_within_30_seconds() {
-    let took = time_to_follow(async |_, _| {}).await;
+    let took = WARM_UP + time_to_follow(async |_, _| {}).await;
     assert!(took < SECOND * 34 + ALLOWANCE, "{took:?}");
 }
 
@@ -197,15 +231,44 @@ async fn a_holder_leaves_a_slow_loading_server_once_another_connection_succeeds(
 /// Moves the address of a slow loading server, and returns how long after `event` locks resume.
 /// That includes the new server's quarantine of 2 s.
 async fn time_to_follow(event: impl AsyncFnOnce(&RedisServer, &RedisBackend)) -> Duration {
-    let [mut old, new] = [(); 2].map(|()| RedisServer::start());
-    let address = Relay::to(&old);
-    address.delay(Duration::from_millis(30));
-    let (backend, guard) = hold_while_loading(&mut old, &address).await;
+    let moved = MovedAddress::start(SLOW, &[]).await;
+    runtime().sleep(WARM_UP).await;
+    assert_eq!(moved.new.server.command(&["DBSIZE"]).int(), 0, "the holder did not wait");
 
-    address.redirect(&new);
-    event(&old, &backend).await;
-
-    let took = opens(&backend).await;
-    guard.finish().await.unwrap();
+    event(&moved.old.server, &moved.backend).await;
+    let took = opens(&moved.backend).await;
+    moved.guard.finish().await.unwrap();
     took
+}
+
+/// A holder that uses TLS, and whose address has just moved from a loading server to an empty one.
+struct MovedAddress {
+    guard: Guard,
+    backend: RedisBackend,
+    address: Relay,
+    old: Secured,
+    new: Secured,
+}
+
+impl MovedAddress {
+    /// The address has this `delay`, and the old server restarts with these `options`.
+    async fn start(delay: Duration, options: &[&str]) -> Self {
+        let authority = Authority::default();
+        let identity = authority.issue(&["localhost"]);
+        let [mut old, new] =
+            [(); 2].map(|()| Secured::start(&identity, &authority, &["--tls-auth-clients", "no"]));
+
+        let address = Relay::to_port(old.port);
+        address.delay(delay);
+        // The relay's own latency could make a prompt server count as slow.
+        let port = if delay.is_zero() { old.port } else { address.port() };
+        let config = RedisConfig::new(format!("rediss://localhost:{port}"));
+        let config = config.root_certificate(authority.certificate.clone());
+        let (backend, guard) = hold_while_loading(&mut old.server, config, options).await;
+
+        // Open connections stay with the old server.
+        old.server.command(&["CONFIG", "SET", "tls-port", &free_port().to_string()]);
+        new.server.command(&["CONFIG", "SET", "tls-port", &old.port.to_string()]);
+        Self { guard, backend, address, old, new }
+    }
 }
