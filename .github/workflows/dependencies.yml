@@ -24,6 +24,8 @@ jobs:
       - run: cargo update
       - uses: Swatinem/rust-cache@v2
       - run: ./test
+      - run: cargo clippy --workspace --all-features --all-targets -- -D warnings
+        if: ${{ !cancelled() }}
       - uses: EmbarkStudios/cargo-deny-action@v2
         if: ${{ !cancelled() }}
         with:
