@@ -11,6 +11,7 @@
 mod jobs;
 mod leases;
 mod panicking;
+mod versions;
 
 use std::{collections::BTreeMap, future::Future};
 
