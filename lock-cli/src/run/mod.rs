@@ -82,6 +82,7 @@ async fn hold(
         backend = crate::server::connect(settings, &mut outage_timeout) => backend?,
         timed_out = wait_deadline.passed() => return Err(timed_out),
     };
+    let options = &options.after_connecting(outage_timeout.remaining())?;
     let locker = backend.locker(options.config.clone());
     let acquisition =
         Acquisition { locker: &locker, backend: &backend, options, wait_deadline: &wait_deadline };

@@ -72,7 +72,7 @@ impl LockOptions {
 
         Ok(Self {
             key: LockKey::new(&args.key)?,
-            config: if wait.is_zero() { for_one_try(config, server_wait)? } else { config },
+            config,
             key_wait: wait,
             mode,
             min_hold: args.min_hold,
@@ -85,6 +85,24 @@ impl LockOptions {
             verbose: args.lease.verbose,
             reacquire: false,
         })
+    }
+
+    /// Returns the options to use once connected, with `remaining` left of the server wait.
+    ///
+    /// A non-blocking request must end by itself in that time, and must wait for a slow response.
+    /// If its grant were discarded, the other hosts would skip a job that nobody runs.
+    pub(crate) fn after_connecting(&self, remaining: Duration) -> Result<Self, Error> {
+        if !self.key_wait.is_zero() {
+            return Ok(self.clone());
+        }
+
+        let response_wait = self.response_wait();
+        let server_wait = remaining.max(response_wait).min(self.server_wait);
+
+        let wait = wait_per_request(server_wait, self.min_hold);
+        let config = ConfigBuilder::from(self.config.clone()).wait(wait).build()?;
+        let config = with_min_try_timeout(config, response_wait);
+        Ok(Self { config, server_wait, ..self.clone() })
     }
 
     /// Whether other hosts with the same options skip the command once this one acquires the key.
@@ -142,13 +160,16 @@ fn config(
     Ok((ConfigBuilder::from(config).expiring_before(before).build()?, kill_after))
 }
 
-/// Lets a non-blocking attempt wait for a slow response. If its grant were discarded, the other
-/// hosts would skip a job that nobody runs. The backend still gives up on an unresponsive server.
-fn for_one_try(config: Config, server_wait: Duration) -> Result<Config, Error> {
-    // To a try with a minimum hold, this `wait` is the time for the server.
-    let config = ConfigBuilder::from(config).wait(server_wait).build()?;
-    let timeout = response_wait(&config);
-    Ok(with_min_try_timeout(config, timeout))
+/// A request with a minimum hold retries for the configured `wait`, but for at most half the hold.
+/// Divides a longer server wait evenly among several requests, so that the last one ends on time.
+fn wait_per_request(server_wait: Duration, min_hold: Duration) -> Duration {
+    let max_wait = min_hold / 2;
+    if max_wait.is_zero() || server_wait <= max_wait {
+        return server_wait;
+    }
+
+    let requests = server_wait.as_nanos().div_ceil(max_wait.as_nanos());
+    u32::try_from(requests).map_or(max_wait, |requests| server_wait / requests)
 }
 
 fn response_wait(config: &Config) -> Duration {

@@ -2,7 +2,7 @@
 
 use std::{env, time::Duration};
 
-use leasehold::{Error, ErrorKind, Guard, Locker, Runtime, Timestamp};
+use leasehold::{Effect, Error, ErrorKind, Guard, Locker, Runtime, Timestamp};
 
 use super::{
     command::{KEY, TOKEN},
@@ -82,13 +82,14 @@ impl Acquisition<'_> {
         let last_try = if left.is_some() { deadline } else { deadline + options.server_wait };
 
         loop {
+            let next_try = last_try.min(runtime.now() + RETRY_INTERVAL);
             let request =
                 self.locker.lock(&options.key).mode(options.mode).min_hold(options.min_hold);
             match request.wait(deadline.since(runtime.now())).await {
                 Err(error)
                     if error.kind() == ErrorKind::Unavailable && runtime.now() < last_try =>
                 {
-                    runtime.sleep_until(last_try.min(runtime.now() + RETRY_INTERVAL)).await;
+                    runtime.sleep_until(next_try).await;
                 }
                 result => return result,
             }
@@ -104,7 +105,17 @@ impl Acquisition<'_> {
         loop {
             let outage = match self.backend.quarantine().await {
                 Ok(left) if left.is_zero() => None,
-                Ok(_) => self.why_nothing_is_granted().await,
+                Ok(_) => {
+                    outage_timeout.begin(&quarantine_error());
+
+                    // A non-blocking request gives up by itself. A second request could take the
+                    // key from it, and then no host would run the job.
+                    if self.options.key_wait.is_zero() || !outage_timeout.remaining().is_zero() {
+                        runtime.sleep(RETRY_INTERVAL).await;
+                        continue;
+                    }
+                    self.why_nothing_is_granted().await
+                }
                 Err(error) => Some(error),
             };
 
@@ -176,4 +187,10 @@ impl Acquisition<'_> {
         }
         Failure::silent(self.options.conflict)
     }
+}
+
+fn quarantine_error() -> Error {
+    let message = "the server is in quarantine after a start, a flush or a failover, and grants no \
+                   new locks yet";
+    Error::new(ErrorKind::Unavailable, Effect::None, message)
 }

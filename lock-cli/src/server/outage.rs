@@ -31,22 +31,33 @@ impl<'a> OutageTimeout<'a> {
         self.since = None;
     }
 
+    /// Starts an outage, unless one is in progress.
+    pub(crate) fn begin(&mut self, error: &Error) {
+        if self.since.is_none() && !self.limit.is_zero() {
+            (self.on_outage)(error);
+        }
+        self.since.get_or_insert(self.runtime.now());
+    }
+
+    /// How much longer the current outage is retried. Without an outage, this is the whole limit.
+    pub(crate) fn remaining(&self) -> Duration {
+        let elapsed = self.since.map(|since| self.runtime.now().since(since));
+        self.limit.saturating_sub(elapsed.unwrap_or_default())
+    }
+
     /// Waits before the next attempt, or gives up with the error of the last one.
     pub(crate) async fn after(&mut self, error: Error) -> Result<(), Error> {
-        let now = self.runtime.now();
         if error.kind() != ErrorKind::Unavailable {
             return Err(error);
         }
 
-        if self.since.is_none() && !self.limit.is_zero() {
-            (self.on_outage)(&error);
-        }
-        let elapsed = now.since(*self.since.get_or_insert(now));
-        if elapsed >= self.limit {
+        self.begin(&error);
+        let remaining = self.remaining();
+        if remaining.is_zero() {
             return Err(error);
         }
 
-        self.runtime.sleep(RETRY_INTERVAL.min(self.limit - elapsed)).await;
+        self.runtime.sleep(RETRY_INTERVAL.min(remaining)).await;
         Ok(())
     }
 }

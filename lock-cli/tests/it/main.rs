@@ -17,6 +17,8 @@ mod operating;
 mod postgres;
 #[cfg(feature = "__slow_tests")]
 mod programs;
+#[cfg(feature = "__slow_tests")]
+mod quarantine;
 mod refusing;
 mod running;
 mod sharded;
