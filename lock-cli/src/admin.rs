@@ -8,6 +8,7 @@ use leasehold::{
 
 use crate::{
     args::{Elect, Inspect, List, Revoke},
+    backend::warn_of_quarantine,
     log,
     server::{EXIT_TIMEOUT, LOCKER_PREFIX, OutageTimeout, RETRY_INTERVAL, Server, env_value},
     show,
@@ -41,12 +42,15 @@ async fn run_query(
         return query(None).await;
     };
 
-    let is_in_quarantine = backend.warn_of_quarantine().await;
+    // A failed health check is ignored, because a server that grants no locks may serve reads.
+    let quarantine = backend.quarantine().await.unwrap_or_default();
+    warn_of_quarantine(quarantine);
+
     let locker = backend.locker(config);
     let status = query(Some(&locker)).await;
     let _holds_nothing = locker.shutdown(EXIT_TIMEOUT).await;
 
-    status.map(|status| if status == 1 && is_in_quarantine { UNAVAILABLE } else { status })
+    status.map(|status| if status == 1 && !quarantine.is_zero() { UNAVAILABLE } else { status })
 }
 
 /// Prints who holds a key, and who waits for it.

@@ -71,18 +71,15 @@ impl Backend {
             Self::Postgres(backend) => backend.health().await?.quarantine,
         })
     }
+}
 
-    /// Prints a warning if the server is in quarantine, and returns whether it is. A failed health
-    /// check is ignored, because a server that grants no locks may still serve reads.
-    pub(crate) async fn warn_of_quarantine(&self) -> bool {
-        let left = self.quarantine().await.unwrap_or_default();
-        if !left.is_zero() {
-            print_stderr(format_args!(
-                "the server is in quarantine after a start, a flush or a failover, for up to {} s more: it \
-                 grants no new locks, and may not show all leases yet",
-                left.as_secs() + 1
-            ));
-        }
-        !left.is_zero()
+/// Prints a warning if any quarantine remains.
+pub(crate) fn warn_of_quarantine(remaining: Duration) {
+    if !remaining.is_zero() {
+        print_stderr(format_args!(
+            "the server is in quarantine after a start, a flush or a failover, for up to {} s more: it \
+             grants no new locks, and may not show all leases yet",
+            remaining.as_secs() + 1
+        ));
     }
 }

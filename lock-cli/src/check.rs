@@ -1,76 +1,98 @@
 //! The `check` subcommand, which reports whether the server is suitable for locks.
 
-use std::fmt::Display;
+use std::fmt;
 
-use leasehold::Locker;
-use leasehold_redis::{__internal::for_the_command, UnsafeSettings};
+use leasehold::{Error, Locker};
+use leasehold_redis::{__internal::for_the_command, RedisConfig, UnsafeSettings};
 use serde::Serialize;
 
 use crate::{
     args::Check,
-    backend::{Backend, Settings},
+    backend::{Settings, warn_of_quarantine},
     server::{EXIT_TIMEOUT, Server},
     show,
     status::Failure,
 };
 
-/// The JSON form of a finding. Fields may be added, but never removed.
+/// A finding of either backend, or of the CLI. Its JSON fields may be added to, but never removed.
 #[derive(Serialize)]
-struct Finding<'a> {
+struct Finding {
     check: String,
     severity: String,
-    reason: &'a str,
-    remedy: &'a str,
+    reason: String,
+    remedy: String,
+}
+
+impl Finding {
+    fn unhealthy(error: &Error) -> Self {
+        Self {
+            check: "health".to_owned(),
+            severity: "warn".to_owned(),
+            reason: format!("the server can't grant locks now: {error}"),
+            remedy: "fix this error, and run the check again".to_owned(),
+        }
+    }
+
+    fn is_failure(&self, strict: bool) -> bool {
+        self.severity == "refuse" || strict && self.severity == "warn"
+    }
+}
+
+impl From<leasehold_redis::Finding> for Finding {
+    fn from(finding: leasehold_redis::Finding) -> Self {
+        let leasehold_redis::Finding { check, severity, reason, remedy } = finding;
+        Self { check: check.to_string(), severity: severity.to_string(), reason, remedy }
+    }
+}
+
+impl From<leasehold_postgres::Finding> for Finding {
+    fn from(finding: leasehold_postgres::Finding) -> Self {
+        let leasehold_postgres::Finding { check, severity, reason, remedy, .. } = finding;
+        Self { check: check.to_owned(), severity: severity.to_string(), reason, remedy }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:<6} {:<11} {} -> {}", self.severity, self.check, self.reason, self.remedy)
+    }
 }
 
 /// Prints the findings, most severe first.
 pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> {
-    let mut failed = false;
-    let mut print = |line: &dyn Display,
-                     check: &dyn Display,
-                     severity: &dyn Display,
-                     [reason, remedy]: [&str; 2]| {
-        let check = check.to_string();
-        let severity = severity.to_string();
-        failed |= severity == "refuse" || args.strict && severity == "warn";
-
-        if args.json {
-            show::json(&Finding { check, severity, reason, remedy })
-        } else {
-            show::line(&line.to_string())
+    let findings = match server.config(true)? {
+        Settings::Redis(config) => check_redis(*config).await?,
+        Settings::Postgres(config) => {
+            config.preflight().await?.into_iter().map(Finding::from).collect()
         }
     };
 
-    match server.config(true)? {
-        Settings::Redis(config) => {
-            // Otherwise the connection to an unfit server would be refused before its findings are
-            // shown.
-            let backend =
-                for_the_command(config.unsafe_settings(UnsafeSettings::Ignore)).connect().await?;
-            let report = backend.preflight().await;
-            Backend::Redis(backend.clone()).warn_of_quarantine().await;
-            let _holds_nothing = Locker::new(backend).shutdown(EXIT_TIMEOUT).await;
-
-            for finding in report?.findings() {
-                print(
-                    finding,
-                    &finding.check,
-                    &finding.severity,
-                    [&finding.reason, &finding.remedy],
-                )?;
-            }
-        }
-        Settings::Postgres(config) => {
-            for finding in &config.preflight().await? {
-                print(
-                    finding,
-                    &finding.check,
-                    &finding.severity,
-                    [&finding.reason, &finding.remedy],
-                )?;
-            }
+    for finding in &findings {
+        if args.json {
+            show::json(finding)?;
+        } else {
+            show::line(&finding.to_string())?;
         }
     }
 
-    Ok(u8::from(failed))
+    Ok(u8::from(findings.iter().any(|finding| finding.is_failure(args.strict))))
+}
+
+/// Runs the preflight and a health check. Only the latter notices a server that rejects writes.
+async fn check_redis(config: RedisConfig) -> Result<Vec<Finding>, Error> {
+    // Otherwise, connecting to an unsuitable server would fail before its findings are shown.
+    let config = config.unsafe_settings(UnsafeSettings::Ignore);
+    let backend = for_the_command(config).connect().await?;
+
+    let report = backend.preflight().await;
+    let health = backend.health().await;
+    let _holds_nothing = Locker::new(backend).shutdown(EXIT_TIMEOUT).await;
+
+    let report = report?;
+    let mut findings: Vec<_> = report.findings().iter().cloned().map(Finding::from).collect();
+    match health {
+        Ok(health) => warn_of_quarantine(health.quarantine),
+        Err(error) => findings.insert(report.refusals().count(), Finding::unhealthy(&error)),
+    }
+    Ok(findings)
 }

@@ -113,6 +113,33 @@ fn a_check_says_what_is_wrong_with_a_server() {
 }
 
 #[test]
+fn a_check_warns_of_a_server_that_rejects_writes() {
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    let place = Place::on(RedisServer::start_with(&durable));
+
+    for (setting, code) in [("maxmemory", "OOM"), ("min-replicas-to-write", "NOREPLICAS")] {
+        place.server.command(&["CONFIG", "SET", setting, "1"]);
+        let strict = place.run(&["check", "--strict", "--json"]);
+        assert_eq!(strict.status, 1, "{strict:?}");
+
+        let worst: Value = serde_json::from_str(strict.out.lines().next().unwrap()).unwrap();
+        assert_eq!((&worst["check"], &worst["severity"]), (&"health".into(), &"warn".into()));
+        assert!(worst["reason"].as_str().unwrap().contains(code), "{worst}");
+
+        let lenient = place.run(&["check"]);
+        assert!(lenient.status == 0 && lenient.out.contains(code), "{lenient:?}");
+        place.server.command(&["CONFIG", "SET", setting, "0"]);
+    }
+
+    let in_quarantine = place.start_with(&["check", "--strict"], |command| {
+        command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        command.env("LEASEHOLD_REDIS_FULL_QUARANTINE", "on");
+    });
+    let healthy = in_quarantine.ended();
+    assert!(healthy.status == 0 && healthy.err.contains("quarantine"), "{healthy:?}");
+}
+
+#[test]
 fn completions_and_man_pages_name_the_commands() {
     let place = Place::new();
     for args in [&["completions", "bash"][..], &["completions", "zsh"], &["man"]] {
