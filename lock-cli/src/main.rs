@@ -10,6 +10,7 @@ mod backend;
 mod check;
 mod log;
 mod manual;
+mod redact;
 mod run;
 mod server;
 mod show;

@@ -4,6 +4,8 @@ use std::{error::Error as _, fmt::Display, io::Write as _, process::ExitStatus};
 
 use leasehold::{Error, ErrorKind};
 
+use crate::redact::redact;
+
 /// Bad usage: `EX_USAGE` of `sysexits.h`. The other numbers up to 78 are from there, too.
 pub(crate) const USAGE: u8 = 64;
 /// The server is unreachable or in quarantine.
@@ -63,7 +65,7 @@ pub(crate) fn print_stderr_in_background(line: String) {
 
 /// Prints a line to stderr, prefixed with the program's name.
 pub(crate) fn print_stderr(line: impl Display) {
-    print_stderr_lines([line.to_string().as_str()]);
+    print_stderr_lines([redact(&line.to_string()).as_str()]);
 }
 
 /// Escapes control characters, so that a user-supplied name can't control the terminal.
@@ -121,7 +123,7 @@ impl Failure {
             return Ok(0);
         }
 
-        let text = error.to_string();
+        let text = redact(&error.to_string());
         let text = text.strip_prefix("error: ").unwrap_or(&text);
         print_stderr_lines(text.trim_end().lines());
         Err(Self::silent(USAGE))

@@ -69,7 +69,7 @@ fn is_pairs(address: &str) -> bool {
 
 /// Whether an address has a password, as `redis://user:password@host`,
 /// `redis+unix:///socket?pass=password` or `host=db password=password`. A private key is one too.
-pub(super) fn has_password(url: &str) -> bool {
+pub(crate) fn has_password(url: &str) -> bool {
     let lowercase = url.to_ascii_lowercase();
     let before_value = |before: &str| before.trim_end().ends_with("password");
     if lowercase.rsplit('=').skip(1).any(before_value)

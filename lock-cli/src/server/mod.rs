@@ -18,8 +18,7 @@ use crate::{
     backend::Settings,
     status::{CONFIG, Failure, USAGE, print_stderr},
 };
-pub(crate) use address::Kind;
-use address::has_password;
+pub(crate) use address::{Kind, has_password};
 pub(crate) use outage::{OutageTimeout, RETRY_INTERVAL, connect};
 pub(crate) use variables::{LOCKER_PREFIX, env_value, misplaced};
 

@@ -149,3 +149,38 @@ fn a_name_is_shown_as_text_and_an_endless_file_is_refused() {
         assert_eq!(ended.err.lines().count(), 1);
     }
 }
+
+#[test]
+fn a_misplaced_url_is_not_echoed_with_its_password() {
+    let place = Place::new();
+    for url in [
+        "redis://:hunter2@127.0.0.1:1",
+        "postgres://ann:a/b@ hunter2@127.0.0.1:1/shop",
+        "redis+unix:///missing?pass=hunter2",
+        "host=127.0.0.1 password='a://b hunter2'",
+    ] {
+        for (args, status) in [
+            (&[url][..], 64),
+            (&["check", url], 64),
+            (&["run", "-w", url, "k", "true"], 64),
+            (&["check", "--url-file", url], 78),
+            (&["check", &format!("--url-file={url}")], 78),
+            (&["check", "--cacert", url], 78),
+            (&["run", "-n", "k", url], 127),
+        ] {
+            let ended = place.run(args);
+            assert_eq!(ended.status, status, "{args:?}: {}", ended.err);
+            assert!(ended.err.contains("***") && !ended.err.contains("hunter2"), "{}", ended.err);
+        }
+
+        let as_prefix = place.start_with(&["check"], |command| {
+            command.env("LEASEHOLD_REDIS_PREFIX", url);
+        });
+        let error = as_prefix.ended().err;
+        assert!(error.contains("invalid prefix") && !error.contains("hunter2"), "{error}");
+    }
+
+    for harmless in ["redis://ann@127.0.0.1:1", "user:ann@shop"] {
+        assert!(place.run(&["check", harmless]).err.contains(harmless));
+    }
+}

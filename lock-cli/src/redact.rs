@@ -1,0 +1,38 @@
+//! Removes passwords from error messages, which may quote a URL that was given in the wrong place.
+
+use std::{cmp::Reverse, env};
+
+use crate::server::{LOCKER_PREFIX, has_password};
+
+/// Hides each connection string with a password that `message` quotes from this process's arguments
+/// or settings.
+pub(crate) fn redact(message: &str) -> String {
+    let settings = env::vars_os()
+        .filter(|(name, _)| name.to_string_lossy().starts_with(LOCKER_PREFIX))
+        .map(|(_, value)| value);
+    let inputs: Vec<_> =
+        env::args_os().chain(settings).map(|input| input.to_string_lossy().into_owned()).collect();
+
+    // The longest comes first, because it may contain a shorter one.
+    let mut secrets: Vec<_> = inputs.iter().filter_map(|input| secret_part(input)).collect();
+    secrets.sort_by_key(|secret| Reverse(secret.len()));
+
+    secrets.into_iter().fold(message.to_owned(), |message, secret| message.replace(secret, "***"))
+}
+
+/// The part of `input` to hide, if it has a password. Only a URL's scheme is kept, since the end of
+/// an unescaped password can't be found reliably.
+fn secret_part(input: &str) -> Option<&str> {
+    let value = match input.split_once('=') {
+        Some((flag, value)) if flag.starts_with("--") => value,
+        _ => input,
+    };
+
+    let secret = match value.split_once("://") {
+        Some((scheme, rest)) if !has_password(scheme) => rest,
+        _ if value.contains('=') => value,
+        // A key such as `user:ann@shop` is not a URL.
+        _ => return None,
+    };
+    has_password(value).then(|| secret.trim())
+}
