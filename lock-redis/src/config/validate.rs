@@ -94,7 +94,8 @@ impl RedisConfig {
     }
 
     fn least_tombstone(&self) -> Duration {
-        self.response_timeout.get() + self.user_timeout.get() + Duration::from_secs(5)
+        let timeouts = self.response_timeout.get().saturating_add(self.user_timeout.get());
+        timeouts.saturating_add(Duration::from_secs(5))
     }
 
     /// The longest ttl that a lease can have, if there is a limit.
@@ -111,7 +112,8 @@ impl RedisConfig {
     /// How long a full quarantine lasts: until every lease from before a restart has ended. `None`
     /// without quarantine.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
-        let whole = self.outlasted_ttl() + self.outlasted_ttl() / 50 + self.quarantine_margin;
+        let ttl = self.outlasted_ttl();
+        let whole = ttl.saturating_add(ttl / 50).saturating_add(self.quarantine_margin);
         self.quarantined.then_some(whole)
     }
 

@@ -156,3 +156,17 @@ mod serde {
         assert_eq!(lanes.validate().unwrap_err().kind(), ErrorKind::Invalid);
     }
 }
+
+#[test]
+fn debug_does_not_panic_on_durations_that_validation_rejects() {
+    for set in [
+        RedisConfig::max_ttl,
+        RedisConfig::quarantine_margin,
+        RedisConfig::response_timeout,
+        RedisConfig::user_timeout,
+    ] {
+        let config = set(RedisConfig::new(URL), Duration::MAX);
+        assert!(format!("{config:?}").contains(&format!("{:?}", Duration::MAX)));
+        assert_eq!(config.validate().unwrap_err().kind(), ErrorKind::Invalid);
+    }
+}
