@@ -1,9 +1,9 @@
-//! A listing visits each primary once, even if `INFO` can't tell them apart.
+//! Listing the keys of a Cluster.
 
 use std::collections::BTreeMap;
 
-use leasehold::{ListRequest, LockBackend as _};
-use leasehold_test_servers::sharded::ShardedProxy;
+use leasehold::{ErrorKind, ListRequest, LockBackend as _};
+use leasehold_test_servers::{sharded::ShardedProxy, until};
 
 use crate::support::{at, cluster::Cluster, exclusive, granted};
 
@@ -38,4 +38,24 @@ async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
         listed.sort_unstable();
         assert_eq!(listed, keys);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_is_unavailable_while_the_cluster_is_down() {
+    let cluster = Cluster::start(1, false);
+    let backend = at(cluster.url()).connect().await.unwrap();
+    for key in ["a", "b"] {
+        granted(&backend, &exclusive(key)).await;
+    }
+
+    let server = &cluster.nodes[0].server;
+    server.command(&["CONFIG", "SET", "cluster-require-full-coverage", "yes"]);
+    server.command(&["CLUSTER", "DELSLOTS", "16383"]);
+    until("the Cluster is down", || {
+        server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:fail")
+    });
+
+    let request = ListRequest::new("").unwrap();
+    let error = backend.admin().unwrap().list(&request).await.unwrap_err();
+    assert_eq!((error.kind(), error.code()), (ErrorKind::Unavailable, Some("CLUSTERDOWN")));
 }
