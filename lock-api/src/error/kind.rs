@@ -39,8 +39,8 @@ pub enum ErrorKind {
     IdReused,
     /// Two clients use different limits for the same semaphore.
     ///
-    /// Configure the same limit everywhere, or use a [`resizable`](crate::Semaphore::resizable)
-    /// semaphore.
+    /// Configure the same limit everywhere. Fixed and [`resizable`](crate::Semaphore::resizable)
+    /// semaphores can't share a key, even if their limits are equal.
     LimitMismatch,
     /// The server granted a token lower than one already seen for this key.
     ///

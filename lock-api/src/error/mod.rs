@@ -6,7 +6,7 @@ use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Arc, time::Durat
 
 pub use kind::ErrorKind;
 
-use crate::{Contention, LockKey};
+use crate::{Contention, LockKey, value::resizable::BACKEND_LIMIT};
 
 /// A specialized `Result` type for lock operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -201,8 +201,13 @@ impl Error {
     /// Creates an error for a request whose limit differs from the one in use.
     #[must_use]
     pub fn limit_mismatch(in_use: u32) -> Self {
+        let (limit, remedy) = match in_use {
+            BACKEND_LIMIT => ("a resizable limit".to_owned(), "a resizable semaphore"),
+            _ => (format!("a limit of {in_use}"), "that fixed limit"),
+        };
         let message = format!(
-            "the key is in use with a limit of {in_use}: use that limit, or wait until nobody holds or awaits the key"
+            "the key is in use with {limit}: use {remedy}, or wait until the key has no holders or \
+             waiters. Fixed and resizable semaphores can't share a key"
         );
         Self::new(ErrorKind::LimitMismatch, Effect::None, message)
     }

@@ -105,7 +105,8 @@ impl From<Refusal> for Error {
             ),
             Refusal::LimitMismatch => (
                 ErrorKind::LimitMismatch,
-                "the key is in use with another limit: use that one, or wait until nobody holds or awaits the key",
+                "the key is in use with another limit: use the same limit, or wait until the key has \
+                 no holders or waiters. Fixed and resizable semaphores can't share a key",
             ),
         };
         Self::new(kind, leasehold::Effect::None, message)

@@ -305,3 +305,23 @@ async fn errors_of_a_resizable_semaphore_show_the_callers_numbers() {
         assert!(error.to_string().contains(expected), "{error}");
     }
 }
+
+#[tokio::test]
+async fn mixing_fixed_and_resizable_semaphores_is_explained_without_the_internal_limit() {
+    let locker = Locker::new(leasehold_memory::MemoryBackend::new());
+    let fixed = locker.semaphore("k", 4);
+    let resizable = locker.semaphore("k", 4).resizable();
+
+    for (in_use, other) in [(&fixed, &resizable), (&resizable, &fixed)] {
+        let guard = in_use.permits(1).await.unwrap();
+        for error in [other.try_acquire().await.unwrap_err(), other.available().await.unwrap_err()]
+        {
+            let message = error.to_string();
+            assert_eq!(error.kind(), ErrorKind::LimitMismatch);
+            assert!(message.starts_with("the key is in use") && message.contains("limit"));
+            assert!(message.contains("resizable semaphores can't share a key"), "{message}");
+            assert!(!message.contains("3491888400"), "{message}");
+        }
+        guard.finish().await.unwrap();
+    }
+}
