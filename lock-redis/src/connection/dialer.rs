@@ -123,9 +123,12 @@ impl Dialer {
         }))
     }
 
-    /// The user that connects.
+    /// The user to name in a suggested ACL rule, or a placeholder if the URL does not determine it.
     pub(crate) fn user(&self) -> &str {
-        self.info.redis_settings().username().unwrap_or("default")
+        match self.credentials {
+            Some(_) => "<user>",
+            None => self.info.redis_settings().username().unwrap_or("default"),
+        }
     }
 
     /// Connects to a server, and logs in.

@@ -145,6 +145,8 @@ fn rules(lacks: &[(&'static str, MissingPermission)], prefix: &str) -> Vec<Strin
     let mut rules = Vec::new();
     for (name, lack) in lacks {
         let rule = match lack {
+            // The other subcommands would reveal the channels of other applications.
+            MissingPermission::Command(_) if *name == "pubsub" => "+pubsub|numsub".to_owned(),
             MissingPermission::Command(_) => format!("+{name}"),
             MissingPermission::Keys => format!("~{prefix}:*"),
             MissingPermission::Channels => format!("&{prefix}:*"),

@@ -6,8 +6,8 @@ use redis::ConnectionAddr;
 use super::decisions::Log;
 use crate::{key::Keyspace, timing::CONTACT_LOSS_LIMIT};
 
-pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
-    let server = server.to_string();
+pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace: &Keyspace) {
+    let server = address.to_string();
     match log {
         Log::Closed(left) => {
             observe::backend::quarantine(left);
@@ -28,9 +28,9 @@ pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
                 awaited,
                 names = names.join(", "),
                 ?left,
-                "new locks wait for processes that may hold some and are not back. If they are gone for good: redis-cli{} SET {} open",
-                if keyspace.is_on_node() { " -c" } else { "" },
-                keyspace.epoch()
+                "new locks wait for processes that may hold some and are not back. Ending this \
+                 quarantine gives their locks to others. Only if they have all exited, run: {}",
+                end_quarantine_command(address, database, keyspace)
             );
         }
         Log::NotReclaimed(record) => observe::warn!(
@@ -59,10 +59,60 @@ pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
     }
 }
 
+/// The shell command that ends this quarantine. It names the server and the database, because the
+/// defaults of `redis-cli` could end another application's quarantine.
+fn end_quarantine_command(address: &ConnectionAddr, database: i64, keyspace: &Keyspace) -> String {
+    let mut options = match address {
+        ConnectionAddr::Tcp(host, port) => format!("-h {} -p {port}", shell_quote(host)),
+        ConnectionAddr::TcpTls { host, port, .. } => {
+            format!("--tls -h {} -p {port}", shell_quote(host))
+        }
+        socket => format!("-s {}", shell_quote(&socket.to_string())),
+    };
+
+    if keyspace.is_on_node() {
+        options += " -c";
+    }
+    if database != 0 {
+        options += &format!(" -n {database}");
+    }
+    format!("redis-cli {options} SET {} open", keyspace.epoch())
+}
+
+fn shell_quote(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 pub(super) fn giving_up(leases: usize) {
     observe::warn!(
         leases,
         "the primary has been out of reach for {CONTACT_LOSS_LIMIT:?}: giving up the leases that its replicas \
          have not confirmed"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_ends_a_quarantine_names_its_server_and_database() {
+        let keyspace = Keyspace::new("shop").unwrap();
+        let host = ConnectionAddr::Tcp("locks".to_owned(), 7000);
+        let socket = ConnectionAddr::Unix("/ann's redis".into());
+
+        assert_eq!(
+            end_quarantine_command(&host, 3, &keyspace),
+            "redis-cli -h locks -p 7000 -n 3 SET shop:life open"
+        );
+        assert_eq!(
+            end_quarantine_command(&host, 0, &keyspace.on_node(5)),
+            "redis-cli -h locks -p 7000 -c SET shop:life{5} open"
+        );
+        assert_eq!(
+            end_quarantine_command(&socket, 0, &keyspace),
+            r"redis-cli -s '/ann'\''s redis' SET shop:life open"
+        );
+    }
 }

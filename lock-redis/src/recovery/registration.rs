@@ -44,6 +44,8 @@ pub(crate) struct Registration {
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
+    /// The database number, for the command that the log suggests.
+    pub(super) database: i64,
     /// The round lock. Only the round that holds it sends heartbeats.
     pub(super) round_lock: sync::Mutex<()>,
     /// Interrupts a round that holds the round lock only for the reads of an idle process.
@@ -65,6 +67,7 @@ impl Registration {
         shard: usize,
         majority: Arc<dyn Majority>,
         address: &Arc<Address>,
+        database: i64,
         keyspace: &Arc<Mutex<Keyspace>>,
     ) -> Option<Self> {
         let whole = config.quarantine()?;
@@ -94,6 +97,7 @@ impl Registration {
             keyspace: Arc::clone(keyspace),
             majority,
             address: Arc::clone(address),
+            database,
             round_lock: sync::Mutex::default(),
             round_lock_is_wanted: Notify::new(),
             round_lock_timeout: config.response_timeout.silence() * 4,

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use leasehold::{Effect, ErrorKind, LockBackend as _};
-use leasehold_redis::{Check, Finding, Preflight, RedisBackend, Severity, UnsafeSettings};
+use leasehold_redis::{
+    Check, Credentials, Finding, Preflight, RedisBackend, Severity, UnsafeSettings,
+};
 
 use crate::support::{
     RedisServer, Relay, builder, defaults, exclusive, granted, stand_in::StandIn,
@@ -240,6 +242,16 @@ async fn the_remedy_works_for_a_user_of_all_keys_too() {
     assert_eq!(finding.remedy, "ACL SETUSER locks +hset");
     remedy(&server, &finding);
     assert!(as_user(&server).await.preflight().await.unwrap().is_fit());
+}
+
+#[tokio::test]
+async fn the_remedy_grants_nothing_to_another_user_and_no_more_than_is_needed() {
+    let server = RedisServer::start_with(&FIT);
+    user(&server, &[RULE, PREFLIGHT, "-pubsub|numsub"]);
+    let backend = builder(&server).login(Credentials::new("locks", "pw")).connect().await.unwrap();
+
+    let finding = only(&backend.preflight().await.unwrap(), Check::Permissions);
+    assert_eq!(finding.remedy, "ACL SETUSER <user> +pubsub|numsub");
 }
 
 #[tokio::test]

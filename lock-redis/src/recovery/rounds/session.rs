@@ -101,7 +101,9 @@ impl<'a> Session<'a> {
                 Notice::BeatIsDue => registration.beat_is_due.notify_one(),
                 Notice::Lost(id) => registration.process.revocations.notify_revoked(id),
                 Notice::TakeBack(id, record) => take_back(connection.clone(), id, record),
-                Notice::Log(log) => log::write(log, connection.address(), keyspace),
+                Notice::Log(log) => {
+                    log::write(log, connection.address(), registration.database, keyspace);
+                }
             }
         }
     }
