@@ -20,9 +20,8 @@ pub struct Health {
 impl RedisBackend {
     /// Checks whether the server can grant locks, now or when its quarantine ends.
     ///
-    /// This takes one round trip on each connection to each primary, so a readiness probe can call
-    /// it every second. Don't use it as a liveness probe: restarting your process would not repair
-    /// the server.
+    /// This takes one round trip on each connection to each primary, so you can call it every
+    /// second. Read [`Locker::health`](leasehold::Locker::health) before you use it in a probe.
     ///
     /// # Errors
     /// Returns the error that an acquire would get if the server is unreachable, unresponsive, a

@@ -7,7 +7,7 @@
 //! | Connect | [`RedisBackend::connect`], [`RedisConfig`] |
 //! | Take a lock | [`leasehold::Locker::lock`] |
 //! | Check a server's configuration | [`RedisBackend::preflight`] |
-//! | Implement a readiness probe | [`RedisBackend::health`] |
+//! | Check whether the server can grant locks | [`RedisBackend::health`] |
 //! | Run both checks on a quorum | [`RedisQuorum`] |
 //! | Use a server that may evict keys | [`RedisConfig::unsafe_settings`] |
 //! | Use a server that is sharded behind one address | [`RedisConfig::prefix`] |

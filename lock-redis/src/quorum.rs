@@ -24,7 +24,7 @@ use crate::{
 pub trait RedisQuorum {
     /// Checks whether enough servers for a quorum pass [`RedisBackend::health`].
     ///
-    /// Use this as a readiness probe, and before each step of a rolling restart.
+    /// Call this before each step of a rolling restart of the servers.
     ///
     /// # Errors
     /// [`Unavailable`](ErrorKind::Unavailable) if too few servers are healthy. The error names each

@@ -14,14 +14,17 @@ use crate::{
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Checks whether locks can currently be acquired.
     ///
-    /// The check takes one round trip, so a readiness probe can call it every second. Do not use it
-    /// as a liveness probe, because restarting this process will not fix the server.
+    /// The check takes one round trip, so you can call it every second.
+    ///
+    /// Use it as a readiness probe only if nearly all of your requests need a lock. During an
+    /// outage it fails on all instances at once, which takes the whole service offline. Never use
+    /// it as a liveness probe, because restarting this process will not fix the server.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// let status = match locker.health().await {
-    ///     Ok(_) => (200, "ready".to_owned()),
+    ///     Ok(_) => (200, "healthy".to_owned()),
     ///     Err(error) => (503, error.to_string()),
     /// };
     /// # assert_eq!(status.0, 200);

@@ -60,7 +60,8 @@ impl Conflict {
                  `Locker::reentrant` scope)"
             }
             _ if held.retry_after.is_none() && held.holders.iter().any(Holder::is_foreign) => {
-                ": by a client of another library, without an end. If that client is gone, delete the key on the server"
+                ": it was set by another client, and has no TTL. Delete it only if it is a lock, not \
+                 application data, and its holder has exited"
             }
             _ => "",
         };

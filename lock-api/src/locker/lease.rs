@@ -212,6 +212,8 @@ impl<B: ?Sized> Lease<B> {
     /// This never shortens a lease or revives a lost one. After [`valid_until`](Self::valid_until),
     /// it returns [`Extension::Lost`] without contacting the backend.
     ///
+    /// **A lost lease is not an `Err`.** Write `extend(ttl).await?.or_lost()?` to make it one.
+    ///
     /// # Errors
     ///
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `ttl` is out of bounds. Backend errors are

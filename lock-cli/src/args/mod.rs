@@ -31,7 +31,10 @@ Choose the server with --url, LEASEHOLD_REDIS_URL or LEASEHOLD_POSTGRES_URL.
 
 The library's settings are read from environment variables, such as LEASEHOLD_TTL, \
 LEASEHOLD_REDIS_PREFIX and LEASEHOLD_POSTGRES_LOCK_SCHEMA. If Redis is sharded behind one address, \
-use a hash tag as the prefix: LEASEHOLD_REDIS_PREFIX='{lh}'.";
+use a hash tag as the prefix: LEASEHOLD_REDIS_PREFIX='{lh}'.
+
+Use the same settings as your services, even for check, inspect and list. If they use a full \
+quarantine, set LEASEHOLD_REDIS_FULL_QUARANTINE=on, or the CLI can end a quarantine early.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -107,7 +110,10 @@ pub(crate) struct Revoke {
 /// Check whether the server is suitable for locks.
 ///
 /// Prints each finding with a remedy, most severe first, and exits with status 1 if the server is
-/// unsuitable. Does not change any setting or lock.
+/// unsuitable. Changes no server setting and none of your data.
+///
+/// Use the same settings as your services. If they use a full quarantine on Redis, set
+/// LEASEHOLD_REDIS_FULL_QUARANTINE=on, or this command can end a quarantine early.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// Also exit with status 1 on warnings

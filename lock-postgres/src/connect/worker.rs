@@ -402,7 +402,8 @@ impl Worker<'_> {
                 ttl = ?Duration::from_micros(ttl),
                 failover_wait = ?Duration::from_micros(reply.failover_wait),
                 "a ttl is longer than failover_wait: after a failover, two processes can hold its \
-                 key. Use a shorter ttl with keep-alive, or UPDATE {} SET failover_wait",
+                 key. Use a shorter TTL with keep-alive, or set failover_wait in the table {} to \
+                 your longest TTL. New locks pause for that long after a failover",
                 self.settings.schema.qualified("meta")
             );
         }

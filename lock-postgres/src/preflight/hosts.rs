@@ -41,7 +41,8 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
     if primaries.len() > 1 {
         let names = primaries.into_values().collect::<Vec<_>>().join(" and ");
         let reason = format!("{names} are primaries at once: two processes can hold one key");
-        let remedy = "stop the old primary, make it a standby, or take it out of the url";
+        let remedy = "stop the old primary. If it must keep running, stop all processes that take \
+                      locks, and remove it from their URLs";
         findings.push(Finding::new("hosts", Refuse, &reason, remedy));
     }
     findings

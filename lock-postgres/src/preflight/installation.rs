@@ -43,8 +43,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         Schema::Current if facts.has_current_fence() => return None,
         Schema::Current if runs_script => (old_fence, "repairs", Warn),
         Schema::Current => {
-            let remedy = "as its owner, run what `leasehold schema --fence` prints";
-            return Some(Finding::new("schema", Warn, &old_fence, remedy));
+            let command = name.script_command();
+            let remedy = format!("as its owner, run the SQL that `{command} --fence` prints");
+            return Some(Finding::new("schema", Warn, &old_fence, &remedy));
         }
         Schema::Missing => {
             (format!("the backend is not installed in the schema `{name}`"), "installs", Refuse)
@@ -76,8 +77,10 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             wait.unwrap_or_default()
         );
         let meta = name.qualified("meta");
-        remedy =
-            format!("{remedy}; if nobody holds a lock then, UPDATE {meta} SET closed_until = 0");
+        remedy = format!(
+            "{remedy}; to end that pause, and only if no process is still working under a lock, \
+             UPDATE {meta} SET closed_until = 0"
+        );
     }
 
     Some(if runs_script {
@@ -85,7 +88,10 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         Finding::new("schema", severity, &reason, &remedy)
     } else if install && facts.schema() == Schema::Missing {
         let reason = format!("{reason}, and {} may not do that", facts.user);
-        let remedy = format!("{remedy}, or name a schema of that user in the setting lock_schema");
+        let remedy = format!(
+            "{remedy}, or set lock_schema to a schema of that user, in all processes that share \
+             the locks"
+        );
         Finding::new("permissions", Refuse, &reason, &remedy)
     } else {
         Finding::new("schema", otherwise, &reason, &remedy)
@@ -95,14 +101,10 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
 /// How to run the script by hand.
 fn run_it(facts: &Facts, name: &LockSchema) -> String {
     let as_owner = facts.owner.as_ref().map(|owner| format!("as {owner}, ")).unwrap_or_default();
-    let script = match name.is_default() {
-        true => "BACKEND_SQL, which `leasehold schema` prints",
-        false => {
-            "backend_sql for this schema, which `leasehold schema` prints under the same \
-             LEASEHOLD_POSTGRES_LOCK_SCHEMA"
-        }
-    };
+    let item = if name.is_default() { "BACKEND_SQL" } else { "backend_sql" };
+    let script =
+        format!("the SQL that `{}` prints (leasehold_postgres::{item})", name.script_command());
 
     let as_admin = facts.missing_grant().map(|grant| format!("; or run it yourself after {grant}"));
-    format!("{as_owner}run leasehold_postgres::{script}{}", as_admin.unwrap_or_default())
+    format!("{as_owner}run {script}{}", as_admin.unwrap_or_default())
 }

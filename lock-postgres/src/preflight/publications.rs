@@ -39,11 +39,13 @@ pub(super) async fn check(
          that lacks them stops replicating all tables",
         names.join(", ")
     );
-    let remedy = "on each subscriber, run what `leasehold schema` prints, and once the tables are \
-                  here too, ALTER SUBSCRIPTION ... REFRESH PUBLICATION; or publish only your own \
-                  tables";
+    let remedy = format!(
+        "on each subscriber, run the SQL that `{}` prints. Once the publisher has the tables too, \
+         run ALTER SUBSCRIPTION ... REFRESH PUBLICATION on each subscriber",
+        schema.script_command()
+    );
     let severity = if facts.lacks_a_table() { Warn } else { Note };
-    Ok((!names.is_empty()).then(|| Finding::new("publication", severity, &reason, remedy)))
+    Ok((!names.is_empty()).then(|| Finding::new("publication", severity, &reason, &remedy)))
 }
 
 /// Logs what [`check`] finds. The command prints this module's warnings also without `--verbose`.

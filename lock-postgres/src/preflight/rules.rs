@@ -29,7 +29,9 @@ pub(super) fn judge(facts: &Facts, settings: &ValidatedConfig, install: bool) ->
     if facts.standby {
         found("role", Refuse, "the server is a standby", "connect to the primary");
     } else if facts.read_only {
-        found("role", Refuse, "transactions are read-only", "unset default_transaction_read_only");
+        let remedy = "find out why default_transaction_read_only is on before you turn it off: it \
+                      may protect an old primary or a full disk";
+        found("role", Refuse, "transactions are read-only", remedy);
     }
 
     if encoding != "UTF8" {
@@ -61,7 +63,8 @@ pub(super) fn judge(facts: &Facts, settings: &ValidatedConfig, install: bool) ->
 }
 
 fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding> {
-    let synchronous = "replicate synchronously, and promote only a synchronous standby";
+    let synchronous = "replicate synchronously and promote only a synchronous standby. All \
+                       commits on the server then block while no such standby is connected";
     let meta = name.qualified("meta");
     let wait = &status.failover_wait;
 
@@ -82,16 +85,16 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     } else if status.waits {
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
-        let remedy = format!(
-            "keep every ttl within that time, or {synchronous}; then, or for a planned switchover \
-             as in \"A failover without the pause\" in docs/postgres-failovers.md, UPDATE {meta} \
-             SET failover_wait = '0'"
-        );
-        (Note, reason, remedy)
+        let remedy = "keep every TTL within that time. To avoid the pause, see \"A failover \
+                      without the pause\" in docs/postgres-failovers.md";
+        (Note, reason, remedy.to_owned())
     } else {
         let reason = "failover_wait is 0, but commits wait for no synchronous standby: after a \
                       failover, two processes can hold one key";
-        let remedy = format!("UPDATE {meta} SET failover_wait = '30s', or {synchronous}");
+        let remedy = format!(
+            "set it to at least your longest TTL, as in UPDATE {meta} SET failover_wait = '30s', \
+             or {synchronous}"
+        );
         (Warn, reason.to_owned(), remedy)
     };
 
@@ -104,8 +107,9 @@ pub(super) fn schema_option(option: &str, name: &LockSchema) -> Finding {
         "`{option}` in the url has no effect on locks: they are in the schema `{name}`, and shared \
          with all who use that schema"
     );
-    let remedy = "for locks in another schema, give all processes that share them the setting \
-                  lock_schema (LEASEHOLD_POSTGRES_LOCK_SCHEMA for the command)";
+    let remedy = "to use another schema, set lock_schema (LEASEHOLD_POSTGRES_LOCK_SCHEMA for the \
+                  CLI) in all processes. If any are running, follow \"Move locks in two steps\" in \
+                  docs/settings.md";
     Finding::new("schema", Note, &reason, remedy)
 }
 
@@ -121,8 +125,8 @@ pub(super) fn encryption(link: &Link) -> Option<Finding> {
         return Some(Finding::new("encryption", Warn, &reason, &remedy));
     }
 
-    let verify = "add `sslmode=require` to the url, and `sslrootcert=FILE` for a provider's own \
-                  authority";
+    let verify = "if the server offers TLS, add `sslmode=require` to the URL, and \
+                  `sslrootcert=FILE` for a private CA";
     let (reason, remedy) = match link.encryption {
         Encryption::NotNeeded | Encryption::Verified => return None,
         Encryption::Unverified => ("TLS is used, but the server is not verified", verify),

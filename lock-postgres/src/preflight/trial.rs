@@ -58,9 +58,10 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<O
             .iter()
             .find_map(|reply| quarantine(reply, &settings.schema).or_else(|| clock(reply, ttl))),
         Err(error) => {
-            let repair = "as the owner of the schema, run what `leasehold schema` prints";
+            let command = settings.schema.script_command();
+            let repair = format!("as the schema's owner, run the SQL that `{command}` prints");
             let is_transient = error.is_retryable() && error.code() != Some(TIMELINE_UNAVAILABLE);
-            let remedy = if is_transient { slow } else { repair };
+            let remedy = if is_transient { slow } else { &repair };
             Some(Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy))
         }
     })
@@ -74,8 +75,8 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
     }
 
     let remedy = format!(
-        "wait for that; or, if no lease was lost or your longest ttl has passed since, UPDATE {} \
-         SET closed_until = 0",
+        "wait. Only if no lease was lost, or your longest TTL has passed since the pause began, \
+         end it with UPDATE {} SET closed_until = 0",
         schema.qualified("meta")
     );
     (left > 0).then(|| Finding::new("lock", Warn, &reason, &remedy))
@@ -93,8 +94,9 @@ fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
          refuses them for {left} s more",
         ahead.as_secs()
     );
-    let remedy = "wait for that; or stop every process that locks, and reset the tokens as \
-                  \"A step of the clock\" in docs/postgres-failovers.md shows";
+    let remedy = "wait, or stop every process that takes locks and reset the tokens, which makes \
+                  jobs repeat their period. See \"A step of the clock\" in \
+                  docs/postgres-failovers.md";
     Some(Finding::new("clock", Warn, &reason, remedy))
 }
 

@@ -67,6 +67,16 @@ impl LockSchema {
         format!("{self}.{}", self.part(name))
     }
 
+    /// The shell command that prints the installation script for this schema.
+    pub(crate) fn script_command(&self) -> String {
+        if self.is_default() {
+            return "leasehold schema".to_owned();
+        }
+
+        let name = self.0.replace('\'', r"'\''");
+        format!("LEASEHOLD_POSTGRES_LOCK_SCHEMA='{name}' leasehold schema")
+    }
+
     /// The key itself in the default schema, and otherwise `"<schema>".<key>`.
     pub(crate) fn fence_name(&self, key: &LockKey) -> String {
         if self.is_default() { key.to_string() } else { format!("{self}.{key}") }

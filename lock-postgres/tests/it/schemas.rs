@@ -82,6 +82,18 @@ async fn a_user_installs_into_its_only_schema_and_its_own_tables_and_functions_s
 }
 
 #[tokio::test]
+async fn the_command_in_a_remedy_names_the_configured_schema() {
+    let url = Database::new().url();
+    let name = "Ann's $hop";
+    run(&url, &backend_sql(name).unwrap()).await;
+    run(&url, &format!("ALTER TABLE {}.leasehold_claims DROP holder", quoted(name))).await;
+
+    let finding = patient(&url).lock_schema(name).preflight().await.unwrap().remove(0);
+    let command = r"`LEASEHOLD_POSTGRES_LOCK_SCHEMA='Ann'\''s $hop' leasehold schema`";
+    assert!(finding.remedy.contains(command), "{finding}");
+}
+
+#[tokio::test]
 async fn the_scripts_for_a_schema_install_and_repair_it_and_the_grants_that_are_told_suffice() {
     assert_eq!(backend_sql("leasehold").unwrap(), BACKEND_SQL);
     assert_eq!(fence_sql("leasehold").unwrap(), FENCE_SQL);

@@ -73,9 +73,9 @@ impl RedisConfig {
     ///
     /// # Changing the prefix
     /// Processes with different prefixes, including `lh` and `{lh}`, don't see each other's locks.
-    /// First deploy a version that takes each lock under the old prefix and then under the new one.
-    /// Once all processes run it, wait for the longest TTL, and then deploy a version that uses
-    /// only the new prefix.
+    /// Follow "Move locks in two steps" on the page `settings` in [`leasehold::guide`], which also
+    /// covers fences and jobs. Keep the prefix of a [`FencedRedis`](crate::FencedRedis), because
+    /// its values don't move.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
@@ -86,7 +86,8 @@ impl RedisConfig {
     ///
     /// The pause lasts [`max_ttl`](Self::max_ttl) plus 2% plus the
     /// [margin](Self::quarantine_margin), which is 73 s by default. All clients of a prefix must
-    /// use the same setting.
+    /// use the same setting, or they can end the pause early. That includes `leasehold check`,
+    /// `inspect` and `list`, so set `LEASEHOLD_REDIS_FULL_QUARANTINE=on` for the CLI.
     ///
     /// Without this setting, new locks wait only until all possible holders have reconnected, or
     /// for some seconds if one does not. That holder's key can then be granted again if the server

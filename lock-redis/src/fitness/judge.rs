@@ -21,6 +21,10 @@ const MAX_CLUSTER_SKEW: Duration = Duration::from_millis(100);
 /// times its timeout, and the quarantine up to this long.
 const SLOW_FAILOVER: Duration = Duration::from_secs(8);
 
+const MIN_REPLICAS_COST: &str =
+    "Every client's writes then fail while too few replicas are connected";
+const SYNC_CLOCKS: &str = "synchronize the clocks of all servers with NTP, gradually or while no lock is held, because a forward jump expires leases early";
+
 /// The findings that `INFO` alone shows.
 pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
     let all = [version(facts), role(facts), eviction(facts), replicas(facts)];
@@ -88,11 +92,11 @@ fn role(facts: &Facts) -> Option<Finding> {
         ),
         Some(Replica::Takes) => (
             "the server is a replica that takes writes: it grants locks that its primary grants too",
-            "connect to its primary, and set `replica-read-only yes` here",
+            "connect to its primary",
         ),
         Some(Replica::Mutual) => (
             "the server is an active replica: it and its other primary grant the same locks, and the last write wins",
-            "set `active-replica no`, and use one primary with replicas",
+            "keep the locks on a server without `active-replica`",
         ),
         None => return None,
     };
@@ -101,8 +105,12 @@ fn role(facts: &Facts) -> Option<Finding> {
 
 fn eviction(facts: &Facts) -> Option<Finding> {
     let remedy = match facts.stores {
-        Stores::PlainKeys => "set `maxmemory-policy noeviction`, and keep caches on another server",
-        _ => "set `maxmemory-policy noeviction`, or `volatile-lru` if the server is a cache too",
+        Stores::PlainKeys => {
+            "move any cache to another server, and only then set `maxmemory-policy noeviction`, under which a full server rejects all writes"
+        }
+        _ => {
+            "if the server is not a cache, set `maxmemory-policy noeviction`. On a cache, set `volatile-lru` only if every cached key has a TTL, or its writes will fail when it is full. Otherwise use a separate server for locks"
+        }
     };
 
     let Some(policy) = facts.maxmemory_policy.as_deref() else {
@@ -118,7 +126,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
         let reason = format!(
             "maxmemory-policy is `{policy}`: held locks have no time to live and are safe, but when memory is short a waiter can lose its place"
         );
-        let remedy = "set `maxmemory-policy noeviction` if the order of waiters must hold then";
+        let remedy = "if waiters must keep their order, use a separate server for locks";
         return Some(finding(Check::Eviction, Severity::Note, reason, remedy));
     }
 
@@ -132,7 +140,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
             "maxmemory-policy is `{policy}`: when memory is short the server evicts held locks, and grants them to others"
         );
         let remedy = format!(
-            "{remedy}. If you can't, set `unsafe_settings` to `warn`, at the risk that two processes hold one key"
+            "{remedy}. As a last resort, set `unsafe_settings` to `warn`, at the risk that two processes hold one key"
         );
         finding(Check::Eviction, Severity::Refuse, reason, remedy)
     })
@@ -143,7 +151,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     if facts.cluster {
         return (facts.replicas == 0 && facts.replica.is_none()).then(|| {
             let reason = "a primary of a Cluster without a replica: if it dies, its keys can't be locked until it is back";
-            finding(Check::Replicas, Severity::Note, reason, "add a replica (`CLUSTER REPLICATE`)")
+            finding(Check::Replicas, Severity::Note, reason, "add a new, empty node as its replica (`CLUSTER REPLICATE`)")
         });
     }
 
@@ -179,7 +187,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
         severity,
         format!("{count} replica(s){lacks}: a primary that was cut off goes on {goes_on}"),
         format!(
-            "{upgrade}{second}set `min-replicas-to-write {}` and `min-replicas-max-lag 3`",
+            "{upgrade}{second}set `min-replicas-to-write {}` and `min-replicas-max-lag 3` on all servers. {MIN_REPLICAS_COST}",
             count.div_ceil(2)
         ),
     ))
@@ -197,7 +205,7 @@ fn low_minimum(facts: &Facts) -> Option<Finding> {
             "`min-replicas-to-write` is {needed} with {} replicas: a primary that is cut off together with {needed} of them goes on granting locks beside the promoted one, so two processes can hold one key",
             facts.replicas
         );
-        finding(Check::Replicas, Severity::Warn, reason, format!("set `min-replicas-to-write {safe}` on all servers"))
+        finding(Check::Replicas, Severity::Warn, reason, format!("set `min-replicas-to-write {safe}` on all servers. {MIN_REPLICAS_COST}"))
     })
 }
 
@@ -207,7 +215,7 @@ fn lost_replicas(facts: &Facts) -> Option<Finding> {
             Check::Replicas,
             Severity::Warn,
             "the Sentinels list replicas, of which none is connected: they may promote one that knows no lock, so two processes can hold one key if its holder is cut off",
-            "reconnect the replicas. If they are gone for good, run `SENTINEL RESET` on one Sentinel after the other",
+            "reconnect the replicas. Only if they were removed permanently, run `SENTINEL RESET <name>` on one Sentinel at a time, 30 s apart, while the primary is healthy",
         )
     })
 }
@@ -223,7 +231,7 @@ pub(crate) fn cluster_clocks(offsets: impl Iterator<Item = Offset> + Clone) -> O
         let reason = format!(
             "the clocks of the Cluster's primaries differ by {spread:.1} s: a lease whose slot moves can end early by that much, so two processes can hold one key"
         );
-        finding(Check::Clock, Severity::Warn, reason, "run a time service on all nodes, and move no slot until then")
+        finding(Check::Clock, Severity::Warn, reason, format!("{SYNC_CLOCKS}. Move no slot until then"))
     })
 }
 
@@ -232,7 +240,10 @@ fn slow_failover(facts: &Facts) -> Option<Finding> {
     let timeout =
         facts.failover_timeout.filter(|timeout| *timeout > SLOW_FAILOVER && facts.replicas > 0)?;
     let (setting, remedy) = match facts.cluster {
-        true => ("cluster-node-timeout", "CONFIG SET cluster-node-timeout 5000` on each node"),
+        true => (
+            "cluster-node-timeout",
+            "CONFIG SET cluster-node-timeout 5000` and `CONFIG REWRITE` on each node",
+        ),
         false => (
             "down-after-milliseconds",
             "SENTINEL SET <name> down-after-milliseconds 5000` on each Sentinel",
@@ -246,7 +257,10 @@ fn slow_failover(facts: &Facts) -> Option<Finding> {
         format!(
             "`{setting}` is {timeout:?}: when the primary dies, new locks wait for longer than that, and leases with the default ttl can be lost"
         ),
-        format!("`{remedy}, or a ttl of at least {} s", ttl.as_secs()),
+        format!(
+            "use a TTL of at least {} s, or run `{remedy}. With that timeout, any 5 s stall of the primary can cause a failover",
+            ttl.as_secs()
+        ),
     ))
 }
 
@@ -259,7 +273,7 @@ fn lag(facts: &Facts) -> Option<Finding> {
             Check::Replicas,
             Severity::Warn,
             "`min-replicas-max-lag` is 1: a healthy replica misses that now and then, and the server refuses every write for a second",
-            "set `min-replicas-max-lag 3`",
+            "set `min-replicas-max-lag 3` on all servers",
         )
     })
 }
@@ -281,8 +295,8 @@ fn unread(facts: &Facts) -> Option<Finding> {
         finding(
             Check::Persistence,
             Severity::Warn,
-            "could not read `appendfsync` and `save`: what a restart forgets is not known",
-            "allow `+config|get` to the user of the preflight, or look yourself",
+            "could not read `appendfsync` and `save`: persistence was not checked",
+            "check both settings as an administrator. `+config|get` lets this user read them, but also the server's passwords (`requirepass` and `masterauth`), so revoke it with `-config` after the check",
         )
     })
 }
@@ -303,7 +317,7 @@ fn clock(facts: &Facts) -> Option<Finding> {
         format!(
             "the server's clock is {by:?} {direction} this machine's: leases are not affected while they stay there, but a successor with another clock ends them and mints tokens by it"
         ),
-        "run a time service on the servers and on their successors",
+        SYNC_CLOCKS,
     ))
 }
 

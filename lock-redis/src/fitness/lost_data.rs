@@ -7,7 +7,13 @@ use super::{
 };
 use crate::{config::Stores, timing::SHORTEST_QUARANTINE};
 
-const KEEP_ALL: &str = "set `appendonly yes` and `appendfsync always`";
+const PERSIST_WRITES: &str = "enable `appendfsync always`, which makes every write on the server \
+    wait for the disk: run `CONFIG SET appendonly yes`, wait until `INFO persistence` shows that \
+    the AOF rewrite has succeeded, then run `CONFIG SET appendfsync always` and `CONFIG REWRITE`. \
+    Enabling `appendonly` only in the configuration file makes Redis restart empty";
+
+pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine` in all processes and the CLI \
+    (by default, it limits TTLs to 60 s and pauses new locks for 73 s after a restart or failover)";
 
 /// Whether new locks wait until every lost lease has ended. Any other quarantine can end after
 /// `SHORTEST_QUARANTINE`.
@@ -29,25 +35,25 @@ pub(super) fn persistence(facts: &Facts) -> Option<Finding> {
         None => (
             Severity::Warn,
             "without quarantine two processes can then hold one key".to_owned(),
-            format!("connect with a quarantine, or {KEEP_ALL}"),
+            format!("turn the quarantine on, or {PERSIST_WRITES}"),
         ),
         Some(_) if facts.stores == Stores::PlainKeys => (
             Severity::Note,
             "two processes can then hold one key, since other libraries wait for no quarantine"
                 .to_owned(),
-            KEEP_ALL.to_owned(),
+            PERSIST_WRITES.to_owned(),
         ),
         Some(time) if has_full_quarantine(facts) => (
             Severity::Note,
             format!("new locks then wait for {time:?}, until every lost lease has ended"),
-            format!("{KEEP_ALL} to forget nothing"),
+            format!("to lose no leases, {PERSIST_WRITES}"),
         ),
         Some(time) => (
             Severity::Note,
             format!(
                 "two processes can then hold one key, if its holder is frozen or cut off and no other process restores its lease within {time:?}"
             ),
-            format!("{KEEP_ALL}, or use `full_quarantine`"),
+            format!("{USE_FULL_QUARANTINE}, or {PERSIST_WRITES}"),
         ),
     };
 
@@ -68,8 +74,11 @@ pub(super) fn failover(facts: &Facts) -> Option<Finding> {
             ("since other libraries wait for no quarantine", fence.to_owned())
         }
         _ if has_full_quarantine(facts) => return None,
-        None => ("since the quarantine is off", format!("use `full_quarantine`, or {fence}")),
-        Some(_) => ("if its holder is frozen", format!("use `full_quarantine`, or {fence}")),
+        None => (
+            "since the quarantine is off",
+            format!("turn it on and {USE_FULL_QUARANTINE}, or {fence}"),
+        ),
+        Some(_) => ("if its holder is frozen", format!("{USE_FULL_QUARANTINE}, or {fence}")),
     };
 
     let reason = format!(

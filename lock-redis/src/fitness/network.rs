@@ -4,6 +4,7 @@
 use super::{
     facts::Facts,
     finding::{Check, Finding, Severity, finding},
+    lost_data::USE_FULL_QUARANTINE,
 };
 use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_QUARANTINE};
 
@@ -16,7 +17,7 @@ pub(super) fn distance(facts: &Facts) -> Option<Finding> {
             facts.round_trip.as_micros().div_ceil(1_000),
             PROMPT_ROUND_TRIP.as_millis()
         );
-        let remedy = "run the holders nearer to the server, or use `full_quarantine()` in all processes";
+        let remedy = format!("run the holders closer to the server, or {USE_FULL_QUARANTINE}");
         finding(Check::Network, Severity::Warn, reason, remedy)
     })
 }
@@ -28,7 +29,7 @@ pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
             Check::Network,
             Severity::Warn,
             "nothing reacts to a knock, which is a few bytes in place of a handshake: a dead connection is then replaced only after 30 s, so leases can be lost, and the first promise does not hold",
-            "let the proxy in front of the server close a connection whose handshake has failed, or use `full_quarantine()` and a ttl of 60 s",
+            format!("make the proxy close connections whose handshake fails, or set a TTL of 60 s and {USE_FULL_QUARANTINE}"),
         )
     })
 }
@@ -43,7 +44,7 @@ pub(super) fn slow_knock(facts: &Facts) -> Option<Finding> {
             facts.knock_reaction.as_micros().div_ceil(1_000),
             facts.knock_limit.as_millis()
         );
-        let remedy = "speed up the proxy's connection setup, for example by caching DNS, or connect directly, or use `full_quarantine()` in all processes";
+        let remedy = format!("speed up the proxy's connection setup, for example by caching DNS, or connect directly, or {USE_FULL_QUARANTINE}");
         finding(Check::Network, Severity::Warn, reason, remedy)
     })
 }

@@ -27,6 +27,6 @@ fn remedy(stores: Stores) -> &'static str {
     if stores == Stores::PlainKeys {
         "use a database without clustering for `PlainRedis`"
     } else {
-        "set `prefix` to a hash tag, such as `{lh}`, or use a database without clustering"
+        "set `prefix` to a hash tag, such as `{lh}`, or use a database without clustering. Processes with different prefixes or databases don't exclude each other"
     }
 }

@@ -44,9 +44,9 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 /// too. The page `migration` in [`leasehold::guide`] lists the key names and options of common
 /// libraries.
 ///
-/// This backend and [`RedisBackend`] don't see each other's locks. To switch to `RedisBackend`,
-/// first deploy a version that takes both locks, the plain one first. Once all processes run it,
-/// wait for the longest TTL, and then deploy a version that uses only `RedisBackend`.
+/// This backend and [`RedisBackend`] don't see each other's locks. Switching to `RedisBackend`
+/// takes two deployments, and can change the fence's name or repeat a job. Follow the steps on the
+/// same page.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {

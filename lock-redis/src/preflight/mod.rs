@@ -27,10 +27,12 @@ impl RedisBackend {
     ///
     /// This covers its version, role, eviction policy, persistence, replication and clock, as well
     /// as the network and the user's permissions. Each finding has a reason and a remedy. Run it at
-    /// startup or by hand; for a readiness probe, use [`health`](Self::health).
+    /// startup or by hand; for frequent checks, use [`health`](Self::health).
     ///
-    /// The check changes nothing on the server. It needs the additional ACL permissions `+multi`
+    /// The check changes no setting or data. It needs the additional ACL permissions `+multi`
     /// and `+config|get`, and reports any check that it had to skip as a finding.
+    /// **`+config|get` reveals the server's passwords**, `requirepass` and `masterauth`, so revoke
+    /// it after the check.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {

@@ -104,7 +104,7 @@ impl Tally {
                     "fewer than the {needed} Sentinels that must confirm the primary do so: locks are granted only while it has replicas, and all of them follow it"
                 ),
                 format!(
-                    "start or reconnect the missing Sentinels. Only if they are gone for good, run `SENTINEL RESET {name}` on one Sentinel after the other, and set no `quorum` above their number"
+                    "start or reconnect the missing Sentinels. Only if they were removed permanently, run `SENTINEL RESET {name}` on one Sentinel at a time, 30 s apart, while the primary is healthy. `quorum` must not exceed the number of Sentinels"
                 ),
             )
         } else if self.is_url_unsafe() {
