@@ -77,11 +77,14 @@ impl ServerClock {
             Step::Forward(by) => {
                 observe::warn!(
                     ?by,
-                    "the server's clock stepped forward: leases end that much early"
+                    "the server's clock stepped forward: leases expire early, so two processes may hold one key. Check its time synchronization"
                 );
                 holders.notify_clock_stepped(by, sent);
             }
-            Step::Back(by) => observe::warn!(?by, "the server's clock stepped back"),
+            Step::Back(by) => observe::warn!(
+                ?by,
+                "the server's clock stepped back: leases expire late. Check its time synchronization"
+            ),
         }
     }
 

@@ -173,7 +173,7 @@ impl Config {
             tracing::warn!(
                 ttl = %self.ttl,
                 %longest,
-                "the backend refuses leases of the default ttl: raise the `max_ttl` of its settings too, alike in every process"
+                "the backend refuses leases of the default ttl: lower the TTL, or first raise the backend's `max_ttl` in every process"
             );
         }
     }

@@ -27,6 +27,10 @@ pub enum Effect {
 /// operation involved. [`Display`](fmt::Display) prints a single line without the underlying cause.
 /// Follow the [`source`](StdError::source) chain to get it.
 ///
+/// Match on [`kind`](Self::kind) and [`code`](Self::code), which are stable. A message keeps its
+/// text up to the first colon or full stop, unless that text is false. The explanation after it may
+/// change in any release.
+///
 /// Backends report contention and loss as ordinary outcomes. The [`Locker`](crate::Locker) converts
 /// them to [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`] when the caller expects a guard.
 #[derive(Clone)]
@@ -215,7 +219,8 @@ impl Error {
     /// Creates an error for an operation that timed out, and may still take effect.
     #[must_use]
     pub fn no_answer(operation: &'static str, timeout: Duration) -> Self {
-        let message = format!("no answer within {timeout:?}");
+        let message =
+            format!("no answer within {timeout:?}: the lock server is slow or unreachable");
         Self::new(ErrorKind::Unavailable, Effect::Unknown, message).with_operation(operation)
     }
 

@@ -40,13 +40,20 @@ impl Loss {
         }
     }
 
-    /// The loss in words. `fixed_ttl` is the ttl of a lease that was not renewed automatically.
+    /// Describes the loss and its likely cause. `fixed_ttl` is the TTL of a lease that was not
+    /// renewed automatically.
     pub(crate) fn explain(self, fixed_ttl: Option<Ttl>) -> String {
-        match fixed_ttl.filter(|_| self == Self::Expired) {
-            Some(ttl) => {
-                format!("{self}, and was not renewed: ask for `keep_alive`, or a ttl above {ttl}")
+        match (self, fixed_ttl) {
+            (Self::Expired, Some(ttl)) => {
+                format!("{self}, and was not renewed: add `keep_alive()`, or set a TTL above {ttl}")
             }
-            None => self.to_string(),
+            (Self::Refused, _) => format!(
+                "{self}: it was revoked or deleted, or the server lost data or its clock jumped"
+            ),
+            (Self::Revoked, _) => {
+                format!("{self}: by an operator, or because the server lost its data")
+            }
+            _ => self.to_string(),
         }
     }
 }
@@ -71,7 +78,7 @@ impl StdError for Loss {}
 impl From<Loss> for Error {
     fn from(loss: Loss) -> Self {
         // The work may be done in part.
-        Self::new(ErrorKind::LeaseLost, Effect::Unknown, loss.to_string())
+        Self::new(ErrorKind::LeaseLost, Effect::Unknown, loss.explain(None))
     }
 }
 

@@ -55,9 +55,9 @@ impl Conflict {
         };
         let by_whom = match &key {
             Some(_) if held.holders.iter().any(is_this_process) => {
-                ": by this very process, or by an earlier process with the same host and id. That may be another task, a \
-                 minimum hold after its release, or the caller of this code (what a caller holds is taken again in a \
-                 `Locker::reentrant` scope)"
+                ": it is held by this very process, or by an earlier process with the same host and \
+                 PID. Look for another task, a minimum hold, or a nested lock, which needs \
+                 `Locker::reentrant`"
             }
             _ if held.retry_after.is_none() && held.holders.iter().any(Holder::is_foreign) => {
                 ": it was set by another client, and has no TTL. Delete it only if it is a lock, not \
@@ -82,8 +82,8 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
         format!("{began}: it may have lost leases that are still held")
     } else {
         format!(
-            "{began}: it waits for processes that may hold some ({}). If it lasts and they are gone for good, the log has \
-             the command that ends it",
+            "{began}: it is waiting for earlier lock holders to reconnect ({}). This normally takes \
+             seconds; otherwise see the log",
             names.join(", ")
         )
     };

@@ -86,7 +86,7 @@ impl Options {
     pub(super) fn refuse_wait(&self) -> Result<()> {
         match self.wait {
             Some(wait) if !wait.is_zero() => {
-                let bound = "unset for a single try (`acquire` waits, and its error is a timeout)";
+                let bound = "unset for a non-blocking call such as `try_acquire` (`acquire` waits)";
                 Err(Error::invalid("wait", format_args!("{wait:?}"), bound))
             }
             Some(_) | None => Ok(()),

@@ -81,7 +81,7 @@ impl<'a> PendingAcquisition<'a> {
             }
 
             if missed == 0 {
-                tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again");
+                tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again. If this repeats, raise the TTL");
             }
             self.change_id()?;
             self.pause(missed, deadline).await;

@@ -110,7 +110,9 @@ pub(crate) fn unless<F: Future + Unpin>(
 
 pub(crate) fn log_release(answer: &Result<Release>) {
     match answer {
-        Ok(Release::NotHeld) => tracing::warn!("the lease was over before the body had ended"),
+        Ok(Release::NotHeld) => tracing::warn!(
+            "the lease was over before the body had ended: another process may have held the lock, so check the result of the work"
+        ),
         // A failure is in the log already.
         Ok(Release::Released) | Err(_) => {}
     }

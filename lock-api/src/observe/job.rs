@@ -33,7 +33,7 @@ pub(crate) fn missed(key: &LockKey, run: &str, cause: &dyn Display) {
 }
 
 pub(crate) fn unmarked(key: &LockKey, run: &str, error: &Error) {
-    super::warn!(%key, run, %error, "job may be repeated: it is completed, but its mark is not set");
+    super::warn!(%key, run, %error, "job may be repeated: the run completed, but recording that on the server failed");
 }
 
 pub(crate) fn login_refused(key: &LockKey, run: &str, error: &Error) {
@@ -41,7 +41,7 @@ pub(crate) fn login_refused(key: &LockKey, run: &str, error: &Error) {
 }
 
 pub(crate) fn put_off(key: &LockKey, wait: Duration) {
-    super::warn!(%key, ?wait, "job is put off: the clock was set back, and no period is repeated");
+    super::warn!(%key, ?wait, "job is put off: the clock was set back, so the job waits instead of repeating a period");
 }
 
 pub(crate) fn calendar_result_ignored(key: &LockKey, next_start: u64, error: &Error) {
@@ -52,7 +52,7 @@ pub(crate) fn calendar_result_ignored(key: &LockKey, next_start: u64, error: &Er
 pub(crate) fn ended(key: Option<&LockKey>, cause: &dyn Display) {
     let key = key.map(tracing::field::display);
     let cause = cause.to_string();
-    tracing::error!(key, cause = cause.as_str(), "job ended: this process runs it no more");
+    tracing::error!(key, cause = cause.as_str(), "job ended: this process will not run it again");
 }
 
 /// Reports one period in the gauges from which `docs/alerts.yml` tells that a success is missing.

@@ -73,31 +73,31 @@ macro_rules! metrics {
 
 metrics! {
     ACQUISITIONS: Counter Count "leasehold_acquisitions_total" ["outcome" OUTCOMES]
-        "Acquisitions by outcome: granted, held (a single try found the key taken), timeout (it was taken for all of the wait), failed, or cancelled (dropped by the caller).",
+        "Acquisitions by outcome: granted, held (a non-blocking request found the key locked), timeout (it stayed locked for the whole wait), failed, or cancelled (dropped by the caller).",
     WAIT: Histogram Seconds "leasehold_wait_seconds" ["outcome" OUTCOMES]
         "Duration of acquisitions, whatever their outcome.",
     CONTENTION: Counter Count "leasehold_contention_total" ["reason" &["lease", "queue", "quarantine"]]
-        "Acquisitions that were held or timed out, by reason. The reason `quarantine` is always 0, since a request that a quarantine refuses counts as failed.",
+        "Acquisitions that failed because the key was contended, by reason. The reason `quarantine` is always 0, since a request that a quarantine refuses counts as failed.",
     ACQUIRING: Gauge Count "leasehold_acquiring" []
         "Acquisitions in progress in this process, including those that wait.",
     QUEUE_AHEAD: Histogram Count "leasehold_queue_ahead" []
         "Waiters ahead of a new one when it joined a key's queue.",
     HANDOFF: Histogram Seconds "leasehold_handoff_seconds" []
-        "Upper bound of the time from granting a freed key to a waiter until that waiter knew.",
+        "Upper bound on the latency between granting a released key and notifying its waiter.",
     ACTIVE: Gauge Count "leasehold_active_leases" []
         "Leases that this process holds.",
     HOLD: Histogram Seconds "leasehold_hold_seconds" ["end" &["released", "lost"]]
-        "Duration of leases.",
+        "How long leases were held.",
     FAMILY_ACQUISITIONS: Counter Count "leasehold_family_acquisitions_total" ["family" &[], "outcome" OUTCOMES]
-        "Acquisitions for which the program named a family, by outcome.",
+        "Acquisitions of locks that have a `family`, by outcome.",
     FAMILY_LEASES: Gauge Count "leasehold_family_leases" ["family" &[]]
-        "Leases of a family that this process holds; of an election, 1 where the leader is.",
+        "Leases that this process holds, by family. For an election, it is 1 on the leader.",
     RENEWALS: Counter Count "leasehold_renewals_total" ["outcome" &["renewed", "lost", "unknown"]]
-        "Renewals by the keep-alive, by outcome.",
+        "Automatic lease renewals, by outcome.",
     RENEW_LAG: Histogram Seconds "leasehold_renew_lag_seconds" []
-        "Delay of renewals against their plan.",
+        "How late renewals were sent.",
     LOST: Counter Count "leasehold_lost_total" ["cause" &["expired", "refused", "revoked", "shutdown", "unconfirmed"]]
-        "Leases that ended before their holder gave them up.",
+        "Leases that were lost before their holder released them, by cause.",
     FAILURES: Counter Count "leasehold_failures_total" ["operation" OPERATIONS, "kind" KINDS]
         "Operations that failed, by the kind of the error.",
     UNKNOWN: Counter Count "leasehold_unknown_total" ["operation" OPERATIONS]
@@ -105,23 +105,23 @@ metrics! {
     REAPED: Counter Count "leasehold_reaped_total" ["outcome" &["released", "not_held", "unconfirmed"]]
         "Dropped guards and acquisitions, by the result of their background release.",
     QUARANTINES: Counter Count "leasehold_quarantines_total" []
-        "Servers found that may have lost data.",
+        "Quarantines (pauses of new locks) seen after a server's first use, restart, flush or failover.",
     QUARANTINE: Gauge Seconds "leasehold_quarantine_seconds" []
-        "Quarantine left on the server at its last check; 0 if it grants locks.",
+        "Time left in the server's quarantine at the last check, or 0 if it grants locks.",
     CONNECTS: Counter Count "leasehold_reconnects_total" ["link" &["commands", "subscription"], "outcome" &["connected", "failed"]]
-        "Attempts to make a lost connection again.",
+        "Reconnection attempts.",
     CLOCK_STEPS: Counter Count "leasehold_clock_steps_total" ["direction" &["forward", "back"]]
-        "Steps of a server's wall clock.",
+        "Jumps of a lock server's wall clock.",
     DROPPED: Counter Count "leasehold_dropped_total" ["kind" &["event", "metric"]]
-        "Events and changes of metrics that were dropped, because the log or the recorder was blocked.",
+        "Log events and metric updates that were dropped because the logger or the recorder was blocked.",
     JOB_RUNS: Counter Count "leasehold_job_runs_total" ["outcome" &["completed", "elsewhere", "failed", "missed"]]
-        "Periods of jobs as this process saw them end: completed here, done elsewhere, failed (here, and no host repeats it), or missed (not seen done in time).",
+        "Job periods by outcome: completed (in this process), elsewhere (run by another), failed (in this process, and not retried), or missed (no run was seen to complete in time).",
     JOB_PENDING: Gauge Seconds "leasehold_job_pending_timestamp_seconds" ["family" &[]]
         "Start of the job's latest period, or of the next one once this process has completed the run or found it done elsewhere.",
     JOB_WORKING: Gauge Seconds "leasehold_job_working_timestamp_seconds" ["family" &[]]
-        "Start of the period that this process works on. It is 0 without a run, while it repeats work that failed here, and once the next period has begun.",
+        "Start of the period for which this process is running the job. It is 0 while idle, while retrying its own failed run, and once the next period has begun.",
     JOB_DONE_UNTIL: Gauge Seconds "leasehold_job_done_until_timestamp_seconds" ["family" &[]]
-        "Start of the period after the job's last success that this process knows of.",
+        "When the job is next due, based on the last successful run that this process knows of.",
 }
 
 /// Suggested buckets for histograms in seconds, ranging from a fast response to a long lease.

@@ -3,7 +3,9 @@
 //! # Metrics
 //!
 //! With the `metrics` feature (enabled by default), everything in [`METRICS`] is reported to the
-//! recorder installed for the `metrics` crate. Without a recorder, the overhead is negligible.
+//! recorder installed for the `metrics` crate. Recorders for versions 0.24 and 0.25 both receive
+//! the metrics, so don't forward one to the other. Without a recorder, the overhead is negligible.
+//!
 //! Label values come from a fixed list, or are family names that you choose. They never contain a
 //! key, holder or ID.
 //!
@@ -161,7 +163,7 @@ pub(crate) fn reaped(key: &LockKey, answer: Option<Release>, held: bool) {
 
 /// Logs that the release of a lease had no response, and is not retried.
 pub(crate) fn unconfirmed(key: &LockKey) {
-    warn!(%key, "release unconfirmed: the ttl will end the lease");
+    warn!(%key, "release unconfirmed: the key may stay locked until its TTL expires");
 }
 
 /// Reports a lease that the backend had already ended when it was released, though it was still
@@ -175,8 +177,9 @@ pub(crate) fn over_before_released(key: &LockKey) {
 pub(crate) fn left_behind(releases: usize) {
     warn!(
         releases,
-        "left locked: the executor ended before dropped guards were released. Their keys come free when the locker is used again, \
-         or with their ttl. Await `Guard::release`, or `Locker::shutdown` at the end of `main`"
+        "left locked: the executor ended before dropped guards were released. Their keys stay \
+         locked until the locker is used again or their TTL expires. \
+         Await `Guard::release`, or `Locker::shutdown` at the end of `main`"
     );
 }
 
@@ -184,7 +187,7 @@ pub(crate) fn left_behind(releases: usize) {
 pub(crate) fn dropped_as_owner(key: &LockKey) {
     warn!(
         %key,
-        "dropped as the owner: the election is gone, so another process can claim it now. Keep the election in a variable while \
+        "dropped as the owner: the `Election` was dropped, so another process can claim it now. Keep the election in a variable while \
          you work, and end with `resign_ownership`"
     );
 }
@@ -192,7 +195,7 @@ pub(crate) fn dropped_as_owner(key: &LockKey) {
 /// Logs that the loop of an election has ended, although nobody stopped it.
 pub(crate) fn candidacy_ended(key: Option<&LockKey>, cause: &str) {
     let key = key.map(tracing::field::display);
-    tracing::error!(key, cause, "candidacy ended: this process campaigns no more");
+    tracing::error!(key, cause, "candidacy ended: this process has left the election");
 }
 
 /// Logs that an administrator took the key away.

@@ -54,7 +54,7 @@ async fn a_request_with_contradicting_options_is_invalid() {
     let body = spawn(locker.with("k", async |_| std::future::pending::<()>().await));
     clock.advance(secs(31)).await;
     let error = body.await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("`keep_alive`"), "{error}");
+    assert!(error.to_string().contains("`keep_alive()`"), "{error}");
 }
 
 #[tokio::test]

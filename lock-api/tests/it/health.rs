@@ -120,7 +120,10 @@ async fn a_backend_without_a_check_is_healthy_while_it_can_read_a_key() {
     assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
     faults.blind.store(true, std::sync::atomic::Ordering::SeqCst);
     let error = locker.health().await.unwrap_err();
-    assert_eq!(error.to_string(), "no answer within 1s, operation=`health`");
+    assert_eq!(
+        error.to_string(),
+        "no answer within 1s: the lock server is slow or unreachable, operation=`health`"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp, timeout_at};
+use leasehold::{
+    Effect, Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp, timeout_at,
+};
 
 use crate::{
     args::{Elect, Program, Run},
@@ -195,7 +197,8 @@ async fn run_under_lease(
                     )
                 }
                 (None, None) => "the server did not renew it in time".to_owned(),
-                (Some(loss), _) => loss.to_string(),
+                // Unlike the loss itself, its error names the likely causes.
+                (Some(loss), _) => Error::from(loss).with_effect(Effect::None).to_string(),
             };
 
             let rest = if completely { "" } else { ", but perhaps not all that it has started" };

@@ -177,7 +177,11 @@ impl Dialer {
             Ok(mut link) if broken => {
                 let server = &self.server;
                 let cause = &error as &dyn std::error::Error;
-                observe::warn!(server, error = cause, "TLS has failed: going on in clear text");
+                observe::warn!(
+                    server,
+                    error = cause,
+                    "TLS has failed: continuing in clear text. Set `sslmode=require` to forbid this"
+                );
                 link.tls_failure = Some(error.with_effect(Effect::None));
                 Ok(link)
             }

@@ -83,8 +83,8 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
         if !std::mem::replace(&mut warned, true) {
             observe::warn!(
                 server = dialer.server,
-                "no test message has arrived, so waiters poll: listen_url must lead to the same \
-                 database, and not through a pooler in transaction mode"
+                "no test message has arrived, so waiters poll: listen_url must point at the same \
+                 database, bypassing any pooler in transaction mode"
             );
         }
     }

@@ -102,5 +102,9 @@ async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
 fn warn(settings: &ValidatedConfig, error: &Error) {
     let server = &settings.dialer.server;
     let error = error as &dyn std::error::Error;
-    observe::warn!(server, error, "can't delete old rows: their table grows");
+    observe::warn!(
+        server,
+        error,
+        "can't delete old rows: their table grows until this error is fixed"
+    );
 }

@@ -383,7 +383,11 @@ impl Worker<'_> {
         match (was_in_quarantine, self.in_quarantine) {
             (false, true) => {
                 observe::backend::quarantine(left);
-                observe::warn!(server, ?left, "a standby was promoted: new locks wait");
+                observe::warn!(
+                    server,
+                    ?left,
+                    "a standby was promoted: new locks wait for failover_wait, because leases may have been lost"
+                );
             }
             (true, true) => observe::backend::quarantine_left(left),
             (true, false) => {

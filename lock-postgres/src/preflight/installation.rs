@@ -32,13 +32,13 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         facts.status.as_ref().map_or((0, 0), |status| (status.version, status.oldest_client));
     if oldest > VERSION {
         let reason = format!("the schema has version {version}, and this client needs {VERSION}");
-        let remedy = "use a version of Leasehold that fits the schema";
+        let remedy = "upgrade Leasehold in this process";
         return Some(Finding::new("schema", Refuse, &reason, remedy));
     }
 
     let runs_script = install && facts.can_improve();
-    let old_fence = format!("{} is old or not whole", name.qualified("fence"));
-    let lacks = |parts: String| format!("the schema `{name}` is not whole: it lacks {parts}");
+    let old_fence = format!("{} is outdated or incomplete", name.qualified("fence"));
+    let lacks = |parts: String| format!("the schema `{name}` is incomplete: it lacks {parts}");
     let (mut reason, verb, otherwise) = match facts.schema() {
         Schema::Current if facts.has_current_fence() => return None,
         Schema::Current if runs_script => (old_fence, "repairs", Warn),
@@ -58,7 +58,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
         Schema::Old => {
-            let crowd = if version == 1 { "a crowd of waiters is not served, " } else { "" };
+            let crowd = if version == 1 { "long queues can stall, " } else { "" };
             let reason = format!(
                 "the schema has version {version}, on which {crowd}slow commits can cost leases, \
                  a busy key can fail calls on other keys, and a failover after a restore can stop \
@@ -87,7 +87,8 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         let severity = if facts.repair_makes_wait() { Warn } else { Note };
         Finding::new("schema", severity, &reason, &remedy)
     } else if install && facts.schema() == Schema::Missing {
-        let reason = format!("{reason}, and {} may not do that", facts.user);
+        let reason =
+            format!("{reason}, and user {} lacks the privileges to install it", facts.user);
         let remedy = format!(
             "{remedy}, or set lock_schema to a schema of that user, in all processes that share \
              the locks"

@@ -45,10 +45,10 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<O
     let response_timeout = response_timeout.get();
     let deadline = runtime.now() + response_timeout;
     let reply = timeout_at(runtime.clock(), deadline, link.run(&settings.run, &client, &ops)).await;
-    let slow = "see whether a synchronous standby is away, or the disk is slow";
+    let slow = "check whether a synchronous standby is down, or the disk is slow";
     let Some(reply) = reply else {
         link.abandon(runtime.clone(), dialer.timeout.get()).await;
-        let reason = format!("a trial lock got no answer within {response_timeout:?}");
+        let reason = format!("a trial lock got no response within {response_timeout:?}");
         return Ok(Some(Finding::new("lock", Refuse, &reason, slow)));
     };
     link.close();
@@ -110,7 +110,7 @@ pub(super) async fn listen(link: &mut Link, settings: &ValidatedConfig) -> Resul
         Ok(listener) => listener,
         Err(error) if error.is_retryable() => {
             let reason = format!("listen_url does not work, so waiters poll: {error}");
-            return Ok(Some(Finding::new("listen", Warn, &reason, "let it lead to the primary")));
+            return Ok(Some(Finding::new("listen", Warn, &reason, "point it at the primary")));
         }
         Err(error) => return Err(error.with_context("listen_url")),
     };
@@ -123,6 +123,6 @@ pub(super) async fn listen(link: &mut Link, settings: &ValidatedConfig) -> Resul
     listener.close();
 
     let reason = "a test message has not arrived at listen_url, so waiters poll";
-    let remedy = "let it lead to the same database, and not through a pooler in transaction mode";
+    let remedy = "point it at the same database, bypassing any pooler in transaction mode";
     Ok(missed.then(|| Finding::new("listen", Warn, reason, remedy)))
 }

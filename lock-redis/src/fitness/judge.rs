@@ -76,7 +76,7 @@ fn version(facts: &Facts) -> Option<Finding> {
         Check::Version,
         Severity::Refuse,
         reason,
-        "use 64-bit Redis from 6.2 on, or Valkey from 7.2 on",
+        "use a 64-bit build of Redis 6.2 or later, or of Valkey 7.2 or later",
     ))
 }
 
@@ -84,7 +84,7 @@ fn role(facts: &Facts) -> Option<Finding> {
     let (reason, remedy) = match facts.replica {
         _ if facts.sentinel => (
             "the server is a Sentinel: it keeps no data, but knows where the primary is",
-            "connect by `redis+sentinel://HOST:26379/NAME`",
+            "connect with `redis+sentinel://HOST:26379/NAME`",
         ),
         Some(Replica::Refuses) => (
             "the server is a replica: it refuses every lock until it is promoted",
@@ -114,7 +114,8 @@ fn eviction(facts: &Facts) -> Option<Finding> {
     };
 
     let Some(policy) = facts.maxmemory_policy.as_deref() else {
-        let reason = "could not read `maxmemory-policy`: under some, held locks can be evicted";
+        let reason =
+            "could not read `maxmemory-policy`: under some policies, held locks can be evicted";
         return Some(finding(Check::Eviction, Severity::Warn, reason, remedy));
     };
     if policy == "noeviction" {
@@ -124,7 +125,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
     // The time to live of a plain key is its lease, so it can't do without.
     if policy.starts_with("volatile-") && facts.stores != Stores::PlainKeys {
         let reason = format!(
-            "maxmemory-policy is `{policy}`: held locks have no time to live and are safe, but when memory is short a waiter can lose its place"
+            "maxmemory-policy is `{policy}`: held locks can't be evicted, but a waiter can lose its place in the queue when memory is short"
         );
         let remedy = "if waiters must keep their order, use a separate server for locks";
         return Some(finding(Check::Eviction, Severity::Note, reason, remedy));
@@ -132,7 +133,7 @@ fn eviction(facts: &Facts) -> Option<Finding> {
 
     Some(if facts.maxmemory == Some(0) {
         let reason = format!(
-            "maxmemory-policy is `{policy}`: as soon as a limit is set, held locks can be evicted"
+            "maxmemory-policy is `{policy}`: as soon as `maxmemory` is set, held locks can be evicted"
         );
         finding(Check::Eviction, Severity::Warn, reason, remedy)
     } else {
@@ -150,7 +151,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     // A primary that is cut off from its Cluster refuses writes without any setting.
     if facts.cluster {
         return (facts.replicas == 0 && facts.replica.is_none()).then(|| {
-            let reason = "a primary of a Cluster without a replica: if it dies, its keys can't be locked until it is back";
+            let reason = "this Cluster primary has no replica: if it fails, its keys can't be locked until it is back";
             finding(Check::Replicas, Severity::Note, reason, "add a new, empty node as its replica (`CLUSTER REPLICATE`)")
         });
     }
@@ -162,7 +163,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     let count = facts.replicas;
     if facts.min_replicas && facts.scripts_need_replicas {
         return (count == 1).then(|| {
-            let reason = "`min-replicas-to-write` with one replica: once that has taken over, it refuses every write until it has a replica itself, and all leases are lost";
+            let reason = "`min-replicas-to-write` with one replica: after a failover, the new primary rejects every write until it has a replica itself, and all leases are lost";
             finding(Check::Replicas, Severity::Warn, reason, "add a second replica")
         });
     }
@@ -179,13 +180,14 @@ fn replicas(facts: &Facts) -> Option<Finding> {
             "granting locks beside the promoted replica, so two processes can hold one key",
         )
     };
-    let upgrade = if facts.scripts_need_replicas { "" } else { "use Redis from 6.2.7 on, " };
+    let upgrade =
+        if facts.scripts_need_replicas { "" } else { "upgrade to Redis 6.2.7 or later, " };
     let second = if count == 1 { "add a second replica, then " } else { "" };
 
     Some(finding(
         Check::Replicas,
         severity,
-        format!("{count} replica(s){lacks}: a primary that was cut off goes on {goes_on}"),
+        format!("{count} replica(s){lacks}: a partitioned primary keeps {goes_on}"),
         format!(
             "{upgrade}{second}set `min-replicas-to-write {}` and `min-replicas-max-lag 3` on all servers. {MIN_REPLICAS_COST}",
             count.div_ceil(2)
@@ -202,7 +204,7 @@ fn low_minimum(facts: &Facts) -> Option<Finding> {
     let safe = facts.replicas.div_ceil(2);
     (needed < safe).then(|| {
         let reason = format!(
-            "`min-replicas-to-write` is {needed} with {} replicas: a primary that is cut off together with {needed} of them goes on granting locks beside the promoted one, so two processes can hold one key",
+            "`min-replicas-to-write` is {needed} with {} replicas: a primary that is partitioned together with {needed} of them keeps granting locks beside the promoted one, so two processes can hold one key",
             facts.replicas
         );
         finding(Check::Replicas, Severity::Warn, reason, format!("set `min-replicas-to-write {safe}` on all servers. {MIN_REPLICAS_COST}"))
@@ -214,7 +216,7 @@ fn lost_replicas(facts: &Facts) -> Option<Finding> {
         finding(
             Check::Replicas,
             Severity::Warn,
-            "the Sentinels list replicas, of which none is connected: they may promote one that knows no lock, so two processes can hold one key if its holder is cut off",
+            "the Sentinels list replicas, of which none is connected: they may promote one that lacks the current locks, so two processes can hold one key if its holder is partitioned",
             "reconnect the replicas. Only if they were removed permanently, run `SENTINEL RESET <name>` on one Sentinel at a time, 30 s apart, while the primary is healthy",
         )
     })
@@ -255,7 +257,7 @@ fn slow_failover(facts: &Facts) -> Option<Finding> {
         Check::Replicas,
         Severity::Warn,
         format!(
-            "`{setting}` is {timeout:?}: when the primary dies, new locks wait for longer than that, and leases with the default ttl can be lost"
+            "`{setting}` is {timeout:?}: when the primary dies, new locks wait for longer than that, and leases with the default TTL can be lost"
         ),
         format!(
             "use a TTL of at least {} s, or run `{remedy}. With that timeout, any 5 s stall of the primary can cause a failover",
@@ -272,7 +274,7 @@ fn lag(facts: &Facts) -> Option<Finding> {
         finding(
             Check::Replicas,
             Severity::Warn,
-            "`min-replicas-max-lag` is 1: a healthy replica misses that now and then, and the server refuses every write for a second",
+            "`min-replicas-max-lag` is 1: a healthy replica sometimes exceeds that, and the server then rejects every write for a second",
             "set `min-replicas-max-lag 3` on all servers",
         )
     })
@@ -315,7 +317,7 @@ fn clock(facts: &Facts) -> Option<Finding> {
         Check::Clock,
         severity,
         format!(
-            "the server's clock is {by:?} {direction} this machine's: leases are not affected while they stay there, but a successor with another clock ends them and mints tokens by it"
+            "the server's clock is {by:?} {direction} this machine's: after a failover to a server with a different time, leases can expire early and fencing tokens can jump"
         ),
         SYNC_CLOCKS,
     ))

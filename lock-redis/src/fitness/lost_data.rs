@@ -12,7 +12,7 @@ const PERSIST_WRITES: &str = "enable `appendfsync always`, which makes every wri
     the AOF rewrite has succeeded, then run `CONFIG SET appendfsync always` and `CONFIG REWRITE`. \
     Enabling `appendonly` only in the configuration file makes Redis restart empty";
 
-pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine` in all processes and the CLI \
+pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine()` in all processes and the CLI \
     (by default, it limits TTLs to 60 s and pauses new locks for 73 s after a restart or failover)";
 
 /// Whether new locks wait until every lost lease has ended. Any other quarantine can end after
@@ -26,7 +26,9 @@ pub(super) fn persistence(facts: &Facts) -> Option<Finding> {
     let snapshots = facts.snapshots.as_deref().map(|save| !save.is_empty());
     let forgets = match (facts.appends?, facts.append_sync.as_deref(), snapshots) {
         (true, None | Some("always"), _) | (false, _, None) => return None,
-        (true, ..) => "the last second when its machine crashes (appendfsync is not `always`)",
+        (true, ..) => {
+            "the last second of writes when its machine crashes (appendfsync is not `always`)"
+        }
         (false, _, Some(true)) => "everything since its last snapshot when it restarts",
         (false, _, Some(false)) => "every lock when it restarts (no appendonly, no save)",
     };
@@ -39,25 +41,25 @@ pub(super) fn persistence(facts: &Facts) -> Option<Finding> {
         ),
         Some(_) if facts.stores == Stores::PlainKeys => (
             Severity::Note,
-            "two processes can then hold one key, since other libraries wait for no quarantine"
+            "two processes can then hold one key, since other libraries ignore the quarantine"
                 .to_owned(),
             PERSIST_WRITES.to_owned(),
         ),
         Some(time) if has_full_quarantine(facts) => (
             Severity::Note,
-            format!("new locks then wait for {time:?}, until every lost lease has ended"),
+            format!("new locks then wait for {time:?}, until every lost lease has expired"),
             format!("to lose no leases, {PERSIST_WRITES}"),
         ),
         Some(time) => (
             Severity::Note,
             format!(
-                "two processes can then hold one key, if its holder is frozen or cut off and no other process restores its lease within {time:?}"
+                "two processes can then hold one key, if its holder is frozen or partitioned and no other process reclaims its lease within {time:?}"
             ),
             format!("{USE_FULL_QUARANTINE}, or {PERSIST_WRITES}"),
         ),
     };
 
-    let reason = format!("the server forgets {forgets}: {then}");
+    let reason = format!("the server loses {forgets}: {then}");
     Some(finding(Check::Persistence, severity, reason, remedy))
 }
 
@@ -71,7 +73,7 @@ pub(super) fn failover(facts: &Facts) -> Option<Finding> {
     let fence = "check fencing tokens where two holders would do harm";
     let (condition, remedy) = match facts.quarantine {
         _ if facts.stores == Stores::PlainKeys => {
-            ("since other libraries wait for no quarantine", fence.to_owned())
+            ("since other libraries ignore the quarantine", fence.to_owned())
         }
         _ if has_full_quarantine(facts) => return None,
         None => (
@@ -82,7 +84,7 @@ pub(super) fn failover(facts: &Facts) -> Option<Finding> {
     };
 
     let reason = format!(
-        "a failover can lose the newest leases, also with `appendfsync always`: two processes can then hold one key, {condition}"
+        "a failover can lose the newest leases, even with `appendfsync always`: two processes can then hold one key, {condition}"
     );
     Some(finding(Check::Replicas, Severity::Note, reason, remedy))
 }

@@ -13,7 +13,7 @@ pub(super) fn distance(facts: &Facts) -> Option<Finding> {
     let must_be_back_soon = facts.quarantine? <= SHORTEST_QUARANTINE;
     (must_be_back_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
         let reason = format!(
-            "a round trip takes {} ms, and the first promise needs at most {} ms: if the server is replaced, a holder on this host can be back too late, so two processes can hold one key",
+            "a round trip takes {} ms, and safe recovery needs at most {} ms: if the server is replaced, a holder on this host can reconnect too late, so two processes can hold one key",
             facts.round_trip.as_micros().div_ceil(1_000),
             PROMPT_ROUND_TRIP.as_millis()
         );
@@ -28,7 +28,7 @@ pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
         finding(
             Check::Network,
             Severity::Warn,
-            "nothing reacts to a knock, which is a few bytes in place of a handshake: a dead connection is then replaced only after 30 s, so leases can be lost, and the first promise does not hold",
+            "the server or its proxy ignores a knock (a test connection without a handshake): a dead connection is then replaced only after 30 s, so leases can be lost, and two processes can hold one key after a restart or failover",
             format!("make the proxy close connections whose handshake fails, or set a TTL of 60 s and {USE_FULL_QUARANTINE}"),
         )
     })
@@ -40,7 +40,7 @@ pub(super) fn slow_knock(facts: &Facts) -> Option<Finding> {
     let has_full_quarantine = facts.quarantine > Some(SHORTEST_QUARANTINE);
     (!has_full_quarantine && facts.knock_reaction > facts.knock_limit).then(|| {
         let reason = format!(
-            "the fastest of three knocks took {} ms, and the failure detector allows {} ms: if the server is replaced, a holder on this host notices that too late, so two processes can hold one key",
+            "the fastest of three knocks took {} ms, and the failure detector allows {} ms: new connections are slow. If the server is replaced, a holder on this host notices that too late, so two processes can hold one key",
             facts.knock_reaction.as_micros().div_ceil(1_000),
             facts.knock_limit.as_millis()
         );

@@ -42,7 +42,7 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 pause = DENIED_RETRY_DELAY;
                 let server = node.connector.address().to_string();
-                observe::warn!(server, %error, "the records of crashed holders are not removed");
+                observe::warn!(server, %error, "the records of crashed holders are not removed: they use memory until this user gets the missing permission");
             }
             Err(error) => observe::debug!(%error, "the sweep goes on later"),
         }

@@ -64,7 +64,7 @@ impl RefusalLog {
             observe::warn!(
                 server = self.server,
                 ?by,
-                "tokens are ahead of the server's clock: it was set back, or another server's clock is ahead"
+                "tokens are ahead of the server's clock: it was set back, or another server's clock is ahead. Locks still work, but fences reject tokens that are over an hour ahead"
             );
         }
     }

@@ -68,14 +68,14 @@ pub(super) async fn check(
         if is_no_answer(&error) {
             return Err(error);
         }
-        let reason = format!("could not check what this user may do, for want of `multi`: {error}");
-        return Ok(vec![unclear(reason, "allow `+multi` to the user of the preflight")]);
+        let reason = format!("could not check this user's permissions without `multi`: {error}");
+        return Ok(vec![unclear(reason, "grant this user `+multi` for the check")]);
     }
 
     let needed = ask(connection, keyspace, NEEDED).await?;
     let counting = ask(connection, keyspace, COUNTING).await?;
     let (listing, needs) = match connection.dialect().pinned {
-        true => (PINNED, "listing needs, and removing what crashed holders leave on this server"),
+        true => (PINNED, "listing and the cleanup after crashed holders need"),
         false => (ADMINISTRATION, "listing needs"),
     };
     let administration = ask(connection, keyspace, listing).await?;
@@ -83,7 +83,7 @@ pub(super) async fn check(
     let mut findings = Vec::new();
     for (answers, severity, what) in [
         (needed, Severity::Refuse, "locks need"),
-        (counting, Severity::Warn, "the queue needs beside a PSUBSCRIBE"),
+        (counting, Severity::Warn, "queues need to skip dead waiters"),
         (administration, Severity::Warn, needs),
     ] {
         if !answers.lacks.is_empty() {
@@ -92,7 +92,7 @@ pub(super) async fn check(
             findings.push(Finding {
                 check: Check::Permissions,
                 severity,
-                reason: format!("this user may not do what {what}: {}", denied.join(", ")),
+                reason: format!("this user lacks permissions that {what}: {}", denied.join(", ")),
                 remedy: format!("ACL SETUSER {user} {}", rules.join(" ")),
             });
         }
@@ -132,7 +132,7 @@ async fn ask(
             None if error.kind() == ErrorKind::Unavailable && !is_unknown_refusal(&error) => {}
             None => {
                 let reason = format!("could not check whether this user may run `{name}`: {error}");
-                answers.others.push(unclear(reason, "try it as this user, with `redis-cli`"));
+                answers.others.push(unclear(reason, "check its rules with `ACL GETUSER`"));
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) ->
     let mut findings: Vec<_> = away
         .into_iter()
         .map(|reason| {
-            let remedy = format!("bring it back: a lock takes {needed} of {count} nodes");
+            let remedy = format!("restore this node: a lock needs {needed} of {count} nodes");
             Finding { check: Check::Quorum, severity, reason, remedy }
         })
         .collect();

@@ -91,7 +91,7 @@ impl Listener {
                     if error.code() == Some("NOPERM") && !std::mem::replace(&mut has_warned, true) {
                         observe::warn!(
                             %error,
-                            "this user may not subscribe: waiters can't stand in a queue, and those of other processes go first"
+                            "this user may not subscribe: its waiters poll, so those of other processes go first. `leasehold check` names the missing permission"
                         );
                     }
                     observe::debug!(%error, "the subscription can't be made");
@@ -240,7 +240,9 @@ impl Listener {
                 }
             }
             None if text == SELF_TEST_MESSAGE => {}
-            None => observe::warn!("a message on the channel is not Leasehold's"),
+            None => observe::warn!(
+                "a message on the channel is not Leasehold's: it was ignored. Check whether another application publishes under this prefix"
+            ),
         }
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
             observe::backend::quarantine(left);
             observe::info!(
                 server,
-                "the server restarted, was flushed, or is used for the first time: new locks wait until processes that may hold some are back"
+                "the server restarted, was flushed, or is used for the first time: it is in quarantine, and grants no new locks while holders reclaim theirs"
             );
         }
         Log::StillClosed(left) => observe::backend::quarantine_left(left),
@@ -38,8 +38,8 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
             "a lease can't be reclaimed: its key was granted again, or revoked"
         ),
         Log::Missed => observe::warn!(
-            "a lease is lost: the server did not know of it for a time, and may have granted its \
-             key to another"
+            "a lease is lost: it was missing from the server for a while, so another process may \
+             have held its key"
         ),
         Log::ReclaimedForAbsent { process, leases } => {
             observe::info!(server, %process, leases, "reclaimed for an absent process");
@@ -50,7 +50,7 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
                 observe::warn!(
                     server,
                     error,
-                    "new locks wait: the leases of an absent process can't be reclaimed"
+                    "new locks wait: the leases of an absent process can't be reclaimed, so the quarantine lasts until this error is fixed or they expire"
                 );
             } else {
                 observe::debug!(server, error, "can't reclaim for an absent process");

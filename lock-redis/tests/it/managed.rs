@@ -208,7 +208,7 @@ async fn a_server_with_another_primary_is_refused() {
     let service = StandIn::before(&server, move |command| {
         (command == "INFO REPLICATION").then(|| format!("${}\r\n{info}", info.len()))
     });
-    says(config(service.url()).connect().await, &["last write wins", "`active-replica no`"]);
+    says(config(service.url()).connect().await, &["last write wins", "without `active-replica`"]);
 }
 
 /// What connecting refuses is refused of a primary that comes later, too.

@@ -259,7 +259,7 @@ async fn a_missing_permission_that_locks_do_not_need_is_a_warning() {
     let server = RedisServer::start_with(&FIT);
     for (lacks, reason) in [
         ("-scan", "listing needs: scan"),
-        ("-pubsub|numsub", "the queue needs beside a PSUBSCRIBE: pubsub"),
+        ("-pubsub|numsub", "queues need to skip dead waiters: pubsub"),
     ] {
         user(&server, &[RULE, PREFLIGHT, lacks]);
         let finding = only(&as_user(&server).await.preflight().await.unwrap(), Check::Permissions);

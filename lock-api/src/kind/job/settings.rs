@@ -41,7 +41,9 @@ impl Settings {
 
         let invalid = |bound| Err(invalid_time("period", period, bound).with_key(&name));
         if period > MAX_PERIOD {
-            return invalid("at most 29 days (a monthly job has a `calendar`, and may give a day)");
+            return invalid(
+                "at most 29 days (for a monthly job, use `calendar` with a period of one day)",
+            );
         }
         if period.is_zero() || period.subsec_nanos() > 0 {
             return invalid("a whole number of seconds, and at least 1s");

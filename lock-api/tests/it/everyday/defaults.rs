@@ -8,7 +8,7 @@ use leasehold_test_servers::Log;
 
 #[tokio::test(start_paused = true)]
 async fn only_a_lease_without_renewal_that_runs_out_names_its_ttl_and_keep_alive() {
-    const ADVICE: &str = "ask for `keep_alive`, or a ttl above 30s";
+    const ADVICE: &str = "add `keep_alive()`, or set a TTL above 30s";
     let log = Log::start();
     let server = MemoryBackend::new();
     let locker = Locker::new(server.clone());

@@ -101,7 +101,7 @@ impl Tally {
         let (reason, remedy) = if self.age_of_majority(&self.newest()?.primary).is_none() {
             (
                 format!(
-                    "fewer than the {needed} Sentinels that must confirm the primary do so: locks are granted only while it has replicas, and all of them follow it"
+                    "fewer than the required {needed} Sentinels confirm the primary: locks are granted only while it has replicas, and all of them are connected"
                 ),
                 format!(
                     "start or reconnect the missing Sentinels. Only if they were removed permanently, run `SENTINEL RESET {name}` on one Sentinel at a time, 30 s apart, while the primary is healthy. `quorum` must not exceed the number of Sentinels"

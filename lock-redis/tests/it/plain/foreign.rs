@@ -42,7 +42,7 @@ async fn a_lock_without_an_end_is_named_with_the_way_out() {
         server.command(&[&["SET", "order:7", "worker-1:4711:5f2a"], end].concat());
         let error = locker.lock("order:7").fail_fast().await.unwrap_err().to_string();
         assert!(error.contains("held_by=`another client (worker-1:)`"), "{error}");
-        assert_eq!(error.contains("delete the key on the server"), told, "{error}");
+        assert_eq!(error.contains("Delete it only if it is a lock"), told, "{error}");
     }
 }
 
