@@ -266,4 +266,16 @@ tests:
           - exp_labels: { job: shop, namespace: production, family: report, severity: warning }
             exp_annotations:
               summary: the job report of shop in production is due, and has not succeeded
-              description: Look for `job failed`, `job missed its period` or `job ended` in the service's log. Without such a line, a crash has cut the run off, the run hangs, or no process has the job.
+              description: Look for `job failed`, `job missed its period` or `job ended` in the service's log. Without such a line, the run crashed or is hung, or no process is running the job.
+
+  - name: a holder that returns too late after a data loss fires, and a shutdown does not
+    interval: 61s
+    input_series:
+      - series: 'leasehold_lost_total{job="shop", cause="revoked"}'
+        values: 0+0x5 1+0x4
+      - series: 'leasehold_lost_total{job="shop", cause="shutdown"}'
+        values: 0+0x5 1+0x4
+    promql_expr_test:
+      - expr: max by (cause) (ALERTS{alertname="LeaseholdLeaseLost"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{cause="revoked"}', value: 1 }]
