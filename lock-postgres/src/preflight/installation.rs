@@ -9,7 +9,11 @@ use crate::schema::{LockSchema, VERSION};
 
 pub(super) fn permissions(facts: &Facts, name: &LockSchema) -> Option<Finding> {
     let user = &facts.user;
-    let reason = format!("{user} may not use the schema `{name}`");
+    let mut reason = format!("{user} may not use the schema `{name}`");
+    if !name.is_default() {
+        reason += ". Granting USAGE also exposes its other functions, unless you revoke EXECUTE on \
+                   them from PUBLIC";
+    }
 
     // Another schema may have routines of an application too.
     let routines = match name.is_default() {
