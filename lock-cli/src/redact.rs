@@ -17,7 +17,12 @@ pub(crate) fn redact(message: &str) -> String {
     let mut secrets: Vec<_> = inputs.iter().filter_map(|input| secret_part(input)).collect();
     secrets.sort_by_key(|secret| Reverse(secret.len()));
 
-    secrets.into_iter().fold(message.to_owned(), |message, secret| message.replace(secret, "***"))
+    secrets.into_iter().fold(message.to_owned(), |message, secret| {
+        // Some errors show a value in its `Debug` form.
+        let quoted = format!("{secret:?}");
+        let escaped = &quoted[1..quoted.len() - 1];
+        message.replace(escaped, "***").replace(secret, "***")
+    })
 }
 
 /// The part of `input` to hide, if it has a password. Only a URL's scheme is kept, since the end of

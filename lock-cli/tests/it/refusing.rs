@@ -155,7 +155,7 @@ fn a_misplaced_url_is_not_echoed_with_its_password() {
     let place = Place::new();
     for url in [
         "redis://:hunter2@127.0.0.1:1",
-        "postgres://ann:a/b@ hunter2@127.0.0.1:1/shop",
+        "postgres://ann:a/b@\" hunter2@127.0.0.1:1/shop",
         "redis+unix:///missing?pass=hunter2",
         "host=127.0.0.1 password='a://b hunter2'",
     ] {
