@@ -90,7 +90,7 @@ async fn a_preflight_names_the_node_of_each_finding() {
     assert!(evicts.reason.starts_with("node 2 at "), "{evicts}");
     servers[0].kill();
     let error = quorum.preflight().await.or_refuse().unwrap_err();
-    assert!(error.to_string().contains("a lock takes 2 of 3 nodes"), "{error}");
+    assert!(error.to_string().contains("a lock needs 2 of 3 nodes"), "{error}");
 }
 
 /// Under two names, or two prefixes. It has one vote anyway.

@@ -74,7 +74,10 @@ fn a_wait_behind_an_absent_process_lasts_to_its_deadline_and_says_for_whom() {
     assert!(took >= SECOND * 2, "{took:?}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     let text = error.to_string();
-    assert!(text.contains("waits for") && text.contains(&std::process::id().to_string()), "{text}");
+    assert!(
+        text.contains("waiting for") && text.contains(&std::process::id().to_string()),
+        "{text}"
+    );
     let left = error.retry_after().unwrap();
     assert!(left > SECOND * 40 && left <= SECOND * 65, "{left:?}");
     // An operator knows that they are gone for good.
