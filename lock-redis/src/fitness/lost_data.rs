@@ -10,7 +10,8 @@ use crate::{config::Stores, timing::SHORTEST_QUARANTINE};
 const PERSIST_WRITES: &str = "enable `appendfsync always`, which makes every write on the server \
     wait for the disk: run `CONFIG SET appendonly yes`, wait until `INFO persistence` shows that \
     the AOF rewrite has succeeded, then run `CONFIG SET appendfsync always` and `CONFIG REWRITE`. \
-    Enabling `appendonly` only in the configuration file makes Redis restart empty";
+    If the server is configured by arguments or a generated file, add both settings there before \
+    its next restart. Enabling `appendonly` without `CONFIG SET` makes Redis restart empty";
 
 pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine()` in all processes and the CLI \
     (by default, it limits TTLs to 60 s and pauses new locks for 73 s after a restart or failover)";
