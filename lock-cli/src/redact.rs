@@ -14,7 +14,8 @@ pub(crate) fn redact(message: &str) -> String {
         env::args_os().chain(settings).map(|input| input.to_string_lossy().into_owned()).collect();
 
     // The longest comes first, because it may contain a shorter one.
-    let mut secrets: Vec<_> = inputs.iter().filter_map(|input| secret_part(input)).collect();
+    let mut secrets: Vec<_> =
+        inputs.iter().flat_map(|input| secret_parts(input)).flatten().collect();
     secrets.sort_by_key(|secret| Reverse(secret.len()));
 
     secrets.into_iter().fold(message.to_owned(), |message, secret| {
@@ -25,14 +26,24 @@ pub(crate) fn redact(message: &str) -> String {
     })
 }
 
-/// The part of `input` to hide, if it has a password. Only a URL's scheme is kept, since the end of
-/// an unescaped password can't be found reliably.
-fn secret_part(input: &str) -> Option<&str> {
-    let value = match input.split_once('=') {
-        Some((flag, value)) if flag.starts_with("--") => value,
-        _ => input,
+/// The parts of an argument to hide. The parser splits a long option at its first `=`, even if that
+/// is inside a URL, and may quote either half.
+fn secret_parts(input: &str) -> [Option<&str>; 2] {
+    let Some((flag, value)) = input.split_once('=').filter(|_| input.starts_with("--")) else {
+        return [secret_part(input), None];
     };
 
+    match flag.split_once("://") {
+        Some((_, rest)) if !rest.is_empty() && has_password(input) => {
+            [secret_part(input), Some(rest)]
+        }
+        _ => [secret_part(value), None],
+    }
+}
+
+/// The part of `value` to hide, if it has a password. Only a URL's scheme is kept, since the end of
+/// an unescaped password can't be found reliably.
+fn secret_part(value: &str) -> Option<&str> {
     let secret = match value.split_once("://") {
         Some((scheme, rest)) if !has_password(scheme) => rest,
         _ if value.contains('=') => value,

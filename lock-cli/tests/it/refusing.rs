@@ -180,6 +180,15 @@ fn a_misplaced_url_is_not_echoed_with_its_password() {
         assert!(error.contains("invalid prefix") && !error.contains("hunter2"), "{error}");
     }
 
+    for flag_and_url in [
+        "--url postgres://ann:hunter2@127.0.0.1:1/shop?sslmode=require",
+        "--url redis://:hunter2==@127.0.0.1:1",
+        "--url redis://:hunter2@127.0.0.1:1",
+    ] {
+        let error = place.run(&["check", flag_and_url]).err;
+        assert!(error.contains("***") && !error.contains("hunter2"), "{error}");
+    }
+
     for harmless in ["redis://ann@127.0.0.1:1", "user:ann@shop"] {
         assert!(place.run(&["check", harmless]).err.contains(harmless));
     }
