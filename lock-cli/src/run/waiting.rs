@@ -2,7 +2,10 @@
 
 use std::{env, time::Duration};
 
-use leasehold::{Effect, Error, ErrorKind, Guard, Locker, Runtime, Timestamp};
+use leasehold::{
+    Contention, ContentionReason, Effect, Error, ErrorKind, Guard, LockKey, Locker, Runtime,
+    Timestamp,
+};
 
 use super::{
     command::{KEY, TOKEN},
@@ -105,8 +108,8 @@ impl Acquisition<'_> {
         loop {
             let outage = match self.backend.quarantine().await {
                 Ok(left) if left.is_zero() => None,
-                Ok(_) => {
-                    outage_timeout.begin(&quarantine_error());
+                Ok(left) => {
+                    outage_timeout.begin(&quarantine_error(&self.options.key, left));
 
                     // A non-blocking request gives up by itself. A second request could take the
                     // key from it, and then no host would run the job.
@@ -189,8 +192,16 @@ impl Acquisition<'_> {
     }
 }
 
-fn quarantine_error() -> Error {
+/// The error that a request for `key` would get, without the names of the awaited holders.
+fn quarantine_error(key: &LockKey, remaining: Duration) -> Error {
     let message = "the server is in quarantine after a start, a flush or a failover, and grants no \
-                   new locks yet";
-    Error::new(ErrorKind::Unavailable, Effect::None, message)
+                   new locks yet: it may have lost leases that are still held";
+    let contention = Contention {
+        reason: ContentionReason::Quarantine,
+        retry_after: Some(remaining),
+        holders: Vec::new(),
+    };
+
+    let error = Error::new(ErrorKind::Unavailable, Effect::None, message);
+    error.with_operation("acquire").with_key(key).with_held(contention)
 }

@@ -30,6 +30,7 @@ fn a_non_blocking_run_requests_its_key_only_for_the_job() {
 
     let ended = host.ended();
     assert_eq!((ended.status, &*ended.out), (0, "ran\n"), "{}", ended.err);
+    assert!(ended.err.contains("key=`report`, reason=`quarantine`, retry_after="), "{ended:?}");
     assert!(requests() > 1);
     assert_eq!(server.log().matches(r#""hold":300000000"#).count(), requests());
 }
