@@ -86,7 +86,9 @@ async fn pay(State(shop): State<Shop>, Path(order): Path<i64>) -> (StatusCode, &
     }
 }
 
-/// The readiness probe. A liveness probe must not ask the server.
+/// The readiness probe. In an outage of the lock server, it fails on all instances at once. That
+/// suits this shop only because every request needs a lock: a service that can work without locks
+/// should leave `health` out of its probe. Never call it from a liveness probe.
 async fn ready(State(shop): State<Shop>) -> (StatusCode, String) {
     match shop.locker.health().await {
         Ok(_) if shop.shipping.is_owner() => (StatusCode::OK, "leader".into()),

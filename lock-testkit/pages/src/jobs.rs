@@ -60,6 +60,91 @@ mod cron {
     }
 }
 
+mod schedule_change {
+    use tokio::task::JoinSet;
+
+    use super::{COMPLETED, HOUR, MemoryBackend, settle, sleep, time};
+
+    include!(concat!(env!("OUT_DIR"), "/settle_from.rs"));
+
+    const TODAY: &str = "2027-01-02";
+    const TOMORROW: &str = "2027-01-03";
+
+    /// A row of the page's table.
+    #[derive(Debug)]
+    struct Change {
+        old_hour: u32,
+        new_hour: u32,
+        first_start: SystemTime,
+    }
+
+    impl Change {
+        fn parse(row: &str) -> Option<Self> {
+            let words: Vec<_> =
+                row.split(['|', ' ', ',']).filter(|word| !word.is_empty()).collect();
+            let (old, new, date, first) = match words[..] {
+                [old, new, "today", "at", first, ..] => (old, new, TODAY, first),
+                [old, new, "tomorrow", "at", first, ..] => (old, new, TOMORROW, first),
+                _ => return None,
+            };
+            Some(Self {
+                old_hour: old.strip_suffix(":00")?.parse().ok()?,
+                new_hour: new.strip_suffix(":00")?.parse().ok()?,
+                first_start: time(&format!("{date}T{first}:00Z")),
+            })
+        }
+    }
+
+    /// Deploys each change from 10:00 to 11:00 today, with old and new hosts running meanwhile.
+    async fn assert_one_run_per_day(new_server: impl Fn(&MemoryBackend) -> MemoryBackend) {
+        let page = include_str!("../../../docs/jobs.md");
+        let changes: Vec<_> = page.lines().filter_map(Change::parse).collect();
+        assert_eq!(changes.len(), 4);
+
+        for change in changes {
+            let server = MemoryBackend::paused_at(time(&format!("{TODAY}T00:00:00Z")));
+            let old_job = Locker::new(server.clone()).job("settlement", HOUR * 24);
+            let old_job = old_job.offset(HOUR * change.old_hour);
+            let old_host = tokio::spawn(old_job.run(|_, start| settle(start)));
+
+            // The old host begins with yesterday's period.
+            sleep(HOUR).await;
+            assert_eq!(COMPLETED.take().len(), 1);
+            sleep(HOUR * 9).await;
+
+            let server = new_server(&server);
+            let cron: Cron = format!("0 {} * * *", change.new_hour).parse().unwrap();
+            let mut new_hosts = JoinSet::new();
+            for _ in 0..2 {
+                let locker = Locker::new(server.clone());
+                new_hosts.spawn(settle_from(locker, cron.clone(), change.first_start));
+                sleep(HOUR / 2).await;
+            }
+            old_host.abort();
+
+            for (date, until_midnight) in [(TODAY, HOUR * 13), (TOMORROW, HOUR * 24)] {
+                sleep(until_midnight).await;
+                let runs = COMPLETED.take();
+                assert!(
+                    matches!(&runs[..], [run] if run.starts_with(date)),
+                    "{change:?}: {runs:?}"
+                );
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_change_runs_the_job_once_a_day() {
+        assert_one_run_per_day(MemoryBackend::clone).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_move_to_another_server_runs_the_job_once_a_day() {
+        let deployment = time(&format!("{TODAY}T10:00:00Z"));
+        assert_one_run_per_day(|_| MemoryBackend::paused_at(deployment)).await;
+    }
+}
+
 mod switching {
     use super::{COMPLETED, HOUR, settle, sleep, three_hosts_at, time};
 

@@ -6,6 +6,8 @@
 mod daylight_saving;
 #[cfg(test)]
 mod jobs;
+#[cfg(test)]
+mod moving_locks;
 
 /// The guide's doctests are here, so that no library needs their dependencies for its tests.
 #[cfg(doctest)]
