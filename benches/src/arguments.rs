@@ -25,8 +25,8 @@ pub(crate) struct Arguments {
     /// Puts the rows into this page, between its two marks.
     #[arg(long, value_name = "FILE")]
     pub(crate) markdown: Option<PathBuf>,
-    /// Replaces the tables of the same titles in docs/performance.json, and writes the page and the
-    /// plot from that.
+    /// Replaces the tables of the same titles in docs/performance.json, and updates
+    /// docs/performance.md, benches/README.md and the plot from that.
     #[arg(long, conflicts_with_all = ["json", "svg", "markdown", "quick"])]
     pub(crate) docs: bool,
     /// Measures nothing, and takes the rows that `--json` once wrote to this file.

@@ -16,8 +16,19 @@ pub(crate) use self::{
 use crate::{Outcome, waits::Scenario};
 
 const FIGURES: &str = "docs/performance.json";
-const PAGE: &str = "docs/performance.md";
+const USER_PAGE: &str = "docs/performance.md";
+const BENCHMARK_PAGE: &str = "benches/README.md";
 const PLOT: &str = "docs/performance.svg";
+
+/// The tables behind the figures in the project's README. All others go to [`BENCHMARK_PAGE`].
+const USER_TABLES: [&str; 6] = [
+    "Contended key",
+    "Contended key on PostgreSQL",
+    "Contended key on PostgreSQL, maximum throughput",
+    "Contended key without work, maximum throughput",
+    "Overhead per lock, with work",
+    "Uncontended throughput, Redis 7",
+];
 
 /// Tables, in the order of their titles.
 #[derive(Default, Serialize, Deserialize)]
@@ -56,8 +67,18 @@ impl Report {
         let mut all = Self::read(&in_repository(FIGURES))?;
         self.tables.iter().for_each(|table| all.put(table.clone()));
         all.write_json(&in_repository(FIGURES))?;
-        all.write_markdown(&in_repository(PAGE))?;
+
+        for (page, report) in all.split_by_page() {
+            report.write_markdown(&in_repository(page))?;
+        }
         self.headline().map_or(Ok(()), |table| draw::draw(table, &in_repository(PLOT)))
+    }
+
+    /// Returns the path of each page, with the tables that it shows.
+    fn split_by_page(self) -> [(&'static str, Self); 2] {
+        let (for_users, others) =
+            self.tables.into_iter().partition(|table| USER_TABLES.contains(&table.title.as_str()));
+        [(USER_PAGE, Self { tables: for_users }), (BENCHMARK_PAGE, Self { tables: others })]
     }
 
     pub(crate) fn write_json(&self, file: &Path) -> Outcome<()> {
@@ -98,12 +119,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_the_figures_that_were_measured() -> Outcome<()> {
-        let text = Report::read(&in_repository(FIGURES))?.markdown();
-        assert!(
-            std::fs::read_to_string(in_repository(PAGE))?.contains(&text),
-            "{PAGE} lacks this; `leasehold-benches --from {FIGURES} --docs` writes it:\n{text}"
-        );
+    fn the_pages_show_the_figures_that_were_measured() -> Outcome<()> {
+        let report = Report::read(&in_repository(FIGURES))?;
+        for title in USER_TABLES {
+            assert!(report.tables.iter().any(|table| table.title == title), "no table {title:?}");
+        }
+
+        for (page, report) in report.split_by_page() {
+            let text = report.markdown();
+            assert!(
+                std::fs::read_to_string(in_repository(page))?.contains(&text),
+                "{page} lacks this; `leasehold-benches --from {FIGURES} --docs` writes it:\n{text}"
+            );
+        }
         Ok(())
     }
 
