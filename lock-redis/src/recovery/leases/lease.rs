@@ -7,7 +7,7 @@
 //!            └───> lost, revoked or run out: removed
 //! ```
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp, backend::Grant};
 
@@ -204,10 +204,11 @@ impl Lease {
         self.is_live(shard, now) && (self.coverage.sent || self.since <= due)
     }
 
-    /// Called when it is written to a manifest. Returns whether an earlier one has named it.
-    pub(crate) fn enter_manifest(&mut self) -> bool {
+    /// Called when it is written to a manifest. A change of mode [revises](Self::revise) the lease,
+    /// so it is then written again.
+    pub(crate) fn enter_manifest(&mut self) {
         self.coverage.is_exclusive = self.share().0.is_exclusive();
-        mem::replace(&mut self.coverage.sent, true)
+        self.coverage.sent = true;
     }
 
     /// Called when neither its grant nor earlier manifests describe it any more. It gets the usual

@@ -131,7 +131,7 @@ impl Writer {
     fn enter(&mut self, id: LeaseId, held: &mut Lease, drafting: Drafting) -> Covered {
         let first = self.pieces.first();
         let ahead = held.ttl.min(MAX_PREPUBLISHED_TTL);
-        let was_sent = held.enter_manifest();
+        let was_sent = held.coverage.sent;
 
         let is_current = |entry: &WrittenLease| {
             (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
@@ -145,6 +145,7 @@ impl Writer {
                 *entry
             }
             None => {
+                held.enter_manifest();
                 let claims = held.claims(held.keys, drafting.now, held.until + drafting.margin);
                 let lines: String = claims
                     .map(|claim| text::lines(&claim, drafting.now, ahead + drafting.margin))
