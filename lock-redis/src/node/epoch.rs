@@ -29,13 +29,16 @@ impl Link {
     }
 
     /// Switches to the epoch that the server is in, and reclaims the leases of this process there.
-    pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
+    ///
+    /// A holder checks for a flush with a heartbeat, unless one that was sent after `since` has
+    /// succeeded. A new connection passes `Timestamp::MAX`, and so always checks.
+    pub(super) async fn enter_epoch(&self, info: &ServerInfo, since: Timestamp) -> Result<()> {
         let Some(session) = self.session() else { return Ok(()) };
         let id = match info.epoch_id().filter(|_| !self.dialect().stored_epoch_id) {
             Some(id) => id,
             None => self.stored_epoch_id().await?,
         };
-        session.connect(&id, info.stem_of(&id)).boxed().await
+        session.connect(&id, info.stem_of(&id), since).boxed().await
     }
 
     /// Asks the server again for its epoch. `INFO` shows a restart, and the heartbeat a flush.
@@ -49,7 +52,7 @@ impl Link {
             return Err(unavailable("the server has become a replica"));
         }
 
-        self.enter_epoch(&info).await?;
+        self.enter_epoch(&info, began).await?;
         let Some(session) = self.session() else { return Ok(()) };
         session.notice_flush(began).await.map_err(|error| error.with_effect(Effect::None))
     }

@@ -7,6 +7,7 @@ use redis::Value;
 use super::{
     context::{Context, Request, get},
     notice::Notice,
+    reliance,
     report::{self, ReportPart},
     statement::Reason,
 };
@@ -35,9 +36,9 @@ pub(crate) struct Joined {
 /// An epoch that began before the last one of this process is that of an old primary. With
 /// Sentinels and in a Cluster the numbers of their failovers say so, since an old primary that
 /// restarts has the later epoch. Behind one address, the server is asked when its epoch began.
-pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<EpochLookup> {
+pub(crate) fn meet(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<EpochLookup> {
     if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
-        return join(cx).map(EpochLookup::Joined);
+        return join(cx, since).map(EpochLookup::Joined);
     }
     if cx.environment.has_ended {
         return Err(unavailable("the connection ended while it was made"));
@@ -92,17 +93,19 @@ fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -
     }
     cx.leases.begin_epoch(shard);
     server.epoch = KnownEpoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
-    join(cx)
+    join(cx, Timestamp::MAX)
 }
 
-/// Puts the connection into the current epoch.
-fn join(cx: &mut Context<'_>) -> Result<Joined> {
+/// Puts the connection into the current epoch. A successful heartbeat that was sent after `since`
+/// has already checked for a flush, so concurrent callers share it.
+fn join(cx: &mut Context<'_>, since: Timestamp) -> Result<Joined> {
     cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
 
     // Only a heartbeat shows a flush. A holder must not miss one, and a repeated release would take
     // the missing lease for the work of its first copy.
-    let must_report = !cx.server.epoch.is_settled() || cx.has_leases();
+    let lacks_heartbeat = reliance::lacks_heartbeat_since(cx, since);
+    let must_report = !cx.server.epoch.is_settled() || (cx.has_leases() && lacks_heartbeat);
     let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })
 }

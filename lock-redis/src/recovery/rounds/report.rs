@@ -14,10 +14,11 @@ use crate::recovery::decisions::{
 
 impl<'a> Session<'a> {
     /// Prepares a connection to a server in the epoch with this id. It is not used before the
-    /// server knows all leases of this process. Earlier ids of that epoch begin with `stem`.
-    pub(crate) async fn connect(mut self, id: &str, stem: &str) -> Result<()> {
+    /// server knows all leases of this process. Earlier ids of that epoch begin with `stem`. A
+    /// successful heartbeat that was sent after `since` is not repeated.
+    pub(crate) async fn connect(mut self, id: &str, stem: &str, since: Timestamp) -> Result<()> {
         let guard = self.lock_round().await?;
-        let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id))? {
+        let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id, since))? {
             EpochLookup::Joined(joined) => joined,
             EpochLookup::Undecided(question, met) => {
                 let answer = self.send(question).await?;
