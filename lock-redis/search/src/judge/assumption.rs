@@ -218,9 +218,25 @@ impl<'a> Facts<'a> {
         let is_remembered = |&Revocation { by, asked, answered, .. }: &Revocation| {
             answered.is_some_and(|answered| self.are_servers_calm(asked, answered))
                 && self.is_in_contact(by, asked, needed_until)
+                && !self.is_only_on_old_primary(by, revoked, until)
         };
         self.pages.revocations.iter().filter(is_its).any(is_remembered)
             && !self.seen.migrations.touch(revoked, until)
+    }
+
+    /// Whether a failover behind one address has lost a revocation, and the process that made it
+    /// still uses the old primary at `until`. It can't restore the revocation before it switches.
+    fn is_only_on_old_primary(&self, revoker: Process, revoked: Time, until: Time) -> bool {
+        let is_lost_in = |outage: &Outage| {
+            let Kind::Failover { demoted, .. } = outage.kind else { return false };
+            let has_switched = self.seen.heartbeats.iter().any(|beat| {
+                beat.client == revoker.0 && beat.at >= outage.back && beat.at + SECOND <= until
+            });
+            outage.kept_until <= revoked
+                && (outage.back..=demoted).contains(&until)
+                && !has_switched
+        };
+        self.site.setup == Setup::Address && self.seen.outages.iter().any(is_lost_in)
     }
 
     /// Whether nothing that the guarantees admit can have ended this lease before `until`.

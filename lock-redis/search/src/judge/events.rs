@@ -211,6 +211,10 @@ pub(super) struct Seen {
     /// When a client has opened a connection to a server or a Sentinel, and when it has knocked.
     pub(super) dials: Vec<(Time, u32)>,
     pub(super) knocks: Vec<(Time, u32)>,
+    /// Each time that a fault silenced a client's connections.
+    pub(super) mutes: Vec<(Time, u32)>,
+    /// Each `SCAN` of a sweep.
+    pub(super) sweeps: Vec<(Time, u32)>,
     /// How many connections the first client had open, for each second.
     pub(super) connections: Vec<(Time, usize)>,
     /// When a single script was refused.

@@ -29,6 +29,9 @@ const RULES: &[Rule] = &[
     ("an incident has left connections behind", leaves_connections),
 ];
 
+/// The clients that hold leases through the incidents.
+const HOLDERS: [u32; 2] = [1, 2];
+
 /// The default `op_timeout`, on the slowest clock.
 const OP_TIMEOUT: Duration = Duration::from_millis(1_020);
 
@@ -153,13 +156,10 @@ fn delays_a_handoff(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     is_late.then(|| format!("released at {released:?}, and granted at {got:?}"))
 }
 
-/// How many of these events one of the two holders has at most, during an incident and after it.
-fn most_of_a_holder(events: &[(Time, u32)], incident: &Incident) -> u32 {
-    let count = |client| {
-        let during = events.iter().filter(|(at, _)| span(incident).contains(at));
-        during.map(|(_, by)| u32::from(*by == client)).sum::<u32>()
-    };
-    count(1).max(count(2))
+/// How many of these events a client has during an incident and its quiet period.
+fn count(events: &[(Time, u32)], client: u32, incident: &Incident) -> u32 {
+    let during = events.iter().filter(|(at, _)| span(incident).contains(at));
+    during.map(|(_, by)| u32::from(*by == client)).sum()
 }
 
 /// How many connections a process has when all is well: two to each primary, and one to each
@@ -210,8 +210,23 @@ fn costs_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
 
     // A sweep may need a connection of the pool, and a probe if an earlier incident has muted that.
     let allowed = needed + facts.site.shards() + 1;
-    let made = most_of_a_holder(&facts.seen.dials, incident);
-    (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+
+    // A stall can make the sweep repeat that probe, and a flush can also replace a lane.
+    let may_need_another = matches!(incident.kind, Kind::Stall | Kind::Flush);
+    HOLDERS.into_iter().find_map(|client| {
+        let extra = may_need_another && sweeps_on_a_muted_connection(facts, client, incident);
+        let allowed = allowed + u32::from(extra);
+        let made = count(&facts.seen.dials, client, incident);
+        (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+    })
+}
+
+/// Whether a client's first sweep since its connections were muted falls into this incident.
+fn sweeps_on_a_muted_connection(facts: &Facts<'_>, client: u32, incident: &Incident) -> bool {
+    facts.seen.mutes.iter().filter(|(_, by)| *by == client).any(|(muted, _)| {
+        let next_sweep = facts.seen.sweeps.iter().find(|(at, by)| *by == client && at > muted);
+        next_sweep.is_some_and(|(at, _)| span(incident).contains(at))
+    })
 }
 
 /// A node that is left over needs its time for an election, and not for handshakes.
@@ -246,7 +261,8 @@ fn stays_away(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
 fn costs_knocks(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     // Each silent connection knocks once a second, and so does a search.
     let allowed = (connections(facts) + 1) * (incident.pause.max(incident.lasts) / 1_000 + 3);
-    let made = most_of_a_holder(&facts.seen.knocks, incident);
+    let made =
+        HOLDERS.into_iter().map(|client| count(&facts.seen.knocks, client, incident)).max()?;
     (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
 }
 

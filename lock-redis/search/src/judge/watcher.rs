@@ -105,6 +105,9 @@ impl Look<'_> {
                 if words[0].starts_with(b"EVAL") && words.len() > 3 {
                     self.state.clients.insert(connection, client);
                 }
+                if *words[0] == *b"SCAN" {
+                    self.state.seen.sweeps.push((now, client));
+                }
                 return self.after_command(server, client, words, reply, written);
             }
             Event::Closed { connection, .. } => {
@@ -125,6 +128,7 @@ impl Look<'_> {
                 return self.state.seen.troubles[client as usize].add(now, now);
             }
             Event::Muted { client } => {
+                self.state.seen.mutes.push((now, client));
                 // A further lane may be idle for any time. A span without an end would be closed.
                 let until = if self.site.lanes > 1 { Time::MAX / 2 } else { now + MUTE_TIME };
                 return self.state.seen.troubles[client as usize].add(now, until);

@@ -24,8 +24,9 @@ const CAPACITY: u32 = 120;
 /// For the time of how many answers the grants are counted, at the end of the flood.
 const COUNTED_ANSWERS: u32 = 9;
 
-/// A lease with this ttl ends if its renewals wait behind the flood.
-const TTL: Duration = Duration::from_secs(12);
+/// The documented minimum of eight round trips. The lease expires if its renewals queue behind the
+/// flood.
+const TTL: Duration = Duration::from_millis(8 * ANSWER_IN_A_FLOOD as u64);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
