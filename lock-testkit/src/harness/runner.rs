@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     execute::panic_words,
-    sim::{Attempt, Choices, FaultPlan, Finding, Jobs, Kept, Kinds, Point, Run, Sim, is_point},
+    sim::{Attempt, Choices, FaultPlan, Finding, Jobs, Kept, Kinds, Point, Run, Sim},
 };
 
 use leasehold::__internal::Mutex;
@@ -128,7 +128,7 @@ impl<S: Subject> Harness<S> {
     /// any kind per plan.
     ///
     /// # Panics
-    /// If one of [`Subject::POINTS`] is not a valid [point name](Self::points).
+    /// If one of [`Subject::POINTS`] is a name that [`points`](Self::points) rejects.
     #[must_use]
     pub fn new(subject: S) -> Self {
         let harness = Self {
@@ -171,17 +171,17 @@ impl<S: Subject> Harness<S> {
 
     /// Sets the points that faults target and clients must reach, overriding [`Subject::POINTS`].
     ///
-    /// A stream to a real database has a single point, `db`.
+    /// **Faults never target an unlisted access**, so an empty list can hide bugs. List every
+    /// access that the lock protects. A stream to a real database has a single point, `db`.
     ///
     /// # Panics
-    /// If a name is invalid. Names start with a letter, consist of lowercase letters, digits, `_`
-    /// and `-`, and must not be lock operations such as `acquire`.
+    /// If a name is one of the [reserved names](super::SimStore::access) that faults never target.
     #[must_use]
     pub fn points(mut self, points: &'static [&'static str]) -> Self {
         for point in points {
             assert!(
-                is_point(point),
-                "`{point}` can't name a point: small letters, digits, `_` and `-`, a letter first, and no operation of locks"
+                !Point::is_reserved(point),
+                "`{point}` can't name a point: fault plans reserve this name, so rename the access"
             );
         }
 

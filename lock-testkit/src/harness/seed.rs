@@ -24,7 +24,7 @@ use super::{
 use crate::{
     generate::mix,
     seeded,
-    sim::{FaultPlan, Kinds, Line, Operation, Point, Step, is_point},
+    sim::{FaultPlan, Kinds, Line, Operation, Point, Step},
 };
 
 type Plans = BoxedStrategy<Vec<Line>>;
@@ -216,7 +216,8 @@ impl<'a, S: Subject> Seed<'a, S> {
 
         let asks = !self.harness.has_own_ask();
         let aims_at = |name: &str| {
-            points.contains(&name) || *all_points && is_point(name) && Point::of(name) != Point::Ask
+            points.contains(&name)
+                || *all_points && !Point::is_reserved(name) && Point::of(name) != Point::Ask
         };
         let survey = Survey::of(calm, self.fleet.beginning, stormy, aims_at);
         Drawing { survey, ttl: sim.lease_ttl(), deadline: stormy + rest / 2, asks }

@@ -79,6 +79,19 @@ impl<T: Send + 'static> SimStore<T> {
     ///
     /// Reports show the source line that called this method.
     ///
+    /// # Names
+    /// `point` can be any text, such as `write`, `s3.put` or `PUT /object`, but must be the same in
+    /// every run. [Fault plans](super::FaultPlan#names) percent-encode it, and reserve these names:
+    ///
+    /// | Name | Meaning in a plan | Faults target such an access |
+    /// |---|---|---|
+    /// | `ask` | A request to the service | Only if [`points`](super::Harness::points) lists it |
+    /// | `every-access` | Any access | Yes, but they may hit another |
+    /// | `sending NAME` | The moment at which `NAME` is sent | Yes, but they may hit `NAME` |
+    /// | `on EVENT`, such as `on command` | A Redis event | Never |
+    /// | `the start` | The trigger of `only N clients` | Never |
+    /// | A whole fault, such as `flush server` | That fault | Never |
+    ///
     /// # Cancellation safety
     /// If the future is dropped at the point, nothing happens. If it is dropped later, the request
     /// still takes effect.

@@ -70,7 +70,7 @@ pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,
 };
-pub(crate) use plan::{Line, Point, What, When, is_point, lines};
+pub(crate) use plan::{Line, Point, What, When, lines};
 #[cfg(feature = "redis")]
 pub use redis::SimRedis;
 pub use settings::Storm;

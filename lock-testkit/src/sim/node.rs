@@ -110,8 +110,8 @@ impl Node {
     /// tasks run.
     ///
     /// Put one wherever a pause would matter, above all between the check of a lease and the work
-    /// that the lease protects. A name begins with a small letter; small letters, digits, `_` and
-    /// `-` may follow.
+    /// that the lease protects. Names follow the same rules as those of
+    /// [accesses](crate::harness::SimStore::access).
     pub async fn point(&self, name: &str) {
         let _no_message = self.arrive_at(name, Sends::Nothing);
         self.let_others_run().await;
@@ -183,6 +183,7 @@ impl Node {
     }
 
     /// Writes these words into the trace.
+    #[doc(alias = "log")]
     pub fn say(&self, words: impl Into<Arc<str>>) {
         self.world.step(Step::Words { client: self.client, words: words.into() });
     }

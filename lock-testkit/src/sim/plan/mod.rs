@@ -1,6 +1,7 @@
 //! Fault plans: what goes wrong in a run, and when, as a value.
 
 mod line;
+mod name;
 mod read;
 mod redis;
 mod released;
@@ -15,11 +16,10 @@ pub(crate) use redis::{EVENTS, Keeps, Place, RedisFault};
 pub use span::Span;
 pub(crate) use strategy::lines;
 pub use strategy::{Kinds, plans};
-pub(crate) use words::is_point;
 
 /// What goes wrong in a run: an ordered list of faults, each of which happens once.
 ///
-/// A plan is data. [`plans`] makes it at random, proptest shrinks it, or you write it by hand: one
+/// A plan is data. The harness generates and shrinks plans, or you can write one by hand: one
 /// fault on each line or between semicolons, with comments after `#`:
 ///
 /// ```
@@ -229,7 +229,7 @@ pub enum Trigger {
     /// sends this access to a store, so nothing can stop the access any more. After a pause, the
     /// request leaves before the client learns that its lease is lost.
     Point {
-        /// The name.
+        /// The name as the service spells it. Only the text of a plan percent-encodes it.
         name: String,
         /// Which arrival at the point, from 1.
         nth: u32,

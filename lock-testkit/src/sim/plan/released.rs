@@ -162,6 +162,14 @@ impl Point {
         }
     }
 
+    /// Returns whether a [`Trigger::Point`] with this name stands for a Redis event or a whole
+    /// line, so that no fault can target an access with the same name.
+    pub(crate) fn is_reserved(name: &str) -> bool {
+        name == THE_START
+            || matches!(Self::of(name), Self::Event(_))
+            || name.contains(' ') && name.parse::<Line>().is_ok()
+    }
+
     pub(super) fn name(&self) -> String {
         match self {
             Self::Named(name) => name.clone(),

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use super::{Operation, ParsePlanError, Span, Who};
+use super::{Operation, ParsePlanError, Point, Span, Who, name};
 
 /// Whom an action can strike.
 #[derive(PartialEq)]
@@ -163,18 +163,18 @@ impl<'a> Words<'a> {
         found.map(|(operation, _)| *operation).ok_or_else(|| word.not(expected))
     }
 
-    /// Takes the next word if it can name an access to a store. The words for operations of locks,
-    /// such as `acquire`, are no such names.
+    /// Takes the next word if it names a store access rather than a lock operation.
     pub(super) fn access(&mut self) -> Option<String> {
-        let word = self.peek().filter(|word| is_point(word.text))?;
+        let word = self.peek().filter(|word| !name::is_operation(word.text))?;
+        let name = point_name(word.text)?;
         self.place += 1;
-        Some(word.text.to_owned())
+        Some(name)
     }
 
     pub(super) fn name(&mut self) -> Result<String, ParsePlanError> {
-        let expected = "the name of a point (small letters, digits, `_` and `-`, a letter first)";
+        let expected = "the name of a point (percent-encoded, and not reserved)";
         let word = self.next(expected)?;
-        if is_name(word.text) { Ok(word.text.to_owned()) } else { Err(word.not(expected)) }
+        point_name(word.text).ok_or_else(|| word.not(expected))
     }
 
     pub(super) fn span(&mut self) -> Result<Span, ParsePlanError> {
@@ -225,14 +225,7 @@ fn decimal(text: &str, size: u64) -> Option<u64> {
     if part % scale == 0 { whole.checked_add(part / scale) } else { None }
 }
 
-/// Whether a plan can name this point. The words for operations of locks can't be names, because
-/// they would be read as operations.
-pub(crate) fn is_point(text: &str) -> bool {
-    is_name(text) && Operation::WORDS.iter().all(|(_, word)| *word != text)
-}
-
-/// Whether this has the form of a name.
-fn is_name(text: &str) -> bool {
-    let plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-');
-    text.starts_with(|first: char| first.is_ascii_lowercase()) && text.bytes().all(plain)
+/// Decodes the name of a point, unless it is malformed or reserved.
+fn point_name(word: &str) -> Option<String> {
+    name::decode(word).filter(|name| !Point::is_reserved(name))
 }

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::{Action, Change, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who};
+use super::{
+    Action, Change, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who, name,
+};
 
 impl fmt::Display for FaultPlan {
     /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
@@ -114,7 +116,7 @@ impl fmt::Display for Request<'_> {
                 of_client(f, "of", *client)
             }
             When::Point { point, nth, client } => {
-                write!(f, "{} {nth}", point.name())?;
+                write!(f, "{} {nth}", name::encode_access(&point.name()))?;
                 of_client(f, "of", *client)
             }
             // This combination never happens. Its text says what it is.
@@ -132,9 +134,16 @@ impl fmt::Display for When {
                 of_client(f, "to", *client)
             }
             Self::Message { .. } => write!(f, "at {}", Request(self)),
-            Self::Point { point: Point::Event(_), .. } => Request(self).fmt(f),
-            Self::Point { point: Point::Sending(_), .. } => write!(f, "while {}", Request(self)),
-            Self::Point { .. } => write!(f, "before {}", Request(self)),
+            Self::Point { point, nth, client } => {
+                match point {
+                    Point::Event(event) => write!(f, "on {event} {nth}"),
+                    Point::Sending(access) => {
+                        write!(f, "while sending {} {nth}", name::encode(access))
+                    }
+                    _ => write!(f, "before {} {nth}", name::encode(&point.name())),
+                }?;
+                of_client(f, "of", *client)
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ mod gaps;
 mod late;
 mod log;
 mod mistakes;
+mod names;
 mod reach;
 mod services;
 mod silence;

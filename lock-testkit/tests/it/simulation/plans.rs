@@ -1,6 +1,8 @@
 //! Plans as values and as text.
 
-use leasehold_testkit::sim::{Action, Change, Fault, FaultPlan, Kinds, Leg, Span, Trigger, plans};
+use leasehold_testkit::sim::{
+    Action, Change, Fault, FaultPlan, Kinds, Leg, SimReplay, Span, Trigger, Who, plans,
+};
 use proptest::{option, prelude::*};
 
 #[test]
@@ -24,7 +26,50 @@ fn a_line_ends_in_any_of_three_ways() {
     }
 }
 
+#[test]
+fn names_are_encoded_only_in_the_text() {
+    for (text, name) in [
+        ("lose reply of s3.put 1", "s3.put"),
+        ("lose reply of %72elease 1", "release"),
+        ("lose reply of sending%20mail 1", "sending mail"),
+        ("crash holder before release 1", "release"),
+        ("crash holder before PUT%20%2Fobject 1", "PUT /object"),
+        ("crash holder before %32%25%C3%A4 1", "2%ä"),
+        ("crash holder before % 1", ""),
+        ("crash holder while sending a%20b 1", "sending a b"),
+    ] {
+        let plan: FaultPlan = text.parse().unwrap();
+        let trigger = Trigger::Point { name: name.to_owned(), nth: 1, client: None };
+        assert_eq!(plan.faults[0].when, trigger);
+        assert_eq!(plan.to_string(), text);
+    }
+
+    let plan: FaultPlan = "lose reply of release".parse().unwrap();
+    assert!(matches!(plan.faults[0].when, Trigger::Message { .. }), "{plan:?}");
+}
+
+#[test]
+fn malformed_and_reserved_names_are_rejected() {
+    for word in ["a%", "a%2", "a%+1", "%FF", "a/b", "a\"", "flush%20server", "on%20command"] {
+        for fault in ["crash holder before", "lose reply of"] {
+            let error = format!("{fault} {word}").parse::<FaultPlan>().unwrap_err();
+            assert_eq!(error.found, format!("`{word}`"));
+        }
+    }
+}
+
 proptest! {
+    #[test]
+    fn any_name_survives_its_text(name in "(sending )?((?s).{0,8}|of|by|from|plus|nothing|acquire)") {
+        let lose = Action::Message { leg: Leg::Reply, change: Change::Lose };
+        let crash = Action::Crash { who: Who::Holder, down: None };
+        let when = Trigger::Point { name, nth: 2, client: Some(1) };
+        let faults = [lose, crash].map(|action| Fault { action, when: when.clone() }).into();
+
+        let replay = SimReplay { plan: FaultPlan { faults }, ..SimReplay::default() };
+        prop_assert_eq!(replay.to_string().parse(), Ok(replay));
+    }
+
     #[test]
     fn a_plan_survives_its_text(plan in plans(Kinds::All, 3, 8, &["write", "read-2"])) {
         let text = plan.to_string();
