@@ -25,7 +25,8 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
     /// Returns whether a fault occurred. If not, you can require every operation to succeed.
     ///
     /// Delayed or concurrent requests, late client starts and normal store latency are not faults.
-    /// A cancelled request, a shutdown and a client that never started are.
+    /// A cancelled request, a shutdown, a client that never started and everything that a
+    /// [`Storm`](super::Storm) does are.
     #[must_use]
     pub const fn had_faults(&self) -> bool {
         self.had_faults

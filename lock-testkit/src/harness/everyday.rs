@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use crate::sim::{Change, Fault, Line, Point, Span, What, When};
+use crate::sim::{Change, Fault, FaultNote, Line, Point, Run, Span, Step, What, When};
 
 /// The longest time that an access takes: about as long as a handoff of the lock.
 const LATENCY: Duration = Duration::from_millis(10);
@@ -50,12 +50,35 @@ pub(super) const fn is_everyday(line: &Line) -> bool {
 }
 
 /// The faults of a run that happened.
-pub(super) fn real_faults(run: &crate::sim::Run) -> impl Iterator<Item = Line> {
+pub(super) fn real_faults(run: &Run) -> impl Iterator<Item = Line> {
     let faults = run.replay.plan.faults.iter().filter(|fault| !run.missed.contains(fault));
     faults.map(Fault::line).filter(|line| !is_everyday(line))
 }
 
-/// Whether a fault of the plan or of a storm happened in this run.
-pub(super) fn had_faults(run: &crate::sim::Run) -> bool {
+/// Whether `text` is a line of the run's plan that describes normal traffic rather than a fault.
+pub(super) fn is_traffic(run: &Run, text: &str) -> bool {
+    run.replay.plan.lines().any(|line| is_everyday(&line) && line.to_string() == text)
+}
+
+/// The run's fault notes, except those that describe normal traffic.
+pub(super) fn fault_notes(run: &Run) -> impl Iterator<Item = &FaultNote> {
+    run.faults.iter().filter(|note| !is_traffic(run, &note.words))
+}
+
+/// How many messages a storm lost, delayed, reordered or duplicated.
+pub(super) fn storm_messages(run: &Run) -> usize {
+    run.trace.steps().filter(|(_, step)| matches!(step, Step::Storm { .. })).count()
+}
+
+/// Whether any fault of the plan or of a storm happened in this run.
+pub(super) fn had_faults(run: &Run) -> bool {
+    was_disrupted(run) || fault_notes(run).next().is_some() || storm_messages(run) > 0
+}
+
+/// Whether a planned fault happened, or a storm paused a client or lost a message.
+///
+/// Coverage gaps use this narrower rule. A storm delays a message in almost every long run, so
+/// [`had_faults`] would leave few runs in which a job can reach its second period.
+pub(super) fn was_disrupted(run: &Run) -> bool {
     real_faults(run).next().is_some() || run.stormed()
 }

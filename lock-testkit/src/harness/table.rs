@@ -188,6 +188,9 @@ impl Table {
                 let column = struck.map_or(Column::Server, Column::Client);
                 self.row(at_ns, column, &format!("fault: {words}"));
             }
+            Step::Storm { client, .. } => {
+                self.row(at_ns, Column::Client(*client), &step.to_string());
+            }
             Step::Over(words) => {
                 for (number, client) in &mut self.clients {
                     if let Some(place) = client.faults.iter().position(|fault| fault == words) {

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::LockKey;
 
-use super::{CaseResult, Harness, drawn::LONGEST, everyday::had_faults};
+use super::{CaseResult, Harness, drawn::LONGEST, everyday::was_disrupted};
 use crate::sim::{Coverage, JobAttempts, JobNote, Jobs, Run, Said, Step};
 
 /// The sum over the runs of a hunt.
@@ -43,7 +43,7 @@ impl Tally {
         self.asked |= !calls.is_empty();
         self.answered |= calls.iter().any(|call| call.out.is_some());
 
-        let is_calm = !had_faults(run);
+        let is_calm = !was_disrupted(run);
         for (_, step) in run.trace.steps() {
             match step {
                 Step::Unsupported { what, .. } => drop(self.unsupported.insert(what)),
@@ -83,7 +83,7 @@ impl Tally {
         self.job_attempts.merge(jobs.attempts());
 
         // A period that only a pause or a step of a clock has brought is too rare to prove much.
-        if had_faults(run) {
+        if was_disrupted(run) {
             return;
         }
         for (name, job) in jobs.notes() {

@@ -110,8 +110,12 @@ impl World {
             }
         }
         if state.stormy {
-            there.extend(self.settings.storm.change(&mut state.chooser));
-            back.extend(self.settings.storm.change(&mut state.chooser));
+            for (leg, changes) in [(Leg::Request, &mut there), (Leg::Reply, &mut back)] {
+                if let Some(change) = self.settings.storm.change(&mut state.chooser) {
+                    state.trace.add(self.now().as_nanos(), Step::Storm { client, leg, change });
+                    changes.push(change);
+                }
+            }
         }
         (there, back)
     }

@@ -6,7 +6,7 @@ use leasehold::{LockKey, Mode};
 
 use super::{
     exchange::{About, Said},
-    plan::Operation,
+    plan::{Change, Leg, Operation},
 };
 
 /// Everything that a run decided and did, in order. Two runs with one seed have the same trace,
@@ -155,6 +155,12 @@ pub(crate) enum Step {
     },
     Fault(Arc<str>),
     Over(Arc<str>),
+    /// A storm changes a message of the call that this client has just sent.
+    Storm {
+        client: u32,
+        leg: Leg,
+        change: Change,
+    },
     Calm,
     /// Something happens to the servers of a deployment.
     #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
@@ -332,6 +338,20 @@ impl fmt::Display for Step {
             }
             Self::Fault(what) => write!(f, "fault: {what}"),
             Self::Over(what) => write!(f, "over: {what}"),
+            Self::Storm { client, leg, change } => {
+                let message = match leg {
+                    Leg::Request => format!("client {client}'s request to the lock server"),
+                    Leg::Reply => format!("the lock server's response to client {client}"),
+                };
+                match change {
+                    Change::Lose => write!(f, "fault: the storm drops {message}"),
+                    Change::Delay(span) => write!(f, "fault: the storm delays {message} by {span}"),
+                    Change::Reorder(span) => {
+                        write!(f, "fault: the storm reorders {message} by {span}")
+                    }
+                    Change::Duplicate(_) => write!(f, "fault: the storm duplicates {message}"),
+                }
+            }
             Self::Servers(words) => f.write_str(words),
             Self::Calm => f.write_str("calm"),
             Self::Words { client, words } => write!(f, "client {client}: {words}"),

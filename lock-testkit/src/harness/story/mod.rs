@@ -19,7 +19,7 @@ use self::{
 };
 use super::{
     Called,
-    everyday::{had_faults, real_faults},
+    everyday::{had_faults, real_faults, storm_messages},
     unfenced::needs_fencing,
 };
 use crate::sim::{Ended, Finding, Run};
@@ -59,6 +59,7 @@ pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> Stri
         overlap(calls),
         all_live.then(|| code::stray_task(&story.facts).unwrap_or_else(|| ALL_LIVE.to_owned())),
         lock::clocks(run),
+        storm(run),
         (!had_faults(run)).then(|| "No fault happened.".to_owned()),
         lock.answers(at_the_store[0].is_none()),
         code::lines(&story.facts),
@@ -300,6 +301,14 @@ impl Story<'_> {
         let words: Vec<_> = struck.map(|note| &*note.words).collect();
         if words.is_empty() { String::new() } else { format!(" ({})", words.join("; ")) }
     }
+}
+
+/// How many messages a storm changed. The plan does not show these faults.
+fn storm(run: &Run) -> Option<String> {
+    let count = storm_messages(run);
+    (count > 0).then(|| {
+        format!("The storm hit {count} of the messages between the clients and the lock server.")
+    })
 }
 
 /// Two requests that one process served at the same time.

@@ -13,6 +13,7 @@ mod log;
 mod mistakes;
 mod names;
 mod reach;
+mod reports;
 mod services;
 mod silence;
 mod small;

@@ -1,0 +1,60 @@
+//! `End::had_faults`, the report and its HTML page agree on what happened in a run.
+
+use leasehold_testkit::harness::{
+    Case, Failure, Harness, Node, Scenario, Sim, SimStore, Size, Storm,
+};
+use proptest::strategy::Just;
+
+/// Sends one client two requests. The run always fails, with the value of `had_faults`.
+fn failure(plan: &str, storm: Storm, access: &'static str) -> Failure<(), ()> {
+    let start = |node: Node, store: SimStore<()>| async move { (node.locker(), store) };
+    let scenario = Scenario::new(<()>::default, start, Just(()), move |service, ()| async move {
+        let (locker, store) = &*service;
+        let _guard = locker.acquire("log").await.ok()?;
+        store.try_access(access, |()| ()).await.ok()
+    });
+    let scenario = scenario.holds(|end| Err(format!("had faults: {}", end.had_faults())));
+    let harness = Harness::new(scenario).clients(1).simulation(Sim::new(0).storm(storm));
+
+    let plan = plan.parse().unwrap();
+    let case = Case { seed: 0, plan, choices: None, programs: vec![vec![(), ()]] };
+    let ran = harness.run(&case);
+
+    let size = Size::default();
+    let command = String::new();
+    Failure { first: case.clone(), case, ran, before: size, after: size, tried: 0, command }
+}
+
+fn planned(plan: &str) -> Failure<(), ()> {
+    failure(plan, Storm::default(), "write")
+}
+
+#[test]
+fn every_message_fault_of_a_storm_counts() {
+    for (storm, verb) in [
+        (Storm { delay: 1_000, ..Storm::default() }, "delays"),
+        (Storm { reorder: 1_000, ..Storm::default() }, "reorders"),
+        (Storm { duplicate: 1_000, ..Storm::default() }, "duplicates"),
+        (Storm { lose: 1_000, ..Storm::default() }, "drops"),
+    ] {
+        let failure = failure("nothing", storm, "write");
+        assert_eq!(failure.sentence(), "had faults: true");
+
+        let report = failure.to_string();
+        assert!(report.contains("The storm hit ") && !report.contains("No fault"), "{report}");
+        assert!(failure.html().contains(&format!(">fault: the storm {verb} ")), "{report}");
+    }
+}
+
+#[test]
+fn a_storm_that_hits_nothing_is_no_fault() {
+    let failure = failure("nothing", Storm { delay: 1, ..Storm::default() }, "write");
+    assert_eq!(failure.sentence(), "had faults: false");
+}
+
+#[test]
+fn a_fault_counts_although_its_duplicate_is_missed() {
+    let failure = planned("crash holder before write; crash holder before write");
+    assert_eq!(failure.ran.run.missed.len(), 1);
+    assert_eq!(failure.sentence(), "had faults: true");
+}
