@@ -100,7 +100,7 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
         let Refuted { op, explained, state, .. } = refuted;
         let words = |call: &Called<S::Op, S::Out>| match &call.out {
             Some(out) => format!("{:?} by client {} -> {out:?}", call.op, call.client),
-            None => format!("{:?} by client {}, unanswered", call.op, call.client),
+            None => format!("{:?} by client {}, with an unknown outcome", call.op, call.client),
         };
 
         let Some(wrong) = self.calls.get(*op) else { return "not linearizable".to_owned() };

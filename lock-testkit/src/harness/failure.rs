@@ -37,7 +37,7 @@ pub struct Failure<Op, Out> {
 /// The size of a case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// The number of faults.
+    /// The number of lines in the plan, including those for normal traffic, such as a late start.
     pub faults: usize,
     /// The number of operations across all clients.
     pub operations: usize,
@@ -57,13 +57,12 @@ impl Size {
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { faults, operations, choices } = self;
-        let parts = [(faults, "fault"), (operations, "operation"), (choices, "unusual choice")];
-        let count = |(count, what): (&usize, &str)| match count {
+        let parts = [(self.faults, "plan line"), (self.operations, "request")];
+        let count = |(count, what): (usize, &str)| match count {
             1 => format!("1 {what}"),
             _ => format!("{count} {what}s"),
         };
-        f.write_str(&parts.map(count).join(", "))
+        f.write_str(&parts.map(count).join(" and "))
     }
 }
 
@@ -176,8 +175,12 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
         }
 
         writeln!(f, "\nas a test:\n{}", self.case.test())?;
-        writeln!(f, "\nmade small in {} runs: {} -> {}", self.tried, self.before, self.after)?;
-        writeln!(f, "as a web page: `Failure::write_page`")?;
+        writeln!(f)?;
+        if self.after.faults < self.before.faults || self.after.operations < self.before.operations
+        {
+            writeln!(f, "shrunk from {} to {}", self.before, self.after)?;
+        }
+        writeln!(f, "as HTML: call `Failure::write_page`")?;
         writeln!(f, "seed: {}", self.first.seed)?;
         write!(f, "again: {}", self.command)
     }

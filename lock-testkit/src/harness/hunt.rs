@@ -104,7 +104,7 @@ impl<S: Subject> Harness<S> {
 
         assert!(
             gaps.is_empty(),
-            "{plans} plans passed, but prove little:\n- {}",
+            "{plans} seeds passed, but prove little: coverage has these gaps\n- {}",
             gaps.join("\n- ")
         );
     }

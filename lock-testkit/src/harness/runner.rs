@@ -401,13 +401,13 @@ impl<S: Subject> Harness<S> {
 }
 
 impl<Op: fmt::Debug> fmt::Display for Case<Op> {
-    /// The plan, then what each client asks, a line each.
+    /// Writes the plan, and then a line with each client's requests.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "plan: {}", self.plan)?;
         for (client, program) in (1..).zip(&self.programs) {
             if !program.is_empty() {
-                let asks: Vec<_> = program.iter().map(|op| format!("{op:?}")).collect();
-                write!(f, "\nclient {client} asks: {}", asks.join(", "))?;
+                let requests: Vec<_> = program.iter().map(|op| format!("{op:?}")).collect();
+                write!(f, "\nclient {client} requests: {}", requests.join(", "))?;
             }
         }
         Ok(())

@@ -41,11 +41,11 @@ pub(super) async fn serve<S: Subject>(
         let service = &service;
         let ledger = &ledger;
         open.0.push(Box::pin(async move {
-            node.say(format!("asks {op:?}"));
+            node.say(format!("request `{op:?}` starts"));
             let out = node.serve(number, asking, S::call(service, op.clone())).await.flatten();
             node.say(match &out {
-                Some(out) => format!("has the answer {out:?} to {op:?}"),
-                None => format!("has no answer to {op:?}"),
+                Some(out) => format!("request `{op:?}` returns `{out:?}`"),
+                None => format!("request `{op:?}` ends with an unknown outcome"),
             });
             ledger.end(number, out, node);
         }));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     report::escape,
-    sim::{Content, FaultNote, Operation, Origin, Run, Said, Step},
+    sim::{Content, FaultNote, Operation, Origin, Run, Said, Step, quote_name},
 };
 
 /// How many steps are shown at most. The report as text has them all.
@@ -13,6 +13,10 @@ const MOST: usize = 1_000;
 
 /// How many colours there are for leases. They repeat after that.
 const COLOURS: u32 = 6;
+
+const LEGEND: &str = "<p>Each lease has a colour, which shows how long the server keeps it and how \
+    long its client considers it valid. A hatched client is paused, partitioned, shutting down or \
+    down. A red access had no valid lease.</p>";
 
 #[derive(Default)]
 struct Client {
@@ -83,12 +87,12 @@ pub(super) fn table(run: &Run) -> String {
         table.clients.keys().map(|client| format!("<th>client {client}</th>")).collect();
     let left = table.total.saturating_sub(MOST);
     let rest = if left > 0 {
-        format!("<p>{left} more steps are in the report as text.</p>")
+        format!("<p>The table omits the last {left} steps. See the text report below.</p>")
     } else {
         String::new()
     };
     format!(
-        "<table id=\"steps\"><thead><tr><th>time</th><th>lock server</th>{clients}<th>store</th></tr></thead>\n<tbody>\n{}</tbody></table>\n{rest}",
+        "<table id=\"steps\"><thead><tr><th>time</th><th>lock server</th>{clients}<th>store</th></tr></thead>\n<tbody>\n{}</tbody></table>\n{rest}{LEGEND}",
         table.rows.iter().map(Row::html).collect::<String>()
     )
 }
@@ -98,7 +102,8 @@ impl Table {
         match step {
             Step::Granted { lease, client, keys, token, .. } => {
                 self.live.push(*lease);
-                let words = format!("lease {lease} on {keys} to client {client}, token {token}");
+                let words =
+                    format!("grants lease {lease} on {keys} to client {client}, token {token}");
                 self.row(at_ns, Column::Server, &words);
             }
             Step::Ended { lease, how } => {
@@ -112,13 +117,13 @@ impl Table {
                 self.row(
                     at_ns,
                     Column::Client(*client),
-                    &format!("has lease {lease} until {until:?}"),
+                    &format!("considers lease {lease} valid until {until:?}"),
                 );
             }
             Step::Sends { client, call, operation, .. } => {
                 self.calls.insert(*call, (*client, *operation));
                 if *operation == Operation::Release && self.client(*client).lease.take().is_some() {
-                    self.row(at_ns, Column::Client(*client), "gives its lease back");
+                    self.row(at_ns, Column::Client(*client), "releases its lease");
                 }
             }
             Step::Hears {
@@ -130,7 +135,7 @@ impl Table {
                 self.failure(at_ns, *client, &format!("{about}: {said}"));
             }
             Step::GivesUp { client, about, .. } => {
-                self.failure(at_ns, *client, &format!("gives up on its {about}"));
+                self.failure(at_ns, *client, &format!("stops waiting for its {about}"));
             }
             Step::Lost { call } => {
                 if let Some((client, operation)) = self.calls.get(call).copied() {
@@ -146,12 +151,12 @@ impl Table {
             }
             Step::Does { client, name, origin, lease, live, shows, .. } => {
                 let under = match lease {
-                    Some(lease) if *live => format!("lease {lease}"),
-                    Some(lease) => format!("lease {lease}, which is over"),
-                    None => "no lease".to_owned(),
+                    Some(lease) if *live => format!("which holds lease {lease}"),
+                    Some(lease) => format!("whose lease {lease} has ended"),
+                    None => "which holds no lease".to_owned(),
                 };
                 let shows = shows.as_ref().map_or_else(String::new, |shows| format!(": {shows}"));
-                let words = format!("{name} of client {client}, {under}{shows}");
+                let words = format!("{} for client {client}, {under}{shows}", quote_name(name));
 
                 self.row(at_ns, Column::Store { wrong: !live }, &words);
                 if let Some(row) = self.rows.get_mut(self.total - 1) {
@@ -159,20 +164,22 @@ impl Table {
                 }
             }
             Step::Unheard { client, name } => {
-                self.row(at_ns, Column::Client(*client), &format!("hears nothing of its {name}"));
+                let words = format!("gets no response to its {}", quote_name(name));
+                self.row(at_ns, Column::Client(*client), &words);
             }
             Step::Abandons { client, name } => {
-                self.row(at_ns, Column::Client(*client), &format!("stops waiting for its {name}"));
+                let words = format!("stops waiting for its {}", quote_name(name));
+                self.row(at_ns, Column::Client(*client), &words);
             }
             Step::HangsUp { client } => {
-                self.row(at_ns, Column::Client(*client), "drops a request: its caller hangs up");
+                self.row(at_ns, Column::Client(*client), "a request is cancelled");
             }
             Step::Words { client, words } => {
                 self.client(*client).failures.clear();
                 self.row(at_ns, Column::Client(*client), words);
             }
             Step::Begins { client, life, .. } if *life > 0 => {
-                self.row(at_ns, Column::Client(*client), "begins again");
+                self.row(at_ns, Column::Client(*client), "restarts");
             }
             Step::Begins { client, .. } if at_ns > 0 && self.clients.contains_key(client) => {
                 self.row(at_ns, Column::Client(*client), "starts");
@@ -186,7 +193,7 @@ impl Table {
                 }
 
                 let column = struck.map_or(Column::Server, Column::Client);
-                self.row(at_ns, column, &format!("fault: {words}"));
+                self.row(at_ns, column, &step.to_string());
             }
             Step::Storm { client, .. } => {
                 self.row(at_ns, Column::Client(*client), &step.to_string());
@@ -196,7 +203,7 @@ impl Table {
                     if let Some(place) = client.faults.iter().position(|fault| fault == words) {
                         client.faults.remove(place);
                         let column = Column::Client(*number);
-                        return self.row(at_ns, column, "goes on");
+                        return self.row(at_ns, column, &step.to_string());
                     }
                 }
             }

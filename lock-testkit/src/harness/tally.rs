@@ -8,7 +8,7 @@ use std::{
 use leasehold::LockKey;
 
 use super::{CaseResult, Harness, drawn::LONGEST, everyday::was_disrupted};
-use crate::sim::{Coverage, JobAttempts, JobNote, Jobs, Run, Said, Step};
+use crate::sim::{Coverage, JobAttempts, JobNote, Jobs, Run, Said, Step, quote_name};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
@@ -108,28 +108,29 @@ impl Tally {
         if *granted == 0 && error.is_some() {
             gaps.push(format!("no lease was ever granted{quote}"));
         } else if *granted == 0 {
-            gaps.push("no lease was ever granted: does the service use the locker of its `Node`, and does that accept its requests?".to_owned());
+            gaps.push("no lease was ever granted: check that the service gets its locker from its `Node`, and that its lock requests are valid".to_owned());
         } else if let Some(shortest) =
             self.shortest_ttl.filter(|shortest| !expiries && *shortest > ttl * 2)
         {
             gaps.push(format!(
-                "plans are made for leases of {ttl:?}, and the service's last {shortest:?} or more: give `Harness::ttl` their ttl"
+                "plans are made for leases of {ttl:?}, and the service's last {shortest:?} or more: the harness assumes a shorter \
+                 TTL than the service uses. Set `Harness::ttl` to the service's TTL"
             ));
         } else if *outlived == 0 && expiries {
             gaps.push(format!(
-                "no lease ever ran out under its holder: pauses are made for leases of {ttl:?}. Give `Sim::ttl` the ttl of the \
-                 service's"
+                "no lease ever ran out under its holder: the harness assumes a TTL of {ttl:?}. Set `Harness::ttl` to the \
+                 service's TTL"
             ));
         } else if self.longest_ttl > ttl * LONGEST && expiries {
             gaps.push(format!(
-                "no pause outlasts the service's leases of {:?}: plans are made for leases of {ttl:?}. Give `Harness::ttl` the \
-                 longest ttl",
+                "no pause outlasts the service's leases of {:?}: the harness assumes a TTL of {ttl:?}. Set `Harness::ttl` to \
+                 the service's longest TTL",
                 self.longest_ttl
             ));
         }
 
         if self.asked && !self.answered {
-            gaps.push(format!("no request to the service ever had an answer: look at the error that its call turns into `None`{quote}"));
+            gaps.push(format!("no request to the service ever had an answer: every request returned `None`, so check which error causes that{quote}"));
         }
         gaps.extend(self.job_gaps());
         for what in &self.unsupported {
@@ -141,22 +142,23 @@ impl Tally {
         // Code behind a lock that always fails is never reached. One quotation is enough.
         let quote = if *granted > 0 && self.answered { &*quote } else { "" };
         for point in points.iter().filter(|point| !reached.contains(**point)) {
-            let reached: Vec<_> = reached.iter().map(|name| format!("`{name}`")).collect();
+            let reached: Vec<_> = reached.iter().map(|name| quote_name(name)).collect();
             gaps.push(format!(
-                "no client ever came to the point `{point}`, only to {}: correct `Subject::POINTS` or `Harness::points`{quote}",
+                "no client ever came to the point {}, only to {}: list the service's accesses in `Harness::points` or `Subject::POINTS`{quote}",
+                quote_name(point),
                 if reached.is_empty() { "none".to_owned() } else { reached.join(", ") }
             ));
         }
 
         if let Some(limit) = &self.limit {
             gaps.push(format!(
-                "{} checks came to no verdict ({limit}): ask for less",
+                "{} checks came to no verdict ({limit}): use fewer clients or operations",
                 self.undecided
             ));
         }
         if self.refused > 0 {
             gaps.push(format!(
-                "{} seeds had no plan: the strategy refused to make operations",
+                "{} seeds had no plan: a filter of the strategy rejected every request",
                 self.refused
             ));
         }
@@ -201,7 +203,7 @@ mod tests {
         let coverage = Coverage { granted: 1, outlived: 1, ..Coverage::default() };
         let limit = Some("1000000 configurations explored".to_owned());
         let tally = Tally { undecided: 3, limit, coverage, ..Tally::default() };
-        let gap = "3 checks came to no verdict (1000000 configurations explored): ask for less";
+        let gap = "3 checks came to no verdict (1000000 configurations explored): use fewer clients or operations";
         assert_eq!(tally.gaps(&[], Duration::from_secs(1), true), [gap]);
     }
 }

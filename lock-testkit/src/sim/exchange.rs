@@ -106,16 +106,16 @@ impl Said {
 }
 
 fn refusal(answer: &Response) -> Option<&'static str> {
-    const OVER: &str = "the lease was over";
+    const OVER: &str = "the lease had ended";
     Some(match answer {
         Response::TryAcquire(TryAcquire::Held(held)) => match held.reason {
-            ContentionReason::Quarantine => "refused in the quarantine",
-            ContentionReason::Queue => "refused behind a waiter",
-            _ => "refused",
+            ContentionReason::Quarantine => "rejected during the quarantine",
+            ContentionReason::Queue => "rejected because others are waiting",
+            _ => "rejected",
         },
         Response::Acquire(Acquire::TimedOut(held)) => match held.reason {
-            ContentionReason::Quarantine => "the wait ran out in the quarantine",
-            _ => "the wait ran out",
+            ContentionReason::Quarantine => "timed out during the quarantine",
+            _ => "timed out",
         },
         Response::ExtendMany(each) => {
             each.iter().any(|one| matches!(one, Ok(Extension::Lost))).then_some(OVER)?

@@ -68,7 +68,7 @@ impl fmt::Display for PlanFailure {
         writeln!(f, "{}", self.finding)?;
         writeln!(f, "plan: {}", self.run.replay.plan)?;
         writeln!(f, "replay: {}", self.run.replay)?;
-        write!(f, "found as: {}", self.first)
+        write!(f, "before shrinking: {}", self.first)
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) use shrink::{NO_REAL_ANSWER, Parts, Smallest, shrink};
 pub use simulation::Sim;
 pub(crate) use trace::Ended;
 pub use trace::Trace;
-pub(crate) use trace::{Code, Content, KeyList, Origin, Step};
+pub(crate) use trace::{Code, Content, KeyList, Origin, Step, quote_name};
 pub use waits::Wait;
 
 /// The former name of [`PlanSearchResult`].

@@ -268,35 +268,37 @@ impl fmt::Display for Finding {
             Self::Backend(finding) => write!(f, "the backend: {finding}"),
             Self::NotHeld { client, key, token, at_ns } => write!(
                 f,
-                "G3 client {client} believed at {at_ns} ns that it held {key:?} with token {token}, but the server had ended that lease"
+                "client {client} still relied on its lease on {key:?} with token {token} at {:?}, but the server had ended it",
+                Duration::from_nanos(*at_ns)
             ),
             Self::TwoHolders { key, clients: (one, other), tokens: (old, new), at_ns } => write!(
                 f,
-                "G1 clients {one} and {other} both believed at {at_ns} ns that they held {key:?} exclusively, with tokens {old} and {new}"
+                "clients {one} and {other} both relied on an exclusive lease on {key:?} at {:?}, with tokens {old} and {new}",
+                Duration::from_nanos(*at_ns)
             ),
             Self::Orphan { client, key, token } => write!(
                 f,
-                "G5 client {client} has finished, but its lease on {key:?} with token {token} is still on the server: a guard was \
-                 forgotten, or a task still has it. If that is as it should be, end the task when the service is dropped, or in \
+                "client {client} has finished, but its lease on {key:?} with token {token} is still on the server: a guard was \
+                 forgotten, or a task still has it. If that is intended, stop the task when the service is dropped, or in \
                  `Subject::stop`"
             ),
             Self::Stuck { clients, at_ns } => write!(
                 f,
-                "G7 the faults were over, but {} was still running at {:?}, when the time of the run was up. If it only \
+                "{} hangs: it was still running at the time limit of {:?}, after all faults had ended. If it only \
                  needs more time, shorten its sleeps and periods, or set `Sim::phases`",
                 names(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Spinning { clients, at_ns } => write!(
                 f,
-                "{} goes round and round at {at_ns} ns and lets no time pass: wait between two tries, with \
+                "{} is in a busy loop at {:?}, so simulated time cannot advance: back off between retries with \
                  `tokio::time::sleep`",
-                names(clients)
+                names(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Foreign { clients, at_ns } => write!(
                 f,
-                "{} waits from {at_ns} ns on for something that did not come within the simulation: a channel that nobody sends \
-                 on, a thread, a connection that was made outside the run, or a timer beyond `Sim::phases`",
-                names(clients)
+                "{} hangs: since {:?}, it has been waiting for something that the simulation never delivers, such as a message \
+                 that nobody sends, a thread, a connection made outside the run, or a timer beyond `Sim::phases`",
+                names(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Thread => f.write_str(
                 "threads can't be simulated: another thread woke a task, or `spawn_blocking` took over 10 s. Use `tokio::spawn`, and \
@@ -304,8 +306,8 @@ impl fmt::Display for Finding {
             ),
             Self::Unrepeatable(sentence) => write!(
                 f,
-                "{sentence} (once: the same run came out differently the second time. What decides it besides the seed? Often \
-                 it is a `select!` without `biased;`, the order of a `HashMap`, or the time of `SystemTime`)"
+                "{sentence} (not reproducible: a replay of this run had a different result. Look for a `select!` without \
+                 `biased;`, or a decision based on `HashMap` order or `SystemTime`)"
             ),
             Self::Panicked { client, message } => {
                 match client {
@@ -330,7 +332,7 @@ impl fmt::Display for Finding {
                 "leak: client {client} still holds {key:?} long after the end of the request that took it. That request releases \
                  the key if nothing goes wrong. Let it own its guard, so that a drop or an early return releases the key too"
             ),
-            Self::Unjudged(message) => write!(f, "the judgement panicked: {message}"),
+            Self::Unjudged(message) => write!(f, "the invariant check panicked: {message}"),
         }
     }
 }

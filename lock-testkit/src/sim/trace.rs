@@ -34,11 +34,11 @@ pub(crate) enum Ended {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::RanOut => "ran out",
+            Self::RanOut => "expired",
             Self::Released => "was released",
             Self::Revoked => "was revoked",
             Self::HandedOver => "was handed over",
-            Self::Forgotten => "was forgotten",
+            Self::Forgotten => "was dropped by the server",
         })
     }
 }
@@ -197,7 +197,7 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    pub(crate) const LOGIN: Self = Self::Overhead("logs in");
+    pub(crate) const LOGIN: Self = Self::Overhead("authenticates");
 }
 
 impl Origin {
@@ -236,6 +236,24 @@ impl fmt::Display for KeyList {
         let keys: Vec<_> = self.0.iter().map(|key| format!("{:?}", key.as_str())).collect();
         f.write_str(&keys.join(", "))
     }
+}
+
+/// Formats the name of an access or point for a report.
+pub(crate) fn quote_name(name: &str) -> String {
+    format!("`{}`", escape_controls(name))
+}
+
+/// Escapes control characters, so that a name can neither break a line nor control a terminal.
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_debug());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 impl Trace {
@@ -280,32 +298,39 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Begins { client, life, ahead } => {
-                write!(f, "client {client} begins, life {life}")?;
-                if ahead.is_zero() { Ok(()) } else { write!(f, ", its clock {ahead:?} ahead") }
+                let verb = if *life == 0 { "starts" } else { "restarts" };
+                write!(f, "client {client} {verb}")?;
+                if ahead.is_zero() || *life > 0 {
+                    Ok(())
+                } else {
+                    write!(f, ", with its clock {ahead:?} ahead")
+                }
             }
-            Self::Ends { client } => write!(f, "client {client} ends"),
+            Self::Ends { client } => write!(f, "client {client} finishes"),
             Self::Sends { client, call, operation, about } => {
                 write!(f, "client {client} sends {} #{call}: {about}", operation.word())
             }
             Self::Arrives { call } => write!(f, "server receives #{call}"),
-            Self::Answers { call } => write!(f, "server answers #{call}"),
+            Self::Answers { call } => write!(f, "server responds to #{call}"),
             Self::Hears { client, call, about, said: Said::Granted(token) } => {
                 write!(f, "client {client} is granted token {token} by #{call}: {about}")
             }
             Self::Hears { client, call, about, said } => {
-                write!(f, "client {client} is answered #{call}, {about}: {said}")
+                write!(f, "client {client} receives the response to #{call}, {about}: {said}")
             }
             Self::GivesUp { client, call, about } => {
-                write!(f, "client {client} gives up on #{call}, {about}")
+                write!(f, "client {client} stops waiting for #{call}, {about}")
             }
             Self::Unsupported { client, what } => {
-                write!(f, "client {client} asks for `{what}`, which the simulation can't do")
+                write!(f, "client {client} calls `{what}`, which the simulator does not support")
             }
             Self::Lost { call } => write!(f, "a message of #{call} is lost"),
             Self::Broken { call } => write!(f, "the connection of #{call} breaks"),
-            Self::Point { client, name } => write!(f, "client {client} before {name}"),
+            Self::Point { client, name } => {
+                write!(f, "client {client} reaches {}", quote_name(name))
+            }
             Self::Errand { client, name } => {
-                write!(f, "the store receives {name} of client {client}, which was delayed")
+                write!(f, "store receives client {client}'s delayed {}", quote_name(name))
             }
             Self::Granted { lease, client, keys, token, .. } => {
                 write!(f, "server grants client {client} lease {lease} on {keys}, token {token}")
@@ -313,31 +338,31 @@ impl fmt::Display for Step {
             Self::Ended { lease, how } => write!(f, "lease {lease} {how}"),
             Self::Believes { client, lease, until_ns } => {
                 let until = Duration::from_nanos(*until_ns);
-                write!(f, "client {client} believes in lease {lease} until {until:?}")
+                write!(f, "client {client} considers lease {lease} valid until {until:?}")
             }
             Self::Unconfirmed { client, lease } => {
                 write!(f, "client {client} is told that lease {lease} is unconfirmed")
             }
             Self::Does { client, name, lease, live, shows, .. } => {
-                write!(f, "store does {name} of client {client}, ")?;
+                write!(f, "store executes {} for client {client}, ", quote_name(name))?;
                 match lease {
-                    Some(lease) if *live => write!(f, "who has lease {lease}")?,
-                    Some(lease) => write!(f, "whose lease {lease} is over")?,
-                    None => f.write_str("who has no lease")?,
+                    Some(lease) if *live => write!(f, "which holds lease {lease}")?,
+                    Some(lease) => write!(f, "whose lease {lease} has ended")?,
+                    None => f.write_str("which holds no lease")?,
                 }
                 shows.as_ref().map_or(Ok(()), |shows| write!(f, ": {shows}"))
             }
             Self::Unheard { client, name } => {
-                write!(f, "client {client} hears nothing of its {name}")
+                write!(f, "client {client} gets no response to its {}", quote_name(name))
             }
             Self::Abandons { client, name } => {
-                write!(f, "client {client} stops waiting for its {name}")
+                write!(f, "client {client} stops waiting for its {}", quote_name(name))
             }
             Self::HangsUp { client } => {
-                write!(f, "client {client} drops a request: its caller hangs up")
+                write!(f, "client {client}: a request is cancelled")
             }
-            Self::Fault(what) => write!(f, "fault: {what}"),
-            Self::Over(what) => write!(f, "over: {what}"),
+            Self::Fault(what) => write!(f, "fault: {}", escape_controls(what)),
+            Self::Over(what) => write!(f, "fault ends: {}", escape_controls(what)),
             Self::Storm { client, leg, change } => {
                 let message = match leg {
                     Leg::Request => format!("client {client}'s request to the lock server"),
@@ -353,7 +378,7 @@ impl fmt::Display for Step {
                 }
             }
             Self::Servers(words) => f.write_str(words),
-            Self::Calm => f.write_str("calm"),
+            Self::Calm => f.write_str("fault injection ends"),
             Self::Words { client, words } => write!(f, "client {client}: {words}"),
         }
     }

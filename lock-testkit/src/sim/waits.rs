@@ -36,7 +36,7 @@ impl fmt::Display for Wait {
         match obstacle {
             Obstacle::Lease => write!(f, "client {client} holds {holds:?} and waits for {wants:?}"),
             Obstacle::PlaceInQueue => {
-                write!(f, "client {client} waits to write {wants:?}, and no new reader may pass it")
+                write!(f, "client {client} waits to write {wants:?}, which blocks new readers")
             }
         }
     }

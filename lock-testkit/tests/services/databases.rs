@@ -42,9 +42,9 @@ fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = 
 #[test]
 fn a_real_redis_is_the_store_and_its_runs_repeat() {
     let server = Arc::new(RedisServer::start());
-    crate::is_caught(&counter(&server, false), &["done twice", "did `db` without a lease", CODE]);
+    crate::is_caught(&counter(&server, false), &["done twice", "sent `db` without a lease", CODE]);
     let report = counter(&server, false).hunt(0, 200).failure.unwrap().to_string();
-    assert!(report.contains("the driver of client 1 logs in"), "{report}");
+    assert!(report.contains("the driver of client 1 authenticates"), "{report}");
 
     let right = counter(&server, true);
     right.check(crate::seeds() / 5);
@@ -122,7 +122,7 @@ fn an_insert_after_many_round_trips_needs_a_fence() {
     let server = PostgresServer::shared();
     server
         .sql("CREATE TABLE numbers (number int); CREATE TABLE fence AS SELECT 0::bigint AS token");
-    crate::is_caught(&numbering(server, false), &["used twice", "The `db` of client", CODE]);
+    crate::is_caught(&numbering(server, false), &["used twice", "'s `db` reached the store", CODE]);
     numbering(server, true).check(crate::seeds() / 20);
 }
 
@@ -227,7 +227,7 @@ fn a_report_quotes_the_statement_without_a_lease_and_does_not_blame_the_driver()
     let blame = r#"without a lease. The statement was "SELECT '<b>\u{1b}[2J' AS early"."#;
     assert!(report.contains(&format!("{blame}\n")), "{report}");
     assert!(report.contains(&format!("\"SELECT '{}…\"", "é".repeat(72))), "{report}");
-    assert_eq!(report.matches("who has no lease").count(), 1, "{report}");
+    assert_eq!(report.matches("which holds no lease").count(), 1, "{report}");
 
     let page = failure.html();
     assert_eq!(page.matches("<td class=\"wrong\">").count(), 1);

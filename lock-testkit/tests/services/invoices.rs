@@ -35,6 +35,6 @@ fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject
 #[test]
 fn a_release_before_the_commit_is_found_on_a_real_database_and_one_after_it_passes() {
     let server = PostgresServer::shared();
-    is_caught(&harness(server, true), &["used twice", "did `db` without a lease", "was released"]);
+    is_caught(&harness(server, true), &["used twice", "sent `db` without a lease", "was released"]);
     harness(server, false).check(seeds() / 5);
 }

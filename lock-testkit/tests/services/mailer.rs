@@ -44,5 +44,5 @@ fn the_right_mailer_passes() {
 
 #[test]
 fn work_that_outlasts_its_lease_is_told_to_keep_it_alive() {
-    is_caught(&harness(true), &["done twice", "ran out", "`keep_alive()`"]);
+    is_caught(&harness(true), &["done twice", "expired", "`keep_alive()`"]);
 }

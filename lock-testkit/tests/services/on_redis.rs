@@ -29,8 +29,8 @@ fn a_lease_that_runs_out_under_a_waiter_is_not_told_as_forgotten() {
     let plan = "delay reply of acquire 1 by 200ms".parse().unwrap();
     let case = Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] };
     let trace = on_one_server(mailer::harness(true)).run(&case).run.trace.to_string();
-    assert!(trace.contains("lease 1 ran out") && !trace.contains("forgotten"), "{trace}");
-    assert_eq!(trace.matches("believes in lease 1 ").count(), 1, "{trace}");
+    assert!(trace.contains("lease 1 expired") && !trace.contains("dropped by"), "{trace}");
+    assert_eq!(trace.matches("considers lease 1 ").count(), 1, "{trace}");
 }
 
 #[test]
@@ -84,7 +84,10 @@ fn requests_begin_when_the_servers_grant() {
 #[test]
 fn a_gap_quotes_the_error_of_the_lock() {
     let gaps = Harness::new(permits()).faults(0).on_redis(SimRedis::quorum()).hunt(0, 1).gaps;
-    assert!(gaps[0].contains("the error `unsupported`: ") && !gaps[0].contains('?'), "{gaps:?}");
+    assert!(
+        gaps[0].contains("the error `unsupported`: ") && !gaps[0].contains("`Node`"),
+        "{gaps:?}"
+    );
 }
 
 #[test]
@@ -137,7 +140,7 @@ mod many_seeds {
     #[test]
     fn each_mistake_is_told_as_in_memory() {
         is_caught(&on_one_server(shop::harness(true)), &["done twice", "without a lease"]);
-        is_caught(&on_one_server(mailer::harness(true)), &["ran out", "`keep_alive()`"]);
+        is_caught(&on_one_server(mailer::harness(true)), &["expired", "`keep_alive()`"]);
         is_caught(&on_one_server(payment::harness(true)), &["done twice", "lease"]);
         is_caught(&on_one_server(relay::harness(true)), &["done twice", "`write`"]);
     }

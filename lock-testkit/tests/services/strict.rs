@@ -127,7 +127,7 @@ async fn keeps_its_guard_in_a_map(service: Arc<Service>, request: u8) -> Option<
 #[test]
 fn a_guard_that_a_dropped_request_leaves_in_a_map_is_a_leak() {
     let leaky = || harness(keeps_its_guard_in_a_map);
-    is_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was dropped"]);
+    is_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was cancelled"]);
     leaky().strict().without_cancellations().check(10);
 
     let plan = "start all clients at 3s; delay reply of write by 2s; cancel ask after 1s";
@@ -226,7 +226,7 @@ fn a_request_that_hangs_beside_a_job_is_still_found() {
     let hanging = || reports(HOUR, HOUR * 1_000, false).clients(1);
     let limited = hanging().simulation(Sim::new(0).ttl(TTL).phases(MINUTE, MINUTE));
 
-    for (harness, end) in [(hanging(), "at 18000s"), (limited, "at 120s")] {
+    for (harness, end) in [(hanging(), "of 18000s"), (limited, "of 120s")] {
         let finding = harness.run(&case("nothing", &[&[0]])).run.findings[0].to_string();
         assert!(finding.contains(end) && finding.contains("`Sim::phases`"), "{finding}");
     }
@@ -339,6 +339,6 @@ fn a_report_lists_the_answers_of_one_instant_in_the_order_of_the_trace() {
     assert_eq!(summary, [true, false, true, false], "{report}");
     assert_eq!(
         summary,
-        are_grants(|line| line.contains("is granted") || line.contains("is answered"))
+        are_grants(|line| line.contains("is granted") || line.contains("receives the response"))
     );
 }

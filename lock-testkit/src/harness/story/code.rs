@@ -18,10 +18,12 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
 
     let (access, lease) = strays.min_by_key(|(access, _)| !access.changed)?;
     Some(format!(
-        "The `{}` of client {} came from a spawned task, while a request of that client held {} \
-         for a second or later time. If an earlier request has spawned the task, this lease does \
-         not protect it: move the guard into the task.",
-        access.name, access.client, lease.keys,
+        "Client {}'s {} came from a spawned task, after a request to that client had acquired {} \
+         again. If an earlier request spawned the task, the new lease does not protect it: move \
+         the guard into the task.",
+        access.client,
+        access.quoted_name(),
+        lease.keys,
     ))
 }
 
@@ -29,10 +31,10 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
 pub(super) fn lines(facts: &Facts<'_>) -> Option<String> {
     let mut lines = Vec::new();
     for access in &facts.accesses {
-        let line = format!("\n  `{}` at {}", access.name, access.origin.line());
+        let line = format!("\n  {} at {}", access.quoted_name(), access.origin.line());
         if lines.len() < MOST && !lines.contains(&line) {
             lines.push(line);
         }
     }
-    (!lines.is_empty()).then(|| format!("Where the accesses are:{}", lines.concat()))
+    (!lines.is_empty()).then(|| format!("Source lines of the accesses:{}", lines.concat()))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use leasehold::Mode;
 
 use super::marks::Marks;
-use crate::sim::{Content, Ended, KeyList, Origin, Run, Step};
+use crate::sim::{Content, Ended, KeyList, Origin, Run, Step, quote_name};
 
 /// A lease on the server.
 pub(super) struct Lease<'a> {
@@ -143,6 +143,10 @@ impl Lease<'_> {
 }
 
 impl Access<'_> {
+    pub(super) fn quoted_name(&self) -> String {
+        quote_name(self.name)
+    }
+
     /// A sentence that quotes its statement, to follow another. Empty if it has none.
     pub(super) fn quotation(&self) -> String {
         let statement = self.origin.statement();

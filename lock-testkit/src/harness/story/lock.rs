@@ -34,7 +34,7 @@ impl Exchange<'_> {
     fn answer(&self) -> String {
         match self.end {
             Some((_, Some(said))) => said.to_string(),
-            _ => "no answer".to_owned(),
+            _ => "no response".to_owned(),
         }
     }
 }
@@ -94,13 +94,13 @@ impl<'a> Exchanges<'a> {
             ended.remove(least.unwrap_or(MOST));
         }
 
-        let mut words = "What the lock answered:".to_owned();
+        let mut words = "Responses from the lock server:".to_owned();
         for (at, call) in &ended {
             words +=
                 &format!("\n  {at:?} to client {}, {}: {}", call.client, call.about, call.answer());
         }
         if more > 0 {
-            words += &format!("\n  and {more} more, which the trace has");
+            words += &format!("\n  and {more} more in the trace");
         }
         (!ended.is_empty()).then_some(words)
     }
@@ -115,8 +115,13 @@ impl<'a> Exchanges<'a> {
         let open = calls.iter().rfind(|call| call.client == client && call.to.is_none());
         let since = Duration::from_nanos(open.map_or(0, |call| call.from.at_ns));
         let mut words = match open {
-            Some(call) => format!("Client {client} has served `{:?}` since {since:?}.", call.op),
-            None => format!("Client {client} serves no request: its service starts or stops."),
+            Some(call) => format!(
+                "Client {client}'s request `{:?}` started at {since:?} and never finished.",
+                call.op
+            ),
+            None => format!(
+                "Client {client} has no request in flight: it is starting, stopping or between requests."
+            ),
         };
 
         let live = || facts.leases.values().filter(|lease| lease.over.is_none());
@@ -129,26 +134,28 @@ impl<'a> Exchanges<'a> {
             [last, ..] if last.end.is_none() || refused.len() > 1 => {
                 let keys = &last.about.keys;
                 let first = refused[refused.len() - 1].sent;
-                words += &format!(" It waits for {keys} since {first:?}");
+                words += &format!(" It has been waiting for {keys} since {first:?}");
                 if let Some(answered) = refused.iter().find(|call| call.end.is_some()) {
                     let count = refused.len();
                     let answer = answered.answer();
-                    words += &format!(", and has asked {count} times (last: {answer})");
+                    words += &format!(", and has tried {count} times (last result: {answer})");
                 }
                 words += ".";
 
                 for lease in live().filter(|lease| lease.keys.meets(keys)) {
                     let from = Duration::from_nanos(lease.from_ns);
-                    words +=
-                        &format!(" Client {} holds {} since {from:?}.", lease.client, lease.keys);
+                    words += &format!(
+                        " Client {} has held {} since {from:?}.",
+                        lease.client, lease.keys
+                    );
                 }
             }
             _ => {
-                words += " It waits for no lock, but in its own code";
+                words += " It is waiting in its own code, not for a lock";
                 let access = facts.accesses.iter().rfind(|access| access.client == client);
                 if let Some(access) = access {
                     let at = Duration::from_nanos(access.at_ns);
-                    words += &format!("; its last access was `{}` at {at:?}", access.name);
+                    words += &format!("; its last access was {} at {at:?}", access.quoted_name());
                 }
                 words += ".";
             }
@@ -177,14 +184,14 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
     let mut sentences = Vec::new();
     if least < most {
         sentences.push(format!(
-            "The wall clocks started {:?} apart: that of client {ahead} was ahead of that of client {behind}.",
+            "The wall clocks started {:?} apart, with client {ahead} ahead of client {behind}.",
             most.saturating_sub(*least)
         ));
     }
     let set = real_faults(run).filter(|fault| fault.what.sets_clock_of_client());
-    sentences.extend(set.map(|fault| format!("A wall clock was set ({fault}).")));
+    sentences.extend(set.map(|fault| format!("A wall clock was stepped ({fault}).")));
 
-    let advice = "`Harness::clock_offset` bounds that.";
+    let advice = "`Harness::clock_offset` limits the clock skew.";
     (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))
 }
 

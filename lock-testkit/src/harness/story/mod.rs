@@ -22,13 +22,11 @@ use super::{
     everyday::{had_faults, real_faults, storm_messages},
     unfenced::needs_fencing,
 };
-use crate::sim::{Ended, Finding, Run};
+use crate::sim::{Ended, Finding, Run, quote_name};
 
-const FENCING: &str = "A store that refuses every fencing token older than the newest it has seen, \
-    for reads and writes, turns such an access away; where a store can't, an idempotency key makes \
-    a repetition harmless.";
+const FENCING: &str = "Check the fencing token on every read and write, or use an idempotency key.";
 
-const ALL_LIVE: &str = "Every access came to the store while its client had a live lease.";
+const ALL_LIVE: &str = "Every access reached the store while its client held a valid lease.";
 
 /// One line for each kind of event that happened. The subject's own judgement is reported
 /// elsewhere.
@@ -87,9 +85,9 @@ impl Story<'_> {
         let (over_ns, how) = lease.ended_before(access)?;
 
         let mut words = format!(
-            "The `{}` of client {} came to the store {:?} after its lease on {} {how}{}.",
-            access.name,
+            "Client {}'s {} reached the store {:?} after its lease on {} {how}{}.",
             access.client,
+            access.quoted_name(),
             between(over_ns, access.at_ns),
             lease.keys,
             self.faults_of(lease, access.at_ns),
@@ -98,7 +96,7 @@ impl Story<'_> {
         words += &self.successor(lease, access);
         for other in facts.held(access).filter(|other| other.number != lease.number) {
             let state = other.ended_before(access).map(|(_, how)| how.to_string());
-            let state = state.unwrap_or_else(|| "was live".to_owned());
+            let state = state.unwrap_or_else(|| "was still valid".to_owned());
             words += &format!(" Its lease on {} {state}.", other.keys);
         }
         Some(format!("{words} {}", self.cure(how)))
@@ -108,21 +106,21 @@ impl Story<'_> {
     fn cure(&self, how: Ended) -> String {
         if matches!(how, Ended::Released | Ended::HandedOver) {
             return format!(
-                "The request was still on its way at the release: keep the lock until it is \
-                 answered, also after a timeout. {FENCING}"
+                "The access was still in flight at the release: keep the lock until the store \
+                 responds, even after a timeout. {FENCING}"
             );
         }
         if how == Ended::RanOut && !had_faults(self.run) {
-            return "The work took longer than the lease: give it `keep_alive()` or a longer ttl."
+            return "The work outlasted the lease: add `keep_alive()`, or set a longer TTL."
                 .to_owned();
         }
         if real_faults(self.run).any(|fault| needs_fencing(&fault)) {
             return format!(
                 "{FENCING} If the service must rely on its lock alone, `Harness::unfenced()` \
-                 leaves out such faults, and finds its other mistakes."
+                 omits such faults, and finds its other bugs."
             );
         }
-        format!("Work that stops when its lease is lost sends nothing afterwards. {FENCING}")
+        format!("Stop the work when its lease is lost, as `with` does. {FENCING}")
     }
 
     /// The access without a lease that came closest to another client's lock, and the others.
@@ -143,7 +141,8 @@ impl Story<'_> {
             )
         })?;
 
-        let mut words = format!("Client {} did `{}` without a lease", access.client, access.name);
+        let mut words =
+            format!("Client {} sent {} without a lease", access.client, access.quoted_name());
         match last_own(access).and_then(|own| Some((own, own.ended_before(access)?))) {
             Some((own, (over_ns, how))) => {
                 let since = between(over_ns, access.at_ns);
@@ -171,10 +170,10 @@ impl Story<'_> {
 
         let what = if access.shared == Some(Mode::READ) { "a read lock" } else { "a permit" };
         Some(format!(
-            "The `{}` of client {} wrote to the store under {what} on {}. Other clients can hold \
+            "Client {}'s {} wrote to the store under {what} on {}. Other clients can hold \
              that key at the same time, so a write needs an exclusive lock.",
-            access.name,
             access.client,
+            access.quoted_name(),
             self.facts.held(access).next()?.keys,
         ))
     }
@@ -205,7 +204,7 @@ impl Story<'_> {
         };
         Some(format!(
             "Clients {} and {} used the store at the same time, one under {} and the other under \
-             {}. If they share data, it needs a key that both lock.",
+             {}. If they share data, they must lock the same key.",
             one.client,
             other.client,
             keys(one),
@@ -225,7 +224,7 @@ impl Story<'_> {
 
             (late.is_empty() && !done.is_empty()).then(|| {
                 format!(
-                    "The lease of client {} on {} {how} at {:?}{}. The store had done {} under it.",
+                    "Client {}'s lease on {} {how} at {:?}{}. The store had executed {} under it.",
                     lease.client,
                     lease.keys,
                     Duration::from_nanos(at_ns),
@@ -242,10 +241,14 @@ impl Story<'_> {
 
         let later = |access: &&Access<'_>| access.client == lease.client && access.at_ns >= *at_ns;
         let later = names(self.facts.accesses.iter().filter(later));
-        let later = if later.is_empty() { later } else { format!(" From then on it did {later}.") };
+        let later = if later.is_empty() {
+            later
+        } else {
+            format!(" After that, the store executed its {later}.")
+        };
         Some(format!(
             "Client {} was told at {:?} that its lease on {} is unconfirmed, as in a failover. \
-             `lost()` returns then, and `with` stops the work with `LeaseLost`, however short the \
+             `lost()` then completes, and `with` stops the work with `LeaseLost`, however short the \
              work is.{later}",
             lease.client,
             Duration::from_nanos(*at_ns),
@@ -255,17 +258,17 @@ impl Story<'_> {
 
     fn unanswered(&self) -> Option<String> {
         let lost = self.facts.unheard.first().map(|(client, name)| {
-            format!("The answer to the `{name}` of client {client} was lost")
+            format!("The response to client {client}'s {} was lost", quote_name(name))
         });
         let abandoned = self.facts.abandoned.first().map(|(client, name)| {
-            format!("Client {client} stopped waiting for the answer to its `{name}`")
+            format!("Client {client} stopped waiting for the response to its {}", quote_name(name))
         });
 
         let both: Vec<_> = lost.into_iter().chain(abandoned).collect();
         (!both.is_empty()).then(|| {
             format!(
-                "{}, and the store did it all the same. Only an idempotency key makes it safe to \
-                 ask again.",
+                "{}, but the store executed the access. A retry is safe only with an idempotency \
+                 key.",
                 both.join(". ")
             )
         })
@@ -274,8 +277,8 @@ impl Story<'_> {
     fn hung_up(&self) -> Option<String> {
         let (client, at_ns) = self.facts.hung_up.first()?;
         Some(format!(
-            "A request to client {client} was dropped at {:?}, as when its caller hangs up. The \
-             process went on.",
+            "A request to client {client} was cancelled at {:?}, as when its caller disconnects. \
+             The process kept running.",
             Duration::from_nanos(*at_ns)
         ))
     }
@@ -328,7 +331,7 @@ const fn between(from_ns: u64, to_ns: u64) -> Duration {
 fn names<'a>(accesses: impl Iterator<Item = &'a Access<'a>>) -> String {
     let mut names = Vec::new();
     for access in accesses {
-        let name = access.origin.statement().unwrap_or_else(|| format!("`{}`", access.name));
+        let name = access.origin.statement().unwrap_or_else(|| access.quoted_name());
         if !names.contains(&name) {
             names.push(name);
         }

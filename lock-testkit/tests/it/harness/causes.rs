@@ -24,8 +24,8 @@ fn a_wait_that_ran_out_is_in_the_summary_and_in_the_trace() {
         it.write("write", number, None).await
     });
     let report = report(&service.faults(0));
-    let answer = "acquire of \"log\" (exclusive): the wait ran out, held by client ";
-    says(&report, &["What the lock answered:", answer]);
+    let answer = "acquire of \"log\" (exclusive): timed out, held by client ";
+    says(&report, &["Responses from the lock server:", answer]);
     assert!(report.matches(answer).count() > 1, "{report}");
 }
 
@@ -39,7 +39,7 @@ fn a_hang_says_who_waits_for_whom_in_few_lines() {
         Some(())
     });
     let report = report(&service.clients(1).operations(1).faults(0));
-    says(&report, &["It waits for \"log\" since ", "Client 1 holds \"log\" since "]);
+    says(&report, &["It has been waiting for \"log\" since ", "Client 1 has held \"log\" since "]);
     assert!(report.contains("more lines like those above"), "{report}");
     assert!(report.lines().count() < 100, "{report}");
 }
@@ -52,7 +52,10 @@ fn a_hang_in_the_service_is_not_blamed_on_the_lock() {
         pending().await
     });
     let report = report(&service.clients(1).operations(1).faults(0));
-    says(&report, &["It waits for no lock", "its last access was `read`", "It holds \"log\"."]);
+    says(
+        &report,
+        &["in its own code, not for a lock", "its last access was `read`", "It holds \"log\"."],
+    );
 }
 
 #[test]

@@ -115,5 +115,5 @@ fn a_client_that_is_shut_down_finishes_its_request_and_leaves_the_next_to_its_su
         vec![vec![(), ()]],
     );
     assert_eq!(beginnings(&ran), [0, 3]);
-    assert_eq!(ran.run.trace.to_string().matches("client 1 begins").count(), 2);
+    assert_eq!(ran.run.trace.to_string().matches("client 1 restarts").count(), 1);
 }

@@ -72,7 +72,7 @@ async fn a_write_that_is_repeated_after_a_timeout_is_found() {
         Some(())
     }));
     let report = report(&harness.unfenced());
-    assert!(report.contains("stopped waiting for the answer to its `write`"), "{report}");
+    assert!(report.contains("stopped waiting for the response to its `write`"), "{report}");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn work_that_goes_on_when_its_request_is_dropped_is_found_unless_none_is() {
     }));
     let harness = harness.unfenced();
     let report = report(&harness);
-    assert!(report.contains("cancel ask") && report.contains("its caller hangs up"), "{report}");
+    assert!(report.contains("cancel ask") && report.contains("its caller disconnects"), "{report}");
     harness.without_cancellations().check(100);
 }
 
@@ -204,8 +204,8 @@ fn every_run_can_be_reported() {
         let failure = Failure { first: case.clone(), case, ran, before, after, tried: 0, command };
         let text = failure.to_string();
         // What the story says of late accesses and of those without a lease is in the trace.
-        let (late, bare) = (text.contains(" is over"), text.contains("who has no lease"));
-        assert_eq!(text.contains("came to the store ") && text.contains("The `"), late, "{text}");
+        let (late, bare) = (text.contains(" has ended"), text.contains("which holds no lease"));
+        assert_eq!(text.contains("` reached the store "), late, "{text}");
         assert_eq!(text.contains(" without a lease"), bare, "{text}");
         assert!(failure.html().contains("id=\"story\""));
     }

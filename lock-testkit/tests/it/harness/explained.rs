@@ -147,6 +147,6 @@ fn a_task_that_writes_under_the_lease_of_the_next_request_is_pointed_at() {
         Some(())
     });
     let report = failure(&service, "nothing", vec![vec![(), ()]]).to_string();
-    assert!(report.contains("The `write` of client 1 came from a spawned task"), "{report}");
-    assert!(!report.contains("Every access came"), "{report}");
+    assert!(report.contains("Client 1's `write` came from a spawned task"), "{report}");
+    assert!(!report.contains("Every access reached"), "{report}");
 }

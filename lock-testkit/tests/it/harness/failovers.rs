@@ -100,7 +100,7 @@ fn a_leader_that_never_campaigns_again_is_found_with_the_default_number_of_clien
 /// The clients that start in the run of this case.
 fn started(harness: &Appending, case: &Case<()>) -> usize {
     let trace = harness.run(case).run.trace.to_string();
-    trace.matches("begins, life 0").count()
+    trace.lines().filter(|line| line.contains(" starts") && !line.contains("request")).count()
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn a_service_whose_leases_outlast_every_pause_does_not_pass() {
 fn seeds_without_a_plan_do_not_count() {
     let hunted = Harness::new(Careful::AsksNothing).hunt(0, 10);
     assert_eq!(hunted.plans, 0);
-    let gap = "10 seeds had no plan: the strategy refused to make operations".to_owned();
+    let gap = "10 seeds had no plan: a filter of the strategy rejected every request".to_owned();
     assert!(hunted.gaps.contains(&gap), "{:?}", hunted.gaps);
 }
 

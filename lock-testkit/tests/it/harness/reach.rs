@@ -140,7 +140,7 @@ fn a_request_is_dropped_after_many_accesses_too() {
         tokio::spawn(late).await.ok()?
     });
     let report = report(&service.unfenced());
-    assert!(report.contains("its caller hangs up"), "{report}");
+    assert!(report.contains("its caller disconnects"), "{report}");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_pause_before_an_access_lets_the_loss_stop_it_and_one_while_it_is_sent_does_
         let case =
             Case { seed: 0, plan, choices: Some(Choices::default()), programs: vec![vec![()]] };
         let trace = kept_alive(false, 0, 0).run(&case).run.trace.to_string();
-        assert_eq!(trace.contains("60s store does write of client 1"), is_sent, "{trace}");
+        assert_eq!(trace.contains("60s store executes `write` for client 1"), is_sent, "{trace}");
     }
 }
 

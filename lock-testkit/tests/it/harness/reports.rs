@@ -58,3 +58,17 @@ fn a_fault_counts_although_its_duplicate_is_missed() {
     assert_eq!(failure.ran.run.missed.len(), 1);
     assert_eq!(failure.sentence(), "had faults: true");
 }
+
+#[test]
+fn the_name_of_an_access_stays_text() {
+    let storm = Storm { pause: 1_000, ..Storm::default() };
+    let failure = failure("nothing", storm, "<blink>\n\u{1b}[2J");
+
+    let report = failure.to_string();
+    assert!(report.contains(r"`<blink>\n\u{1b}[2J`") && !report.contains('\u{1b}'), "{report:?}");
+
+    let page = failure.html();
+    assert!(
+        page.contains("&lt;blink&gt;") && !page.contains("<blink>") && !page.contains('\u{1b}')
+    );
+}

@@ -152,8 +152,8 @@ fn a_report_says_what_broke_under_which_plan_and_how_to_have_it_again() {
     let parts = [
         "oversold: 3 of 2".to_owned(),
         format!("plan: {}", failure.case.plan),
-        "client 2 asks: Sell\nclient 3 asks: Sell, Sell".to_owned(),
-        "has the answer Sold to Sell".to_owned(),
+        "client 2 requests: Sell\nclient 3 requests: Sell, Sell".to_owned(),
+        "request `Sell` returns `Sold`".to_owned(),
         format!("fault: {}", failure.case.plan.faults[1]),
         format!("choices: Some(\"{}\".parse().unwrap()),", failure.case.choices.clone().unwrap()),
         "programs: vec![vec![], vec![Sell], vec![Sell, Sell]],".to_owned(),

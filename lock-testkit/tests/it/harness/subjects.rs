@@ -122,7 +122,7 @@ fn a_service_that_never_answers_is_reported_as_stuck() {
 #[test]
 fn a_service_that_waits_for_something_foreign_is_told_so() {
     let told = finding(Counting::Foreign).to_string();
-    assert!(told.contains("did not come within the simulation"), "{told}");
+    assert!(told.contains("the simulation never delivers"), "{told}");
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn a_fenced_store_behind_points_is_one_and_stops_at_them() {
     assert!(tried.run.is_ok(), "{:?}", tried.run.findings);
     let outs: Vec<_> = tried.calls.iter().map(|call| (call.op, call.out)).collect();
     assert_eq!(outs, [(3, Some(false)), (4, Some(true))]);
-    assert!(tried.run.trace.to_string().contains("before remove"));
+    assert!(tried.run.trace.to_string().contains("reaches `remove`"));
 }
 
 #[test]

@@ -70,7 +70,10 @@ fn work_without_a_lock_or_under_another_one_or_across_two_is_named_in_the_report
     let mistakes = [
         (Mistake::NoLock, "accesses were sent without a lease: `read`, `write`."),
         (Mistake::OwnKey, "used the store at the same time, one under \"count:"),
-        (Mistake::CarriesOver, "Every access came to the store while its client had a live lease."),
+        (
+            Mistake::CarriesOver,
+            "Every access reached the store while its client held a valid lease.",
+        ),
     ];
     for (mistake, sentence) in mistakes {
         let failure = failure(mistake);
@@ -84,19 +87,19 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
     let failure = hunt.failure.expect("broken");
     let text = failure.to_string();
     for part in [
-        "The `write` of client ",
-        " after its lease on \"stock\" ran out (",
+        "'s `write` reached the store ",
+        " after its lease on \"stock\" expired (",
         "had been granted \"stock\" by then.",
     ] {
         assert!(text.contains(part), "{part:?} is missing from\n{text}");
     }
     let page = failure.html();
     let steps = [
-        "<p id=\"story\">The `write` of client ",
+        "<p id=\"story\">Client ",
         "<th>lock server</th><th>client 2</th><th>client 3</th><th>store</th>",
-        ">lease 2 on &quot;stock&quot; to client ",
-        "<td class=\"wrong\">write of client ",
-        ", which is over: ",
+        ">grants lease 2 on &quot;stock&quot; to client ",
+        "<td class=\"wrong\">`write` for client ",
+        " has ended: ",
         " left<small>",
     ];
     for part in steps {
@@ -111,8 +114,5 @@ fn a_store_that_shows_nothing_is_told_of_too() {
         .hunt(0, 1_000)
         .failure
         .expect("broken");
-    assert!(
-        failure.to_string().contains("an idempotency key makes a repetition harmless"),
-        "{failure}"
-    );
+    assert!(failure.to_string().contains("or use an idempotency key"), "{failure}");
 }

@@ -164,5 +164,5 @@ fn a_renewal_that_fails_is_not_told_as_the_end_of_its_lease() {
     });
     passes(&run);
     let trace = run.trace.to_string();
-    assert!(trace.contains("the error `unavailable`") && !trace.contains("was over"), "{trace}");
+    assert!(trace.contains("the error `unavailable`") && !trace.contains("had ended"), "{trace}");
 }

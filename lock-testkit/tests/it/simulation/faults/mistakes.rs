@@ -14,7 +14,7 @@ fn a_foreign_wait_is_told_by_name() {
         }
     });
     assert_eq!(run.findings, [Finding::Foreign { clients: vec![1], at_ns: 0 }]);
-    assert!(run.findings[0].to_string().contains("client 1 waits"), "{}", run.findings[0]);
+    assert!(run.findings[0].to_string().contains("client 1 hangs: since"), "{}", run.findings[0]);
 }
 
 #[test]
