@@ -56,8 +56,16 @@ pub(super) fn real_faults(run: &Run) -> impl Iterator<Item = Line> {
 }
 
 /// Whether `text` is a line of the run's plan that describes normal traffic rather than a fault.
-pub(super) fn is_traffic(run: &Run, text: &str) -> bool {
+fn is_traffic(run: &Run, text: &str) -> bool {
     run.replay.plan.lines().any(|line| is_everyday(&line) && line.to_string() == text)
+}
+
+/// The text of a step, without calling normal traffic a fault.
+pub(super) fn describe(run: &Run, step: &Step) -> String {
+    match step {
+        Step::Fault(line) if is_traffic(run, line) => format!("normal traffic: {line}"),
+        _ => step.to_string(),
+    }
 }
 
 /// The run's fault notes, except those that describe normal traffic.

@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, CaseResult, fold::folded, story, table::table};
+use super::{Case, CaseResult, everyday::fault_notes, fold::folded, story, table::table};
 use crate::{
     check::lock::{Checked, Options, Verdict, check},
     report::{FaultBand, Replay, Report, html},
@@ -124,7 +124,7 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
         let report = Report::new(history, &options, &checked, replay);
 
         let sentence = run.finding().map(ToString::to_string).unwrap_or_default();
-        let bands: Vec<_> = run.faults.iter().map(band).collect();
+        let bands: Vec<_> = fault_notes(run).map(band).collect();
         let report = report.because(sentence, text);
 
         // Without this story, the page shows the time line of the leases, which explains a failure
@@ -170,7 +170,7 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
         writeln!(f, "{}\n", self.case)?;
 
         writeln!(f, "what happened:")?;
-        for line in folded(&self.ran.run.trace) {
+        for line in folded(&self.ran.run) {
             writeln!(f, "  {line}")?;
         }
 

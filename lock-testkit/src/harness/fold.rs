@@ -2,21 +2,22 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::sim::{Content, Origin, Said, Step, Trace};
+use super::everyday::describe;
+use crate::sim::{Content, Origin, Run, Said, Step};
 
 /// How often a line is shown after something new has happened, and how many lines before that.
 const KEPT: usize = 4;
 
 /// The lines of the trace. A long stretch in which nothing new happens is one line.
-pub(super) fn folded(trace: &Trace) -> Vec<String> {
+pub(super) fn folded(run: &Run) -> Vec<String> {
     let mut lines = Vec::new();
     let mut repeated = Vec::new();
     // For each shape, the count of shapes when it was last seen, and how often it was since.
     let mut seen = BTreeMap::<String, (usize, usize)>::new();
 
-    for (at_ns, step) in trace.steps() {
+    for (at_ns, step) in run.trace.steps() {
         let known = seen.len();
-        let text = words(step);
+        let text = words(run, step);
         let line = format!("{:?} {text}", Duration::from_nanos(at_ns));
 
         let (since, count) = seen.entry(shape(step, text)).or_default();
@@ -39,13 +40,13 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
 }
 
 /// A step as reports show it. They say more about an access than the text of a trace does.
-fn words(step: &Step) -> String {
+fn words(run: &Run, step: &Step) -> String {
     match step {
         Step::Does { client, origin: Origin { content: Content::Overhead(does), .. }, .. } => {
             format!("the driver of client {client} {does}")
         }
         Step::Does { origin, .. } => format!("{step} ({})", origin.line()),
-        _ => step.to_string(),
+        _ => describe(run, step),
     }
 }
 
@@ -68,9 +69,11 @@ fn shape(step: &Step, text: String) -> String {
         }
         Step::Hears { client, about, said, .. } => format!("{client} receives {about} {said}"),
         Step::Believes { client, .. } => format!("{client} believes"),
-        Step::Arrives { .. } | Step::Answers { .. } | Step::Lost { .. } | Step::Ended { .. } => {
-            text.replace(char::is_numeric, "")
-        }
+        Step::Arrives { .. }
+        | Step::Answers { .. }
+        | Step::Lost { .. }
+        | Step::Ended { .. }
+        | Step::Storm { .. } => text.replace(char::is_numeric, ""),
         _ => text,
     }
 }

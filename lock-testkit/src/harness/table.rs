@@ -1,8 +1,9 @@
 //! A run as a table. Time runs down, and there are columns for the lock server, each client and the
 //! store.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
+use super::everyday::describe;
 use crate::{
     report::escape,
     sim::{Content, FaultNote, Operation, Origin, Run, Said, Step, quote_name},
@@ -22,8 +23,8 @@ const LEGEND: &str = "<p>Each lease has a colour, which shows how long the serve
 struct Client {
     /// The lease in which the client believes, and until when.
     lease: Option<(u32, u64)>,
-    /// The faults that the client is under.
-    faults: Vec<Arc<str>>,
+    /// The faults that have hit the client, except those whose end has a row.
+    faults: Vec<FaultNote>,
     /// The index of the row of each failure since the client was last granted or asked something.
     failures: BTreeMap<String, usize>,
 }
@@ -80,7 +81,7 @@ pub(super) fn table(run: &Run) -> String {
 
     let mut faults = run.faults.iter();
     for (at_ns, step) in run.trace.steps() {
-        table.add_step(at_ns, step, &mut faults);
+        table.add_step(run, at_ns, step, &mut faults);
     }
 
     let clients: String =
@@ -98,7 +99,13 @@ pub(super) fn table(run: &Run) -> String {
 }
 
 impl Table {
-    fn add_step(&mut self, at_ns: u64, step: &Step, faults: &mut std::slice::Iter<'_, FaultNote>) {
+    fn add_step(
+        &mut self,
+        run: &Run,
+        at_ns: u64,
+        step: &Step,
+        faults: &mut std::slice::Iter<'_, FaultNote>,
+    ) {
         match step {
             Step::Granted { lease, client, keys, token, .. } => {
                 self.live.push(*lease);
@@ -119,6 +126,11 @@ impl Table {
                     Column::Client(*client),
                     &format!("considers lease {lease} valid until {until:?}"),
                 );
+            }
+            Step::Unconfirmed { client, lease } => {
+                self.client(*client).lease.take_if(|(held, _)| held == lease);
+                let words = format!("is told that lease {lease} is unconfirmed");
+                self.row(at_ns, Column::Client(*client), &words);
             }
             Step::Sends { client, call, operation, .. } => {
                 self.calls.insert(*call, (*client, *operation));
@@ -179,6 +191,7 @@ impl Table {
                 self.row(at_ns, Column::Client(*client), words);
             }
             Step::Begins { client, life, .. } if *life > 0 => {
+                self.client(*client).lease = None;
                 self.row(at_ns, Column::Client(*client), "restarts");
             }
             Step::Begins { client, .. } if at_ns > 0 && self.clients.contains_key(client) => {
@@ -186,21 +199,22 @@ impl Table {
             }
             Step::Fault(words) => {
                 // `faults` has a note for each of these steps, in the same order.
-                let struck =
-                    faults.next().filter(|note| note.words == *words).and_then(|note| note.client);
+                let note = faults.next().filter(|note| note.words == *words);
+                let struck = note.and_then(|note| note.client);
                 if let Some(client) = struck {
-                    self.client(client).faults.push(Arc::clone(words));
+                    self.client(client).faults.extend(note.cloned());
                 }
 
                 let column = struck.map_or(Column::Server, Column::Client);
-                self.row(at_ns, column, &step.to_string());
+                self.row(at_ns, column, &describe(run, step));
             }
             Step::Storm { client, .. } => {
                 self.row(at_ns, Column::Client(*client), &step.to_string());
             }
             Step::Over(words) => {
+                let ends_now = |fault: &FaultNote| fault.words == *words && fault.to_ns == at_ns;
                 for (number, client) in &mut self.clients {
-                    if let Some(place) = client.faults.iter().position(|fault| fault == words) {
+                    if let Some(place) = client.faults.iter().position(ends_now) {
                         client.faults.remove(place);
                         let column = Column::Client(*number);
                         return self.row(at_ns, column, &step.to_string());
@@ -256,7 +270,8 @@ impl Table {
         for (number, client) in &self.clients {
             let lease =
                 client.lease.filter(|(_, until_ns)| at_ns < *until_ns).map(|(lease, _)| lease);
-            cell(column == Column::Client(*number), &colour(lease, !client.faults.is_empty()));
+            let is_hatched = client.faults.iter().any(|fault| at_ns < fault.to_ns);
+            cell(column == Column::Client(*number), &colour(lease, is_hatched));
         }
         let is_wrong = column == Column::Store { wrong: true };
         cell(matches!(column, Column::Store { .. }), if is_wrong { "wrong" } else { "" });

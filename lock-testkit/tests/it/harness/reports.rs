@@ -72,3 +72,55 @@ fn the_name_of_an_access_stays_text() {
         page.contains("&lt;blink&gt;") && !page.contains("<blink>") && !page.contains('\u{1b}')
     );
 }
+
+#[test]
+fn normal_traffic_is_never_called_a_fault() {
+    let failure = planned(
+        "delay reply of every-access by 10ms; overlap ask 1; delay request of ask 2 by 1ms",
+    );
+
+    let report = failure.to_string();
+    assert!(report.contains("No fault happened.") && !report.contains("fault: "), "{report}");
+    assert_eq!(report.matches("normal traffic: ").count(), 3, "{report}");
+
+    let page = failure.html();
+    assert!(page.contains(r#""faults":[]"#) && !page.contains(">fault: "));
+}
+
+/// The rows of the page's table under this plan.
+fn rows(plan: &str) -> Vec<String> {
+    let failure = planned(plan);
+    assert_eq!(failure.ran.run.missed, []);
+    failure.html().lines().filter(|line| line.starts_with("<tr>")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_client_is_hatched_only_while_a_fault_lasts() {
+    for (plan, phases) in [
+        ("delay request of write by 100ms", &[false][..]),
+        ("lose reply of write", &[false]),
+        ("unconfirm holder before write", &[false]),
+        ("step clock of holder by 1s before write", &[false]),
+        ("cancel ask 1", &[false]),
+        ("overlap ask 1", &[false]),
+        ("pause holder for 100ms before write", &[false, true, false]),
+        ("partition holder for 100ms before write", &[false, true, false]),
+        ("crash holder for 100ms before write", &[false, true, false]),
+        ("crash holder before write", &[false, true]),
+    ] {
+        let mut hatched: Vec<_> = rows(plan).iter().map(|row| row.contains("struck")).collect();
+        hatched.dedup();
+        assert_eq!(hatched, phases, "{plan}");
+    }
+}
+
+#[test]
+fn a_client_loses_the_colour_of_a_lease_that_it_no_longer_relies_on() {
+    for (plan, cell) in [
+        ("unconfirm holder before write", r#"<td class="">is told that lease 1 is unconfirmed"#),
+        ("crash holder for 100ms before write", r#"<td class="">restarts"#),
+    ] {
+        let table = rows(plan).join("\n");
+        assert!(table.contains(cell), "{table}");
+    }
+}
