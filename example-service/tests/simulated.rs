@@ -78,7 +78,7 @@ mod harness {
     }
 
     /// Customers pay two orders, and each stays for a period afterwards.
-    fn shops(has_a_fence: bool, has_jobs: bool) -> Harness<impl Subject> {
+    fn shops(has_a_fence: bool, has_jobs: bool) -> Harness<impl Subject<Op = i64>> {
         let start = move |node: Node, store| async move {
             let books = Arc::new(SimBooks { store, has_a_fence });
             let shop = Shop::new(node.locker_with(Config::default()), books);

@@ -149,7 +149,8 @@ impl<Op: fmt::Debug> Case<Op> {
         let programs: Vec<_> = programs.iter().map(|program| format!("vec!{program:?}")).collect();
         let programs = programs.join(", ");
         format!(
-            "  let case = Case {{\n      seed: {seed},\n      plan: \"{plan}\".parse().unwrap(),\n      choices: {choices},\n      \
+            "  use leasehold_testkit::harness::Case;\n  let case = Case {{\n      seed: {seed},\n      \
+             plan: \"{plan}\".parse().unwrap(),\n      choices: {choices},\n      \
              programs: vec![{programs}],\n  }};\n  assert_eq!(harness.run(&case).run.findings, []);"
         )
     }

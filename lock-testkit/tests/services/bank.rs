@@ -26,7 +26,7 @@ impl Accounts for FakeAccounts {
     }
 }
 
-pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject<Op = (usize, usize)>> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         Bank { locker, accounts: Arc::new(FakeAccounts(store)), wrong }

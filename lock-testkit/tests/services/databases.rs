@@ -86,7 +86,7 @@ fn a_statement_waits_for_the_row_lock_of_a_client_that_is_paused_or_crashes() {
 
 /// Numbers rows under `locker.with`. Each statement is prepared first, so the `INSERT` comes after
 /// many round trips. If `fenced`, each statement raises or checks the newest token.
-fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subject> {
+fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subject<Op = ()>> {
     const READ: &str =
         "WITH admitted AS (UPDATE fence SET token = $1 WHERE token <= $1 RETURNING 1)
         SELECT (SELECT coalesce(max(number), 0) + 1 FROM numbers) FROM admitted";
@@ -155,7 +155,10 @@ fn a_real_call_that_panics_or_has_no_real_runtime_fails_the_run() {
 }
 
 /// Records a refund, and repeats `insert` once after an error.
-fn refunds(server: &PostgresServer, insert: &'static str) -> Harness<impl Subject + use<>> {
+fn refunds(
+    server: &PostgresServer,
+    insert: &'static str,
+) -> Harness<impl Subject<Op = ()> + use<>> {
     let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
     let [before, during, after] = [(); 3].map(|()| Session::open(server));
 

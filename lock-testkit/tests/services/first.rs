@@ -43,7 +43,7 @@ impl Tickets for FakeTickets {
     }
 }
 
-pub(crate) fn harness() -> Harness<impl Subject> {
+pub(crate) fn harness() -> Harness<impl Subject<Op = ()>> {
     let start = |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         BoxOffice { locker, tickets: Box::new(FakeTickets(store)) }
@@ -61,5 +61,6 @@ pub(crate) fn harness() -> Harness<impl Subject> {
 
 #[test]
 fn no_ticket_is_sold_twice() {
-    harness().unfenced().check(200);
+    let harness = harness().unfenced();
+    harness.check(200);
 }

@@ -10,7 +10,7 @@ use tokio_postgres::NoTls;
 
 use crate::{TTL, code::invoices, is_caught, seeds, session::Session};
 
-fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject> {
+fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject<Op = ()>> {
     server.sql("CREATE TABLE IF NOT EXISTS invoices (number int)");
     let before = Session::open(server);
     let after = before.clone();

@@ -40,7 +40,7 @@ async fn lead(lease: &Lease, store: &SimStore<Journal>, cache: &Mutex<Option<u32
     }
 }
 
-fn harness(keeps_cache: bool) -> Harness<impl Subject> {
+fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
     let start = move |node: Node, store| async move {
         let election = node.locker_with(Config::default()).election("journal");
         tokio::spawn(async move {

@@ -29,7 +29,7 @@ impl Billing for FakeBilling {
     }
 }
 
-pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject<Op = u32>> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         Payments { locker, billing: Arc::new(FakeBilling(store)), wrong }

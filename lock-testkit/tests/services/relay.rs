@@ -28,15 +28,15 @@ impl Feed for FakeFeed {
     }
 }
 
-pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject<Op = ()>> {
     let start = move |node: Node, store| async move {
         let (locker, stop) = (node.locker_with(Config::default()), CancellationToken::new());
         tokio::spawn(relay::run(locker, Arc::new(FakeFeed(store)), stop.clone(), wrong));
         stop.drop_guard()
     };
     // Nobody asks this service for anything: an operation only lets it run for a while.
-    let relay = Scenario::new(Vec::new, start, Just(TTL), |_, time| async move {
-        tokio::time::sleep(time).await;
+    let relay = Scenario::new(Vec::new, start, Just(()), |_, ()| async move {
+        tokio::time::sleep(TTL).await;
         Some(())
     });
     Harness::new(relay.holds(|end| once_each(end.store))).ttl(TTL).unfenced()

@@ -29,7 +29,7 @@ impl Stock for FakeStock {
     }
 }
 
-pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject<Op = &'static str>> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         router(Shop { locker, stock: Arc::new(FakeStock(store)), wrong })
