@@ -26,7 +26,7 @@ impl<S: Subject> Harness<S> {
         Seed::new(self, seed, self.sim.warm_up()).first_case()
     }
 
-    /// Runs `plans` seeds, starting at `first`, and returns the first failure and the coverage
+    /// Runs this many seeds, starting at `first`, and returns the first failure and the coverage
     /// gaps.
     ///
     /// A failing case is shrunk, first to fewer and simpler faults and operations, and then to
@@ -56,12 +56,12 @@ impl<S: Subject> Harness<S> {
     ///
     /// If the service renews leases, up to a quarter of the seeds add a plan that hands leadership
     /// back to an earlier leader. It needs one [fault](Self::faults) per client.
-    pub fn hunt(&self, first: u64, plans: u64) -> SearchResult<S::Op, S::Out> {
+    pub fn hunt(&self, first: u64, seeds: u64) -> SearchResult<S::Op, S::Out> {
         let mut tally = Tally::default();
         let mut failure = None;
         let beginning = self.sim.warm_up();
 
-        for number in 0..plans {
+        for number in 0..seeds {
             let seed = first.wrapping_add(number);
             let runs = tally.runs;
             failure = Seed::new(self, seed, beginning).run(&mut tally).err();
@@ -80,7 +80,7 @@ impl<S: Subject> Harness<S> {
         SearchResult { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
 
-    /// Runs the first `plans` seeds, and panics on a failure or a coverage gap.
+    /// Runs this many seeds, starting at 0, and panics on a failure or a coverage gap.
     ///
     /// A few hundred seeds are usually enough. If no lease of your service can expire under its
     /// holder, call [`hunt`](Self::hunt) instead, and check only the [gaps](SearchResult::gaps)
@@ -93,8 +93,8 @@ impl<S: Subject> Harness<S> {
     /// Also if there is a gap: no lease was granted, no lease expired under its holder, no request
     /// got a response, the simulator rejected a call, no client reached one of [`Subject::POINTS`],
     /// or a check gave up without a verdict. [`strict`](Self::strict) adds gaps for jobs.
-    pub fn check(&self, plans: u64) {
-        let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
+    pub fn check(&self, seeds: u64) {
+        let SearchResult { plans, gaps, failure, .. } = self.hunt(0, seeds);
         if let Some(failure) = failure {
             match failure.write_page() {
                 Ok(path) => panic!("{failure}\npage: {}", path.display()),

@@ -47,7 +47,10 @@ pub use subject::Subject;
 #[doc(inline)]
 pub use crate::sim::SimRedis;
 #[doc(inline)]
-pub use crate::sim::{Choices, FaultPlan, Finding, Kinds, Node, Run, Sim, SimReplay, Storm};
+pub use crate::sim::{
+    Choices, Coverage, FaultNote, FaultPlan, Finding, Kinds, Node, ParseChoicesError,
+    ParsePlanError, ParseReplayError, Run, Sim, SimReplay, Storm, Trace, Wait,
+};
 
 /// The former name of [`CaseResult`].
 #[deprecated(note = "renamed to `CaseResult`")]

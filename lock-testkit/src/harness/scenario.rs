@@ -78,7 +78,8 @@ where
     /// - `store` creates the shared data for each run. Reports print it with `Debug`.
     /// - `service` starts one client's service, and is called again after a crash. It may connect
     ///   and spawn tasks. The service is dropped after the client's last operation.
-    /// - `operations` generates the requests.
+    /// - `operations` generates the requests. **Draw lock keys from two or three values.** With
+    ///   many keys, requests rarely collide, and a buggy service passes without a gap.
     /// - `call` sends one request to the service, like [`Subject::call`].
     pub fn new<Started, Answered>(
         store: impl Fn() -> Store + Send + Sync + 'static,

@@ -28,7 +28,8 @@ pub trait Subject: Send + Sync + 'static {
     /// The points that faults target: the names of store accesses and of [`Node::point`] calls.
     ///
     /// [`Harness::check`](super::Harness::check) fails if one of them is never reached. With the
-    /// default, `read` and `write`, faults target all other points too.
+    /// default, `read` and `write`, faults target all other points too. With any other list, even
+    /// an empty one, they target only the listed points.
     const POINTS: &'static [&'static str] = DEFAULT_POINTS;
 
     /// Creates the initial data. Called once per run.
@@ -52,6 +53,9 @@ pub trait Subject: Send + Sync + 'static {
     }
 
     /// Returns the strategy that generates requests.
+    ///
+    /// Draw lock keys from two or three values. With many keys, requests rarely collide, and a
+    /// buggy service passes without a gap.
     fn operations(&self) -> impl Strategy<Value = Self::Op>;
 
     /// Sends one request to the service.
@@ -79,5 +83,6 @@ pub trait Subject: Send + Sync + 'static {
     /// # Errors
     /// One sentence that describes the violation. Start it with the same words for the same bug,
     /// and put values last: shrinking tells bugs apart by the text before the first digit or colon.
+    #[doc(alias = "invariant")]
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String>;
 }
