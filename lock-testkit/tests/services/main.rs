@@ -118,3 +118,21 @@ fn the_manual_quotes_a_real_report() {
         }
     }
 }
+
+/// This case is pasted from the report of the manual's first test.
+#[test]
+#[should_panic(expected = "sold twice: [0, 0]")]
+fn a_pasted_case_reproduces_the_failure() {
+    let harness = first::harness();
+
+    use leasehold_testkit::harness::Case;
+    let case = Case {
+        seed: 1,
+        plan: "start client 2 at 20400ms; pause holder for 1.25 ttl before write 1"
+            .parse()
+            .unwrap(),
+        choices: Some("".parse().unwrap()),
+        programs: vec![vec![], vec![()], vec![()]],
+    };
+    assert_eq!(harness.run(&case).run.findings, []);
+}
