@@ -128,7 +128,12 @@ impl Table {
                 );
             }
             Step::Unconfirmed { client, lease } => {
-                self.client(*client).lease.take_if(|(held, _)| held == lease);
+                if let Some((held, until_ns)) = &mut self.client(*client).lease
+                    && held == lease
+                {
+                    *until_ns = at_ns;
+                }
+
                 let words = format!("is told that lease {lease} is unconfirmed");
                 self.row(at_ns, Column::Client(*client), &words);
             }

@@ -124,3 +124,9 @@ fn a_client_loses_the_colour_of_a_lease_that_it_no_longer_relies_on() {
         assert!(table.contains(cell), "{table}");
     }
 }
+
+#[test]
+fn the_release_of_an_unconfirmed_lease_has_a_row() {
+    let table = rows("unconfirm holder before write").join("\n");
+    assert_eq!(table.matches("releases its lease").count(), 2, "{table}");
+}
