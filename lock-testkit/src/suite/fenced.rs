@@ -6,8 +6,19 @@ use leasehold::{
     runtime::OsEntropy,
 };
 
-/// Puts a [`FencedStore`] to the test, and panics where it breaks a promise. It only uses names
-/// that nobody else has, so other users of the store are not disturbed.
+/// A token as large as those of a real server, which derives them from the time in microseconds.
+const REALISTIC_TOKEN: u64 = 1_700_000_000_000_001;
+
+/// Checks that a [`FencedStore`] stores values, and rejects stale fences and writes by readers.
+///
+/// The check uses random names, so the store may contain other data. Its tokens have up to 16
+/// digits, like those of a real server. A store may reject a large token with an error, but must
+/// not return a wrong result for it.
+///
+/// The check makes no concurrent calls, so it **cannot test atomicity**. A store that checks the
+/// fence and accesses the value in two separate steps passes, although it is unsafe.
+///
+/// # Examples
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -19,7 +30,8 @@ use leasehold::{
 /// ```
 ///
 /// # Panics
-/// If the store breaks a promise, or fails.
+///
+/// Panics if the store returns a wrong result or an unexpected error.
 pub async fn check_fenced_store(store: &(impl FencedStore + ?Sized)) {
     let run = LeaseId::random(&OsEntropy).expose_hex();
     let value = |name: &str| Value { store, name: format!("{run}:{name}") };
@@ -29,6 +41,9 @@ pub async fn check_fenced_store(store: &(impl FencedStore + ?Sized)) {
     readers_refuse_a_writer_and_not_each_other(value("readers")).await;
     names_do_not_share_a_fence(value("one"), value("other")).await;
     a_bad_name_is_refused(store).await;
+    a_write_replaces_the_value(value("replaced")).await;
+    a_reader_cannot_remove(value("kept")).await;
+    tokens_are_compared_as_64_bit_numbers(value).await;
 }
 
 /// A value of the store.
@@ -131,4 +146,69 @@ async fn a_bad_name_is_refused(store: &(impl FencedStore + ?Sized)) {
         let read = store.read(name, writer(1, 1)).await.map_err(|error| error.kind());
         assert_eq!(read, Err(ErrorKind::Invalid), "a name of {} bytes", name.len());
     }
+}
+
+async fn a_write_replaces_the_value(value: Value<'_, impl FencedStore + ?Sized>) {
+    let first = writer(1, 1);
+    let second = writer(2, 2);
+
+    for (fence, text) in [(first, "initial"), (first, "same holder"), (second, "next")] {
+        assert_eq!(value.write(fence, text.as_bytes()).await, Ok(()));
+        assert_eq!(value.read(fence).await, Ok(Some(text.into())), "a write was lost");
+    }
+
+    assert_eq!(value.remove(second).await, Ok(()));
+    assert_eq!(value.write(second, b"again").await, Ok(()));
+    assert_eq!(value.read(second).await, Ok(Some(b"again".to_vec())), "a write was lost");
+}
+
+async fn a_reader_cannot_remove(value: Value<'_, impl FencedStore + ?Sized>) {
+    let shared = reader(2, 2);
+    assert_eq!(value.write(writer(1, 1), b"x").await, Ok(()));
+
+    let removed = value.store.remove(&value.name, shared).await.map_err(|error| error.kind());
+    assert_eq!(removed, Err(ErrorKind::Invalid), "a reader must not remove a value");
+    assert_eq!(value.read(shared).await, Ok(Some(b"x".to_vec())), "a reader removed a value");
+}
+
+async fn tokens_are_compared_as_64_bit_numbers<'a, S: FencedStore + ?Sized>(
+    value: impl Fn(&str) -> Value<'a, S> + Send,
+) {
+    // As text, "10" sorts before "9".
+    let result = assert_supersedes(value("digits"), 9, 10).await;
+    result.unwrap_or_else(|error| panic!("the store failed: {error}"));
+
+    // Truncation to 32 bits reverses the first pair, and rounding merges the second.
+    for (old, new) in [((1 << 32) - 1, (1 << 32) + 1), (REALISTIC_TOKEN, REALISTIC_TOKEN + 1)] {
+        // The trait lets a store reject a token as implausibly large.
+        let _may_be_rejected = assert_supersedes(value(&old.to_string()), old, new).await;
+    }
+}
+
+/// Asserts that the token `new` fences out `old`. Stops at the store's first error, and returns it.
+async fn assert_supersedes(
+    Value { store, name }: Value<'_, impl FencedStore + ?Sized>,
+    old: u64,
+    new: u64,
+) -> Result<()> {
+    use FencedAccess::{Done, Stale};
+
+    let rule = format!("token {new} must supersede token {old}");
+    let old_writer = writer(old, 1);
+    let new_writer = writer(new, 2);
+    assert_eq!(store.write(&name, old_writer, b"old").await?, Done(()), "{rule}");
+    assert_eq!(store.write(&name, new_writer, b"new").await?, Done(()), "{rule}");
+
+    let rejection = stale(old_writer, new_writer);
+    assert_eq!(store.write(&name, old_writer, b"late").await?, Stale(rejection), "{rule}");
+    assert_eq!(store.remove(&name, old_writer).await?, Stale(rejection), "{rule}");
+    assert_eq!(store.read(&name, old_writer).await?, Stale(rejection), "{rule}");
+    assert_eq!(store.read(&name, new_writer).await?, Done(Some(b"new".to_vec())), "{rule}");
+
+    // A store may keep the tokens of readers in a separate column.
+    let name = format!("{name}:shared");
+    assert_eq!(store.read(&name, old_writer).await?, Done(None), "{rule}");
+    assert_eq!(store.read(&name, reader(new, 2)).await?, Done(None), "{rule}");
+    assert_eq!(store.write(&name, old_writer, b"late").await?, Stale(rejection), "{rule}");
+    Ok(())
 }
