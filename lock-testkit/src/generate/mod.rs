@@ -15,6 +15,7 @@ mod hunt;
 mod judge;
 mod network;
 mod play;
+mod probe;
 mod program;
 mod real_time;
 mod reduce;

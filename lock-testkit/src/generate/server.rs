@@ -11,6 +11,7 @@ use proptest::strategy::ValueTree as _;
 
 use super::{
     CheckedRun, Criteria, Finding, Profile, Program, Stuck, generate, in_real_time,
+    probe::assert_reachable,
     reduce::smaller,
     sessions::{TTL, scaled, sessions},
 };
@@ -70,6 +71,10 @@ pub async fn check_linearizable<B: LockBackend + Clone>(clients: &[B], programs:
         panic!("{report}");
     }
     let evidence = check.search(0..programs).await.unwrap_or_else(|found| panic!("{found}"));
+
+    // Failed calls are always linearizable, so the programs also pass on a server that has died.
+    assert_reachable(&check.runtime, &check.clients).await;
+
     let gaps = evidence.gaps().join(", ");
     assert!(gaps.is_empty(), "{programs} programs passed, but prove little: {gaps}");
     evidence

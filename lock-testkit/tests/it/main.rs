@@ -50,6 +50,8 @@ mod scale;
 #[path = "../../src/searches.rs"]
 mod searches;
 #[cfg(feature = "__slow_tests")]
+mod server_outages;
+#[cfg(feature = "__slow_tests")]
 mod simulation;
 #[cfg(feature = "__slow_tests")]
 mod slow_backends;
