@@ -1,14 +1,13 @@
-//! Backends for testing the error paths of your own code. They give the answers that you choose,
-//! which a real backend rarely gives.
+//! Mock backends, for testing how your code handles a specific response.
 //!
-//! | You want | Take |
+//! | Backend | Use it to |
 //! |---|---|
-//! | a call that fails with a given error, or that never gets an answer | [`ScriptedBackend`]: a list of answers |
-//! | expectations on arguments and numbers of calls | [`MockLockBackend`], by mockall |
+//! | [`ScriptedBackend`] | return a list of responses, including errors and calls that hang |
+//! | [`MockLockBackend`] | set mockall expectations on arguments and call counts |
 //!
-//! Neither keeps the promises of [`LockBackend`](leasehold::LockBackend). To test what your code
-//! does with *locks*, use [`MemoryBackend`](leasehold_memory::MemoryBackend). It can also fail a
-//! call, be down, let a key expire, add latency and list its calls.
+//! Neither of them locks anything. To test your code with working locks, use
+//! [`MemoryBackend`](leasehold_memory::MemoryBackend), which can also inject errors, outages,
+//! expiry and latency, and record its calls.
 
 mod mockall;
 mod scripted;
