@@ -47,4 +47,6 @@ pub(crate) use run::check_sequences;
 pub use run::{Report, Suite, check_without, run_case};
 
 #[doc(inline)]
-pub use crate::generate::{Counterexample, ServerCheck, check_linearizable};
+pub use crate::generate::{
+    CheckedRun, Counterexample, Criteria, Program, ServerCheck, check_linearizable,
+};
