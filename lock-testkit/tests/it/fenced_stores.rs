@@ -79,7 +79,7 @@ impl Flawed {
             Admission::Refused(stale) => {
                 Admission::Refused(StaleFence { shown, newest: tokens[&stale.newest] })
             }
-            admitted => admitted,
+            Admission::Admitted => Admission::Admitted,
         })
     }
 
