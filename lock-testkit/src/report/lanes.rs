@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use super::core::Core;
 use crate::check::lock::Options;
-use crate::history::{Call, History, Operation, Outcome};
+use crate::history::{Call, History, OpId, Operation, Outcome};
 
 /// Columns of the time line.
 const WIDTH: usize = 64;
@@ -47,7 +47,7 @@ struct Bar {
 
 /// Draws the operations of the core. `|` is a call, `>` its answer, `[===~~)` a lease with its
 /// uncertain end, `x` the answer that nothing explains.
-pub(super) fn draw(history: &History, options: &Options, core: &Core) -> String {
+pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: OpId) -> String {
     let ops: Vec<&Operation> = core.operations.iter().filter_map(|id| history.get(*id)).collect();
     let mut instants: BTreeSet<u64> = BTreeSet::new();
     for op in &ops {
@@ -66,7 +66,7 @@ pub(super) fn draw(history: &History, options: &Options, core: &Core) -> String 
     let mut text = String::new();
     for (client, ops) in clients {
         for op in ops {
-            let failed = op.id == core.impasse.op;
+            let failed = op.id == culprit;
             let _ = writeln!(text, "{client:margin$} {}", draw_line(op, options, &scale, failed));
         }
     }

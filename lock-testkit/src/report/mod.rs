@@ -22,7 +22,7 @@ pub use html::html;
 
 use crate::check::invariants::{Bounds, Broken, broken};
 use crate::check::lock::{Checked, Impasse, Options, Verdict};
-use crate::history::History;
+use crate::history::{History, OpId};
 
 /// How to repeat the run that a report is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,42 +101,48 @@ impl Report {
         Self { story: Some((words, steps)), ..self }
     }
 
+    /// Describes a violation.
+    ///
+    /// The core only selects the operations to show. All statements are about the whole history,
+    /// because the reduced one lacks earlier holders and rejected requests.
     fn explain(&mut self, history: &History, impasse: &Impasse) {
         let core = core(history, &self.options, impasse);
-        let impasse = core.impasse.clone();
-        self.sentence = Some(sentence(history, &self.options, &core));
-        self.drawing = lanes::draw(history, &self.options, &core);
+
+        match broken_invariant(history, &self.options, &core, impasse.op) {
+            Some(broken) => {
+                self.sentence = Some(format!("{:?} {}", broken.guarantee, broken.sentence));
+            }
+            None => self.sentence = Some(words::unexplained(history, impasse)),
+        }
+
+        self.drawing = lanes::draw(history, &self.options, &core, impasse.op);
         self.listing = core
             .operations
             .iter()
             .filter_map(|id| history.get(*id))
             .map(|op| format!("  {}\n", words::operation(op)))
             .collect();
+
         self.core = Some(core);
-        self.impasse = Some(impasse);
+        self.impasse = Some(impasse.clone());
     }
 }
 
-/// The sentence of the report: the guarantee that the core breaks, or if no invariant finds one,
-/// why nothing explains its last operation.
-fn sentence(history: &History, options: &Options, core: &Core) -> String {
-    let bounds = Bounds::default();
-    let in_core = |found: &&Broken| found.operations.iter().all(|op| core.operations.contains(op));
-    let at_core = |found: &&Broken| found.operations.iter().any(|op| core.operations.contains(op));
-    let (whole, relaxed) =
-        (broken(history, options, bounds), broken(&core.history, options, bounds));
-    let found = whole.iter().find(in_core).or_else(|| relaxed.first());
-    if let Some(broken) = found.or_else(|| whole.iter().find(at_core)) {
-        return format!("{:?} {}", broken.guarantee, broken.sentence);
-    }
-    let impasse = &core.impasse;
-    let why = impasse.states.first().map_or("nothing explains it", |state| state.failed.as_str());
-    match core.last().and_then(|id| history.get(id)) {
-        Some(op) => {
-            format!("{} by {} at {} ns, but {why}", words::answered(op), op.client, impasse.at_ns)
-        }
-        None => why.to_owned(),
-    }
+/// Returns the broken invariant of the whole history that matches the core best, if any involves
+/// one of its operations.
+fn broken_invariant(
+    history: &History,
+    options: &Options,
+    core: &Core,
+    culprit: OpId,
+) -> Option<Broken> {
+    let in_core = |op: &OpId| core.operations.contains(op);
+    let mut candidates = broken(history, options, Bounds::default());
+    candidates.retain(|found| found.operations.iter().any(in_core));
+
+    let within_core = candidates.iter().find(|found| found.operations.iter().all(in_core));
+    let at_culprit = candidates.iter().find(|found| found.operations.contains(&culprit));
+    within_core.or(at_culprit).or(candidates.first()).cloned()
 }
 
 impl fmt::Display for Report {

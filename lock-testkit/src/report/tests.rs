@@ -48,30 +48,135 @@ fn the_core_of_a_double_grant_is_two_operations() {
     );
 }
 
+/// Returns a try for the key `k`, with a TTL of 100 ns.
+fn try_acquire(lease: &str) -> Call {
+    Call::TryAcquire(LeaseRequest::exclusive(lease, "k", 100))
+}
+
+fn release(lease: &str) -> Call {
+    Call::Release { lease: lease.into(), key: "k".into() }
+}
+
+const GRANTED: Outcome = Outcome::Granted { token: 1, ttl_ns: 100 };
+const HELD: Outcome = Outcome::Held { reason: ContentionReason::Lease };
+
+/// Reports on calls that each return in the instant in which they are made.
+fn report_on(calls: impl IntoIterator<Item = (u64, Call, Outcome)>) -> Report {
+    let mut builder = HistoryBuilder::new();
+    for (at, call, outcome) in calls {
+        let op = builder.invoke(at, "c1", call).unwrap();
+        builder.returned(at, op, outcome).unwrap();
+    }
+    report(&builder.finish())
+}
+
+#[track_caller]
+fn assert_says(report: &Report, expected: &str) {
+    assert!(report.to_string().contains(expected), "{expected:?} is missing from\n{report}");
+}
+
 #[test]
-fn the_sentence_is_about_the_core_if_an_invariant_is_broken_there() {
-    let mut seen = 0;
+fn false_contention_says_when_the_last_holder_was_gone() {
+    let late = report_on([(0, try_acquire("a"), GRANTED), (105, try_acquire("b"), HELD)]);
+    assert_says(&late, "its last possible holder was gone by 100 ns");
+
+    let early = report_on([(0, try_acquire("b"), HELD), (5, try_acquire("a"), GRANTED)]);
+    assert_says(&early, "nobody had acquired it yet");
+}
+
+#[test]
+fn a_rejected_acquire_is_not_reported_as_missing() {
+    let rejected = report_on([
+        (0, try_acquire("a"), GRANTED),
+        (1, try_acquire("b"), HELD),
+        (2, release("b"), Outcome::Released),
+    ]);
+    assert_says(&rejected, "G8 invented outcome");
+
+    let missing = report_on([(2, release("b"), Outcome::Released)]);
+    assert_says(&missing, "G4 release of b");
+}
+
+#[test]
+fn the_possible_states_include_holders_outside_the_core() {
+    let report = report_on([(0, try_acquire("a"), GRANTED), (2, release("b"), Outcome::Released)]);
+
+    assert_says(&report, "a (token 1) holds \"k\" until 100 ns");
+    assert_eq!(report.core.unwrap().operations, [OpId(1)]);
+}
+
+#[test]
+fn a_slow_call_that_a_later_grant_explains_is_not_blamed() {
+    let mut builder = HistoryBuilder::new();
+    let slow = builder.invoke(0, "c1", try_acquire("a")).unwrap();
+    let wrong = builder.invoke(1, "c2", release("b")).unwrap();
+    builder.returned(2, wrong, Outcome::Released).unwrap();
+    let grant = builder.invoke(3, "c3", try_acquire("c")).unwrap();
+    builder.returned(4, grant, GRANTED).unwrap();
+    builder.returned(5, slow, HELD).unwrap();
+
+    assert_eq!(report(&builder.finish()).core.unwrap().operations, [wrong]);
+}
+
+#[test]
+fn a_timeout_that_a_quarantine_explains_is_not_blamed() {
+    let wait = Call::Acquire { request: LeaseRequest::exclusive("a", "k", 100), deadline_ns: 5 };
+    let mut builder = HistoryBuilder::new();
+    let calls = [
+        (0, wait, Outcome::TimedOut),
+        (10, release("b"), Outcome::Released),
+        (20, try_acquire("c"), Outcome::Held { reason: ContentionReason::Quarantine }),
+    ];
+    for (at, call, outcome) in calls {
+        let op = builder.invoke(at, "c1", call).unwrap();
+        builder.returned(at + 5, op, outcome).unwrap();
+    }
+
+    assert_eq!(report(&builder.finish()).core.unwrap().operations, [OpId(1)]);
+}
+
+#[test]
+fn a_response_that_breaks_no_invariant_is_explained_by_its_real_obstacle() {
+    let queued = Outcome::Held { reason: ContentionReason::Queue };
+    let regranted = Outcome::Granted { token: 2, ttl_ns: 100 };
+    let cases = [
+        ("b", queued, "but no other request is waiting"),
+        ("a", HELD, "but a already holds the key, so its retry must be granted"),
+        ("a", regranted, "but a already holds the key under a different grant"),
+    ];
+
+    for (lease, outcome, expected) in cases {
+        let report = report_on([(0, try_acquire("a"), GRANTED), (1, try_acquire(lease), outcome)]);
+        assert_says(&report, expected);
+    }
+}
+
+#[test]
+fn a_report_states_only_what_is_true_of_the_whole_history() {
+    let mut named_guarantees = 0;
     for seed in seeds(1_000) {
         let case = random_history(seed, 14);
         let checked = check(&case.history, &case.options);
-        let report = Report::new(&case.history, &case.options, &checked, Replay::default());
-        let (Some(core), Some(sentence)) = (&report.core, &report.sentence) else {
+        let Verdict::Violation(impasse) = &checked.verdict else {
             continue;
         };
-        let of_core: Vec<String> = broken(&core.history, &case.options, Bounds::default())
-            .into_iter()
-            .map(|broken| format!("{:?} {}", broken.guarantee, broken.sentence))
+
+        let report = Report::new(&case.history, &case.options, &checked, Replay::default());
+        let core = report.core.unwrap();
+        assert_eq!(report.impasse.as_ref(), Some(&**impasse), "seed {seed}");
+
+        let sentence = report.sentence.unwrap();
+        let true_of_core: Vec<String> = broken(&case.history, &case.options, Bounds::default())
+            .iter()
+            .filter(|found| found.operations.iter().any(|op| core.operations.contains(op)))
+            .map(|found| format!("{:?} {}", found.guarantee, found.sentence))
             .collect();
-        let whole = broken(&case.history, &case.options, Bounds::default());
-        let inside =
-            |found: &&Broken| found.operations.iter().all(|op| core.operations.contains(op));
-        if whole.iter().any(|found| inside(&found)) || of_core.is_empty() {
-            continue;
+        if sentence.starts_with('G') || !true_of_core.is_empty() {
+            named_guarantees += 1;
+            assert!(true_of_core.contains(&sentence), "seed {seed}: {sentence}");
         }
-        seen += 1;
-        assert_eq!(Some(sentence), of_core.first(), "seed {seed}");
     }
-    assert!(seen > 2, "{seen}");
+    assert!(named_guarantees > 50, "{named_guarantees}");
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Operations and states in words.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::check::lock::{CandidateState, Impasse};
-use crate::history::{Call, ContentionReason, Mode, Operation, Outcome};
+use crate::history::{Call, ContentionReason, History, Mode, Operation, Outcome};
 
 /// An operation in words, such as `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" ttl 10 ns → lost`
 pub(super) fn operation(op: &Operation) -> String {
@@ -12,9 +13,23 @@ pub(super) fn operation(op: &Operation) -> String {
     format!("#{number} {client} [{from} ns, {closed}] {} → {}", call(&op.call), outcome(op))
 }
 
-/// A call and its outcome in words, such as `extend of c1.1 on "k" was answered lost`
-pub(super) fn answered(op: &Operation) -> String {
-    format!("{} was answered {}", call(&op.call), outcome(op))
+/// Describes the response at which the check failed, and why no possible state allows it.
+pub(super) fn unexplained(history: &History, impasse: &Impasse) -> String {
+    let reasons: BTreeSet<&str> = impasse.states.iter().map(|state| &*state.failed).collect();
+    let why = if reasons.is_empty() {
+        "no state of the backend allows that".to_owned()
+    } else {
+        Vec::from_iter(reasons).join(", or ")
+    };
+
+    let Some(op) = history.get(impasse.op) else { return why };
+    format!(
+        "{} by {} returned `{}` at {} ns, but {why}",
+        call(&op.call),
+        op.client,
+        outcome(op),
+        impasse.at_ns
+    )
 }
 
 fn call(call: &Call) -> String {

@@ -35,7 +35,7 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
             broken.push(Broken {
                 guarantee: Guarantee::G8,
                 sentence: format!(
-                    "invented outcome: every acquire of {lease} on {key:?} was answered without a grant, but {name} found it"
+                    "invented outcome: {name} of {lease} on {key:?} succeeded, but no earlier acquire of that lease returned a grant"
                 ),
                 key: key.to_string(),
                 operations: asked.iter().map(|asked| asked.id).chain([op.id]).collect(),

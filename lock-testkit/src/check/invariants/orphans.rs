@@ -62,7 +62,7 @@ fn false_refusal(facts: &Facts<'_>, latest: &Latest<'_>, op: &Operation) -> Opti
     let key = &request.keys[0];
     let (client, at) = (&op.client, op.invoked.at_ns);
     let ended = last.map_or_else(
-        || "nobody ever had it".to_owned(),
+        || "nobody had acquired it yet".to_owned(),
         |last| format!("its last possible holder was gone by {} ns", last.until),
     );
     Some(Broken {

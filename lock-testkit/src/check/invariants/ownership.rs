@@ -26,8 +26,10 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
         for op in ops.iter().filter(|op| succeeds(op)) {
             let asked = ops.iter().any(|other| other.call.request().is_some() && before(other, op));
             if !asked {
-                let sentence =
-                    format!("{} of {lease} on {key:?}, which was never asked for", op.call.name());
+                let sentence = format!(
+                    "{} of {lease} on {key:?}, which had not been requested, succeeded",
+                    op.call.name()
+                );
                 broken.push(told(sentence, key, vec![op.id]));
                 continue;
             }

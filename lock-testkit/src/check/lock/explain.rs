@@ -3,7 +3,7 @@
 use super::config::Config;
 use super::guards::{Guards, compatible};
 use super::part::{Kind, Part};
-use crate::history::OpId;
+use crate::history::{ContentionReason, OpId};
 use crate::model::lock::Span;
 
 /// A state that the backend may have been in just before the violation.
@@ -89,39 +89,68 @@ fn name(part: &Part, lease: u32) -> &str {
     part.leases.get(lease as usize).map_or("a dropped acquire", |lease| &**lease)
 }
 
+/// Explains why an operation cannot have its outcome in `config`.
 fn failed<const W: usize>(guards: &Guards<'_, W>, config: &Config<W>, number: u32) -> String {
     let op = &guards.part.ops[number as usize];
-    let name = |lease| name(guards.part, lease);
-    let own = op.keys.iter().any(|key| config.held(*key, op.lease).is_some());
+    let lease = name(guards.part, op.lease);
+    let is_holder = op.keys.iter().any(|key| config.held(*key, op.lease).is_some());
+
     match &op.kind {
-        Kind::Granted { token } => {
-            let last = op.keys.iter().map(|key| config.tokens[*key as usize].last).max();
-            if last.is_some_and(|last| *token <= last) && !own {
-                let last = last.unwrap_or(0);
-                return format!("token {token} is not greater than {last}, granted before");
-            }
-            if let Some(key) = op.keys.iter().find(|key| !compatible(config, **key, op)) {
-                let other = config.entries.iter().find(|entry| entry.key == *key);
-                let other = other.map_or("nobody", |entry| name(entry.lease));
-                return format!("the key is held by {other}");
-            }
-            if config.is_dead(op) {
-                return format!("{} was released or given up before", name(op.lease));
-            }
-            if guards.open.is_behind(number, config) {
-                return "somebody enqueued earlier still waits".to_owned();
-            }
-            "a smaller token was not granted yet".to_owned()
+        Kind::Granted { .. } if is_holder => {
+            format!("{lease} already holds the key under a different grant")
         }
-        Kind::Held { .. } | Kind::TimedOut { .. } => "nothing is in the way of a grant".to_owned(),
-        Kind::Downgraded if own => format!("{} is no writer", name(op.lease)),
-        Kind::Extended { .. } | Kind::Downgraded | Kind::Released => {
-            format!("{} is not live", name(op.lease))
+        Kind::Granted { token } => grant_obstacle(guards, config, number, *token),
+        Kind::Held { reason: ContentionReason::Queue } if !is_holder => {
+            "no other request is waiting".to_owned()
         }
-        Kind::Lost | Kind::NotHeld => format!("{} is live", name(op.lease)),
-        Kind::State { .. } => "the reading shows other leases or waiters".to_owned(),
-        Kind::Waited => "it still has what it was granted".to_owned(),
-        Kind::Revoked { leases } => format!("there are not {leases} live leases"),
+        Kind::Held { .. } | Kind::TimedOut { .. } if is_holder => {
+            format!("{lease} already holds the key, so its retry must be granted")
+        }
+        Kind::Held { .. } => "no conflicting lease is live".to_owned(),
+        Kind::TimedOut { .. } => "nothing prevents a grant".to_owned(),
+        Kind::Downgraded if is_holder => format!("{lease} is not an exclusive lease"),
+        Kind::Extended { .. } | Kind::Downgraded | Kind::Released => format!("{lease} is not live"),
+        Kind::Lost | Kind::NotHeld => format!("{lease} is live"),
+        Kind::State { .. } => {
+            "the key's leases, remaining TTLs or waiters differ from that response".to_owned()
+        }
+        Kind::Waited => format!("{lease} still holds the key"),
+        Kind::Revoked { leases } => format!("the number of live leases is not {leases}"),
         _ => "it cannot take effect".to_owned(),
     }
+}
+
+/// Explains what prevents a new grant with `token` in `config`.
+fn grant_obstacle<const W: usize>(
+    guards: &Guards<'_, W>,
+    config: &Config<W>,
+    number: u32,
+    token: u64,
+) -> String {
+    let op = &guards.part.ops[number as usize];
+
+    let last = op.keys.iter().map(|key| config.tokens[*key as usize].last).max().unwrap_or(0);
+    if token <= last {
+        return format!("token {token} is not greater than {last}, which was granted earlier");
+    }
+
+    if let Some(key) = op.keys.iter().find(|key| !compatible(config, **key, op)) {
+        let holder =
+            config.entries.iter().find(|entry| entry.key == *key && entry.lease != op.lease);
+        return match holder {
+            Some(holder) => format!("the key is held by {}", name(guards.part, holder.lease)),
+            None => "the request has more permits than its limit allows".to_owned(),
+        };
+    }
+
+    let in_min_hold = op.keys.iter().any(|key| config.find(*key, op.lease).is_some());
+    if in_min_hold || (guards.policy.tombstones && config.is_dead(op)) {
+        return format!("{} was already released or abandoned", name(guards.part, op.lease));
+    }
+
+    if guards.policy.fifo && guards.open.is_behind(number, config) {
+        return "a request that was queued earlier is still waiting".to_owned();
+    }
+
+    "another response has a smaller token, which has not been granted yet".to_owned()
 }

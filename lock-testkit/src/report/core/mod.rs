@@ -13,7 +13,7 @@ mod relax;
 use self::relax::{Left, Unit};
 use crate::check::Limits;
 use crate::check::lock::{Impasse, Options, Verdict, check};
-use crate::history::{History, OpId, Operation};
+use crate::history::{History, OpId, Operation, Outcome};
 
 /// How many configurations all checks of the search together may make: `SHORT`, and `OPERATION` for
 /// each operation.
@@ -37,17 +37,6 @@ pub struct Core {
     pub history: History,
 }
 
-impl Core {
-    /// The operation at which the check ended, if the core has it, else the last one of the core.
-    pub(super) fn last(&self) -> Option<OpId> {
-        self.operations
-            .iter()
-            .copied()
-            .find(|id| *id == self.impasse.op)
-            .or_else(|| self.operations.last().copied())
-    }
-}
-
 /// Relaxes a wrong history as far as it stays wrong. `impasse` is where its check ended.
 #[must_use]
 pub fn core(history: &History, options: &Options, impasse: &Impasse) -> Core {
@@ -62,6 +51,8 @@ struct Shrink {
     /// What is left of the history. It is still wrong.
     left: Left,
     options: Options,
+    /// The operation at which the check of the whole history failed.
+    culprit: OpId,
     impasse: Impasse,
     /// Configurations that may still be made.
     budget: u64,
@@ -72,6 +63,7 @@ impl Shrink {
         Self {
             left: Left::all(history, options.slack),
             options: *options,
+            culprit: impasse.op,
             impasse: impasse.clone(),
             budget: SHORT + OPERATION * history.len() as u64,
         }
@@ -119,7 +111,7 @@ impl Shrink {
         }
     }
 
-    /// Checks `left`, and goes on with it if it is wrong too. Returns whether it is.
+    /// Continues with `left` if it still has the violation. Returns whether it does.
     fn take(&mut self, left: Left) -> bool {
         let limits = Limits {
             explored: self.budget.min(self.options.limits.explored),
@@ -128,9 +120,31 @@ impl Shrink {
         let checked = check(left.history(), &Options { limits, ..self.options });
         self.budget = self.budget.saturating_sub(checked.explored);
         let Verdict::Violation(mut impasse) = checked.verdict else { return false };
+        if !self.is_same_violation(&left, impasse.op) {
+            return false;
+        }
+
         impasse.op = left.number(impasse.op);
-        (self.impasse, self.left) = (*impasse, left);
+        self.impasse = *impasse;
+        self.left = left;
         true
+    }
+
+    /// Whether the failure of a reduced history at its operation `failed` is the original violation.
+    ///
+    /// Any other failure may be an artifact. For example, a slow call may be explained by a grant
+    /// that was cut off, or a timeout by a quarantine whose evidence was dropped.
+    fn is_same_violation(&self, left: &Left, failed: OpId) -> bool {
+        let operations = left.history().operations();
+        let Some(culprit) = operations.iter().find(|op| left.number(op.id) == self.culprit) else {
+            return false;
+        };
+
+        // If the culprit's token is too small, the check can already fail at an earlier grant.
+        let failed = &operations[failed.0];
+        let is_earlier_grant = matches!(failed.outcome(), Some(Outcome::Granted { .. }))
+            && failed.returned_at() < culprit.returned_at();
+        failed.id == culprit.id || is_earlier_grant
     }
 
     fn finish(self, whole: &History) -> Core {
