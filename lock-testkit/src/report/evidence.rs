@@ -154,7 +154,7 @@ impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} operations, {} granted, {} refused, {} expired, {} extended, {} released, {} lost or not held, {} unknown, {} at once",
+            "{} operations, {} granted, {} contended, {} expired, {} extended, {} released, {} lost or not held, {} with an unknown outcome, at most {} concurrent",
             self.operations,
             self.granted,
             self.refused,

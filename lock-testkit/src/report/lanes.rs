@@ -11,6 +11,8 @@ use crate::history::{Call, History, OpId, Operation, Outcome};
 /// Columns of the time line.
 const WIDTH: usize = 64;
 
+const LEGEND: &str = "| call, > response, [==~~) granted TTL and its uncertain end, x violation";
+
 /// The time line: instants that matter, in order, spread over the columns so that each is visible.
 struct Scale {
     places: BTreeMap<u64, usize>,
@@ -72,7 +74,8 @@ pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: O
     }
     let times: Vec<String> = scale.places.keys().map(ToString::to_string).collect();
     let _ = writeln!(text, "{:margin$} {}", "", ruler(&scale));
-    let _ = writeln!(text, "{:margin$} marks at {} ns\n", "", times.join(", "));
+    let _ = writeln!(text, "{:margin$} ticks at {} ns", "", times.join(", "));
+    let _ = writeln!(text, "{:margin$} {LEGEND}\n", "");
     text
 }
 

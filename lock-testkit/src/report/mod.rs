@@ -48,6 +48,8 @@ pub struct Report {
     pub impasse: Option<Impasse>,
     /// What the run has tried.
     pub evidence: Evidence,
+    /// The guarantee that `sentence` refers to, spelled out.
+    guarantee: Option<String>,
     drawing: String,
     listing: String,
     /// The text given to [`because`](Self::because).
@@ -73,6 +75,7 @@ impl Report {
             core: None,
             impasse: None,
             evidence: Evidence::of(history),
+            guarantee: None,
             drawing: String::new(),
             listing: String::new(),
             details: String::new(),
@@ -101,6 +104,30 @@ impl Report {
         Self { story: Some((words, steps)), ..self }
     }
 
+    /// Writes the checker's explanation of a violation, if it found one.
+    fn write_violation(&self, f: &mut impl fmt::Write) -> fmt::Result {
+        if let Some(guarantee) = &self.guarantee {
+            writeln!(f, "violated guarantee {guarantee}\n")?;
+        }
+
+        if let Some(core) = &self.core {
+            match core.operations.len() {
+                1 => write!(f, "this operation returned an impossible response")?,
+                count => write!(f, "these {count} operations contradict each other")?,
+            }
+            writeln!(f, " ({} more not shown):", core.relaxed)?;
+            write!(f, "{}\n{}", self.listing, self.drawing)?;
+        }
+
+        self.impasse.as_ref().map_or(Ok(()), |impasse| words::states(f, impasse))
+    }
+
+    /// Whether the caller has described the failure, with [`because`](Self::because). The page then
+    /// omits its own counts of operations and faults, since the caller may count other things.
+    fn has_details(&self) -> bool {
+        !self.details.is_empty()
+    }
+
     /// Describes a violation.
     ///
     /// The core only selects the operations to show. All statements are about the whole history,
@@ -111,6 +138,7 @@ impl Report {
         match broken_invariant(history, &self.options, &core, impasse.op) {
             Some(broken) => {
                 self.sentence = Some(format!("{:?} {}", broken.guarantee, broken.sentence));
+                self.guarantee = words::guarantee(broken.guarantee);
             }
             None => self.sentence = Some(words::unexplained(history, impasse)),
         }
@@ -154,26 +182,21 @@ impl fmt::Display for Report {
         if let Some(sentence) = &self.sentence {
             writeln!(f, "\n{sentence}\n")?;
         }
-        if !self.details.is_empty() {
+        if self.has_details() {
             writeln!(f, "{}\n", self.details.trim_end())?;
         }
-        if let Some(core) = &self.core {
-            match core.operations.len() {
-                1 => write!(f, "this operation is wrong by itself")?,
-                count => write!(f, "these {count} operations contradict each other")?,
-            }
-            writeln!(f, " ({} others do not matter):", core.relaxed)?;
-            write!(f, "{}\n{}", self.listing, self.drawing)?;
-        }
-        if let Some(impasse) = &self.impasse {
-            words::states(f, impasse)?;
-        }
+        self.write_violation(f)?;
+
         let slack = self.options.slack;
         writeln!(
             f,
             "\nslack: rate {} ppm, jitter {} ns, resolution {} ns",
             slack.rate_ppm, slack.jitter_ns, slack.resolution_ns
         )?;
+        if self.core.is_some() && slack.is_exact() {
+            writeln!(f, "  (this assumes exact time; a history from a real server needs slack)")?;
+        }
+
         writeln!(f, "evidence: {}", self.evidence)?;
         if self.core.is_none() && self.evidence.is_vacuous() {
             writeln!(f, "VACUOUS: {}", self.evidence.gaps().join("; "))?;

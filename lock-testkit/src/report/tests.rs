@@ -38,6 +38,7 @@ fn the_core_of_a_double_grant_is_two_operations() {
     let text = report.to_string();
     let expected = "G1 mutual exclusion: c2.2 (token 2) and c1.2 (token 3) certainly held \"orders/42\" together in [251 ns, 300 ns)";
     assert!(text.contains(expected), "{text}");
+    assert!(text.contains("violated guarantee G1 (exclusion): an exclusive lease"), "{text}");
     assert!(text.starts_with("violation ops=6 keys=1\n"), "{text}");
     assert!(text.contains("again: run --seed 7"), "{text}");
     assert!(
@@ -204,7 +205,7 @@ fn a_core_is_small_and_wrong_by_itself() {
         assert!(check(&core.history, &case.options).verdict.is_violation(), "seed {seed}");
         sizes.push(core.operations.len());
         let report = Report::new(&case.history, &case.options, &checked, Replay::default());
-        assert!(report.to_string().contains("others do not matter"), "seed {seed}");
+        assert!(report.to_string().contains("more not shown"), "seed {seed}");
     }
     sizes.sort_unstable();
     assert!(sizes.len() > 50 && sizes[sizes.len() / 2] <= 3, "{}", sizes[sizes.len() / 2]);

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::check::lock::{CandidateState, Impasse};
-use crate::history::{Call, ContentionReason, History, Mode, Operation, Outcome};
+use crate::check::invariants::{Guarantee, TABLE};
+use crate::check::lock::{CandidateState, Impasse, PossibleLease};
+use crate::history::{Call, ContentionReason, Effect, History, Mode, Operation, Outcome};
 
 /// An operation in words, such as `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" ttl 10 ns → lost`
 pub(super) fn operation(op: &Operation) -> String {
@@ -32,6 +33,12 @@ pub(super) fn unexplained(history: &History, impasse: &Impasse) -> String {
     )
 }
 
+/// Explains the number of a guarantee, as in `G6 (order): waiters are granted in …`.
+pub(super) fn guarantee(guarantee: Guarantee) -> Option<String> {
+    let invariant = TABLE.iter().find(|invariant| invariant.guarantee == guarantee)?;
+    Some(format!("{guarantee:?} ({}): {}", invariant.name, invariant.promise))
+}
+
 fn call(call: &Call) -> String {
     let name = call.name();
     let keys: Vec<String> = call.keys().iter().map(|key| format!("{key:?}")).collect();
@@ -47,11 +54,11 @@ fn call(call: &Call) -> String {
             };
             let hold = match request.min_hold_ns {
                 0 => String::new(),
-                hold => format!(", held for at least {hold} ns"),
+                hold => format!(", minimum hold {hold} ns"),
             };
-            format!("{name} {} on {keys} ({mode}, ttl {} ns{hold})", request.lease, request.ttl_ns)
+            format!("{name} {} on {keys} ({mode}, TTL {} ns{hold})", request.lease, request.ttl_ns)
         }
-        Call::Extend { lease, ttl_ns, .. } => format!("{name} {lease} on {keys} (ttl {ttl_ns} ns)"),
+        Call::Extend { lease, ttl_ns, .. } => format!("{name} {lease} on {keys} (TTL {ttl_ns} ns)"),
         Call::Downgrade { lease, .. } | Call::Release { lease, .. } => {
             format!("{name} {lease} on {keys}")
         }
@@ -61,10 +68,10 @@ fn call(call: &Call) -> String {
 
 fn outcome(op: &Operation) -> String {
     match op.outcome() {
-        None => "no answer".to_owned(),
+        None => "no response".to_owned(),
         Some(Outcome::Granted { token, .. }) => format!("granted with token {token}"),
         Some(Outcome::Held { reason: ContentionReason::Lease }) => "held".to_owned(),
-        Some(Outcome::Held { reason: ContentionReason::Queue }) => "held for the queue".to_owned(),
+        Some(Outcome::Held { reason: ContentionReason::Queue }) => "held for a waiter".to_owned(),
         Some(Outcome::Held { reason: ContentionReason::Quarantine }) => {
             "held in quarantine".to_owned()
         }
@@ -84,14 +91,21 @@ fn outcome(op: &Operation) -> String {
             }
         }
         Some(Outcome::Revoked { leases }) => format!("{leases} revoked"),
-        Some(Outcome::Error { effect, .. }) => format!("error, effect {effect:?}"),
+        Some(Outcome::Error { effect: Effect::None, .. }) => "error without effect".to_owned(),
+        Some(Outcome::Error { effect: Effect::Unknown, .. }) => {
+            "error with an unknown outcome".to_owned()
+        }
     }
 }
 
 /// Writes the states that were possible just before the answer that nothing explains, and why each
 /// failed.
-pub(super) fn states(f: &mut fmt::Formatter<'_>, impasse: &Impasse) -> fmt::Result {
-    writeln!(f, "possible just before the answer of #{} at {} ns:", impasse.op.0, impasse.at_ns)?;
+pub(super) fn states(f: &mut impl fmt::Write, impasse: &Impasse) -> fmt::Result {
+    writeln!(
+        f,
+        "possible states when #{} returned at {} ns, and why each rules out its response:",
+        impasse.op.0, impasse.at_ns
+    )?;
     for state in &impasse.states {
         writeln!(f, "  {}: {}", leases(state), state.failed)?;
     }
@@ -102,7 +116,7 @@ fn leases(state: &CandidateState) -> String {
     if state.leases.is_empty() {
         return "free".to_owned();
     }
-    let one = |lease: &crate::check::lock::PossibleLease| {
+    let one = |lease: &PossibleLease| {
         let token = lease.token.map_or_else(String::new, |token| format!(" (token {token})"));
         let released = if lease.released { ", released but in its minimum hold" } else { "" };
         let (name, key, ends) = (&lease.lease, &lease.key, lease.ends);

@@ -9,7 +9,7 @@ mod pages;
 
 use chromium::Chromium;
 use leasehold_testkit::history::History;
-use leasehold_testkit::report::FaultBand;
+use leasehold_testkit::report::{FaultBand, html};
 use look::{PIXELS, assert_the_violation_is_visible, click, middle, pixels, point_of, width};
 
 const WINDOW: (u32, u32) = (1300, 850);
@@ -43,6 +43,33 @@ fn in_a_browser_it_shows_bars_and_the_violation_of_10_and_of_10_000_operations()
             });
         }
     }
+}
+
+#[test]
+#[ignore = "opens a browser: ./test --browser"]
+fn in_a_browser_a_report_with_its_own_counts_gets_no_others() {
+    let (history, faults) = pages::ten();
+    let correct = (history.filter(|op| op.id.0 < 3), faults);
+    with_page(&correct, "light", |browser| {
+        assert_eq!(
+            browser.text("$('counts').textContent"),
+            "3 operations, 2 clients, 1 key, 2 faults"
+        );
+    });
+
+    let (history, faults) = correct;
+    let report = pages::report(&history).because("oversold", "1 fault, 1 operation");
+    let (_folder, file) = pages::write(&html(&history, &report, &faults));
+    let mut browser = Chromium::start();
+    browser.open(&file, WINDOW, "light");
+
+    assert_eq!(browser.text("$('counts').textContent"), "3 backend calls");
+    assert_eq!(browser.text("$('facts').textContent"), "");
+    assert_eq!(
+        browser.text("document.querySelector('pre').textContent.trim()"),
+        "1 fault, 1 operation"
+    );
+    browser.assert_quiet();
 }
 
 #[test]
@@ -124,7 +151,7 @@ fn in_a_browser_hover_and_keyboard_tell_the_whole_of_an_operation() {
         assert_eq!(told.matches(&whole).count(), 2, "the token is not whole: {told}");
         assert!(told.contains("1 of the 3 that contradict each other"), "{told}");
         let bar = browser.text("barTexts(bars[2])[0]");
-        assert_eq!(bar, "token …791 · ttl 30 ms");
+        assert_eq!(bar, "token …791 · TTL 30 ms");
 
         let paused = browser.number("chart.getBoundingClientRect().left + toX(faults[0].from) + 5");
         let lane = point_of(browser, "ops[7]").1;

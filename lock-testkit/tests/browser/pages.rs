@@ -15,11 +15,19 @@ pub(crate) const TOKEN: u64 = 1_763_689_440_123_456_789;
 
 /// A file with the report on this history.
 pub(crate) fn page(history: &History, faults: &[FaultBand]) -> (TempDir, PathBuf) {
+    write(&html(history, &report(history), faults))
+}
+
+pub(crate) fn report(history: &History) -> Report {
     let options = Options::default();
-    let report = Report::new(history, &options, &check(history, &options), Replay::default());
+    Report::new(history, &options, &check(history, &options), Replay::default())
+}
+
+/// Writes a page to a temporary file.
+pub(crate) fn write(page: &str) -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("report.html");
-    std::fs::write(&file, html(history, &report, faults)).unwrap();
+    std::fs::write(&file, page).unwrap();
     (folder, file)
 }
 

@@ -7,7 +7,7 @@ use crate::history::Mode;
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G1,
     name: "exclusion",
-    promise: "no exclusive lease is live beside another, and no more permits than any limit allows",
+    promise: "an exclusive lease overlaps no other lease, and permits stay within their limit",
     find,
 };
 

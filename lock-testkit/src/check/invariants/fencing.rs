@@ -6,7 +6,7 @@ use super::{Broken, Guarantee, Invariant};
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G2,
     name: "fencing",
-    promise: "tokens of one key are unique and grow in grant order",
+    promise: "the fencing tokens of a key are unique and increase in grant order",
     find,
 };
 

@@ -9,7 +9,7 @@ use crate::history::Operation;
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G8,
     name: "honest outcomes",
-    promise: "who was told that nothing was granted holds nothing",
+    promise: "a failed acquire holds no lease, and a wait does not time out early",
     find,
 };
 
@@ -52,7 +52,7 @@ fn gave_up_early(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
     (returned < deadline).then(|| Broken {
         guarantee: Guarantee::G8,
         sentence: format!(
-            "timed out early: {} waited until {returned} ns, and its deadline was not before {deadline} ns",
+            "timed out early: {} waited until {returned} ns, but its deadline was not before {deadline} ns",
             op.client
         ),
         key: op.call.keys()[0].to_string(),

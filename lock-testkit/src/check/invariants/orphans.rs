@@ -7,7 +7,7 @@ use crate::history::{ContentionReason, Mode, Operation, Outcome};
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G5,
     name: "no orphan",
-    promise: "an ended or abandoned request leaves nothing behind beyond its ttl",
+    promise: "a lease that has ended, or an abandoned request, blocks no key beyond its TTL",
     find,
 };
 
@@ -60,14 +60,16 @@ fn false_refusal(facts: &Facts<'_>, latest: &Latest<'_>, op: &Operation) -> Opti
         last = last.filter(|last| last.until >= stretch.until).or(Some(stretch));
     }
     let key = &request.keys[0];
-    let (client, at) = (&op.client, op.invoked.at_ns);
-    let ended = last.map_or_else(
+    let last_holder = last.map_or_else(
         || "nobody had acquired it yet".to_owned(),
         |last| format!("its last possible holder was gone by {} ns", last.until),
     );
     Some(Broken {
         guarantee: Guarantee::G5,
-        sentence: format!("false busy: {client} was refused {key:?} at {at} ns, but {ended}"),
+        sentence: format!(
+            "false busy: {} found {key:?} locked at {} ns, but {last_holder}",
+            op.client, op.invoked.at_ns
+        ),
         key: key.to_string(),
         operations: last.iter().map(|last| last.op).chain([op.id]).collect(),
     })
@@ -88,7 +90,9 @@ fn stale_reading(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
             let lease = granted.lease;
             return Some(Broken {
                 guarantee: Guarantee::G5,
-                sentence: format!("stale reading: {lease} on {key:?} had ended by {until} ns"),
+                sentence: format!(
+                    "stale reading: {lease} on {key:?} had ended by {until} ns, but a later inspect returned it"
+                ),
                 key: key.to_string(),
                 operations: vec![granted.grant.id, op.id],
             });

@@ -40,8 +40,10 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
                 && ended(granted.possible_until)
             {
                 let until = granted.possible_until;
-                let sentence =
-                    format!("late {}: {lease} on {key:?} had ended by {until} ns", op.call.name());
+                let sentence = format!(
+                    "late {}: {lease} on {key:?} had ended by {until} ns, but the call succeeded",
+                    op.call.name()
+                );
                 broken.push(told(sentence, key, vec![granted.grant.id, op.id]));
             }
         }

@@ -7,7 +7,7 @@ use crate::history::{Operation, Outcome};
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G3,
     name: "validity",
-    promise: "a lease that nobody ended lives for its whole ttl",
+    promise: "a lease lasts for its whole TTL unless it is released or revoked",
     find,
 };
 

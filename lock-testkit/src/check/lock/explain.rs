@@ -86,7 +86,7 @@ fn leases<const W: usize>(part: &Part, config: &Config<W>) -> Vec<PossibleLease>
 }
 
 fn name(part: &Part, lease: u32) -> &str {
-    part.leases.get(lease as usize).map_or("a dropped acquire", |lease| &**lease)
+    part.leases.get(lease as usize).map_or("an acquire with an unknown outcome", |lease| &**lease)
 }
 
 /// Explains why an operation cannot have its outcome in `config`.

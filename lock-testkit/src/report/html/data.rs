@@ -66,8 +66,11 @@ pub(super) struct Data {
     pub(super) word: String,
     pub(super) core: Vec<Told>,
     pub(super) impasse: Option<Impasse>,
-    pub(super) evidence: String,
-    pub(super) slack: String,
+    /// Whether the report's text has its own counts of operations and faults.
+    pub(super) has_details: bool,
+    pub(super) guarantee: Option<String>,
+    pub(super) evidence: Option<String>,
+    pub(super) slack: Option<String>,
     pub(super) seed: Option<String>,
     pub(super) command: Option<String>,
     pub(super) faults: Vec<FaultBand>,
@@ -80,6 +83,8 @@ impl Data {
         let core = report.core.iter().flat_map(|core| &core.operations);
         let core = core.filter_map(|id| history.get(*id));
         let slack = report.options.slack;
+        let was_checked = report.core.is_some() || !report.has_details();
+
         Self {
             word: report.word.to_owned(),
             core: core
@@ -89,11 +94,15 @@ impl Data {
                 .impasse
                 .as_ref()
                 .map(|impasse| Impasse { op: impasse.op.0, at_ns: impasse.at_ns }),
-            evidence: report.evidence.to_string(),
-            slack: format!(
-                "rate {} ppm, jitter {} ns, resolution {} ns",
-                slack.rate_ppm, slack.jitter_ns, slack.resolution_ns
-            ),
+            has_details: report.has_details(),
+            guarantee: report.guarantee.clone(),
+            evidence: (!report.has_details()).then(|| report.evidence.to_string()),
+            slack: was_checked.then(|| {
+                format!(
+                    "rate {} ppm, jitter {} ns, resolution {} ns",
+                    slack.rate_ppm, slack.jitter_ns, slack.resolution_ns
+                )
+            }),
             seed: report.replay.seed.clone(),
             command: report.replay.command.clone(),
             faults: faults.to_vec(),

@@ -107,7 +107,7 @@ function drawWait(context, from, to, y, colour) {
 function barTexts(bar) {
   const name = view.lanes === "client" ? (keys.length > 1 ? `${bar.key} ` : "") : `${bar.op.client} `;
   const token = shortToken(bar), ttl = span(Number(bar.ttl_ns));
-  return [`${name}token ${token} \u00b7 ttl ${ttl}`, `${name}${token} \u00b7 ${ttl}`, `${name}${token}`, token];
+  return [`${name}token ${token} \u00b7 TTL ${ttl}`, `${name}${token} \u00b7 ${ttl}`, `${name}${token}`, token];
 }
 
 // An item up to where the next one of its track begins.

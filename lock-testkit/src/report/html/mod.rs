@@ -53,9 +53,9 @@ pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String 
         "style" => STYLE.to_owned(),
         "scripts" => SCRIPTS.join("\n"),
         "word" => escape(report.word),
-        "headline" => escape(&readable(&headline(report))),
+        "headline" => escape(&headline(report)),
         "story" => report.story.as_ref().map_or_else(String::new, story),
-        "report" => escape(&report.to_string()),
+        "report" => escape(&text_report(report)),
         "data" => json(&data),
         _ => String::new(),
     })
@@ -64,15 +64,26 @@ pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String 
 /// How the failure came about. The page shows it above the time line.
 fn story((words, steps): &(String, String)) -> String {
     let words = escape(words);
-    format!(
-        "<p id=\"story\">{words}</p>\n{steps}\n<h2>The calls to the lock, as the clients saw them</h2>"
-    )
+    format!("<p id=\"story\">{words}</p>\n{steps}\n<h2>Backend calls, as the clients saw them</h2>")
+}
+
+/// Returns the text version of the report, which is shown below the timeline.
+fn text_report(report: &Report) -> String {
+    if !report.has_details() {
+        return report.to_string();
+    }
+
+    let mut text = format!("{}\n\n", report.details.trim_end());
+    let _ = report.write_violation(&mut text);
+    text
 }
 
 /// The heading of the page.
 fn headline(report: &Report) -> String {
     match (&report.sentence, &report.limit) {
-        (Some(sentence), _) => sentence.clone(),
+        // The caller's own text is shown as it is.
+        (Some(sentence), _) if report.has_details() || report.core.is_none() => sentence.clone(),
+        (Some(sentence), _) => readable(sentence),
         (None, Some(limit)) => format!("No verdict: the limit was reached ({limit})"),
         (None, None) => "The specification of leases allows this history".to_owned(),
     }

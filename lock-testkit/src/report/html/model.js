@@ -101,10 +101,10 @@ function said(op) {
   switch (op.outcome) {
     case null: return "never returned";
     case "granted": return `granted with token ${told.token}`;
-    case "held": return { lease: "held", queue: "held for the queue", quarantine: "held in quarantine" }[told.reason];
+    case "held": return { lease: "held", queue: "held for a waiter", quarantine: "held in quarantine" }[told.reason];
     case "state": return told.leases.length ? `held by token ${told.leases.map(view => view.token).join(", ")}` : "free";
     case "revoked": return `${told.leases} revoked`;
-    case "error": return `error${told.kind ? ` (${told.kind})` : ""}, effect ${told.effect}`;
+    case "error": return `error${told.kind ? ` (${told.kind})` : ""} ${told.effect === "none" ? "without effect" : "with an unknown outcome"}`;
     default: return op.outcome.replace("_", " ");
   }
 }
@@ -119,22 +119,22 @@ function modeOf(request) {
 // All there is to say of an operation, as pairs.
 function details(op) {
   const { request } = op, bar = op.bars.find(each => each.op === op) ?? op.bars[0];
-  const ends = { expired: "by its ttl", released: "released", held: "released, within its minimum hold", revoked: "revoked", unknown: "perhaps given back" };
+  const ends = { expired: "expired", released: "released", held: "released, within its minimum hold", revoked: "revoked", unknown: "possibly released or revoked" };
   return [
-    ["answer", said(op)],
+    ["response", said(op)],
     ["lease", op.lease],
     [op.keys.length > 1 ? "keys" : "key", op.keys.join(", ")],
     ["mode", modeOf(request)],
-    ["ttl", request.ttl_ns && span(Number(request.ttl_ns))],
-    ["min. hold", request.min_hold_ns && span(Number(request.min_hold_ns))],
-    ["asked", instant(op.invoked.at)],
-    ["in the queue", op.enqueued && instant(op.enqueued.at)],
-    ["answered", op.returned && `${instant(op.returned.at)}, after ${span(op.returned.at - op.invoked.at)}`],
+    ["TTL", request.ttl_ns && span(Number(request.ttl_ns))],
+    ["minimum hold", request.min_hold_ns && span(Number(request.min_hold_ns))],
+    ["called", instant(op.invoked.at)],
+    ["queued", op.enqueued && instant(op.enqueued.at)],
+    ["returned", op.returned && `${instant(op.returned.at)}, after ${span(op.returned.at - op.invoked.at)}`],
     ["deadline", op.deadline && instant(since(op.deadline))],
-    ["settled", op.settled && instant(op.settled.at)],
+    ["no effect after", op.settled && instant(op.settled.at)],
     ["token", bar && String(bar.token)],
-    ["certain until", bar && instant(bar.surely)],
-    ["at most until", bar && bar.possibly > bar.surely && instant(bar.possibly)],
+    ["earliest end", bar && instant(bar.surely)],
+    ["latest end", bar && bar.possibly > bar.surely && instant(bar.possibly)],
     ["ended", bar && ends[bar.end]],
   ].filter(([, value]) => value);
 }

@@ -94,12 +94,12 @@ function showTip(children, x, y) {
 const title = op => `#${op.id} ${op.client} ${op.name.replace("_", " ")}`;
 const about = op => [
   element("strong", title(op)),
-  ...(op.number ? [element("em", core.length === 1 ? "wrong by itself" : `${op.number} of the ${core.length} that contradict each other`)] : []),
-  ...(op === impasse ? [element("em", "nothing that may have happened explains this answer")] : []),
+  ...(op.number ? [element("em", core.length === 1 ? "violates the lease specification" : `${op.number} of the ${core.length} that contradict each other`)] : []),
+  ...(op === impasse ? [element("em", "no possible state of the backend allows this response")] : []),
   list(details(op)),
 ];
 const aboutBand = band => [element("strong", `fault: ${band.words}`), list([
-  ["struck", band.client ?? "everybody"], ["from", instant(band.from)], ["to", instant(band.to)], ["for", span(band.to - band.from)],
+  ["affects", band.client ?? "all clients"], ["from", instant(band.from)], ["to", instant(band.to)], ["duration", span(band.to - band.from)],
 ])];
 
 // Chooses an operation, brings it onto the screen and tells about it.
@@ -133,7 +133,7 @@ function find(text) {
     || wanted.length > 3 && String(op.told.token ?? "").endsWith(wanted);
   const after = (view.chosen?.id ?? -1) + 1;
   const found = [...ops.slice(after), ...ops.slice(0, after)].find(op => matches(op) && visible(op));
-  if (found) choose(found); else $("said").textContent = `nothing is called ${text}`;
+  if (found) choose(found); else $("said").textContent = `no match for ${text}`;
   $("find").setAttribute("aria-invalid", String(!found));
 }
 

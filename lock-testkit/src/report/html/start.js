@@ -85,14 +85,14 @@ function drawLegend() {
   const marked = context => { Object.assign(context, { strokeStyle: ink.wrong, lineWidth: 2.5 }); context.strokeRect(3, 2, 34, 15); };
   const line = context => { Object.assign(context, { strokeStyle: ink.wrong, lineWidth: 1.5 }); context.setLineDash([6, 4]); context.moveTo(20, 1); context.lineTo(20, 20); context.stroke(); };
   const rows = [
-    ...(core.length ? [[marked, "contradicts the others"]] : []),
-    ...(impasse ? [[line, "the answer that nothing explains"]] : []),
-    ...(clashes.length ? [[shade(ink.wrong), "certainly held twice"]] : []),
-    [bar("released"), "lease, released"], [bar("expired", "exclusive", 37), "certain, then uncertain end"],
+    ...(core.length ? [[marked, "part of the violation"]] : []),
+    ...(impasse ? [[line, "impossible response"]] : []),
+    ...(clashes.length ? [[shade(ink.wrong), "two holders at once"]] : []),
+    [bar("released"), "lease, released"], [bar("expired", "exclusive", 37), "lease, hatched where it may have ended"],
     ...(bars.some(each => each.op.request.mode !== "exclusive") ? [[bar("released", "shared"), "shared lease"]] : []),
-    [context => drawWait(context, 2, 38, y, ink.granted), "waits in the queue"],
-    [strip("refused"), "refused, lost"], [strip("unknown"), "effect unknown"], [strip("error"), "failed, revoked"], [strip("ok"), "read"],
-    [context => { context.fillStyle = ink.granted; context.fillRect(2, 12, 36, 3); }, "from the request to the answer"],
+    [context => drawWait(context, 2, 38, y, ink.granted), "waiting in the queue"],
+    [strip("refused"), "contended, timed out or lost"], [strip("unknown"), "unknown outcome"], [strip("error"), "failed or revoked"], [strip("ok"), "other successful call"],
+    [context => { context.fillStyle = ink.granted; context.fillRect(2, 12, 36, 3); }, "from request to response"],
     ...(faults.length ? [[shade(ink.fault), "fault"]] : []),
   ];
   const swatches = rows.map(([paint, words]) => {
@@ -105,17 +105,19 @@ function drawLegend() {
 }
 
 function describe() {
-  $("counts").textContent = [counted(ops.length, "operation"), counted(clients.length, "client"), counted(keys.length, "key"), ...(faults.length ? [counted(faults.length, "fault")] : [])].join(", ");
-  scroll.setAttribute("aria-label", `Time line: ${counted(ops.length, "operation")} of ${counted(clients.length, "client")}`);
+  const counts = data.has_details ? [counted(ops.length, "backend call")]
+    : [counted(ops.length, "operation"), counted(clients.length, "client"), counted(keys.length, "key"), ...(faults.length ? [counted(faults.length, "fault")] : [])];
+  $("counts").textContent = counts.join(", ");
+  scroll.setAttribute("aria-label", `Timeline of ${counts[0]}`);
   $("core").replaceChildren(...data.core.map((told, index) => {
-    const button = element("button", null, element("b", String(index + 1)), element("span", told.words), ...(core[index] === impasse && core.length > 1 ? [element("em", "unexplained")] : []));
+    const button = element("button", null, element("b", String(index + 1)), element("span", told.words), ...(core[index] === impasse && core.length > 1 ? [element("em", "impossible response")] : []));
     button.addEventListener("click", () => { scroll.focus({ preventScroll: true }); fitViolation(); choose(core[index]); });
     return element("li", null, button);
   }));
   for (const [id, values] of [["client", clients], ["key", keys]]) {
     $(id).replaceChildren(new Option("all", ""), ...values.map(value => new Option(value, value)));
   }
-  const facts = [["evidence", data.evidence], ["slack", data.slack], ["seed", data.seed], ["again", data.command]];
+  const facts = [["guarantee", data.guarantee], ["evidence", data.evidence], ["slack", data.slack], ["seed", data.seed], ["again", data.command]];
   $("facts").replaceWith(Object.assign(list(facts.filter(([, value]) => value)), { id: "facts" }));
   $("fit").disabled = core.length === 0;
   $("axis").value = view.axis;

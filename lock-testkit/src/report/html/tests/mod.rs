@@ -138,6 +138,15 @@ fn a_page_marks_the_operations_of_the_core_and_says_what_is_wrong() {
 }
 
 #[test]
+fn a_headline_from_the_caller_is_not_rewritten() {
+    let history = sample("ok.jsonl");
+    let (_, report) = page_of(&history, &Options::default(), &[]);
+
+    let page = html(&history, &report.because("late by 1200000 ns", "details"), &[]);
+    assert!(page.contains("<h1>late by 1200000 ns</h1>"));
+}
+
+#[test]
 fn a_limit_that_was_reached_is_said() {
     let mut options = Options::default();
     options.limits.explored = 1;
