@@ -2,16 +2,16 @@
 //!
 //! # Modules
 //!
-//! | Module | For | Feature |
+//! | Module | Purpose | Feature |
 //! |---|---|---|
-//! | [`mock`] | backends that give the answers which a test sets | none |
-//! | [`harness`] | your own service under faults, in a deterministic simulator | `harness` |
-//! | [`suite`] | your own backend: a test for each promise, and generated programs | `suite` |
-//! | [`history`] | recording what a backend answered, checking it, and reporting why it is wrong | `history` |
+//! | [`mock`] | Backends that return the responses your test specifies | none |
+//! | [`harness`] | Runs your service under injected faults, in a deterministic simulator | `harness` |
+//! | [`suite`] | Conformance tests and randomized checks for your own backend | `suite` |
+//! | [`history`] | Records a backend's calls, and checks them for linearizability | `history` |
 //!
-//! These features are on by default, and each includes those below it. With
-//! `default-features = false` only the mocks are compiled. The feature `redis`, which is off by
-//! default, lets the harness run your service on the real Redis backend and simulated servers.
+//! These features are enabled by default. `harness` implies `suite`, which implies `history`. With
+//! `default-features = false`, only the mocks are compiled. The optional `redis` feature lets the
+//! harness run your service on the real Redis backend, against simulated servers.
 #![cfg_attr(
     not(feature = "harness"),
     allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links, reason = "for the rest")
@@ -27,8 +27,8 @@ pub mod mock;
 #[cfg(feature = "suite")]
 pub mod suite;
 
-// The parts of those four, under the paths that were released. They are hidden from readers, but
-// not from the check of the released interfaces, which would take that for a removal.
+// The implementation of those four modules, under its released paths. These are hidden from the
+// docs, but not from the semver check, which would treat hiding as a removal.
 #[cfg(feature = "history")]
 #[cfg_attr(not(semver), doc(hidden))]
 pub mod check;

@@ -2,14 +2,16 @@
 
 use std::fmt;
 
-/// Bounds on a check. They count configurations (the states that a search considers), never
-/// seconds, so that a verdict is repeatable.
+/// Limits on the work that a check may do.
+///
+/// They count *configurations*, the candidate states of the search, rather than seconds. This makes
+/// the verdict deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Configurations that may be made during the whole check. The lock checker may make that many
-    /// only for long histories, see [`for_events`](Self::for_events).
+    /// The maximum number of configurations to explore. The default is 50 million. The lock checker
+    /// lowers it for short histories, see [`for_events`](Self::for_events).
     pub explored: u64,
-    /// Configurations that may be alive at once.
+    /// The maximum number of configurations to keep at once. The default is 100,000.
     pub alive: usize,
 }
 
@@ -19,9 +21,11 @@ const SHORT: u64 = 2_000_000;
 const EVENT: u64 = 100;
 
 impl Limits {
-    /// How many configurations the lock checker may make for this many events, so that a hopeless
-    /// search ends soon: 2 million or a 25th of [`explored`](Limits::explored), whichever is more,
-    /// and a hundred for each event, but at most `explored`.
+    /// Returns how many configurations the lock checker may explore for this many events.
+    ///
+    /// The budget is 2 million or a 25th of [`explored`](Limits::explored), whichever is more, plus
+    /// 100 per event. It never exceeds `explored`. This ends a hopeless search of a short history
+    /// early.
     #[must_use]
     pub fn for_events(&self, events: usize) -> u64 {
         let allowed = SHORT.max(self.explored / 25).saturating_add(EVENT * events as u64);
@@ -35,17 +39,17 @@ impl Default for Limits {
     }
 }
 
-/// Which bound ended a check without a verdict.
+/// The limit that stopped a check before it reached a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LimitReached {
-    /// This many configurations were made.
+    /// This many configurations were explored.
     Explored(u64),
-    /// This many configurations were alive at once.
+    /// This many configurations were kept at once.
     Alive(usize),
-    /// Pairs of configurations were compared this many times in all.
+    /// This many pairs of configurations were compared.
     Compared(u64),
-    /// This many operations were open at once.
+    /// This many operations were in flight at once.
     Open(usize),
 }
 

@@ -8,12 +8,12 @@ use super::{Call, History, HistoryError, OpId, Operation, Outcome, Stamp};
 /// it without an overflow.
 const LATEST_NS: u64 = u64::MAX / 8;
 
-/// Records events in the order in which they happen.
+/// Builds a [`History`] from events, in the order in which they happen.
 ///
-/// A recorder calls [`invoke`](Self::invoke) before it forwards a call, and
-/// [`returned`](Self::returned) after the answer. It does both under one lock, so that the events
-/// have an order that the recorded program could see. An operation whose future is dropped is left
-/// open; [`settled`](Self::settled) closes it when it certainly can take no effect any more.
+/// Call [`invoke`](Self::invoke) before forwarding a call, and [`returned`](Self::returned) after
+/// its response. Concurrent clients must share the builder behind one mutex, so that the recorded
+/// order is one that they could observe. Leave a cancelled call open, and mark it as
+/// [`settled`](Self::settled) once it can no longer take effect.
 ///
 /// ```
 /// use leasehold_testkit::history::{Call, HistoryBuilder, LeaseRequest, Outcome};
@@ -31,13 +31,14 @@ pub struct HistoryBuilder {
 }
 
 impl HistoryBuilder {
-    /// An empty history.
+    /// Creates a builder with an empty history.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty history of a named process; merging prefixes its clients and leases with the name.
+    /// Creates a builder for a named process. [`History::merge`] prefixes clients and leases with
+    /// the name.
     #[must_use]
     pub fn for_process(name: impl Into<String>) -> Self {
         let mut builder = Self::default();
@@ -48,8 +49,8 @@ impl HistoryBuilder {
     /// Records that a call is about to be made at `at_ns` (nanoseconds of the recorder's clock).
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, or if the call has no key, names a key
-    /// twice, or asks for no permits or no ttl.
+    /// [`HistoryError::Contradiction`] if time goes backwards, or if the call has no key, a
+    /// duplicate key, zero permits or a zero TTL.
     pub fn invoke(
         &mut self,
         at_ns: u64,
@@ -71,11 +72,11 @@ impl HistoryBuilder {
         Ok(id)
     }
 
-    /// Records that a waiting acquire is now certainly in the queue of its keys.
+    /// Records that a waiting acquire is known to be queued for its keys.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, or if the operation does not wait, is
-    /// over, or was enqueued before.
+    /// [`HistoryError::Contradiction`] if time goes backwards, or if the operation is not a waiting
+    /// acquire, has ended, or is already queued.
     pub fn enqueued(&mut self, at_ns: u64, op: OpId) -> Result<(), HistoryError> {
         let open = self.open(op)?;
         if !open.call.waits() || open.enqueued.is_some() {
@@ -86,11 +87,11 @@ impl HistoryBuilder {
         Ok(())
     }
 
-    /// Records that a call returned, and with what.
+    /// Records that a call returned `outcome`.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, if the operation is not open, or if the
-    /// outcome cannot answer the call.
+    /// [`HistoryError::Contradiction`] if time goes backwards, the operation is not in flight, or
+    /// the outcome is not valid for the call.
     pub fn returned(&mut self, at_ns: u64, op: OpId, outcome: Outcome) -> Result<(), HistoryError> {
         let open = self.open(op)?;
         if !outcome.answers(&open.call) {
@@ -105,12 +106,12 @@ impl HistoryBuilder {
         Ok(())
     }
 
-    /// Records that an open operation, or one that returned with an unknown effect, can take no
-    /// effect any more.
+    /// Records that a call which never returned, or whose effect is unknown, can no longer take
+    /// effect.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, or if the operation's effect is known or
-    /// already settled.
+    /// [`HistoryError::Contradiction`] if time goes backwards, or if the operation has a known
+    /// effect or is already settled.
     pub fn settled(&mut self, at_ns: u64, op: OpId) -> Result<(), HistoryError> {
         let known = self.history.get(op).is_none_or(|op| !op.is_unknown() || op.settled.is_some());
         if known {
@@ -121,7 +122,7 @@ impl HistoryBuilder {
         Ok(())
     }
 
-    /// The history so far; open operations stay open.
+    /// Returns the history. Calls that are still in flight have no outcome in it.
     #[must_use]
     pub fn finish(self) -> History {
         self.history

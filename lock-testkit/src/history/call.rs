@@ -12,7 +12,7 @@ pub enum Mode {
     Exclusive,
     /// Other shared leases may be live on the key.
     Shared {
-        /// How many permits may be live at once; absent (`None`) means unlimited.
+        /// The maximum number of permits held at once, or `None` for no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         limit: Option<u32>,
     },
@@ -36,25 +36,25 @@ fn is_zero(value: &u64) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
-    /// A short opaque name of the lease, such as `c1.7`: never the secret id. The same name always
-    /// means the same id.
+    /// An alias for the lease id, such as `c1.7`. The id itself is secret and is never recorded. An
+    /// alias always stands for the same id.
     pub lease: Arc<str>,
-    /// The keys. Several keys are granted all or none, with one token.
+    /// The keys to lock. They are granted atomically, with one token.
     pub keys: Vec<Arc<str>>,
     /// Exclusive or shared.
     pub mode: Mode,
-    /// How many permits of a shared limit the lease takes; default: 1.
+    /// The number of permits that a shared lease takes. The default is 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub permits: u32,
-    /// The ttl that is asked for, in nanoseconds.
+    /// The requested TTL, in nanoseconds.
     pub ttl_ns: u64,
-    /// The least time that the key stays taken after the grant, even if released, in nanoseconds.
+    /// The minimum hold, in nanoseconds: how long the key stays locked even if it is released.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub min_hold_ns: u64,
 }
 
 impl LeaseRequest {
-    /// A request for an exclusive lease on one key, without a minimum hold.
+    /// Creates a request for an exclusive lease on one key, without a minimum hold.
     #[must_use]
     pub fn exclusive(lease: impl Into<Arc<str>>, key: impl Into<Arc<str>>, ttl_ns: u64) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl LeaseRequest {
     }
 }
 
-/// A call to the lock service.
+/// A call to a lock backend, with its arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Call {
@@ -76,21 +76,21 @@ pub enum Call {
     TryAcquire(LeaseRequest),
     /// Waits in the queue until the deadline.
     Acquire {
-        /// What is asked for.
+        /// The requested lease.
         request: LeaseRequest,
         /// The deadline, in nanoseconds of the recorder's clock.
         deadline_ns: u64,
     },
-    /// Moves the expiry of a live lease on one key.
+    /// Renews a live lease on one key.
     Extend {
         /// The lease.
         lease: Arc<str>,
         /// The key.
         key: Arc<str>,
-        /// The new ttl, in nanoseconds.
+        /// The new TTL, in nanoseconds.
         ttl_ns: u64,
     },
-    /// Makes an exclusive lease on one key a read lock: shared, unlimited, one permit.
+    /// Turns an exclusive lease on one key into a read lock: shared, with one permit and no limit.
     Downgrade {
         /// The lease.
         lease: Arc<str>,
@@ -117,7 +117,7 @@ pub enum Call {
 }
 
 impl Call {
-    /// The keys that the call touches.
+    /// Returns the keys that the call uses.
     #[must_use]
     pub fn keys(&self) -> &[Arc<str>] {
         match self {
@@ -130,7 +130,7 @@ impl Call {
         }
     }
 
-    /// The lease that the call names, if any.
+    /// Returns the alias of the call's lease, or `None` for `inspect` and `revoke`.
     #[must_use]
     pub fn lease(&self) -> Option<&Arc<str>> {
         match self {
@@ -142,7 +142,7 @@ impl Call {
         }
     }
 
-    /// The request, if the call acquires.
+    /// Returns the request if the call is an acquire.
     #[must_use]
     pub fn request(&self) -> Option<&LeaseRequest> {
         match self {
@@ -155,13 +155,13 @@ impl Call {
         }
     }
 
-    /// Whether the call waits in the queue.
+    /// Returns `true` if the call is a waiting acquire.
     #[must_use]
     pub fn waits(&self) -> bool {
         matches!(self, Self::Acquire { .. })
     }
 
-    /// The name of the call, as in the file format.
+    /// Returns the name of the call in the file format, such as `try_acquire`.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,23 +1,23 @@
 //! Why a history could not be made or read.
 
-/// Why a history could not be made, read or written.
+/// An error from building, reading or writing a history.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// The text is not a history. `line` and `column` count from 1.
+    /// The input is not a valid history.
     #[error("line {line}, column {column}: {message}")]
     Syntax {
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The column in bytes, from 1.
+        /// The column in bytes, starting at 1.
         column: usize,
         /// What was expected, or which contradiction was found.
         message: String,
     },
-    /// The events contradict each other (a return without an invocation, time running back, …).
+    /// The events are inconsistent, such as a return without an invocation.
     #[error("{0}")]
     Contradiction(String),
-    /// The input could not be read, or the output not written.
+    /// Reading or writing failed.
     #[error("input or output failed")]
     Io(#[from] std::io::Error),
 }

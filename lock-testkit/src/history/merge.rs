@@ -6,20 +6,18 @@ use super::event::{Event, Kind};
 use super::{Call, History, HistoryBuilder, HistoryError, OpId, Operation};
 
 impl History {
-    /// Merges the recordings of several processes. All of their times must come from one clock.
+    /// Merges the histories of several processes, which must share one clock.
     ///
-    /// The system clock of a [`Runtime`](leasehold::Runtime) starts when the runtime is made. So
-    /// the histories that [`Recorder`](crate::record::Recorder)s of different processes write can't
-    /// be merged: with shifted times, they could show two holders at once where there was one, or
-    /// one where there were two.
+    /// Histories from [`Recorder`](super::Recorder)s in different processes cannot be merged,
+    /// because the clock of each [`Runtime`](leasehold::Runtime) starts at its creation. The offset
+    /// could hide a violation, or suggest one that never happened.
     ///
-    /// Events are ordered by time. At equal times, invocations of all processes come first, so that
-    /// the operations count as concurrent. Clients and leases get the name of their process in
-    /// front (`a:c3`), because two recorders may use the same names. A process without a name of
-    /// its own is called `p1`, `p2`, … by its place in `parts`.
+    /// Events are ordered by time. At equal times, invocations come first, so that the operations
+    /// count as concurrent. Clients and leases are prefixed with the name of their process, as in
+    /// `a:c3`. A process without a unique name is called `p1`, `p2`, … by its position in `parts`.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if a part was not well formed.
+    /// [`HistoryError::Contradiction`] if one of the histories is malformed.
     pub fn merge(parts: &[Self]) -> Result<Self, HistoryError> {
         let mut builder = HistoryBuilder::new();
         let mut numbers: Vec<Vec<Option<OpId>>> =

@@ -1,35 +1,72 @@
-//! Histories: what was asked of a lock service, what it answered, and when.
+//! Records the calls to a lock backend, and checks them for linearizability.
 //!
-//! A [`History`] is a plain value. It is made with a [`HistoryBuilder`] while a program runs,
-//! written and read as JSON lines ([`History::write_to`], [`History::read_from`]), and merged from
-//! several processes ([`History::merge`]). The format is described on the page `history_format` of
-//! [`leasehold::guide`].
+//! A [`History`] lists each call with its response and their times. To test a backend:
 //!
-//! A [`Recorder`] around any backend records one. [`check`] compares it with the specification of
-//! leases, and [`linear`] with a [`Model`] of your own. A [`Report`] says why it is wrong, as text
-//! or as [a page](html()).
+//! 1. Wrap it in a [`Recorder`], and run a concurrent workload.
+//! 2. [`check`] the history against the lease specification.
+//! 3. Print a [`Report`], or render it as an [HTML page](html()).
+//!
+//! To check an object other than a lock, implement [`Model`] and use [`linear`].
+//!
+//! # Checking a real server
+//!
+//! A real server has its own clock, and may expire leases slightly late. Allow for that with
+//! [`Slack`]. The default [`Options`] assume exact time, as on a virtual clock, so **a correct
+//! backend can fail without slack**. This example uses the same values as `suite::ServerCheck`:
 //!
 //! ```
-//! use leasehold_testkit::history::{Call, HistoryBuilder, LeaseRequest, Outcome};
-//! use leasehold_testkit::history::{Options, Replay, Report, check};
+//! use std::time::Duration;
 //!
-//! let mut history = HistoryBuilder::new();
-//! for (client, token) in [("c1", 1), ("c2", 2)] {
-//!     let request = LeaseRequest::exclusive(format!("{client}.1"), "orders/42", 1_000);
-//!     let op = history.invoke(0, client, Call::TryAcquire(request))?;
-//!     history.returned(0, op, Outcome::Granted { token, ttl_ns: 1_000 })?;
+//! use leasehold::backend::{AcquireRequest, TryAcquire};
+//! use leasehold::{LockBackend, LockKey, Ttl};
+//! use leasehold_testkit::history::{Options, Recorder, Replay, Report, Slack, check};
+//!
+//! async fn check_backend(backend: impl LockBackend) -> anyhow::Result<()> {
+//!     let slack = Slack {
+//!         rate_ppm: 1_000,    // the clocks may drift apart by 0.1%
+//!         jitter_ns: 200_000, // the server's clock may step by 200 µs
+//!         resolution_ns: backend.capabilities().expiry_resolution().as_nanos().try_into()?,
+//!     };
+//!     let options = Options { slack, ..Options::default() };
+//!
+//!     // The history must contain every call on its keys, so use a new key.
+//!     let key = LockKey::new(format!("check/{}", backend.runtime().lease_id().expose_hex()))?;
+//!     let recorder = Recorder::new(backend);
+//!     let clients = ["c1", "c2", "c3"].map(|name| poll(recorder.client(name), &key));
+//!     futures::future::try_join_all(clients).await?;
+//!
+//!     let history = recorder.history();
+//!     let checked = check(&history, &options);
+//!     let report = Report::new(&history, &options, &checked, Replay::default());
+//!     assert!(checked.verdict.is_ok(), "{report}");
+//!     Ok(())
 //! }
-//! let (history, options) = (history.finish(), Options::default());
-//! let checked = check(&history, &options);
-//! assert!(!checked.verdict.is_ok()); // two holders at once
-//! println!("{}", Report::new(&history, &options, &checked, Replay::default()));
-//! # Ok::<(), leasehold_testkit::history::HistoryError>(())
+//!
+//! /// Polls `key` until it has been granted five times, and lets each lease expire.
+//! async fn poll(client: impl LockBackend, key: &LockKey) -> leasehold::Result<()> {
+//!     let ttl = Ttl::new(Duration::from_millis(20))?;
+//!     let mut grants = 0;
+//!     while grants < 5 {
+//!         let request = AcquireRequest::new(key.clone(), client.runtime().lease_id(), ttl);
+//!         if let TryAcquire::Granted(_) = client.try_acquire(&request).await? {
+//!             grants += 1;
+//!         }
+//!     }
+//!     Ok(())
+//! }
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> anyhow::Result<()> {
+//! #     let server = leasehold_test_servers::RedisServer::start();
+//! #     check_backend(leasehold_redis::PlainRedis::connect(server.url()).await?).await
+//! # }
 //! ```
 //!
-//! Each event has an index and a time. The *event index* tells whether one operation returned
-//! before another was invoked. The *time* (nanoseconds of the recorder's clock) only serves to
-//! compute when leases end. It can't order events, because under a virtual clock dozens of them
-//! share one instant.
+//! # Histories from other sources
+//!
+//! To check another lock implementation, record its calls with a [`HistoryBuilder`], or write them
+//! as JSON Lines and load them with [`History::read_from`]. The `history_format` page of
+//! [`leasehold::guide`] describes the format and the specification. [`History::merge`] combines the
+//! histories of processes that share a clock.
 
 mod builder;
 mod call;
@@ -51,78 +88,84 @@ pub use outcome::{ContentionReason, Effect, LeaseView, Outcome};
 #[doc(inline)]
 pub use crate::{
     check::{
-        linear,
-        lock::{Checked, Options, Verdict, check},
+        LimitReached, Limits, linear,
+        lock::{CandidateState, Checked, Impasse, Options, PossibleLease, Verdict, check},
     },
-    model::{Model, Window},
-    record::{Recorder, Recording},
-    report::{Replay, Report, html},
+    model::{
+        Model, Window,
+        lock::{Policy, Slack, Span},
+    },
+    record::{QueueProbe, Recorder, Recording},
+    report::{Core, Evidence, FaultBand, Replay, Report, html},
 };
 
 // Not a type alias, through which variants could not be imported.
+#[cfg_attr(not(semver), doc(hidden))]
 #[deprecated(note = "renamed to `ContentionReason`")]
 pub use outcome::ContentionReason as HeldReason;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The version that the header line of the JSON-lines format carries.
+/// The version of the JSON Lines format, as written in its header line.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// The number of an operation inside its history: 0, 1, 2, … in order of invocation.
+/// The index of an operation in its history, in order of invocation and starting at 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub usize);
 
-/// When an event happened: its place in the total order of events, and the recorder's time.
+/// The position and time of an event.
+///
+/// The index determines whether one operation returned before another was invoked. The time is only
+/// used to compute expiries. It cannot order events, because many share an instant on a virtual
+/// clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
-    /// Place in the total order of events of the history, from 0.
+    /// The position in the history's total order of events, starting at 0.
     pub index: usize,
-    /// Nanoseconds of the recorder's clock. It never decreases along the indices.
+    /// The time on the recorder's clock, in nanoseconds. It never decreases from event to event.
     pub at_ns: u64,
 }
 
-/// One operation: who called what, when, and what came of it.
+/// A recorded call, with its outcome and timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Number of the operation in its history.
+    /// The index of the operation in its history.
     pub id: OpId,
-    /// Who called: a task or a process. A client usually has one operation open at a time, but
-    /// nothing here depends on that.
+    /// The calling task or process. A client may have several operations in flight.
     pub client: Arc<str>,
-    /// What was called.
+    /// The call and its arguments.
     pub call: Call,
     /// When it was called.
     pub invoked: Stamp,
-    /// When it was certainly in the key's queue (waiting acquires only, optional).
+    /// When a waiting acquire was known to be queued, if that was recorded.
     pub enqueued: Option<Stamp>,
-    /// When it returned and with what; `None` if it never returned.
+    /// When the call returned, and its outcome. `None` if it never returned.
     pub returned: Option<(Stamp, Outcome)>,
-    /// When an operation that never returned, or whose effect is unknown, could no longer take
-    /// effect (optional).
+    /// When an operation with an unknown outcome could no longer take effect, if that was recorded.
     pub settled: Option<Stamp>,
 }
 
 impl Operation {
-    /// The outcome, if the operation returned.
+    /// Returns the outcome, or `None` if the call never returned.
     #[must_use]
     pub fn outcome(&self) -> Option<&Outcome> {
         self.returned.as_ref().map(|(_, outcome)| outcome)
     }
 
-    /// The return stamp, if the operation returned.
+    /// Returns when the call returned, or `None` if it never did.
     #[must_use]
     pub fn returned_at(&self) -> Option<Stamp> {
         self.returned.as_ref().map(|(stamp, _)| *stamp)
     }
 
-    /// Whether the effect of the operation is unknown: it never returned, or its error says so.
+    /// Returns `true` if the call never returned, or failed with [`Effect::Unknown`].
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.outcome().is_none_or(Outcome::is_unknown)
     }
 
-    /// Whether the operation certainly did nothing and observed nothing (an error without effect).
+    /// Returns `true` if the call failed with [`Effect::None`].
     #[must_use]
     pub fn is_void(&self) -> bool {
         matches!(self.outcome(), Some(Outcome::Error { effect: Effect::None, .. }))
@@ -134,15 +177,15 @@ impl Operation {
         one.chain(&mut self.enqueued).chain(returned).chain(&mut self.settled)
     }
 
-    /// The last event at which the operation can take effect; `None` if it may take effect at any
-    /// later time.
+    /// Returns the last event at which the operation can take effect, or `None` if there is no such
+    /// bound.
     #[must_use]
     pub fn closed(&self) -> Option<Stamp> {
         if self.is_unknown() { self.settled } else { self.returned_at() }
     }
 }
 
-/// A recorded run: operations in order of invocation.
+/// The recorded operations of a run, in order of invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     process: Option<String>,
@@ -151,43 +194,43 @@ pub struct History {
 }
 
 impl History {
-    /// The operations, in order of invocation; `operations()[id.0]` is the operation `id`.
+    /// Returns the operations in order of invocation. An [`OpId`] is an index into this slice.
     #[must_use]
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// One operation.
+    /// Returns the operation with this id, if there is one.
     #[must_use]
     pub fn get(&self, id: OpId) -> Option<&Operation> {
         self.operations.get(id.0)
     }
 
-    /// How many operations were invoked.
+    /// Returns the number of operations.
     #[must_use]
     pub fn len(&self) -> usize {
         self.operations.len()
     }
 
-    /// Whether nothing was invoked.
+    /// Returns `true` if the history has no operations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// How many events (invocations, returns, …) the history has.
+    /// Returns the number of events, such as invocations and returns.
     #[must_use]
     pub fn events(&self) -> usize {
         self.events
     }
 
-    /// Name of the process that recorded this history, if the recorder gave one.
+    /// Returns the name of the recording process, if it has one.
     #[must_use]
     pub fn process(&self) -> Option<&str> {
         self.process.as_deref()
     }
 
-    /// The distinct keys, sorted.
+    /// Returns the keys that the operations use.
     #[must_use]
     pub fn keys(&self) -> BTreeSet<&str> {
         self.operations.iter().flat_map(|op| op.call.keys()).map(|key| &**key).collect()
@@ -199,8 +242,9 @@ impl History {
         self.operations.iter().filter_map(Operation::outcome).any(Outcome::tells_of_quarantine)
     }
 
-    /// The history without the operations for which `keep` returns `false`. Event indices are kept,
-    /// so the remaining events are ordered as before. Operations get new numbers.
+    /// Returns a copy with only the operations for which `keep` returns `true`.
+    ///
+    /// The operations get new ids. Their events keep their indices, and so their order.
     #[must_use]
     pub fn filter(&self, mut keep: impl FnMut(&Operation) -> bool) -> Self {
         let mut operations: Vec<Operation> =
@@ -232,8 +276,10 @@ impl History {
         self
     }
 
-    /// A copy of the history in which `change` was applied to every operation: to corrupt it in
-    /// tests, or to make it less strict. `change` must leave `id` and the stamps' order alone.
+    /// Returns a copy with `change` applied to every operation, for example to corrupt it in a
+    /// test.
+    ///
+    /// `change` must preserve the operation's id and the order of its stamps.
     #[must_use]
     pub fn map(&self, mut change: impl FnMut(&mut Operation)) -> Self {
         let mut copy = self.clone();

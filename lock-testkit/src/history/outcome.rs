@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 
 use super::{Call, Mode};
 
-/// Why a try was refused.
+/// The reason why a `try_acquire` was not granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContentionReason {
-    /// A live lease is in the way.
+    /// A conflicting lease is live.
     Lease,
-    /// Another waiter comes first.
+    /// Another request is ahead in the queue.
     Queue,
     /// The server does not grant yet, because it may have lost data.
     Quarantine,
 }
 
-/// What an error says about the effect of the call.
+/// Whether a failed call may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// Certainly nothing happened.
+    /// The call definitely had no effect.
     None,
     /// The call may have taken effect, or may still do so until the operation is settled.
     Unknown,
 }
 
-/// A live lease as `inspect` shows it.
+/// A live lease, as returned by `inspect`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseView {
@@ -37,7 +37,7 @@ pub struct LeaseView {
     /// Its mode, if `inspect` shows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
-    /// What remained of its ttl, in nanoseconds, if `inspect` shows it.
+    /// Its remaining TTL in nanoseconds, if `inspect` shows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ns: Option<u64>,
 }
@@ -50,65 +50,65 @@ pub enum Outcome {
     Granted {
         /// The fencing token, one for all keys of the request.
         token: u64,
-        /// The ttl that was granted, in nanoseconds.
+        /// The granted TTL, in nanoseconds.
         ttl_ns: u64,
     },
-    /// `try_acquire`: refused.
+    /// `try_acquire`: the key is contended.
     Held {
-        /// Why.
+        /// What prevented the grant.
         reason: ContentionReason,
     },
-    /// `acquire`: the deadline passed; the caller holds nothing and waits no more.
+    /// `acquire`: the deadline passed. The caller holds nothing, and has left the queue.
     TimedOut,
-    /// `acquire`: as `TimedOut`, and at the deadline the server was in quarantine.
+    /// `acquire`: the deadline passed while the server was in quarantine.
     Quarantined,
-    /// `extend`: the expiry moved.
+    /// `extend`: the lease was renewed.
     Extended,
     /// `downgrade`: the lease is a read lock.
     Downgraded,
     /// `extend`, `downgrade`: the lease is gone.
     Lost,
-    /// `release`: given back.
+    /// `release`: the lease was released.
     Released,
-    /// `release`: there was nothing to give back.
+    /// `release`: the lease was not live.
     NotHeld,
     /// `inspect`: the state of the key at one instant.
     State {
         /// The live leases.
         leases: Vec<LeaseView>,
-        /// How many wait, if `inspect` shows it.
+        /// The number of waiters, if `inspect` shows it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         waiters: Option<usize>,
     },
-    /// `revoke`: this many live leases were removed.
+    /// `revoke`: the key's live leases were removed.
     Revoked {
-        /// How many.
+        /// The number of removed leases.
         leases: usize,
     },
     /// The call failed.
     Error {
         /// Whether the call may have taken effect anyway.
         effect: Effect,
-        /// A short word for the kind of error (diagnosis only).
+        /// The kind of error, such as `timeout`. The checker ignores it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         kind: Option<Arc<str>>,
     },
 }
 
 impl Outcome {
-    /// An error whose effect is unknown.
+    /// Creates an error outcome whose effect is unknown.
     #[must_use]
     pub fn unknown() -> Self {
         Self::Error { effect: Effect::Unknown, kind: None }
     }
 
-    /// Whether the outcome is an error whose effect is unknown.
+    /// Returns `true` for an error whose effect is unknown.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Error { effect: Effect::Unknown, .. })
     }
 
-    /// Whether the outcome is that of a wait which ended at its deadline.
+    /// Returns `true` for a wait that reached its deadline.
     #[must_use]
     pub fn is_timed_out(&self) -> bool {
         matches!(self, Self::TimedOut | Self::Quarantined)
@@ -128,7 +128,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the outcome can answer this call.
+    /// Returns `true` if this kind of outcome is a valid response to `call`.
     #[must_use]
     pub fn answers(&self, call: &Call) -> bool {
         match self {

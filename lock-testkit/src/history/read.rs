@@ -13,7 +13,7 @@ const MAX_MIB: u64 = 2_048;
 const MAX_LINE_MIB: u64 = 16;
 
 impl History {
-    /// Reads a history in the JSON-lines format. Blank lines are skipped.
+    /// Reads a history in the JSON Lines format. Blank lines are skipped.
     ///
     /// # Errors
     /// [`HistoryError::Syntax`] with line and column if the text is not such a history, its

@@ -8,15 +8,15 @@ use std::{
 use super::{Call, History, OpId, Operation, Outcome, Stamp};
 
 impl History {
-    /// The history with more waiting acquires marked as [enqueued](Operation::enqueued): those that
-    /// the answer to an `inspect` proves to be in the queue.
+    /// Returns a copy in which acquires are marked as [enqueued](Operation::enqueued) wherever an
+    /// `inspect` proves that they were queued.
     ///
-    /// The answer has the number of waiters. If no more acquires than that can have waited during
-    /// the `inspect`, each of them was in the queue when the `inspect` returned. With a server,
-    /// nothing else shows when a waiter got its place, so the checkers need these marks to judge
-    /// the order of service. They assume that the waiter then keeps its place until its deadline.
-    /// Where a waiter may lose its place earlier, set
-    /// [`Policy::fifo`](crate::model::lock::Policy::fifo) to false.
+    /// Call this before checking a history from a real server. Nothing else there shows when a
+    /// waiter joined the queue, and FIFO order is only checked for marked waiters.
+    ///
+    /// If an `inspect` counts as many waiters as there were waiting acquires in flight, all of them
+    /// were queued. The checker then assumes that each keeps its position until its deadline. If a
+    /// waiter can lose it earlier, disable [`Policy::fifo`](super::Policy::fifo).
     #[must_use]
     pub fn with_seen_waiters(&self) -> Self {
         let mut sight = Sight::default();

@@ -8,7 +8,7 @@ use super::line::{Header, Line};
 use super::{FORMAT_VERSION, History, HistoryError};
 
 impl History {
-    /// Writes the history in the JSON-lines format, header first, then one line per event in order.
+    /// Writes the history in the JSON Lines format: a header, and then one line per event.
     ///
     /// # Errors
     /// [`HistoryError::Io`] if writing fails.

@@ -22,7 +22,7 @@ pub use register::{Register, RegisterOp, RegisterRet};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// The instants, in nanoseconds, between which an operation takes effect (both included).
+/// The inclusive time range in which an operation takes effect, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Window {
     /// The first instant.
@@ -31,26 +31,28 @@ pub struct Window {
     pub to_ns: u64,
 }
 
-/// A sequential specification.
+/// The sequential specification of an object, for the [`linear`](crate::history::linear) checker.
 ///
-/// `step` may give several next states (an unknown outcome, a choice of the object) or none (this
-/// operation cannot have this outcome here).
+/// A model may be nondeterministic: [`step`](Self::step) can produce several next states, or none
+/// if the outcome is impossible. The provided methods only speed up the search, and their defaults
+/// are always correct. See [`linear::check`](crate::history::linear::check) for an example.
 pub trait Model {
     /// The state of the object.
     type State: Clone + Eq + Hash + Debug;
     /// An operation with its arguments.
     type Op: Clone + Debug;
-    /// What an operation returned.
+    /// The return value of an operation.
     type Ret: Clone + Debug;
-    /// The name of an independent part of the object (the key of a map; `()` for one object).
+    /// Identifies an independent partition, such as a key of a map. Use `()` if there is only one.
     type Part: Ord + Clone + Debug;
 
-    /// The state before anything happened.
+    /// Returns the initial state.
     fn init(&self) -> Self::State;
 
-    /// Pushes onto `next` each state in which `op` can leave `state` when it takes effect at some
-    /// instant of `window` and returns `ret`. With `None` for `ret`, it takes effect, but what it
-    /// returns is unknown.
+    /// Pushes onto `next` every state that can result if `op` takes effect in `state`, at some time
+    /// in `window`, and returns `ret`.
+    ///
+    /// If `ret` is `None`, the operation takes effect but its return value is unknown.
     fn step(
         &self,
         state: &Self::State,
@@ -60,45 +62,44 @@ pub trait Model {
         next: &mut Vec<Self::State>,
     );
 
-    /// Whether `op` with outcome `ret` leaves **every** state as it is (when it is possible at
-    /// all).
+    /// Returns `true` if `op` changes **no** state in which it can return `ret`.
     ///
-    /// This is a property of the operation and its outcome, never of one state: writing 3 into a
-    /// register that happens to hold 3 is *not* pure. A wrong `true` makes the checker raise false
-    /// alarms; the checker asserts `step(s) == [s]` for each pure step taken.
+    /// This must not depend on a particular state: writing 3 to a register that happens to hold 3
+    /// is *not* pure. An incorrect `true` causes false alarms, and the checker panics if it sees a
+    /// pure step change the state.
     ///
-    /// `false` is always right. It is the only right answer where `step` reads its window: the
-    /// checker places a pure operation as early as it fits, and the operations after it can't take
-    /// effect at an earlier instant.
+    /// Return `false` if `step` uses its window. The checker linearizes a pure operation as early
+    /// as it fits, and the operations after it cannot take effect at an earlier time.
     fn is_pure(&self, op: &Self::Op, ret: &Self::Ret) -> bool {
         let _ = (op, ret);
         false
     }
 
-    /// Whether two operations whose outcomes are unknown do the same from every state, so that it
-    /// does not matter which of them was first. `false` is always right.
+    /// Returns `true` if two operations with unknown outcomes have the same effect in every state,
+    /// which makes them interchangeable.
     fn same_effect(&self, one: &Self::Op, other: &Self::Op) -> bool {
         let _ = (one, other);
         false
     }
 
-    /// Whether the order of two operations never matters: from every state, whatever they return
-    /// and whenever they take effect, both orders allow the same outcomes and end in the same
-    /// states.
+    /// Returns `true` if the order of two operations never matters.
     ///
-    /// This shortens the search where [`Model::part`] cannot, because some operations touch several
-    /// parts. A wrong `true` hides violations and raises false alarms. `false` is always right, and
-    /// the only right answer where `step` reads its window.
+    /// From every state and at any time, both orders must allow the same return values and lead to
+    /// the same states.
+    ///
+    /// This shortens the search where [`Model::part`] cannot, because some operations span several
+    /// partitions. An incorrect `true` can hide violations and cause false alarms. Return `false`
+    /// if `step` uses its window.
     fn commute(&self, one: &Self::Op, other: &Self::Op) -> bool {
         let _ = (one, other);
         false
     }
 
-    /// Whether `op` may return `ret` after some of the operations in `between`, or none, were done
-    /// from `state` in any order.
+    /// Returns `true` if `op` might return `ret` after any subset of `between` has been applied to
+    /// `state`, in any order.
     ///
-    /// If not, the search gives this state up at once, because the history has that answer later. A
-    /// wrong `false` raises false alarms; `true` is always right.
+    /// The checker uses this to prune states that cannot explain a later response. An incorrect
+    /// `false` causes false alarms.
     fn leads_to(
         &self,
         state: &Self::State,
@@ -110,7 +111,7 @@ pub trait Model {
         true
     }
 
-    /// The independent part that `op` touches. Operations of different parts must not influence
-    /// each other.
+    /// Returns the partition that `op` belongs to. Operations in different partitions must not
+    /// affect each other.
     fn part(&self, op: &Self::Op) -> Self::Part;
 }

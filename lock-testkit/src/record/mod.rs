@@ -1,15 +1,14 @@
-//! Recording what a backend is asked and what it answers.
+//! Records the calls to a backend, and its responses.
 //!
-//! A [`Recorder`] wraps a backend and is one, so it also works under a
-//! [`Locker`](leasehold::Locker). All handles of one [`Recording`] write into one
-//! [`History`](crate::history::History), in the order in which the recorded program could see the
-//! events.
+//! A [`Recorder`] wraps a backend and is itself a backend, so it also works under a
+//! [`Locker`](leasehold::Locker). All handles of a [`Recording`] write to one
+//! [`History`](crate::history::History), in an order that the recorded program could observe.
 //!
 //! ```
 //! use std::time::Duration;
 //! use leasehold::{LockBackend, LockKey, Ttl, backend::AcquireRequest};
 //! use leasehold_memory::MemoryBackend;
-//! use leasehold_testkit::{check::lock, record::Recorder};
+//! use leasehold_testkit::history::{Options, Recorder, check};
 //!
 //! # futures::executor::block_on(async {
 //! let (backend, _clock) = MemoryBackend::manual(7);
@@ -24,7 +23,7 @@
 //!
 //! let history = recorder.history();
 //! assert_eq!(history.len(), 2);
-//! assert!(lock::check(&history, &lock::Options::default()).verdict.is_ok());
+//! assert!(check(&history, &Options::default()).verdict.is_ok());
 //! # Ok::<(), leasehold::Error>(())
 //! # }).unwrap();
 //! ```

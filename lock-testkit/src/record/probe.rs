@@ -7,12 +7,14 @@ use leasehold::{Capability, LockBackend, Result};
 use super::Recording;
 use crate::call::{Request, Response, backend_by_call};
 
-/// Wraps a backend of this process and notes in a [`Recording`] when a waiting
-/// acquire is certainly in the queue: when the backend's own future has been polled and waits.
+/// A wrapper for an in-process backend that records when a waiting acquire joins the queue.
 ///
-/// Put it directly around the backend, inside any wrapper that delays calls: from outside, a
-/// request that waits can't be told from one that is still on its way. Don't put it around a
-/// backend that enqueues only after a round trip.
+/// An acquire counts as queued once the backend's future has returned `Pending`.
+/// [`Recorder::in_process`](super::Recorder::in_process) adds this wrapper for you.
+///
+/// Put it directly around the backend, inside any wrapper that delays calls, since a delayed
+/// request would be mistaken for a queued one. Don't use it with a backend that needs a round trip
+/// to enqueue.
 #[derive(Clone, Debug)]
 pub struct QueueProbe<B> {
     inner: B,
@@ -20,7 +22,7 @@ pub struct QueueProbe<B> {
 }
 
 impl<B: LockBackend> QueueProbe<B> {
-    /// Notes in `recording` who waits at `inner`.
+    /// Wraps `inner`, and records its waiters in `recording`.
     #[must_use]
     pub const fn new(inner: B, recording: Recording) -> Self {
         Self { inner, recording }

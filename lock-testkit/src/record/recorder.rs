@@ -11,17 +11,19 @@ use crate::{
     history::{Call, History},
 };
 
-/// Wraps a backend, and records the operations that it forwards. Clones are the same client of the
-/// same recording.
+/// A backend wrapper that records the calls it forwards as a [`History`].
 ///
-/// Each operation is recorded when it is called and when it returns; one that is dropped, or
-/// answered with an unknown effect, stays open ([`Recording`] says until when). Under a
-/// [`Locker`](leasehold::Locker), the recorder records the locker's calls. Listings are forwarded,
-/// but not recorded. [`keep_permits`](leasehold::backend::DowngradeBackend::keep_permits) and
-/// handovers are refused, since a history has no operation for them.
+/// Use it directly, or under a [`Locker`](leasehold::Locker). Clones record as the same client, and
+/// [`client`](Self::client) creates another. See the [module
+/// documentation](crate::history#checking-a-real-server) for an example.
+///
+/// A call that is cancelled, or fails with an unknown effect, stays open until it is
+/// [settled](Recording::settle). Listings are forwarded but not recorded.
+/// [`keep_permits`](leasehold::backend::DowngradeBackend::keep_permits) and handovers are rejected,
+/// because a history cannot represent them.
 ///
 /// # Cancellation safety
-/// As the inner backend. The history shows which calls were dropped.
+/// The same as for the inner backend. A cancelled call is recorded without an outcome.
 #[derive(Debug)]
 pub struct Recorder<B: ?Sized> {
     recording: Recording,
@@ -32,15 +34,16 @@ pub struct Recorder<B: ?Sized> {
 }
 
 impl<B: LockBackend> Recorder<B> {
-    /// Records a backend that may still act on a call that was dropped or answered with an unknown
-    /// effect.
+    /// Wraps a backend that talks to a server, where a cancelled or failed call may still take
+    /// effect later.
     #[must_use]
     pub fn new(backend: B) -> Self {
         let recording = Recording::new(backend.runtime());
         Self::over(backend, recording, "c0")
     }
 
-    /// Records another client of the same locks, such as a second connection, into `recording`.
+    /// Wraps another client of the same locks, such as a second connection, and adds its calls to
+    /// `recording`.
     #[must_use]
     pub fn over(backend: B, recording: Recording, client: impl Into<Arc<str>>) -> Self {
         Self { recording, client: client.into(), inner: Arc::new(backend), forwards_all: false }
@@ -55,8 +58,8 @@ impl<B: LockBackend> Recorder<B> {
 }
 
 impl<B: LockBackend> Recorder<QueueProbe<B>> {
-    /// Records a backend of this process: a dropped call does nothing more, and the first poll of a
-    /// wait joins the queue.
+    /// Wraps an in-process backend, where a cancelled call has no later effect, and a waiting
+    /// acquire joins the queue when it is first polled.
     #[must_use]
     pub fn in_process(backend: B) -> Self {
         let recording = Recording::in_process(backend.runtime());
@@ -66,25 +69,25 @@ impl<B: LockBackend> Recorder<QueueProbe<B>> {
 }
 
 impl<B: LockBackend + ?Sized> Recorder<B> {
-    /// A handle to the same backend whose operations are recorded under this name.
+    /// Returns a handle to the same backend that records its calls under `name`.
     #[must_use]
     pub fn client(&self, name: impl Into<Arc<str>>) -> Self {
         Self { client: name.into(), ..self.clone() }
     }
 
-    /// What was recorded so far, by all clients.
+    /// Returns the calls of all clients so far.
     #[must_use]
     pub fn history(&self) -> History {
         self.recording.history()
     }
 
-    /// The recording that the calls are written into.
+    /// Returns the recording that this recorder writes to.
     #[must_use]
     pub const fn recording(&self) -> &Recording {
         &self.recording
     }
 
-    /// The wrapped backend. Direct calls to it are not recorded.
+    /// Returns the wrapped backend. Direct calls to it are not recorded.
     #[must_use]
     pub fn unrecorded(&self) -> Arc<B> {
         Arc::clone(&self.inner)

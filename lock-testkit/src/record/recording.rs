@@ -9,11 +9,12 @@ use crate::history::{Call, History, HistoryBuilder, OpId, Outcome};
 /// The largest time that a history can carry.
 const LATEST_NS: u64 = u64::MAX / 8;
 
-/// A history that is being recorded. Cloning is cheap, and all clones write into the same history.
+/// A shared handle to a history that is being recorded.
 ///
-/// All times come from the clock of the [`Runtime`] that the recording was made with. Lease ids
-/// never appear in a history: each gets a short name, such as `c1.3` for the third new id that
-/// client `c1` used.
+/// Cloning is cheap, and all clones write to the same history.
+///
+/// All times come from the clock of the recording's [`Runtime`]. Lease ids are replaced by aliases,
+/// such as `c1.3` for the third id that client `c1` used.
 #[derive(Clone)]
 pub struct Recording(Arc<Shared>);
 
@@ -40,17 +41,17 @@ struct State {
 }
 
 impl Recording {
-    /// An empty recording with this runtime's clock, for a backend that talks to a server.
+    /// Creates an empty recording for a backend that talks to a server.
     ///
-    /// The server may still carry out a call that was dropped, or that failed with an unknown
-    /// effect. [`settle`](Self::settle) notes when it no longer can.
+    /// The server may still execute a call that was cancelled, or that failed with an unknown
+    /// effect. Call [`settle`](Self::settle) once it no longer can.
     #[must_use]
     pub fn new(runtime: &Runtime) -> Self {
         Self::with(runtime, false)
     }
 
-    /// As [`new`](Self::new), for a backend that lives in this process. There, a call that was
-    /// dropped or answered can take no more effect, so it is settled at once.
+    /// Creates an empty recording for an in-process backend. Calls are settled as soon as they
+    /// return or are cancelled.
     #[must_use]
     pub fn in_process(runtime: &Runtime) -> Self {
         Self::with(runtime, true)
@@ -61,17 +62,17 @@ impl Recording {
         Self(Arc::new(Shared { runtime, in_process, state: Mutex::default() }))
     }
 
-    /// What was recorded so far. Calls in flight are in it without an outcome.
+    /// Returns the history so far. Calls that are still in flight have no outcome in it.
     #[must_use]
     pub fn history(&self) -> History {
         self.0.state.lock().builder.clone().finish()
     }
 
-    /// Declares that this client's calls that were dropped, or failed with an unknown effect, can
-    /// take no more effect. Call this once its connections are closed and the server has forgotten
-    /// them.
+    /// Records that this client's cancelled calls, and those that failed with an unknown effect,
+    /// can no longer take effect.
     ///
-    /// Calls that are still in flight are not touched.
+    /// Call this once the client's connections are closed and the server has dropped them. Calls
+    /// that are still in flight are not affected.
     pub fn settle(&self, client: &str) {
         let mut state = self.0.state.lock();
         let ops: Vec<OpId> =
@@ -81,9 +82,10 @@ impl Recording {
         }
     }
 
-    /// Notes that the waiting acquire of this id is now certainly in the queue of its key. Call
-    /// this where the queue is visible: without such notes, the order of waiters (guarantee G6)
-    /// can't be judged.
+    /// Records that the waiting acquire with this id is known to be queued.
+    ///
+    /// FIFO order is only checked for such waiters, so call this wherever you can observe the
+    /// queue.
     pub fn enqueued(&self, id: LeaseId) {
         let mut state = self.0.state.lock();
         let Some(ops) = state.arriving.remove(&id) else { return };

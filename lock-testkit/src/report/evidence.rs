@@ -7,26 +7,29 @@ use std::sync::Arc;
 
 use crate::history::{Call, History, Kind, Mode, Outcome};
 
-/// Counters over a history.
+/// Counts of what a history exercised.
+///
+/// A history without contention or expiry passes on almost any backend. Use
+/// [`is_vacuous`](Self::is_vacuous) to detect that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// Operations.
+    /// The total number of operations.
     pub operations: usize,
-    /// Answers "granted".
+    /// Acquires that were granted.
     pub granted: usize,
-    /// Answers "held" and "timed out".
+    /// Acquires that found the key contended, or timed out.
     pub refused: usize,
-    /// Leases that were seen to have ended by themselves.
+    /// Leases that were observed to have expired.
     pub expired: usize,
-    /// Answers "extended".
+    /// Successful renewals.
     pub extended: usize,
-    /// Answers "released".
+    /// Successful releases.
     pub released: usize,
-    /// Answers "lost" and "not held".
+    /// Calls that returned `lost` or `not_held`.
     pub gone: usize,
     /// Operations whose effect is unknown.
     pub unknown: usize,
-    /// The most operations open at once.
+    /// The largest number of operations in flight at once.
     pub overlap: usize,
 }
 
@@ -67,14 +70,14 @@ impl Evidence {
         evidence
     }
 
-    /// Whether the run could hardly have failed: nothing was granted, nobody was refused, or
-    /// nothing expired.
+    /// Returns `true` if the run proves little, because it had no grant, no contention or no
+    /// expiry.
     #[must_use]
     pub fn is_vacuous(&self) -> bool {
         !self.gaps().is_empty()
     }
 
-    /// What the run did not try.
+    /// Returns the reasons why the run is [vacuous](Self::is_vacuous), if any.
     #[must_use]
     pub fn gaps(&self) -> Vec<&'static str> {
         let gaps = [

@@ -4,37 +4,36 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A fault during a run, which a report shows beside the operations.
+/// An injected fault, which the [HTML report](super::html()) shows as a band on its timeline.
 ///
 /// ```
-/// use leasehold_testkit::report::FaultBand;
+/// use leasehold_testkit::history::FaultBand;
 ///
 /// let paused = FaultBand::new(1_000, 4_000, "paused").on("c1");
-/// let parted = FaultBand::new(2_000, 3_000, "partition");
-/// assert_eq!((paused.client.as_deref(), parted.client), (Some("c1"), None));
+/// let partition = FaultBand::new(2_000, 3_000, "partition");
+/// assert_eq!((paused.client.as_deref(), partition.client), (Some("c1"), None));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultBand {
-    /// When it began, in nanoseconds of the recorder's clock.
+    /// When the fault began, in nanoseconds on the recorder's clock.
     pub from_ns: u64,
-    /// When it was over, in nanoseconds of the recorder's clock. With `from_ns` the fault is an
-    /// instant, with `u64::MAX` it lasts to the end of the history.
+    /// When it ended. Use `from_ns` for an instantaneous fault, and `u64::MAX` for one that never
+    /// ended.
     pub to_ns: u64,
-    /// The client that it struck, by the name that it has in the history; `None` for all of them
-    /// (the backend, the network as a whole).
+    /// The affected client, by its name in the history. `None` means all clients.
     pub client: Option<Arc<str>>,
-    /// What it was, in a few words.
+    /// A short description, used as the label.
     pub words: String,
 }
 
 impl FaultBand {
-    /// A fault that struck everybody.
+    /// Creates a fault that affects all clients.
     #[must_use]
     pub fn new(from_ns: u64, to_ns: u64, words: impl Into<String>) -> Self {
         Self { from_ns, to_ns, client: None, words: words.into() }
     }
 
-    /// The same fault, but only for this client.
+    /// Restricts the fault to one client.
     #[must_use]
     pub fn on(self, client: impl Into<Arc<str>>) -> Self {
         Self { client: Some(client.into()), ..self }

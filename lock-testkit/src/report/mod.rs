@@ -24,29 +24,33 @@ use crate::check::invariants::{Bounds, Broken, broken};
 use crate::check::lock::{Checked, Impasse, Options, Verdict};
 use crate::history::{History, OpId};
 
-/// How to repeat the run that a report is about.
+/// Instructions for reproducing a run, which a [`Report`] prints at its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replay {
-    /// The seed.
+    /// The seed of the run.
     pub seed: Option<String>,
-    /// The command that runs it again.
+    /// The command that replays the run.
     pub command: Option<String>,
 }
 
-/// A verdict with everything that explains it; `Display` is the text report.
+/// The explanation of a verdict.
+///
+/// Its `Display` output is the text report, and [`html`](html()) renders it as a page. For a
+/// violation, it shows the conflicting operations on a timeline, and the states that the backend
+/// could have been in.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// `ok`, `violation` or `unknown`.
     word: &'static str,
     keys: usize,
     operations: usize,
-    /// One sentence that says what is wrong, `None` if nothing is.
+    /// A one-sentence description of the violation, if there is one.
     pub sentence: Option<String>,
     /// The operations that contradict each other.
     pub core: Option<Core>,
-    /// Where the search ended.
+    /// The point at which the check of the whole history failed.
     pub impasse: Option<Impasse>,
-    /// What the run has tried.
+    /// Counts of what the run exercised.
     pub evidence: Evidence,
     /// The guarantee that `sentence` refers to, spelled out.
     guarantee: Option<String>,
@@ -64,7 +68,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Explains the verdict on a history. `options` must be those of the check.
+    /// Creates the report for a checked history. Pass the same `options` as to the check.
     #[must_use]
     pub fn new(history: &History, options: &Options, checked: &Checked, replay: Replay) -> Self {
         let mut report = Self {
@@ -92,8 +96,11 @@ impl Report {
         report
     }
 
-    /// Makes this the report of a violation that the lock checker can't find, such as one of a
-    /// service that uses locks. `sentence` says what is wrong, and `details` explains it.
+    /// Reports a violation that the lock checker cannot find, such as a bug in a service that uses
+    /// locks.
+    ///
+    /// `sentence` is the headline. `details` explains it, and replaces the checker's statistics on
+    /// the HTML page.
     #[must_use]
     pub fn because(self, sentence: impl Into<String>, details: impl Into<String>) -> Self {
         Self { word: "violation", sentence: Some(sentence.into()), details: details.into(), ..self }

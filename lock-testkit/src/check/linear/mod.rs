@@ -1,21 +1,24 @@
-//! The general linearizability checker: any object that has a [`Model`].
+//! A general linearizability checker, for any object that has a [`Model`].
 //!
-//! It searches depth-first over the orders that real time allows, as Wing and Gong do. As Lowe
-//! added, it remembers which configurations (operations done, and state) it has visited. Six
-//! reductions keep the search short, and none of them changes a verdict:
+//! # Algorithm
 //!
-//! - a pure operation ([`Model::is_pure`]) is taken as soon as it fits;
-//! - of unknown operations with the same effect ([`Model::same_effect`]) the earliest is used
-//!   first;
-//! - an operation with an unknown outcome is not tried in a state that it would not change;
-//! - of the operations that may come next, only these are tried: the one that closes first, and
-//!   each that does not commute ([`Model::commute`]) with one chosen already;
-//! - a state from which a later answer can't be reached ([`Model::leads_to`]) is given up at once;
-//! - the search ends once every operation with a known outcome has its place: the others may have
-//!   had no effect.
+//! This is Wing and Gong's depth-first search over the orders that real time allows, with Lowe's
+//! cache of visited configurations. A configuration is a state and the set of operations linearized
+//! so far. Six reductions shorten the search without changing any verdict:
 //!
-//! Independent parts ([`Model::part`]) are searched in turns with growing budgets of steps, so that
-//! one hard part cannot hide that another is plainly wrong; the first refuted part ends the check.
+//! - A pure operation ([`Model::is_pure`]) is linearized as soon as it fits.
+//! - Among equivalent operations with an unknown outcome ([`Model::same_effect`]), the earliest is
+//!   used first.
+//! - An operation with an unknown outcome is not tried in a state that it would not change.
+//! - The only candidates for the next step are the operation that returns first, and those that do
+//!   not commute ([`Model::commute`]) with another candidate.
+//! - A state that cannot lead to a later response ([`Model::leads_to`]) is pruned.
+//! - The search ends once every operation with a known outcome is linearized, since the others may
+//!   have had no effect.
+//!
+//! Independent partitions ([`Model::part`]) are searched round-robin with growing budgets, so that
+//! a hard partition cannot hide an obvious violation in another. The first violation ends the
+//! check.
 
 mod done;
 mod order;
@@ -31,38 +34,39 @@ use crate::model::Model;
 #[deprecated = "moved to `selftest`"]
 pub use crate::selftest::{KvFileError, read_kv};
 
-/// One operation of a history on a user's object.
+/// A recorded operation on the object under test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recorded<Op, Ret> {
-    /// What was called.
+    /// The operation and its arguments.
     pub op: Op,
-    /// What it returned; `None` if that is unknown (then it may also not have taken effect).
+    /// The return value, or `None` if the outcome is unknown and the call may have had no effect.
     pub ret: Option<Ret>,
     /// When it was called.
     pub invoked: Moment,
-    /// When it returned. If its outcome is unknown, the moment after which it can't take effect any
-    /// more; `None` if there is no such moment.
+    /// When it returned. For an unknown outcome, this is when it could no longer take effect, or
+    /// `None` if there is no such bound.
     pub closed: Option<Moment>,
 }
 
-/// A place in the total order of events, and a time.
+/// The position and time of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment {
-    /// Place in the order of events; no two events of a history share one.
+    /// The position in the order of events. It must be unique within a history.
     pub index: usize,
-    /// Nanoseconds; never decreases along the indices. Models without time ignore it.
+    /// The time in nanoseconds, which must not decrease from event to event. Models without time
+    /// ignore it.
     pub at_ns: u64,
 }
 
 impl Moment {
-    /// The moment of an event in a history without times.
+    /// Creates a moment for a history without times.
     #[must_use]
     pub fn event(index: usize) -> Self {
         Self { index, at_ns: 0 }
     }
 }
 
-/// What the checker found.
+/// Whether a history is linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Linearizable.
@@ -76,50 +80,72 @@ pub enum Verdict {
 /// Why a history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refuted {
-    /// The part, as `Debug` prints it.
+    /// The partition that failed, formatted with `Debug`.
     pub part: String,
-    /// The operation at which the longest valid order ended (index into the history): no order
-    /// found allows what it returned.
+    /// The index of the operation whose return value ended the longest valid order.
     pub op: usize,
     /// The longest valid order that was found, as indices into the history.
     pub explained: Vec<usize>,
-    /// The state after these operations, as `Debug` prints it.
+    /// The state after those operations, formatted with `Debug`.
     pub state: String,
 }
 
-/// A verdict, and what it took.
+/// The result of [`check`]: a verdict, and statistics about the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
     /// The verdict.
     pub verdict: Verdict,
-    /// Configurations visited.
+    /// The number of configurations explored.
     pub explored: u64,
-    /// How many independent parts the history has.
+    /// The number of independent partitions.
     pub parts: usize,
 }
 
 /// Budget of the first turn of each part.
 const FIRST_BUDGET: u64 = 1_000;
 
-/// Checks a history. `limits.explored` bounds the configurations visited over all parts;
-/// `limits.alive` is not used.
+/// Checks whether a history is linearizable with respect to `model`.
+///
+/// [`Limits::explored`] applies to all partitions together, and [`Limits::alive`] is ignored.
+///
+/// # Examples
 ///
 /// ```
-/// use leasehold_testkit::check::Limits;
-/// use leasehold_testkit::check::linear::{Moment, Recorded, Verdict, check};
-/// use leasehold_testkit::model::{Register, RegisterOp, RegisterRet};
+/// use leasehold_testkit::history::linear::{Moment, Recorded, Verdict, check};
+/// use leasehold_testkit::history::{Limits, Model, Window};
 ///
-/// let op = |op, ret, from, to| Recorded {
-///     op,
-///     ret: Some(ret),
-///     invoked: Moment::event(from),
-///     closed: Some(Moment::event(to)),
+/// /// A counter whose only operation increments it and returns the new value.
+/// struct Counter;
+///
+/// impl Model for Counter {
+///     type State = u32;
+///     type Op = ();
+///     type Ret = u32;
+///     type Part = ();
+///
+///     fn init(&self) -> u32 {
+///         0
+///     }
+///
+///     fn step(&self, count: &u32, _: &(), ret: Option<&u32>, _: Window, next: &mut Vec<u32>) {
+///         if ret.is_none_or(|ret| *ret == count + 1) {
+///             next.push(count + 1);
+///         }
+///     }
+///
+///     fn part(&self, _: &()) {}
+/// }
+///
+/// let increment = |invoked, returned, value| Recorded {
+///     op: (),
+///     ret: Some(value),
+///     invoked: Moment::event(invoked),
+///     closed: Some(Moment::event(returned)),
 /// };
-/// let history = [
-///     op(RegisterOp::Write(1), RegisterRet::Written, 0, 1),
-///     op(RegisterOp::Read, RegisterRet::Value(0), 2, 3),
-/// ];
-/// let checked = check(&Register { initial: 0 }, &history, Limits::default());
+///
+/// // A lost update: two concurrent increments both return 1.
+/// let history = [increment(0, 2, 1), increment(1, 3, 1)];
+/// let checked = check(&Counter, &history, Limits::default());
 /// assert!(matches!(checked.verdict, Verdict::Violation(_)));
 /// ```
 pub fn check<M: Model>(model: &M, history: &[Recorded<M::Op, M::Ret>], limits: Limits) -> Checked {

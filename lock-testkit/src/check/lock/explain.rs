@@ -9,37 +9,37 @@ use crate::model::lock::Span;
 /// A state that the backend may have been in just before the violation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CandidateState {
-    /// Its leases.
+    /// The live leases.
     pub leases: Vec<PossibleLease>,
     /// Why the operation cannot have its outcome in this state.
     pub failed: String,
 }
 
-/// A live lease in a possible state.
+/// A live lease in a [`CandidateState`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PossibleLease {
-    /// Its key.
+    /// The locked key.
     pub key: String,
-    /// Its name.
+    /// The alias of the lease.
     pub lease: String,
-    /// Its token; `None` if no answer ever shows it.
+    /// The fencing token, or `None` if no response contains it.
     pub token: Option<u64>,
-    /// When it ends (nanoseconds of the recorder's clock).
+    /// The earliest and latest expiry, on the recorder's clock.
     pub ends: Span,
-    /// Released: only its minimum hold still blocks the key.
+    /// Whether the lease was released, and only its minimum hold still blocks the key.
     pub released: bool,
 }
 
-/// Where the search ended: nothing that may have happened explains this outcome.
+/// The point at which a check failed: the first response that no possible state explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Impasse {
     /// The keys that were checked together.
     pub keys: Vec<String>,
-    /// The operation that returned this outcome.
+    /// The operation that returned the response.
     pub op: OpId,
-    /// When it returned (nanoseconds of the recorder's clock).
+    /// When it returned, in nanoseconds on the recorder's clock.
     pub at_ns: u64,
-    /// The possible states just before (at most eight).
+    /// Up to eight of the states that were possible at that time.
     pub states: Vec<CandidateState>,
 }
 

@@ -1,28 +1,4 @@
-//! The lock checker: an exact streaming search over what the backend's state may have been.
-//!
-//! The checker reads the events of a history in order. After each event it has a set of
-//! *configurations*: every state that the backend may be in, with the open operations that have
-//! taken effect in it. The ends of leases and the instant "now" are kept as a *zone* (bounds on
-//! differences), so one algorithm serves exact and uncertain time. When an operation returns and no
-//! configuration explains its outcome, the history is a violation. The cost depends on how many
-//! operations are open at once, not on the length of the history.
-//!
-//! Five reductions keep the set small, and none of them changes a verdict:
-//!
-//! - A *pure* operation, whose outcome changes no state (`held`, `lost`, …), is done as soon as the
-//!   outcome fits.
-//! - Tokens only grow, so those that occur in answers were granted in ascending order.
-//! - Of operations without an answer that ask for the same, the earliest is used first. Of two
-//!   configurations that are otherwise alike, the one that used up more of these operations is
-//!   dropped.
-//! - A dropped acquire may leave a lease behind. Of several such leases, only the one that ends
-//!   last is kept.
-//! - Of several readers without an answer, only one at a time blocks the key.
-//!
-//! On a server, a waiting acquire may also lose a grant before it receives it, and queue again. The
-//! checker considers that only where the search fails without it.
-//!
-//! Each key is checked alone, unless a request for several keys connects it with others.
+//! The lock checker: a linearizability checker for leases. [`check`] describes the algorithm.
 
 mod config;
 mod ends;
@@ -51,43 +27,46 @@ use super::{LimitReached, Limits};
 use crate::history::History;
 use crate::model::lock::{Policy, Slack};
 
-/// How a history is judged.
+/// Settings for the linearizability [`check`].
+///
+/// The default assumes that leases expire exactly on time, as on a virtual clock. For a history
+/// from a real server, set [`slack`](Self::slack), or a correct backend can fail the check. The
+/// [module documentation](crate::history#checking-a-real-server) has an example.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// How the backend's clock may differ from the recorder's.
     pub slack: Slack,
-    /// What the backend promises.
+    /// The optional guarantees to check.
     pub policy: Policy,
-    /// How much may be explored.
+    /// The limits on the search.
     pub limits: Limits,
 }
 
-/// What the checker found.
+/// Whether a history satisfies the lease specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The specification allows the history.
+    /// The history is linearizable.
     Ok,
-    /// The specification does not allow the history: nothing that may have happened explains one of
-    /// its outcomes.
+    /// The history is not linearizable: no valid order of its operations explains all responses.
     Violation(Box<Impasse>),
     /// A limit was reached before there was a verdict.
     Unknown(LimitReached),
 }
 
 impl Verdict {
-    /// Whether the history is allowed.
+    /// Returns `true` if the history is linearizable.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         *self == Self::Ok
     }
 
-    /// Whether the history is certainly not allowed.
+    /// Returns `true` if the history is proven not to be linearizable.
     #[must_use]
     pub fn is_violation(&self) -> bool {
         matches!(self, Self::Violation(_))
     }
 
-    /// `ok`, `violation` or `unknown`.
+    /// Returns `"ok"`, `"violation"` or `"unknown"`.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -98,24 +77,30 @@ impl Verdict {
     }
 }
 
-/// A verdict, and what it took.
+/// The result of [`check`]: a verdict, and statistics about the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// The verdict. A violation of one key outweighs an unfinished search on another.
+    /// The verdict. A violation on one key takes precedence over a limit reached on another.
     pub verdict: Verdict,
-    /// Configurations made.
+    /// The number of configurations explored.
     pub explored: u64,
-    /// The most configurations alive at once.
+    /// The largest number of configurations kept at once.
     pub widest: usize,
-    /// How many independent parts the history has.
+    /// The number of partitions: groups of keys that are checked independently.
     pub parts: usize,
 }
 
-/// Checks a history against the specification of leases.
+/// Checks whether a history is linearizable with respect to the lease specification.
+///
+/// A history from a real server needs [`Options::slack`]. Pass the result to
+/// [`Report::new`](crate::history::Report::new) for an explanation.
+///
+/// # Examples
+///
+/// Two clients are granted the same key at once:
 ///
 /// ```
-/// use leasehold_testkit::check::lock::{Options, check};
-/// use leasehold_testkit::history::{Call, HistoryBuilder, LeaseRequest, Outcome};
+/// use leasehold_testkit::history::{Call, HistoryBuilder, LeaseRequest, Options, Outcome, check};
 ///
 /// let mut history = HistoryBuilder::new();
 /// for (client, token) in [("c1", 1), ("c2", 2)] {
@@ -126,6 +111,32 @@ pub struct Checked {
 /// assert!(check(&history.finish(), &Options::default()).verdict.is_violation());
 /// # Ok::<(), leasehold_testkit::history::HistoryError>(())
 /// ```
+///
+/// # Algorithm
+///
+/// The checker reads the events in order, and maintains a set of *configurations*. Each is a state
+/// that the backend may be in, together with the in-flight operations that have taken effect in it.
+/// If an operation returns and no configuration explains its outcome, the history is not
+/// linearizable. The cost per event depends on the number of concurrent operations, not on the
+/// length of the history.
+///
+/// The current time and the lease expiries are stored as a *zone*, or difference-bound matrix, as
+/// in model checkers for timed automata. One algorithm therefore handles both exact and uncertain
+/// time. Keys are checked independently, unless a multi-key request connects them.
+///
+/// Five reductions keep the set small without changing any verdict:
+///
+/// - A *pure* operation, whose outcome changes no state (such as `held` or `lost`), is linearized
+///   as soon as its outcome fits.
+/// - Tokens only increase, so those in responses must be granted in ascending order.
+/// - Among equivalent operations with an unknown outcome, the earliest is used first. If two
+///   configurations differ only in how many of them they have used, the one that used more is
+///   dropped.
+/// - A cancelled acquire may leave an orphaned lease. Only the orphan that expires last is kept.
+/// - Among readers with an unknown outcome, only one at a time blocks the key.
+///
+/// On a real server, a waiter may also lose a grant before receiving it, and queue again. The
+/// checker considers this only where the search would otherwise fail.
 #[must_use]
 pub fn check(history: &History, options: &Options) -> Checked {
     let mut parts = prepare::parts(history, options);

@@ -1,23 +1,23 @@
 //! What a backend promises beyond the common specification.
 
-/// Promises of the backend that recorded the history. [`Policy::STRICT`] is the full specification.
+/// The optional guarantees that a history is checked for. All are enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// An id that was released or given up is never granted again.
+    /// A lease id that was released or abandoned is never granted again.
     pub tombstones: bool,
-    /// Waiters that were certainly enqueued before another request was made are granted before it.
+    /// A waiter that is known to have been queued before another request started is granted first.
     ///
-    /// A server passes over a waiter whose subscription is down. It drops a waiter whose process
-    /// was paused for longer than its place in the queue is kept. No history shows these cases, so
-    /// set this to `false` where they can happen.
+    /// A server is right to skip a waiter whose subscription is down, or whose process was paused
+    /// for longer than the ticket TTL. A history does not show this, so disable the check where it
+    /// can happen.
     pub fifo: bool,
-    /// `Held` with the reason `lease` means that a lease is in the way, and with `queue` that
-    /// somebody waits. If false, a lease or a waiter justifies either reason.
+    /// The contention reason `lease` requires a conflicting lease, and `queue` requires a waiter.
+    /// If this is `false`, either one justifies either reason.
     pub honest_reasons: bool,
 }
 
 impl Policy {
-    /// Everything that the specification promises.
+    /// The full specification, with every guarantee enabled.
     pub const STRICT: Self = Self { tombstones: true, fifo: true, honest_reasons: true };
 }
 

@@ -1,27 +1,29 @@
 //! How far the end of a lease may be from the time of its grant plus its ttl.
 
-/// How the backend's clock may differ from the recorder's.
+/// The tolerance for differences between the backend's clock and the recorder's.
 ///
-/// For two instants `r1 < r2` of the recorder, the backend's clock advances by at least
-/// `(1 − rate)·(r2 − r1) − jitter` and at most `(1 + rate)·(r2 − r1) + jitter`, and the backend may
-/// let a lease live up to `resolution` longer than its ttl. A lease granted at `t` with ttl `d`
-/// then ends in `[t + lo(d), t + hi(d)]` of the recorder's clock, see [`Slack::span`].
+/// The default is [`EXACT`](Self::EXACT), which only suits a virtual clock. See the [module
+/// documentation](crate::history#checking-a-real-server) for values that suit a real server.
+///
+/// While the recorder's clock advances by `d`, the backend's advances by at least
+/// `(1 − rate)·d − jitter` and at most `(1 + rate)·d + jitter`. In addition, a lease may outlive
+/// its TTL by up to `resolution`. [`Slack::span`] computes the resulting bounds on an expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slack {
-    /// Difference in rate, in parts per million (500 = 0.05 %).
+    /// The maximum drift between the clocks, in parts per million (500 is 0.05%).
     pub rate_ppm: u32,
-    /// Jitter and small steps, in nanoseconds.
+    /// The maximum jitter or step of the backend's clock, in nanoseconds.
     pub jitter_ns: u64,
-    /// How much later than its ttl a lease may end, in nanoseconds.
+    /// The backend's expiry resolution: how long a lease may outlive its TTL, in nanoseconds.
     pub resolution_ns: u64,
 }
 
-/// A range of nanoseconds, both ends included.
+/// An inclusive range of nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
-    /// The least.
+    /// The lower bound.
     pub lo: i64,
-    /// The most.
+    /// The upper bound.
     pub hi: i64,
 }
 
@@ -30,25 +32,26 @@ pub struct Span {
 const SHORTEST_OFFER_NS: u64 = 1_000_000_000;
 
 impl Slack {
-    /// Backend and recorder share one exact clock, as in virtual time.
+    /// No tolerance: the backend and the recorder share one exact clock, as in virtual time.
     pub const EXACT: Self = Self { rate_ppm: 0, jitter_ns: 0, resolution_ns: 0 };
 
-    /// Whether the recorder's clock is the backend's, and leases end on the nanosecond: virtual
-    /// time.
+    /// Returns `true` if this is [`EXACT`](Self::EXACT).
     #[must_use]
     pub fn is_exact(&self) -> bool {
         *self == Self::EXACT
     }
 
-    /// A backend on the recorder's machine that lets leases end up to `micros` microseconds late.
+    /// Creates the slack for a backend that shares the recorder's clock, but expires leases up to
+    /// `micros` microseconds late.
     #[must_use]
     pub fn late_by_micros(micros: u64) -> Self {
         Self { resolution_ns: micros.saturating_mul(1_000), ..Self::EXACT }
     }
 
-    /// How long after its grant or refresh a lease of this ttl may end:
-    /// `lo = (d − jitter)/(1 + rate)`, at least 1 ns, and
-    /// `hi = (d + jitter + resolution)/(1 − rate)`.
+    /// Returns how long after its grant or renewal a lease with this TTL may expire.
+    ///
+    /// The bounds are `(ttl − jitter)/(1 + rate)`, but at least 1 ns, and
+    /// `(ttl + jitter + resolution)/(1 − rate)`.
     #[must_use]
     pub fn span(&self, ttl_ns: u64) -> Span {
         let (ttl, jitter) = (i128::from(ttl_ns), i128::from(self.jitter_ns));
@@ -67,8 +70,9 @@ impl Slack {
         (!self.is_exact() && lo < whole.lo).then_some(Span { lo, ..whole })
     }
 
-    /// The least time that a wait of `wait_ns` may take. Unlike a lease, it may end in the instant
-    /// in which it began, because the backend's clock may step.
+    /// Returns the shortest time that a wait of `wait_ns` may take on the recorder's clock.
+    ///
+    /// Unlike the lifetime of a lease, this can be zero, because the backend's clock may step.
     #[must_use]
     pub fn shortest_wait(&self, wait_ns: u64) -> u64 {
         let least = self.least(i128::from(wait_ns)).max(0);
@@ -82,8 +86,8 @@ impl Slack {
         ((span - i128::from(self.jitter_ns)) * 1_000_000).div_euclid(1_000_000 + rate)
     }
 
-    /// How long after an `inspect` a lease may end if the answer says that `remaining_ns` remain of
-    /// it. The answer may be rounded by the resolution.
+    /// Returns how long after an `inspect` a lease may expire, given its reported remaining TTL.
+    /// That value may have been rounded by the resolution.
     #[must_use]
     pub fn remaining(&self, remaining_ns: u64) -> Span {
         let span = self.span(remaining_ns);

@@ -23,17 +23,17 @@ const OPERATION: u64 = 200;
 /// With how many of the last [units](Unit) the search begins.
 const LAST: usize = 64;
 
-/// Operations that contradict each other, whatever the others did.
+/// A small set of operations that is enough to show a violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Core {
-    /// The operations, in order of invocation (numbers of the whole history).
+    /// The operations in order of invocation, by their ids in the whole history.
     pub operations: Vec<OpId>,
-    /// How many other operations the history has. They do not matter.
+    /// The number of other operations in the whole history.
     pub relaxed: usize,
-    /// Where the check of the relaxed history ended. Its operation has the number that it has in
-    /// the whole history.
+    /// The point at which the check of the reduced history failed. Its operation id refers to the
+    /// whole history, but its states lack the leases that were removed.
     pub impasse: Impasse,
-    /// The relaxed history, in which the operations have new numbers.
+    /// The reduced history, in which the operations have new ids.
     pub history: History,
 }
 

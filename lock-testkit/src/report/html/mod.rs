@@ -26,20 +26,18 @@ const SCRIPTS: [&str; 6] = [
     include_str!("start.js"),
 ];
 
-/// The report on a history as one HTML file: a time line per client or key with leases as bars,
-/// their certain and uncertain ends, queue waits, the faults of the run as bands, and the
-/// operations that contradict each other marked.
+/// Renders a report as a self-contained HTML page.
 ///
-/// The file opens from disk and asks nothing of the network. It has the history as data, so that no
-/// label in it becomes markup. It grows by about 400 bytes with each operation, and is meant for up
-/// to some ten thousand operations.
+/// The page has a timeline for each client or key. It shows leases with their earliest and latest
+/// expiry, waits and `faults`, and highlights the operations that contradict each other.
 ///
-/// `report` must be the report on `history`.
+/// It works offline, and never interprets names from the history as markup. It grows by about 400
+/// bytes per operation, and is meant for up to about ten thousand operations.
+///
+/// `report` must have been created from `history`.
 ///
 /// ```
-/// use leasehold_testkit::check::lock::{Options, check};
-/// use leasehold_testkit::history::HistoryBuilder;
-/// use leasehold_testkit::report::{FaultBand, Replay, Report, html};
+/// use leasehold_testkit::history::{FaultBand, HistoryBuilder, Options, Replay, Report, check, html};
 ///
 /// let (history, options) = (HistoryBuilder::new().finish(), Options::default());
 /// let report = Report::new(&history, &options, &check(&history, &options), Replay::default());
