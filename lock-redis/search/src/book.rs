@@ -13,11 +13,11 @@ use leasehold_redis::RedisConfig;
 
 use crate::{
     expectation::{Access, Surprise},
-    habits::Habits,
-    incident::Try,
-    jobs::{Complaint, Skip, Work},
+    habits::WorkloadConfig,
+    incident::LockAttempt,
+    jobs::{Complaint, JobRun, SkippedRun},
     share::Share,
-    site::Site,
+    site::Deployment,
 };
 
 /// The limit of every semaphore.
@@ -56,11 +56,11 @@ pub(crate) struct Pages {
     pub(crate) revocations: Vec<Revocation>,
     pub(crate) surprises: Vec<Surprise>,
     pub(crate) accesses: Vec<Access>,
-    pub(crate) tries: Vec<Try>,
+    pub(crate) tries: Vec<LockAttempt>,
     /// The keys of the waits that have failed or were dropped, when a flood was well under way.
     pub(crate) given_up: Vec<String>,
-    pub(crate) works: Vec<Work>,
-    pub(crate) skips: Vec<Skip>,
+    pub(crate) works: Vec<JobRun>,
+    pub(crate) skips: Vec<SkippedRun>,
     pub(crate) complaints: Vec<Complaint>,
     /// When the hosts stop their jobs, if the run has any.
     pub(crate) end_of_jobs: Option<Time>,
@@ -112,7 +112,7 @@ pub(crate) struct Tenure {
     pub(crate) terms: Terms,
     /// The share before any downgrade.
     pub(crate) first_share: Share,
-    pub(crate) asked: Time,
+    pub(crate) requested_at: Time,
     /// When the program got a valid guard, and its token.
     pub(crate) got: Option<(Time, u64)>,
     /// When the program last began to change the lease's mode or ttl, and when it was last answered
@@ -170,12 +170,12 @@ pub(crate) enum How {
 pub(crate) struct Revocation {
     pub(crate) key: usize,
     pub(crate) by: Process,
-    pub(crate) asked: Time,
-    pub(crate) answered: Option<Time>,
+    pub(crate) requested_at: Time,
+    pub(crate) responded_at: Option<Time>,
 }
 
 impl Book {
-    pub(crate) fn new(site: &Site, habits: &Habits) -> Self {
+    pub(crate) fn new(site: &Deployment, habits: &WorkloadConfig) -> Self {
         let keys = habits.all_keys().map(|key| (key.clone(), name_of(&key, site))).collect();
         let direct = (1..=site.clients).filter(|it| !habits.role(*it).has_locker()).collect();
         Self(Arc::new(Mutex::new(Pages { keys, direct, ..Pages::default() })))
@@ -187,7 +187,7 @@ impl Book {
 }
 
 /// The name under which a server has the leases of a key.
-pub(crate) fn name_of(key: &str, site: &Site) -> String {
+pub(crate) fn name_of(key: &str, site: &Deployment) -> String {
     if site.plain_keys { key.to_owned() } else { format!("lh:{{{key}}}") }
 }
 
@@ -270,7 +270,7 @@ impl Pages {
             process,
             terms,
             first_share: terms.share,
-            asked: now,
+            requested_at: now,
             got: None,
             changed: now,
             narrowed: None,

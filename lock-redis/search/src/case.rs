@@ -11,11 +11,11 @@ use leasehold_testkit::{
 use crate::{
     book::Book,
     dice::Dice,
-    habits::{Habits, SHORT_TTLS},
+    habits::{SHORT_TTLS, WorkloadConfig},
     judge::{self, Covered, Watcher},
     request::{PLANNED, Request},
     setup::Setup,
-    site::Site,
+    site::Deployment,
     storms,
     theme::Theme,
     work,
@@ -24,8 +24,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
-    pub(crate) site: Site,
-    habits: Habits,
+    pub(crate) site: Deployment,
+    habits: WorkloadConfig,
     pub(crate) plan: FaultPlan,
     /// When the last fault of the drawn plan is over.
     storms_end: Duration,
@@ -35,8 +35,8 @@ pub(crate) struct Case {
 
 impl Case {
     pub(crate) fn draw(seed: u64) -> Self {
-        let site = Site::draw(&mut Dice::new(seed, 1), Theme::draw(seed));
-        let habits = Habits::draw(&mut Dice::new(seed, 2), &site);
+        let site = Deployment::draw(&mut Dice::new(seed, 1), Theme::draw(seed));
+        let habits = WorkloadConfig::draw(&mut Dice::new(seed, 2), &site);
         let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
         let calm = Duration::from_secs(match site.theme {
             Theme::Fleet
@@ -59,8 +59,13 @@ impl Case {
     }
 
     /// One run of a fixed plan.
-    pub(crate) fn planned(seed: u64, site: Site, requests: &[Request], plan: FaultPlan) -> Self {
-        let habits = Habits::planned(requests, &site);
+    pub(crate) fn planned(
+        seed: u64,
+        site: Deployment,
+        requests: &[Request],
+        plan: FaultPlan,
+    ) -> Self {
+        let habits = WorkloadConfig::planned(requests, &site);
         Self { seed, site, habits, plan, storms_end: PLANNED, calm: Duration::ZERO }
     }
 

@@ -8,7 +8,7 @@ use crate::{
     jobs::Calendar,
     mix::Mix,
     request::Request,
-    site::Site,
+    site::Deployment,
     theme::Theme,
 };
 
@@ -30,7 +30,7 @@ pub(crate) const ANSWER_IN_A_FLOOD: u32 = 2_000;
 
 /// What the programs of a run have in common. Times are in ms.
 #[derive(Clone, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct WorkloadConfig {
     /// Those that begin with `rw` are read/write locks, and those with `sem` semaphores.
     pub(crate) keys: Vec<String>,
     pub(crate) ttls: Vec<u32>,
@@ -105,7 +105,7 @@ impl Role {
         !matches!(self, Self::Direct | Self::Hasty | Self::Planned { has_locker: false })
     }
 
-    fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
+    fn draw_all(dice: &mut Dice, site: &Deployment) -> Vec<Self> {
         use Role::{
             Bulk, Busy, Collector, Crowd, Direct, Flood, Hasty, Hoarder, Host, Idle, Leader,
             Newcomer, Probe, Reader, Sporadic, Steady, Survivor,
@@ -169,8 +169,8 @@ impl Role {
     }
 }
 
-impl Habits {
-    pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
+impl WorkloadConfig {
+    pub(crate) fn draw(dice: &mut Dice, site: &Deployment) -> Self {
         let kinds: &[_] = match site.theme {
             _ if site.is_simple() => &["k"],
             Theme::FullQuarantine
@@ -259,7 +259,7 @@ impl Habits {
         }
     }
 
-    pub(crate) fn planned(requests: &[Request], site: &Site) -> Self {
+    pub(crate) fn planned(requests: &[Request], site: &Deployment) -> Self {
         let role = |client| {
             let mut its = requests.iter().filter(|it| it.clients.contains(&client));
             Role::Planned { has_locker: its.all(Request::has_locker) }

@@ -11,7 +11,7 @@ use crate::{
     dice::Dice,
     setup::Setup,
     share::Share,
-    site::Site,
+    site::Deployment,
 };
 
 /// How many incidents a run has, and when the first one begins.
@@ -134,7 +134,7 @@ pub(crate) struct Incident {
 }
 
 impl Kind {
-    fn all_of(site: &Site) -> Vec<Self> {
+    fn all_of(site: &Deployment) -> Vec<Self> {
         let mut all = vec![
             Self::Stall,
             Self::Stall,
@@ -250,7 +250,7 @@ impl Kind {
         }
     }
 
-    fn draw_length(self, dice: &mut Dice, site: &Site) -> u32 {
+    fn draw_length(self, dice: &mut Dice, site: &Deployment) -> u32 {
         let any = dice.pick(&[2_000, 6_000, 9_000, LONGEST]) - dice.below(&[1_300]);
         match self {
             Self::Reset
@@ -280,7 +280,7 @@ impl Kind {
         }
     }
 
-    fn pause(self, lasts: u32, site: &Site) -> u32 {
+    fn pause(self, lasts: u32, site: &Deployment) -> u32 {
         let quarantine = if site.setup == Setup::Sentinels { 4_000 } else { 2_000 };
         // The time from the election of a Sentinel until it has promoted the replica.
         let promoting = if site.failover_step.is_zero() { 0 } else { 500 };
@@ -351,7 +351,7 @@ impl Kind {
 }
 
 impl Incident {
-    pub(crate) fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
+    pub(crate) fn draw_all(dice: &mut Dice, site: &Deployment) -> Vec<Self> {
         let mut kinds = Kind::all_of(site);
         let mut all = Vec::<Self>::new();
 
@@ -385,7 +385,7 @@ impl Incident {
     }
 
     /// Whether it can hold up requests for this key.
-    pub(crate) fn strikes(&self, key: &str, site: &Site) -> bool {
+    pub(crate) fn strikes(&self, key: &str, site: &Deployment) -> bool {
         match site.setup {
             _ if self.kind.mutes() || matches!(self.kind, Kind::Partition(_)) => true,
             Setup::Quorum => false,
@@ -403,16 +403,16 @@ impl Incident {
 
 /// A try for a key that is free.
 #[derive(Debug)]
-pub(crate) struct Try {
+pub(crate) struct LockAttempt {
     pub(crate) key: String,
-    pub(crate) asked: Time,
-    pub(crate) answered: Time,
+    pub(crate) requested_at: Time,
+    pub(crate) responded_at: Time,
     /// Whether it is the first call of its process, which also waits for the connection.
     pub(crate) is_first: bool,
     pub(crate) failure: Option<String>,
 }
 
 /// The shard that has this key in a new Cluster, from 1.
-pub(crate) fn shard_of(key: &str, site: &Site) -> u32 {
+pub(crate) fn shard_of(key: &str, site: &Deployment) -> u32 {
     u32::from(slot(name_of(key, site).as_bytes())) * 3 / 16_384 + 1
 }

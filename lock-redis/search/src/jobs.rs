@@ -61,7 +61,7 @@ impl Period {
 
 /// One call of a job's work.
 #[derive(Debug)]
-pub(crate) struct Work {
+pub(crate) struct JobRun {
     pub(crate) period: Period,
     pub(crate) host: Process,
     pub(crate) began: Time,
@@ -80,7 +80,7 @@ pub(crate) struct Work {
     pub(crate) succeeded: Option<Time>,
 }
 
-impl Work {
+impl JobRun {
     /// From when its period needs no other run because of this one.
     pub(crate) const fn settled(&self) -> Option<Time> {
         if self.period.job.until_done { self.succeeded } else { Some(self.began) }
@@ -89,11 +89,11 @@ impl Work {
 
 /// A call of `once` that was answered with `DoneElsewhere`.
 #[derive(Debug)]
-pub(crate) struct Skip {
+pub(crate) struct SkippedRun {
     pub(crate) period: Period,
     pub(crate) host: Process,
-    pub(crate) asked: Time,
-    pub(crate) answered: Time,
+    pub(crate) requested_at: Time,
+    pub(crate) responded_at: Time,
 }
 
 /// A rule that the only host of a job has seen broken. Any fault in this time excuses that.

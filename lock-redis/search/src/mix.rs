@@ -2,7 +2,7 @@
 //!
 //! What is rare in every run hardly ever meets a fault. So many runs make one kind common.
 
-use crate::{dice::Dice, setup::Setup, site::Site, theme::Theme};
+use crate::{dice::Dice, setup::Setup, site::Deployment, theme::Theme};
 
 /// Each share is in percent of the requests that could have it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Mix {
 }
 
 impl Mix {
-    pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
+    pub(crate) fn draw(dice: &mut Dice, site: &Deployment) -> Self {
         let (min_holds, min_hold) = match site.theme {
             _ if site.setup == Setup::Quorum => (0, 0),
             Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),

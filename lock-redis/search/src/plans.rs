@@ -11,7 +11,7 @@ use crate::{
     cores,
     request::{Request, Result},
     setup::Setup,
-    site::Site,
+    site::Deployment,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
@@ -113,7 +113,7 @@ fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
 }
 
 /// Reads words such as `sentinels with two replicas with plain keys`.
-fn site(words: &str, clients: u32) -> Result<Site> {
+fn site(words: &str, clients: u32) -> Result<Deployment> {
     let mut parts = words.split(" with ");
     let setup = match parts.next().unwrap_or_default() {
         "one server" => Setup::One,
@@ -123,7 +123,7 @@ fn site(words: &str, clients: u32) -> Result<Site> {
         "quorum" => Setup::Quorum,
         other => return Err(format!("`{other}` is no setup").into()),
     };
-    let mut site = Site::usual(setup, clients);
+    let mut site = Deployment::usual(setup, clients);
     for part in parts {
         match part {
             "plain keys" => site.plain_keys = true,

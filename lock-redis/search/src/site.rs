@@ -6,7 +6,7 @@ use crate::{dice::Dice, setup::Setup, theme::Theme};
 
 /// The servers of a run, and how its clients are set up.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Site {
+pub(crate) struct Deployment {
     pub(crate) theme: Theme,
     pub(crate) setup: Setup,
     pub(crate) clients: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Site {
     pub(crate) handshake: Duration,
 }
 
-impl Site {
+impl Deployment {
     pub(crate) fn draw(dice: &mut Dice, theme: Theme) -> Self {
         let (setup, is_fleet) = (dice.pick(theme.setups()), theme == Theme::Fleet);
         let replicas = dice.pick(match (setup, theme) {

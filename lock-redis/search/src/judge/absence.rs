@@ -56,7 +56,7 @@ fn served_until(
     quarantine: &Quarantine,
     at: Time,
 ) -> Option<Time> {
-    let Tenure { process, terms, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { process, terms, requested_at, end, .. } = facts.pages.tenures[number];
     let outage = cause(facts, quarantine)?;
     let kept_until = outage.kept_until.min(outage.down);
 
@@ -64,7 +64,7 @@ fn served_until(
     let is_known = facts.pages.tenures[number].got.is_some()
         && facts.grant(number)?.shard == quarantine.shard
         && end?.at > kept_until
-        && asked + terms.ttl > at
+        && requested_at + terms.ttl > at
         && facts.is_published(number, outage, kept_until)
         && !facts.may_be_revoked(number, at);
     if !(is_first_outage && is_known && is_measurable(facts, at)) {

@@ -32,15 +32,15 @@ impl Facts<'_> {
 
 pub(super) fn is_excused(facts: &Facts<'_>, surprise: &Surprise) -> bool {
     let Surprise { tenure, at, excuse, .. } = *surprise;
-    let asked = facts.pages.tenures[tenure].asked;
+    let requested_at = facts.pages.tenures[tenure].requested_at;
     let is_cut_short =
         facts.steps.iter().any(|(step, _)| *step <= at) || facts.may_be_revoked(tenure, at);
-    let by_servers = is_cut_short || !facts.keeps_data(asked, at);
+    let by_servers = is_cut_short || !facts.keeps_data(requested_at, at);
     match excuse {
         Excuse::Nothing => false,
         Excuse::Servers => by_servers,
-        Excuse::LostData => is_cut_short || !facts.loses_nothing(asked, at),
-        Excuse::AnyFault => by_servers || !is_calm(facts, asked, at),
+        Excuse::LostData => is_cut_short || !facts.loses_nothing(requested_at, at),
+        Excuse::AnyFault => by_servers || !is_calm(facts, requested_at, at),
     }
 }
 
@@ -63,11 +63,11 @@ pub(super) fn is_granted_an_old_token(facts: &Facts<'_>, number: usize) -> Optio
 
 /// A request that has failed is released, also if its ttl is short.
 pub(super) fn is_orphaned(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { terms, requested_at, got, end, .. } = facts.pages.tenures[number];
     let failed = end.filter(|_| got.is_none() && !terms.may_stay)?.at;
     facts.seen.stored[number].left_over.iter().copied().find(|&at| {
-        (failed + TO_ACT..asked + terms.ttl).contains(&at)
-            && facts.keeps_data(asked, at)
+        (failed + TO_ACT..requested_at + terms.ttl).contains(&at)
+            && facts.keeps_data(requested_at, at)
             && is_undisturbed(facts, number, at - TO_ACT, at)
     })
 }
@@ -87,30 +87,32 @@ pub(super) fn leaves_a_vote(facts: &Facts<'_>, number: usize) -> Option<Time> {
 /// background, like a dropped guard. So are the votes of a refused request on the servers of a
 /// quorum that it can't reach.
 pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, asked, failed, denies_effect, .. } = facts.pages.tenures[number];
+    let Tenure { terms, process, requested_at, failed, denies_effect, .. } =
+        facts.pages.tenures[number];
     let at = *facts.seen.stored[number].left_over.first()?;
-    let may_have_run_out = at >= asked + terms.ttl * 98 / 100 && facts.faults.touch(asked, at);
+    let may_have_run_out =
+        at >= requested_at + terms.ttl * 98 / 100 && facts.faults.touch(requested_at, at);
     let may_be_votes = facts.site.setup == Setup::Quorum
         && failed.is_none()
-        && !facts.is_in_contact(process, asked, at);
-    (denies_effect && !may_have_run_out && !may_be_votes && facts.loses_nothing(asked, at))
+        && !facts.is_in_contact(process, requested_at, at);
+    (denies_effect && !may_have_run_out && !may_be_votes && facts.loses_nothing(requested_at, at))
         .then_some(at)
 }
 
 /// The server remembers a revocation, so not even a repeated release has to guess.
 pub(super) fn hides_a_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { requested_at, end, .. } = facts.pages.tenures[number];
     let (_, at) = end?.answer.filter(|(was_held, _)| *was_held)?;
     let is_revoked =
         (facts.grant(number)?.at..end?.at).contains(&facts.seen.stored[number].revoked?);
-    (is_revoked && facts.keeps_data(asked, at) && facts.steps.is_empty()).then_some(at)
+    (is_revoked && facts.keeps_data(requested_at, at) && facts.steps.is_empty()).then_some(at)
 }
 
 /// This one also holds on a quorum, after the end of the guard, and after a step of the clock. A
 /// release that is repeated may guess.
 pub(super) fn hides_a_rival(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, rival, end, .. } = facts.pages.tenures[number];
+    let Tenure { process, requested_at, rival, end, .. } = facts.pages.tenures[number];
     let (_, at) = rival.and(end?.answer).filter(|(was_held, _)| *was_held)?;
     let is_first_copy = facts.is_in_contact(process, end?.at.saturating_sub(TO_READ), at);
-    (is_first_copy && facts.keeps_data(asked, at)).then_some(at)
+    (is_first_copy && facts.keeps_data(requested_at, at)).then_some(at)
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     book::{Pages, Process, Revocation, Tenure, Time},
     setup::Setup,
-    site::Site,
+    site::Deployment,
     theme::Theme,
 };
 
@@ -37,7 +37,7 @@ pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(3_500);
 
 /// All that is known of a run when it is over.
 pub(super) struct Facts<'a> {
-    pub(super) site: &'a Site,
+    pub(super) site: &'a Deployment,
     pub(super) pages: &'a Pages,
     pub(super) seen: &'a Seen,
     /// When each client was frozen.
@@ -55,7 +55,7 @@ pub(super) struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn new(run: &Run, site: &'a Site, pages: &'a Pages, seen: &'a Seen) -> Self {
+    pub(super) fn new(run: &Run, site: &'a Deployment, pages: &'a Pages, seen: &'a Seen) -> Self {
         let frozen = vec![Spans::default(); site.clients as usize + 1];
         let mut facts = Self {
             site,
@@ -155,7 +155,7 @@ impl<'a> Facts<'a> {
     pub(super) fn losses(&self, number: usize, until: Time) -> impl Iterator<Item = &Outage> {
         let (grant, tenure) = (self.grant(number), &self.pages.tenures[number]);
         let is_anywhere = self.site.setup == Setup::Quorum
-            || self.seen.moves[tenure.key].touch(tenure.asked, until);
+            || self.seen.moves[tenure.key].touch(tenure.requested_at, until);
         self.seen.outages.iter().filter(move |loss| {
             let Some(grant) = grant.filter(|it| is_anywhere || it.shard == loss.shard) else {
                 return false;
@@ -189,12 +189,12 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn may_be_revoked(&self, number: usize, until: Time) -> bool {
-        let Tenure { request, asked, .. } = self.pages.tenures[number];
+        let Tenure { request, requested_at, .. } = self.pages.tenures[number];
         // The keys of one request are lost together.
         self.pages.revocations.iter().any(|it| {
             self.pages.siblings(request).any(|sibling| self.pages.tenures[sibling].key == it.key)
-                && it.asked <= until
-                && it.answered.is_none_or(|at| at >= asked)
+                && it.requested_at <= until
+                && it.responded_at.is_none_or(|at| at >= requested_at)
         })
     }
 
@@ -204,7 +204,8 @@ impl<'a> Facts<'a> {
         let Some(revoked) = self.seen.stored[number].revoked else { return false };
         let is_its = |revocation: &&Revocation| {
             revocation.key == self.pages.tenures[number].key
-                && (revocation.asked..=revocation.answered.unwrap_or(Time::MAX)).contains(&revoked)
+                && (revocation.requested_at..=revocation.responded_at.unwrap_or(Time::MAX))
+                    .contains(&revoked)
         };
 
         let read = revoked + SECOND + TO_READ;
@@ -215,9 +216,10 @@ impl<'a> Facts<'a> {
             });
         let needed_until = if has_reader { until.min(read) } else { until };
 
-        let is_remembered = |&Revocation { by, asked, answered, .. }: &Revocation| {
-            answered.is_some_and(|answered| self.are_servers_calm(asked, answered))
-                && self.is_in_contact(by, asked, needed_until)
+        let is_remembered = |&Revocation { by, requested_at, responded_at, .. }: &Revocation| {
+            responded_at
+                .is_some_and(|responded_at| self.are_servers_calm(requested_at, responded_at))
+                && self.is_in_contact(by, requested_at, needed_until)
                 && !self.is_only_on_old_primary(by, revoked, until)
         };
         self.pages.revocations.iter().filter(is_its).any(is_remembered)
@@ -242,12 +244,14 @@ impl<'a> Facts<'a> {
     /// Whether nothing that the guarantees admit can have ended this lease before `until`.
     pub(super) fn must_last(&self, number: usize, until: Time) -> bool {
         let tenure = &self.pages.tenures[number];
-        let is_cut_short =
-            self.steps.iter().any(|(at, forward)| *forward && (tenure.asked..=until).contains(at));
+        let is_cut_short = self
+            .steps
+            .iter()
+            .any(|(at, forward)| *forward && (tenure.requested_at..=until).contains(at));
         !self.may_be_revoked(number, until)
             && !is_cut_short
-            && !self.has_two_newest_primaries(tenure.asked, until)
-            && !self.has_forgotten_an_old_primary(tenure.asked, until)
+            && !self.has_two_newest_primaries(tenure.requested_at, until)
+            && !self.has_forgotten_an_old_primary(tenure.requested_at, until)
             && self.losses(number, until).all(|it| self.survives(number, it, until))
     }
 
@@ -277,7 +281,7 @@ impl<'a> Facts<'a> {
             return false;
         }
         let (begins, ends) = self.incident(loss, until);
-        let key_has_moved = self.seen.moves[tenure.key].touch(tenure.asked, until);
+        let key_has_moved = self.seen.moves[tenure.key].touch(tenure.requested_at, until);
         let has_moved = key_has_moved
             || self.seen.migrations.touch(begins.saturating_sub(APART), until)
             || self.has_missed_a_move(number, begins);
@@ -307,9 +311,9 @@ impl<'a> Facts<'a> {
     /// Whether a slot has moved during this tenure, and its holder was not in contact for a
     /// heartbeat between that and `before`. A registry that gets a new name begins without it.
     fn has_missed_a_move(&self, number: usize, before: Time) -> bool {
-        let Tenure { process, asked, .. } = self.pages.tenures[number];
+        let Tenure { process, requested_at, .. } = self.pages.tenures[number];
         let moves = self.seen.migrations.0.iter().map(|(_, ended)| *ended);
-        let Some(last) = moves.filter(|ended| (asked..before).contains(ended)).max() else {
+        let Some(last) = moves.filter(|ended| (requested_at..before).contains(ended)).max() else {
             return false;
         };
 

@@ -78,10 +78,11 @@ pub(super) fn outlives_its_revocation(facts: &Facts<'_>, number: usize) -> Optio
 pub(super) fn escapes_a_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { key, process, got, .. } = facts.pages.tenures[number];
     let (got, _) = got.filter(|_| facts.pages.has_locker(process))?;
-    let mut later = facts.pages.revocations.iter().filter(|it| it.key == key && it.asked > got);
-    let answered = later.find_map(|it| it.answered)?;
+    let mut later =
+        facts.pages.revocations.iter().filter(|it| it.key == key && it.requested_at > got);
+    let responded_at = later.find_map(|it| it.responded_at)?;
     let at = facts.seen.stored[number].last_valid;
-    (at > answered + NOTICE_TIME && is_calm(facts, got, at) && facts.keeps_data(got, at))
+    (at > responded_at + NOTICE_TIME && is_calm(facts, got, at) && facts.keeps_data(got, at))
         .then_some(at)
 }
 
@@ -94,7 +95,7 @@ pub(super) fn ignores_a_step(facts: &Facts<'_>, number: usize) -> Option<Time> {
     };
     let shows_it = |it: &Tenure| {
         it.process == process
-            && it.asked > step + NOTICE_TIME
+            && it.requested_at > step + NOTICE_TIME
             && it.got.is_some_and(|(got, _)| got < at)
     };
     let is_due = facts.site.theme == Theme::Contract

@@ -29,7 +29,7 @@ impl Look<'_> {
 
 /// When the lease of the tenure with this number was gone too soon.
 pub(super) fn ends_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { terms, process, requested_at, end, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].without_its_hold.filter(|_| !terms.hands_over)?;
     let (granted, end) = (facts.grant(number)?.at, end?);
     let is_calm = is_calm(facts, granted, at);
@@ -38,7 +38,7 @@ pub(super) fn ends_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let is_released =
         is_answered || (is_calm && end.loss.is_none() && end.valid_until > end.at + QUEUEING_TIME);
     let hold = if is_released { terms.min_hold } else { terms.min_hold.min(terms.ttl) };
-    let is_stored = facts.keeps_data(asked, at) && facts.steps.is_empty();
+    let is_stored = facts.keeps_data(requested_at, at) && facts.steps.is_empty();
     // A process reclaims its holds as it does its leases.
     let is_reclaimed = facts.site.setup == Setup::One
         && is_answered

@@ -7,7 +7,7 @@ use leasehold::Loss;
 use super::{absence::DOUBT, assumption::Facts, manifests::PUBLISHED_AHEAD};
 use crate::{
     book::{Tenure, Time, millis},
-    incident::{Incident, Kind, LAGGING, Replica, Try, shard_of},
+    incident::{Incident, Kind, LAGGING, LockAttempt, Replica, shard_of},
     setup::Setup,
 };
 
@@ -54,21 +54,26 @@ fn pause(facts: &Facts<'_>, incident: &Incident, key: &str) -> Duration {
     millis(pause) + facts.site.latency * 40
 }
 
-fn tries<'a>(facts: &'a Facts<'_>, incident: &'a Incident) -> impl Iterator<Item = &'a Try> {
-    facts.pages.tries.iter().filter(|tried| span(incident).contains(&tried.answered))
+fn tries<'a>(
+    facts: &'a Facts<'_>,
+    incident: &'a Incident,
+) -> impl Iterator<Item = &'a LockAttempt> {
+    facts.pages.tries.iter().filter(|tried| span(incident).contains(&tried.responded_at))
 }
 
 /// The requests that were made before this incident, and that ended after its beginning.
 fn tenures<'a>(facts: &'a Facts<'_>, incident: &Incident) -> impl Iterator<Item = &'a Tenure> {
     let from = millis(incident.from);
-    let spans_it =
-        move |tenure: &&Tenure| tenure.asked < from && tenure.end.is_some_and(|end| end.at > from);
+    let spans_it = move |tenure: &&Tenure| {
+        tenure.requested_at < from && tenure.end.is_some_and(|end| end.at > from)
+    };
     facts.pages.tenures.iter().filter(spans_it)
 }
 
 fn fails_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
-    let is_due =
-        |tried: &&Try| tried.asked > millis(incident.from) + pause(facts, incident, &tried.key);
+    let is_due = |tried: &&LockAttempt| {
+        tried.requested_at > millis(incident.from) + pause(facts, incident, &tried.key)
+    };
     let last =
         tries(facts, incident).filter(is_due).filter(|tried| tried.failure.is_some()).last()?;
     Some(format!("{last:?}"))
@@ -77,13 +82,15 @@ fn fails_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
 /// With Sentinels that pause can begin late, so its length has a bound of its own.
 fn prolongs_a_planned_pause(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
     let mut failed = tries(facts, incident).filter(|tried| tried.failure.is_some());
-    let pause = failed.next()?.asked..failed.last()?.asked;
+    let pause = failed.next()?.requested_at..failed.last()?.requested_at;
     (incident.kind == Kind::PlannedFailover && pause.end > pause.start + millis(6_000))
         .then(|| format!("{pause:?}"))
 }
 
 fn delays_a_try(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
-    let is_late = |tried: &&Try| !tried.is_first && tried.answered > tried.asked + OP_TIMEOUT;
+    let is_late = |tried: &&LockAttempt| {
+        !tried.is_first && tried.responded_at > tried.requested_at + OP_TIMEOUT
+    };
     Some(format!("{:?}", tries(facts, incident).find(is_late)?))
 }
 
@@ -99,9 +106,9 @@ fn costs_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
         let lost = facts.seen.stored[tenure.request].last_valid;
         let key = &facts.pages.keys[tenure.key].0;
 
-        let is_new = tenure.asked + millis(2_500) > millis(incident.from);
+        let is_new = tenure.requested_at + millis(2_500) > millis(incident.from);
         // A renewal beyond 60 s needs a manifest of its own, as a new lease does.
-        let is_newest = tenure.asked + millis(1_500) > millis(incident.from)
+        let is_newest = tenure.requested_at + millis(1_500) > millis(incident.from)
             || tenure.terms.ttl > PUBLISHED_AHEAD
             || is_unreplicated(facts, incident, tenure);
         let renewal_pause = match (incident.kind, facts.site.setup) {

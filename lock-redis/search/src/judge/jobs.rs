@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::{assumption::Facts, terms::is_calm};
 use crate::{
     book::Time,
-    jobs::{JOBS, JobKind, PERIOD, PROMPTLY, Skip, TTL, Work},
+    jobs::{JOBS, JobKind, JobRun, PERIOD, PROMPTLY, SkippedRun, TTL},
 };
 
 /// A rule that a call of the work can break: its name, and whether this call broke it.
-type Rule = (&'static str, fn(&Facts<'_>, &Work) -> bool);
+type Rule = (&'static str, fn(&Facts<'_>, &JobRun) -> bool);
 
 const RULES: &[Rule] = &[
     ("two runs of a job overlap", overlaps),
@@ -45,7 +45,7 @@ pub(super) fn finding(facts: &Facts<'_>) -> Option<String> {
     Some(format!("a job does not run any more: {}", idle.name))
 }
 
-fn works_of<'a>(facts: &'a Facts<'_>, job: JobKind) -> impl Iterator<Item = &'a Work> {
+fn works_of<'a>(facts: &'a Facts<'_>, job: JobKind) -> impl Iterator<Item = &'a JobRun> {
     facts.pages.works.iter().filter(move |work| work.period.job == job)
 }
 
@@ -56,13 +56,13 @@ fn are_hosts_well(facts: &Facts<'_>, from: Time, to: Time) -> bool {
 
 /// Whether nothing has kept a job from running in this time, not even its own long work.
 fn can_run(facts: &Facts<'_>, job: JobKind, from: Time, to: Time) -> bool {
-    let blocks = |work: &Work| {
+    let blocks = |work: &JobRun| {
         work.length > PERIOD / 2 && work.began <= to && work.began + work.length >= from
     };
     are_hosts_well(facts, from, to) && !works_of(facts, job).any(blocks)
 }
 
-fn overlaps(facts: &Facts<'_>, work: &Work) -> bool {
+fn overlaps(facts: &Facts<'_>, work: &JobRun) -> bool {
     let is_anybody_absent = facts
         .frozen
         .iter()
@@ -71,7 +71,7 @@ fn overlaps(facts: &Facts<'_>, work: &Work) -> bool {
     work.overlaps && (facts.keeps_data(Time::ZERO, work.began) || !is_anybody_absent)
 }
 
-fn is_repeated(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_repeated(facts: &Facts<'_>, work: &JobRun) -> bool {
     let mut earlier = facts
         .pages
         .works
@@ -81,7 +81,7 @@ fn is_repeated(facts: &Facts<'_>, work: &Work) -> bool {
 }
 
 /// Whether the server must have the mark of this work at that time.
-fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
+fn must_have_a_mark(facts: &Facts<'_>, work: &JobRun, at: Time) -> bool {
     let Some(settled) = work.settled() else { return false };
 
     // With `until_done`, the mark is set after the work. Its host outlasts a quarantine only while
@@ -95,12 +95,12 @@ fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
     let is_set = !work.period.job.until_done || (is_there && !is_closed);
 
     // A host reclaims its mark, or its copy of the mark. A plain key has no room for copies.
-    let has_copy = |skip: &Skip| {
+    let has_copy = |skip: &SkippedRun| {
         skip.period == work.period
             && !facts.site.plain_keys
-            && skip.answered < at
-            && facts.keeps_data(skip.asked, skip.answered)
-            && facts.is_in_contact(skip.host, skip.asked, at)
+            && skip.responded_at < at
+            && facts.keeps_data(skip.requested_at, skip.responded_at)
+            && facts.is_in_contact(skip.host, skip.requested_at, at)
     };
     let is_kept = facts.keeps_data(work.began, at)
         || facts.is_in_contact(work.host, work.began, at)
@@ -109,12 +109,12 @@ fn must_have_a_mark(facts: &Facts<'_>, work: &Work, at: Time) -> bool {
 }
 
 /// The clock of its host may have been set back meanwhile.
-fn is_early(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_early(facts: &Facts<'_>, work: &JobRun) -> bool {
     work.is_early && are_hosts_well(facts, Time::ZERO, work.began)
 }
 
 /// A run that has its mark begins however late that is confirmed.
-fn is_late(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_late(facts: &Facts<'_>, work: &JobRun) -> bool {
     let marking = work.began.saturating_sub(Duration::from_secs(1));
     match work.period.job.until_done {
         true => work.delay > PERIOD,
@@ -125,7 +125,7 @@ fn is_late(facts: &Facts<'_>, work: &Work) -> bool {
 }
 
 /// The run of the same period that has failed last before this one, and when.
-fn last_failure<'a>(facts: &'a Facts<'_>, work: &Work) -> Option<(&'a Work, Time)> {
+fn last_failure<'a>(facts: &'a Facts<'_>, work: &JobRun) -> Option<(&'a JobRun, Time)> {
     let mut all = facts.pages.works.iter();
     let last = all.rfind(|other| other.period == work.period && other.began < work.began)?;
     Some((last, last.failed?))
@@ -133,7 +133,7 @@ fn last_failure<'a>(facts: &'a Facts<'_>, work: &Work) -> Option<(&'a Work, Time
 
 /// Without a fault, a loop begins at the start of its period, and a host that has not tried yet
 /// takes over as soon as a run has failed.
-fn is_put_off(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_put_off(facts: &Facts<'_>, work: &JobRun) -> bool {
     let job = work.period.job;
     let earlier = || {
         works_of(facts, job).filter(|other| other.period == work.period && other.began < work.began)
@@ -155,7 +155,7 @@ fn is_put_off(facts: &Facts<'_>, work: &Work) -> bool {
         && can_run(facts, job, from, work.began)
 }
 
-fn ignores_the_stop(facts: &Facts<'_>, work: &Work) -> bool {
+fn ignores_the_stop(facts: &Facts<'_>, work: &JobRun) -> bool {
     facts
         .pages
         .end_of_jobs
@@ -163,13 +163,13 @@ fn ignores_the_stop(facts: &Facts<'_>, work: &Work) -> bool {
 }
 
 /// The pause is a second with jitter, unless the period ends sooner.
-fn is_hasty(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_hasty(facts: &Facts<'_>, work: &JobRun) -> bool {
     last_failure(facts, work).is_some_and(|(last, failed)| {
         work.period.job.has_loop && last.host == work.host && work.began < failed + PROMPTLY * 2 / 5
     })
 }
 
-fn is_followed_by_a_gap(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_followed_by_a_gap(facts: &Facts<'_>, work: &JobRun) -> bool {
     let job = work.period.job;
     let settled = || works_of(facts, job).filter(|other| other.settled().is_some());
     let later = settled().filter(|other| other.period.number > work.period.number);
@@ -187,9 +187,9 @@ fn has_stopped(facts: &Facts<'_>, job: JobKind, end: Time) -> bool {
 }
 
 /// Without `until_done`, the author of a mark may fail before it begins, or begin later.
-fn is_made_up(facts: &Facts<'_>, skip: &Skip) -> bool {
+fn is_made_up(facts: &Facts<'_>, skip: &SkippedRun) -> bool {
     let job = skip.period.job;
     let has_run =
         works_of(facts, job).any(|work| work.period == skip.period && work.settled().is_some());
-    !has_run && (job.until_done || can_run(facts, job, Time::ZERO, skip.answered + PERIOD))
+    !has_run && (job.until_done || can_run(facts, job, Time::ZERO, skip.responded_at + PERIOD))
 }

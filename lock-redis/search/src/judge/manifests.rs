@@ -152,7 +152,10 @@ pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Op
 
 /// A registry that has got another name leaves its manifests behind.
 fn may_be_left_behind(facts: &Facts<'_>, number: usize, at: Time) -> bool {
-    facts.seen.migrations.touch(facts.pages.tenures[number].asked.saturating_sub(TO_SETTLE), at)
+    facts
+        .seen
+        .migrations
+        .touch(facts.pages.tenures[number].requested_at.saturating_sub(TO_SETTLE), at)
 }
 
 /// Another process would reclaim it, or its holder would if it has missed the message.
@@ -170,8 +173,9 @@ pub(super) fn loses_its_revocation(facts: &Facts<'_>, number: usize) -> Option<T
 
 /// It would be reclaimed as exclusive, and then count as over beside a later reader.
 pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let Tenure { process, requested_at, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].published_as_exclusive?;
-    let is_well = facts.is_in_contact(process, asked, at) || !facts.lasting_faults.touch(asked, at);
-    (is_well && facts.are_servers_calm(asked, at)).then_some(at)
+    let is_well = facts.is_in_contact(process, requested_at, at)
+        || !facts.lasting_faults.touch(requested_at, at);
+    (is_well && facts.are_servers_calm(requested_at, at)).then_some(at)
 }

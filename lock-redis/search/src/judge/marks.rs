@@ -8,7 +8,7 @@ use leasehold_testkit::__internal::{Bytes, StoredLease};
 use super::{assumption::Facts, events::Mark, watcher::Look};
 use crate::{
     book::Time,
-    jobs::{Period, TTL, Work},
+    jobs::{JobRun, Period, TTL},
     theme::Theme,
 };
 
@@ -135,7 +135,7 @@ fn has_run_out(facts: &Facts<'_>, span: &Range<Time>) -> bool {
         && !facts.lasting_faults.touch(Time::ZERO, due)
 }
 
-fn is_unmarked(facts: &Facts<'_>, work: &Work) -> bool {
+fn is_unmarked(facts: &Facts<'_>, work: &JobRun) -> bool {
     work.succeeded.is_some_and(|at| {
         let due = at + TO_COPY;
         !facts.lasting_faults.touch(Time::ZERO, due)
@@ -144,10 +144,10 @@ fn is_unmarked(facts: &Facts<'_>, work: &Work) -> bool {
 }
 
 /// The copies must be there even while the run goes on.
-fn lacks_a_copy(facts: &Facts<'_>, work: &Work) -> bool {
+fn lacks_a_copy(facts: &Facts<'_>, work: &JobRun) -> bool {
     let due = work.began + TO_COPY;
     // A host whose clock is behind may still be working on the period before.
-    let is_overtaken = |other: &Work| {
+    let is_overtaken = |other: &JobRun| {
         other.period.job == work.period.job
             && other.period.number < work.period.number
             && other.began > work.began

@@ -32,8 +32,8 @@ use self::assumption::Facts;
 pub(crate) use self::{promises::Covered, watcher::Watcher};
 use crate::{
     book::{Book, Tenure, Time},
-    habits::Habits,
-    site::Site,
+    habits::WorkloadConfig,
+    site::Deployment,
 };
 
 /// A rule that a tenure can break: its name, and when the tenure with a number broke it.
@@ -121,8 +121,8 @@ const QUARANTINE_RULES: &[QuarantineRule] = &[
 /// Adds to the findings of the run. Each rule gives one at most.
 pub(crate) fn judge(
     run: &mut Run,
-    site: &Site,
-    habits: &Habits,
+    site: &Deployment,
+    habits: &WorkloadConfig,
     book: &Book,
     watcher: &Watcher,
 ) -> Covered {
@@ -175,12 +175,13 @@ pub(crate) fn judge(
 }
 
 fn describe(facts: &Facts<'_>, number: usize) -> String {
-    let Tenure { request, key, process, terms, asked, got, end, .. } = &facts.pages.tenures[number];
+    let Tenure { request, key, process, terms, requested_at, got, end, .. } =
+        &facts.pages.tenures[number];
     let (key, client, share, ttl) = (&facts.pages.keys[*key].0, process.0, terms.share, terms.ttl);
     let got = got.map_or_else(String::new, |(at, _)| format!(", held from {at:?}"));
     let end =
         end.map_or_else(String::new, |it| format!(", ended at {:?} (loss: {:?})", it.at, it.loss));
     format!(
-        "request {request} of client {client} for {key} ({share:?}, ttl {ttl:?}), asked at {asked:?}{got}{end}"
+        "request {request} of client {client} for {key} ({share:?}, ttl {ttl:?}), asked at {requested_at:?}{got}{end}"
     )
 }

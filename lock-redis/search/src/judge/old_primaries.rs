@@ -41,7 +41,7 @@ pub(super) fn is_passed_on_unconfirmed(facts: &Facts<'_>, number: usize) -> Opti
 
 /// An epoch that has not waited for a process may have extended the lease that this one followed.
 pub(super) fn is_released_again_too_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { requested_at, end, .. } = facts.pages.tenures[number];
     let (_, released) = end?.answer?;
     let is_too_late = |mention: &&Mention| {
         let Some(quarantine) = facts.seen.quarantines.iter().rfind(|it| it.begins <= mention.at)
@@ -55,7 +55,7 @@ pub(super) fn is_released_again_too_late(facts: &Facts<'_>, number: usize) -> Op
         mention.is_release
             && quarantine.has_opened
             && is_late
-            && asked > quarantine.begins + FIRST_SECOND
+            && requested_at > quarantine.begins + FIRST_SECOND
     };
     let at = facts.seen.stored[number].mentions.iter().find(is_too_late)?.at;
     (facts.site.setup == Setup::Address && facts.steps.is_empty()).then_some(at)
@@ -63,17 +63,17 @@ pub(super) fn is_released_again_too_late(facts: &Facts<'_>, number: usize) -> Op
 
 /// A process that has met the next primary takes no lock from the old one.
 pub(super) fn goes_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let (Tenure { process, asked, got, .. }, grant) =
+    let (Tenure { process, requested_at, got, .. }, grant) =
         (&facts.pages.tenures[number], facts.grant(number)?);
     let replaced = grant.at - grant.replaced_for?;
     let has_met = |it: &Heartbeat| {
-        let answered = it.at + Duration::from_millis(100);
+        let responded_at = it.at + Duration::from_millis(100);
         it.client == process.0
             && it.at >= replaced.max(facts.life(*process).0)
-            && (answered..it.at + KEEPS_AWAY).contains(&grant.at)
-            && answered <= *asked
+            && (responded_at..it.at + KEEPS_AWAY).contains(&grant.at)
+            && responded_at <= *requested_at
             && it.server != grant.server
-            && facts.is_in_contact(*process, it.at, answered)
+            && facts.is_in_contact(*process, it.at, responded_at)
     };
     // An epoch begins with its first heartbeat, which may come after that of the next primary.
     let began = facts.seen.outages.iter().rfind(|it| it.back < replaced);

@@ -42,13 +42,13 @@ pub(super) fn ends_without_cause(facts: &Facts<'_>, number: usize) -> Option<Tim
 
 /// Behind one address, a replica that has been gone for the margin can't take over.
 pub(super) fn is_given_up_without_replicas(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { process, requested_at, end, .. } = facts.pages.tenures[number];
     let at = end.filter(|it| it.loss == Some(Loss::Unconfirmed))?.at;
-    let gone = asked.checked_sub(MARGIN + TO_READ)?;
+    let gone = requested_at.checked_sub(MARGIN + TO_READ)?;
     let has_replicas =
         facts.seen.heartbeats.iter().any(|it| it.has_replicas && (gone..at).contains(&it.at));
-    let is_known =
-        facts.is_in_contact(process, gone, asked) && facts.are_servers_settled(gone, asked);
+    let is_known = facts.is_in_contact(process, gone, requested_at)
+        && facts.are_servers_settled(gone, requested_at);
     (facts.site.setup == Setup::Address && !has_replicas && is_known).then_some(at)
 }
 
@@ -125,14 +125,15 @@ pub(super) fn outlives_its_process(facts: &Facts<'_>, number: usize) -> Option<T
 }
 
 pub(super) fn is_refused_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { key, terms, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, requested_at, end, .. } = facts.pages.tenures[number];
     let at = end
         .filter(|it| {
             it.how == How::Refused && terms.must_get_a_free_key && !facts.site.full_quarantine
         })?
         .at;
     let from = at.saturating_sub(TO_RECOVER + terms.wait.min(TO_HAND_OVER));
-    let is_free = !facts.seen.taken[key].touch(asked.max(at.saturating_sub(TO_HAND_OVER)), at);
+    let is_free =
+        !facts.seen.taken[key].touch(requested_at.max(at.saturating_sub(TO_HAND_OVER)), at);
     // A new epoch may have to wait for the leases of a process that has died.
     let has_died = facts.pages.processes.iter().any(|(.., ended)| *ended < at);
     let waits_for_the_dead =

@@ -18,9 +18,10 @@ impl Facts<'_> {
     /// If your process keeps running and can reach Redis, no restart, flush or failover gives your
     /// lock to another process while your guard is valid.
     pub(super) fn has_first_promise(&self, number: usize, until: Time) -> bool {
-        let Tenure { process, asked, .. } = self.pages.tenures[number];
+        let Tenure { process, requested_at, .. } = self.pages.tenures[number];
         // A fault that ends at the very instant of the grant is over.
-        let granted = self.grant(number).map_or(asked, |grant| grant.at) + Duration::from_nanos(1);
+        let granted =
+            self.grant(number).map_or(requested_at, |grant| grant.at) + Duration::from_nanos(1);
         self.pages.has_locker(process)
             && !self.is_absent(process, granted, until)
             && !self.is_excepted(number, until)
@@ -39,10 +40,10 @@ impl Facts<'_> {
 
     /// The exceptions of the manual that a run can have. A revocation is no fault.
     pub(super) fn is_excepted(&self, number: usize, until: Time) -> bool {
-        let asked = self.pages.tenures[number].asked;
+        let requested_at = self.pages.tenures[number].requested_at;
         let clock_is_set = self.steps.iter().any(|(at, _)| *at <= until);
         let old_primary_serves =
-            self.site.setup == Setup::Address && self.seen.old_primaries.touch(asked, until);
+            self.site.setup == Setup::Address && self.seen.old_primaries.touch(requested_at, until);
         let slot_moves = self.losses(number, until).any(|loss| {
             let recovered = self.end_of_recovery(loss).min(until);
             self.seen.migrations.touch(loss.down.saturating_sub(SHORTLY), recovered)

@@ -18,12 +18,12 @@ const AFTER_A_RESET: Duration = Duration::from_secs(4);
 
 /// A waiter in a queue learns of a free key by a message, and so does not wait for its next poll.
 pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { key, terms, process, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, process, requested_at, end, .. } = facts.pages.tenures[number];
     let is_queued = !facts.site.is_simple() && terms.must_get_a_free_key;
     let granted = facts.seen.stored[number].grants.first().map(|it| it.at);
     let until = granted.into_iter().chain(end.map(|it| it.at)).min().filter(|_| is_queued)?;
     let to_notice = TO_NOTICE + facts.site.latency * 10;
-    let beginnings = (0..).map(|step| asked + TO_NOTICE * step / 4);
+    let beginnings = (0..).map(|step| requested_at + TO_NOTICE * step / 4);
     let mut spans = beginnings.map(|from| (from, from + to_notice)).take_while(|it| it.1 <= until);
     let (_, at) = spans.find(|&(from, to)| {
         !facts.seen.taken[key].touch(from, to)
@@ -36,13 +36,13 @@ pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<T
 
 /// Whatever has happened before, a waiter goes on asking.
 pub(super) fn stops_asking(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { key, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, requested_at, got, end, .. } = facts.pages.tenures[number];
     // A guard can be revoked before it arrives. Its request does not wait any more.
     let end = end.filter(|end| end.how != How::Done);
     let ended =
         got.map(|(at, _)| at).or(end.map(|it| it.at)).filter(|_| terms.must_get_a_free_key)?;
-    let at = ended.min(asked + terms.wait).checked_sub(TO_NOTICE)?;
-    let from = at.checked_sub(TO_ACT).filter(|from| *from >= asked)?;
+    let at = ended.min(requested_at + terms.wait).checked_sub(TO_NOTICE)?;
+    let from = at.checked_sub(TO_ACT).filter(|from| *from >= requested_at)?;
     (!facts.seen.taken[key].touch(from, at)
         && is_undisturbed(facts, number, from, at)
         && facts.steps.is_empty())
@@ -57,7 +57,7 @@ pub(super) fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: 
     };
     let is_held_up = |it: &Tenure| {
         let until = it.got.map(|(at, _)| at).or(it.end.map(|end| end.at)).unwrap_or(Time::MAX);
-        let waits = it.key == key && (it.asked..until).contains(&from);
+        let waits = it.key == key && (it.requested_at..until).contains(&from);
         waits && !is_hardly_disturbed(facts, it.process, to)
     };
     // Only the first waiter learns when a minimum hold ends. It may leave before, or be held up.

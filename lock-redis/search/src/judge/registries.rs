@@ -3,7 +3,7 @@
 use super::{assumption::Facts, events::Heartbeat, manifests::TO_SETTLE, terms::is_calm};
 use crate::{
     book::Tenure,
-    habits::{Habits, Role},
+    habits::{Role, WorkloadConfig},
     setup::Setup,
 };
 
@@ -18,11 +18,11 @@ pub(super) fn split(facts: &Facts<'_>) -> Option<String> {
 }
 
 /// Describes an idle process that one server keeps in its registry. A restart would wait for it.
-pub(super) fn needless_entry(facts: &Facts<'_>, habits: &Habits) -> Option<String> {
+pub(super) fn needless_entry(facts: &Facts<'_>, habits: &WorkloadConfig) -> Option<String> {
     let is_needless = |beat: &&Heartbeat| {
         let is_recent = |tenure: &Tenure| {
             tenure.process.0 == beat.client
-                && tenure.asked <= beat.at
+                && tenure.requested_at <= beat.at
                 && tenure.end.is_none_or(|end| end.at + TO_SETTLE > beat.at)
         };
         beat.is_registered

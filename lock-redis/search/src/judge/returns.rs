@@ -18,10 +18,10 @@ const SHORTEST_QUARANTINE: Duration = Duration::from_secs(2);
 
 /// When the holder of the tenure with this number should have been back, for the first promise.
 pub(super) fn holder_is_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { process, terms, requested_at, got, end, .. } = facts.pages.tenures[number];
     let (got, _) = got?;
     let is_released = end?.answer.is_some_and(|(was_held, _)| was_held);
-    let hold_ends = if is_released { asked + terms.min_hold * 98 / 100 } else { Time::ZERO };
+    let hold_ends = if is_released { requested_at + terms.min_hold * 98 / 100 } else { Time::ZERO };
     let holds_until = facts.seen.stored[number].last_valid.max(hold_ends);
     let shard = facts.grant(number)?.shard;
 

@@ -35,19 +35,19 @@ pub(super) fn is_lost_to_a_refusal(facts: &Facts<'_>, number: usize) -> Option<T
 }
 
 pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let Tenure { process, requested_at, .. } = facts.pages.tenures[number];
     let at = facts.seen.stored[number].unregistered?;
     // A flush ends no connection, so a process learns of it only by its next heartbeat.
     let is_unnoticed = |loss: &Outage| {
         let notices =
-            |it: &Heartbeat| it.client == process.0 && (loss.back..asked).contains(&it.at);
+            |it: &Heartbeat| it.client == process.0 && (loss.back..requested_at).contains(&it.at);
         loss.kind == Kind::Flush && loss.back <= at && !facts.seen.heartbeats.iter().any(notices)
     };
     let is_undisturbed = facts.losses(number, at).next().is_none()
         && !facts.may_be_revoked(number, at)
-        && !facts.has_two_newest_primaries(asked, at)
+        && !facts.has_two_newest_primaries(requested_at, at)
         && !facts.seen.outages.iter().any(is_unnoticed)
-        && !facts.seen.migrations.touch(asked.saturating_sub(TO_ACT), at);
+        && !facts.seen.migrations.touch(requested_at.saturating_sub(TO_ACT), at);
     (is_undisturbed && facts.steps.is_empty()).then_some(at)
 }
 
@@ -88,12 +88,12 @@ pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time>
     }
     let mut earlier =
         facts.pages.tenures.iter().filter(|it| it.key == tenure.key).filter_map(|it| it.got);
-    earlier.any(|(got, theirs)| got < tenure.asked && theirs >= token).then_some(at)
+    earlier.any(|(got, theirs)| got < tenure.requested_at && theirs >= token).then_some(at)
 }
 
 /// A holder learns that another may have had its key, unless yet another epoch has begun since.
 pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { asked, rival, end, terms, .. } = facts.pages.tenures[number];
+    let Tenure { requested_at, rival, end, terms, .. } = facts.pages.tenures[number];
     let rival = rival.or(facts.seen.stored[number].passed_over);
     let (rival, end) = (rival?, end.filter(|it| it.loss.is_none() && !terms.may_stay)?);
     let (_, at) = end.answer.filter(|(was_held, _)| *was_held)?;
@@ -102,7 +102,7 @@ pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
         it.down <= at && (it.back >= rival || goes_on)
     });
     // A process that comes back from such a primary begins another epoch too.
-    let is_forgotten = is_forgotten || facts.has_two_newest_primaries(asked, at);
+    let is_forgotten = is_forgotten || facts.has_two_newest_primaries(requested_at, at);
     (!is_forgotten && facts.site.setup != Setup::Quorum && facts.steps.is_empty()).then_some(at)
 }
 
@@ -118,8 +118,10 @@ pub(super) fn is_lost_without_cause(facts: &Facts<'_>, number: usize) -> Option<
         // After a pause, a process may read that answer before it looks at its clock.
         (Some(Loss::Refused), _) if facts.seen.stored[number].has_run_out => return None,
         (Some(Loss::Revoked | Loss::Refused), _) => at,
-        (None, Some((false, answered))) if answered < valid_until && !may_come_first(answered) => {
-            answered
+        (None, Some((false, responded_at)))
+            if responded_at < valid_until && !may_come_first(responded_at) =>
+        {
+            responded_at
         }
         _ => return None,
     };

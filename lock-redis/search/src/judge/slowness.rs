@@ -30,7 +30,7 @@ pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
 }
 
 pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { key, terms, asked, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, requested_at, .. } = facts.pages.tenures[number];
     let at = refused(facts, number)?;
     let is_promised =
         facts.site.theme == Theme::Slowness && terms.wait >= DEFAULT_WAIT && terms.ttl >= TTL;
@@ -38,15 +38,15 @@ pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let mut others = facts.pages.tenures.iter().enumerate().filter(|it| it.0 != number);
     let is_wanted = others.any(|(_, other)| {
         let until = other.end.map_or(Time::MAX, |it| it.valid_until.max(it.at + DEFAULT_WAIT));
-        other.key == key && other.asked <= at && until >= asked
+        other.key == key && other.requested_at <= at && until >= requested_at
     });
-    let is_open = !facts.throttled.touch(asked, at) && !facts.site.full_quarantine;
+    let is_open = !facts.throttled.touch(requested_at, at) && !facts.site.full_quarantine;
     (is_promised && is_open && !is_wanted).then_some(at)
 }
 
 pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
-    let held = asked..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
+    let Tenure { process, requested_at, end, .. } = facts.pages.tenures[number];
+    let held = requested_at..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
     let is_promised = facts.site.theme == Theme::Slowness && facts.throttled.0.is_empty();
     let mut closed = facts.seen.closed.iter().filter(|it| is_promised && it.1 == process.0);
     closed.find(|(at, _)| held.contains(at)).map(|(at, _)| *at)
@@ -54,12 +54,12 @@ pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Tim
 
 /// This one holds under all faults. Only a quarantine that is going to outlast it ends a wait.
 pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, met_quarantine, .. } = facts.pages.tenures[number];
+    let Tenure { terms, requested_at, met_quarantine, .. } = facts.pages.tenures[number];
     // The clock of a client may be fast.
-    let at = refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100)?;
-    let deadline = asked + terms.wait;
-    let may_outlast = facts.has_quarantine(asked + terms.wait * 9 / 10, deadline)
-        || !facts.keeps_data(asked, deadline)
+    let at = refused(facts, number).filter(|at| *at < requested_at + terms.wait * 98 / 100)?;
+    let deadline = requested_at + terms.wait;
+    let may_outlast = facts.has_quarantine(requested_at + terms.wait * 9 / 10, deadline)
+        || !facts.keeps_data(requested_at, deadline)
         || !facts.steps.is_empty();
     let is_hopeless = met_quarantine && may_outlast;
     // A lease can be revoked before its caller has it.

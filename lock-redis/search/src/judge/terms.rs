@@ -44,15 +44,17 @@ fn rivals<'a>(facts: &'a Facts<'_>, number: usize) -> impl Iterator<Item = (&'a 
 }
 
 pub(super) fn is_overtaken(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, end, .. } = facts.pages.tenures[number];
+    let Tenure { terms, requested_at, end, .. } = facts.pages.tenures[number];
     let granted = facts.seen.stored[number].grants.first().map(|it| it.at);
-    let until = granted.unwrap_or(end?.at.min(asked + terms.wait).saturating_sub(QUEUEING_TIME));
-    if facts.site.is_simple() || !terms.must_get_a_free_key || until < asked + QUEUEING_TIME {
+    let until =
+        granted.unwrap_or(end?.at.min(requested_at + terms.wait).saturating_sub(QUEUEING_TIME));
+    if facts.site.is_simple() || !terms.must_get_a_free_key || until < requested_at + QUEUEING_TIME
+    {
         return None;
     }
     let mut later = rivals(facts, number)
-        .filter(|(it, _)| it.asked > asked + QUEUEING_TIME && !it.terms.resumes);
-    later.find(|(_, at)| *at < until && is_calm(facts, asked, *at)).map(|(_, at)| at)
+        .filter(|(it, _)| it.requested_at > requested_at + QUEUEING_TIME && !it.terms.resumes);
+    later.find(|(_, at)| *at < until && is_calm(facts, requested_at, *at)).map(|(_, at)| at)
 }
 
 /// It could not leave the queue, and would join it again.
@@ -63,36 +65,37 @@ pub(super) fn is_misplaced(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 /// This one holds whatever the servers and the network do.
 pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, asked, .. } = facts.pages.tenures[number];
+    let Tenure { terms, process, requested_at, .. } = facts.pages.tenures[number];
     let at = facts.pages.tenures[number].decided()?;
     let wait = terms.wait.max(terms.min_hold) * 102 / 100;
-    let due = asked
+    let due = requested_at
         .max(facts.life(process).0.saturating_add(ALLOWANCE))
         .saturating_add(wait + LAST_CALLS);
     let is_held_up = [&facts.frozen, &facts.blocked]
         .iter()
-        .any(|it| it[process.0 as usize].touch(asked.saturating_sub(ALLOWANCE), at));
+        .any(|it| it[process.0 as usize].touch(requested_at.saturating_sub(ALLOWANCE), at));
     let is_single = facts.pages.siblings(facts.pages.tenures[number].request).len() == 1;
     (at > due && !is_held_up && is_single && facts.pages.has_locker(process)).then_some(at)
 }
 
 /// On well servers, a wait ends a few round trips after its deadline, also one for several keys.
 pub(super) fn ends_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, .. } = facts.pages.tenures[number];
+    let Tenure { terms, requested_at, .. } = facts.pages.tenures[number];
     let at = facts.pages.tenures[number].decided()?;
-    let due = asked + terms.wait * 102 / 100 + facts.site.latency * 20 + QUEUEING_TIME / 2;
-    (at > due && !terms.wait.is_zero() && is_before_all_faults(facts, asked, at)).then_some(at)
+    let due = requested_at + terms.wait * 102 / 100 + facts.site.latency * 20 + QUEUEING_TIME / 2;
+    (at > due && !terms.wait.is_zero() && is_before_all_faults(facts, requested_at, at))
+        .then_some(at)
 }
 
 /// On well servers a lease is gone at once when its program is done, and its minimum hold is over.
 pub(super) fn is_freed_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { terms, requested_at, got, end, .. } = facts.pages.tenures[number];
     // A lease that no caller has received has no hold.
     let hold = if got.is_some() || terms.resumes { terms.min_hold } else { Duration::ZERO };
     let due = end?.at.max(facts.grant(number)?.at + hold) + QUEUEING_TIME;
     let at = *facts.seen.stored[number].left_over.iter().find(|at| **at > due)?;
     let is_released = !terms.may_stay || !(terms.min_hold.is_zero() || terms.hands_over);
-    (is_released && is_before_all_faults(facts, asked, at)).then_some(at)
+    (is_released && is_before_all_faults(facts, requested_at, at)).then_some(at)
 }
 
 fn is_before_all_faults(facts: &Facts<'_>, from: Time, to: Time) -> bool {
@@ -107,10 +110,10 @@ fn has_room(facts: &Facts<'_>, number: usize, from: Time, to: Time) -> bool {
         if narrowed.is_some_and(|at| at <= from) { terms.share } else { first_share }
     };
     let is_there = |other: &usize| {
-        let Tenure { key, asked, end, .. } = facts.pages.tenures[*other];
+        let Tenure { key, requested_at, end, .. } = facts.pages.tenures[*other];
         let last_seen = facts.seen.stored[*other].left_over.last().copied().unwrap_or_default();
         key == facts.pages.tenures[number].key
-            && asked <= to
+            && requested_at <= to
             && end.is_none_or(|end| end.at.max(last_seen) + QUEUEING_TIME >= from)
     };
     let all: Vec<_> = (0..facts.seen.stored.len()).filter(is_there).map(share).collect();
@@ -121,7 +124,7 @@ fn has_room(facts: &Facts<'_>, number: usize, from: Time, to: Time) -> bool {
 
 /// Before the first fault, no request is refused that fits, and none waits in a queue.
 pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { request, key, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { request, key, terms, requested_at, got, end, .. } = facts.pages.tenures[number];
     let (from, at) = match got {
         Some((at, _)) if terms.must_get_a_free_key => {
             let from = at.checked_sub(QUEUEING_TIME)?;
@@ -129,12 +132,12 @@ pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
             (if polls { from.checked_sub(POLL)? } else { from }, at)
         }
         None if end?.how == How::Refused && !terms.resumes => {
-            (asked.max(end?.at.saturating_sub(POLL + QUEUEING_TIME)), end?.at)
+            (requested_at.max(end?.at.saturating_sub(POLL + QUEUEING_TIME)), end?.at)
         }
         _ => return None,
     };
-    let fits = from >= asked
-        && is_before_all_faults(facts, asked, at)
+    let fits = from >= requested_at
+        && is_before_all_faults(facts, requested_at, at)
         && facts.pages.siblings(request).all(|it| has_room(facts, it, from, at));
     (fits && !facts.may_be_revoked(number, at)).then_some(at)
 }
@@ -142,7 +145,7 @@ pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
 /// The key of a dead holder would stay taken for too long.
 pub(super) fn outlasts_its_ttl(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = facts.seen.stored[number].too_long?;
-    is_calm(facts, facts.pages.tenures[number].asked, at).then_some(at)
+    is_calm(facts, facts.pages.tenures[number].requested_at, at).then_some(at)
 }
 
 /// A new connection works at once, or a majority of a quorum does.

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     book::{Book, Pages, Time},
-    site::Site,
+    site::Deployment,
     theme::Theme,
 };
 
@@ -27,7 +27,7 @@ const MUTE_TIME: Time = Time::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    site: Site,
+    site: Deployment,
     book: Book,
     also: Option<Arc<dyn Observer>>,
     state: Mutex<State>,
@@ -50,7 +50,7 @@ pub(super) struct State {
 
 /// One look at the servers.
 pub(super) struct Look<'a> {
-    pub(super) site: &'a Site,
+    pub(super) site: &'a Deployment,
     pub(super) view: &'a View<'a>,
     pub(super) pages: &'a Pages,
     pub(super) state: &'a mut State,
@@ -58,7 +58,7 @@ pub(super) struct Look<'a> {
 }
 
 impl Watcher {
-    pub(crate) fn new(site: Site, book: Book, also: Option<Arc<dyn Observer>>) -> Self {
+    pub(crate) fn new(site: Deployment, book: Book, also: Option<Arc<dyn Observer>>) -> Self {
         let keys = vec![Spans::default(); book.open().keys.len()];
         let troubles = vec![Spans::default(); site.clients as usize + 1];
         let seen = Seen {

@@ -21,9 +21,9 @@ use leasehold_testkit::harness::FaultPlan;
 
 use crate::{
     dice::Dice,
-    habits::{FULL_QUARANTINE, Habits},
+    habits::{FULL_QUARANTINE, WorkloadConfig},
     setup::Setup,
-    site::Site,
+    site::Deployment,
     theme::Theme,
 };
 
@@ -44,8 +44,8 @@ const MOMENTS: [&str; 7] = [
 
 struct Storm<'a> {
     dice: &'a mut Dice,
-    site: &'a Site,
-    habits: &'a Habits,
+    site: &'a Deployment,
+    habits: &'a WorkloadConfig,
     lines: Vec<String>,
     /// From when it waits for its moment, and for which. Without one it begins at once.
     from: u32,
@@ -57,7 +57,11 @@ struct Storm<'a> {
 }
 
 /// Returns a plan, and when its last fault is over.
-pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan, Duration) {
+pub(crate) fn draw(
+    dice: &mut Dice,
+    site: &Deployment,
+    habits: &WorkloadConfig,
+) -> (FaultPlan, Duration) {
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
     // Their many holders have all begun by then.
     from = if matches!(site.theme, Theme::Fleet | Theme::Masses) { 12_000 } else { from };

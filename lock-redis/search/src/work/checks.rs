@@ -26,8 +26,8 @@ const CALL_TIME: Duration = Duration::from_millis(500);
 impl Program {
     /// Checks a new guard against its request and its server, and watches it for some time.
     pub(super) async fn check_guard(&self, entry: &Entry<'_>, lease: &Lease, time: Duration) {
-        let Tenure { terms, asked, .. } = self.book.open().tenures[entry.request];
-        let is_whole = lease.remaining() + (self.now() - asked) * 2 >= terms.ttl * 98 / 100;
+        let Tenure { terms, requested_at, .. } = self.book.open().tenures[entry.request];
+        let is_whole = lease.remaining() + (self.now() - requested_at) * 2 >= terms.ttl * 98 / 100;
         entry.expect(is_whole, "a guard is shorter than its ttl", Excuse::AnyFault);
         // Only a quorum has no such part. It may name a rival that has the vote of a minority.
         if self.node.backend().admin().is_some()

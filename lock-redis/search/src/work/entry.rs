@@ -28,8 +28,9 @@ impl Entry<'_> {
     /// Records the answer to a request for one key.
     pub(super) fn take(&self, answer: Result<Guard>) -> Option<Guard> {
         let guard = answer.inspect_err(|error| self.refused(error)).ok()?;
-        let Tenure { asked, terms, .. } = self.program.book.open().tenures[self.request];
-        let is_in_time = self.program.now() < asked + terms.wait * 98 / 100 && !terms.resumes;
+        let Tenure { requested_at, terms, .. } = self.program.book.open().tenures[self.request];
+        let is_in_time =
+            self.program.now() < requested_at + terms.wait * 98 / 100 && !terms.resumes;
         self.expect(
             guard.is_valid() || !is_in_time,
             "a wait has ended with a guard that is over",

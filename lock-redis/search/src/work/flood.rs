@@ -33,8 +33,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// What has become of one request.
 struct Outcome {
     key: String,
-    asked: Time,
-    answered: Time,
+    requested_at: Time,
+    responded_at: Time,
     is_granted: bool,
 }
 
@@ -68,11 +68,13 @@ impl Program {
         }
 
         let counted = millis(FLOOD.end - ANSWER_IN_A_FLOOD * COUNTED_ANSWERS)..millis(FLOOD.end);
-        let at_the_end = || outcomes.iter().filter(|outcome| counted.contains(&outcome.answered));
+        let at_the_end =
+            || outcomes.iter().filter(|outcome| counted.contains(&outcome.responded_at));
         let served = at_the_end().filter(|outcome| outcome.is_granted).count();
         let shed = at_the_end()
             .filter(|outcome| {
-                !outcome.is_granted && outcome.answered <= outcome.asked + millis(ANSWER_IN_A_FLOOD)
+                !outcome.is_granted
+                    && outcome.responded_at <= outcome.requested_at + millis(ANSWER_IN_A_FLOOD)
             })
             .count();
         self.node
@@ -81,7 +83,7 @@ impl Program {
         if !wait.is_zero() {
             let failed = outcomes
                 .iter()
-                .filter(|outcome| !outcome.is_granted && counted.contains(&outcome.asked));
+                .filter(|outcome| !outcome.is_granted && counted.contains(&outcome.requested_at));
             self.book.open().given_up =
                 failed.map(|outcome| outcome.key.clone()).chain(dropped).collect();
         }
@@ -130,13 +132,13 @@ impl Program {
 
     async fn ask_at(&self, locker: &Locker, at: Time, number: u32) -> Result<Outcome, Failure> {
         self.sleep_until(at).await;
-        let asked = self.now();
+        let requested_at = self.now();
         let key = format!("flood:{}:{number}", at.as_millis());
         let is_granted = match locker.lock(&key).await {
             Ok(_guard) => true,
             Err(error) if error.kind() == ErrorKind::Unavailable => false,
             Err(error) => return Err(error.into()),
         };
-        Ok(Outcome { key, asked, answered: self.now(), is_granted })
+        Ok(Outcome { key, requested_at, responded_at: self.now(), is_granted })
     }
 }

@@ -28,8 +28,8 @@ impl Program {
     pub(super) fn check_refusal(&self, entry: &Entry<'_>, detached: &Detached, error: &Error) {
         let (tenure, at) = (detached.tenure, self.now());
         // A try whose answer was lost may have resumed it, for its own ttl.
-        let Tenure { asked, terms, .. } = self.book.open().tenures[entry.request];
-        if error.is_lease_lost() && at < detached.until.min(asked + terms.ttl * 98 / 100) {
+        let Tenure { requested_at, terms, .. } = self.book.open().tenures[entry.request];
+        if error.is_lease_lost() && at < detached.until.min(requested_at + terms.ttl * 98 / 100) {
             let rule = "a handover was lost on its way";
             self.book.open().surprises.push(Surprise {
                 rule,

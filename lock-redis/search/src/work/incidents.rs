@@ -12,7 +12,7 @@ use super::Program;
 use crate::{
     book::{How, Terms, millis},
     habits::PROBED,
-    incident::{Incident, KEPT, KEYS, Kind, PASSED_ON, Try},
+    incident::{Incident, KEPT, KEYS, Kind, LockAttempt, PASSED_ON},
     share::Share,
 };
 
@@ -259,7 +259,7 @@ impl Program {
     }
 
     async fn record_try(&self, key: String, is_first: bool) {
-        let asked = self.now();
+        let requested_at = self.now();
         let answer = self.locker.lock(&key).fail_fast().await;
 
         // A deployment shuts the locker down.
@@ -267,7 +267,7 @@ impl Program {
             .err()
             .filter(|error| error.kind() != ErrorKind::Closed)
             .map(|error| error.to_string());
-        let tried = Try { key, asked, answered: self.now(), is_first, failure };
+        let tried = LockAttempt { key, requested_at, responded_at: self.now(), is_first, failure };
         self.book.open().tries.push(tried);
     }
 }

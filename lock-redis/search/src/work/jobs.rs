@@ -13,7 +13,7 @@ use super::{Program, flaky::Flaky};
 use crate::{
     book::Book,
     dice::Dice,
-    jobs::{Calendar, JobKind, PERIOD, Period, Skip, TTL, Work},
+    jobs::{Calendar, JobKind, JobRun, PERIOD, Period, SkippedRun, TTL},
 };
 
 /// How many runs of one period fail at most, so that there is time for one that succeeds.
@@ -108,12 +108,12 @@ impl Program {
 
     async fn call_once(&self, job: &Job, period: Period, at: Duration, mut dice: Dice) {
         self.sleep_until(at).await;
-        let asked = self.now();
+        let requested_at = self.now();
         let start = self.wall_time();
 
         // A run that has begun goes on after a stop, and is marked.
         let stop = CancellationToken::new();
-        let is_stopped = dice.percent(15) && asked + PERIOD < self.until;
+        let is_stopped = dice.percent(15) && requested_at + PERIOD < self.until;
         let job = if is_stopped { job.clone().stop_on(&stop) } else { job.clone() };
         let work = |lease| {
             stop.cancel();
@@ -122,17 +122,22 @@ impl Program {
 
         match job.once(&period.number.to_string(), work).await {
             Ok(JobOutcome::DoneElsewhere) => {
-                let skip = Skip { period, host: self.process, asked, answered: self.now() };
+                let skip = SkippedRun {
+                    period,
+                    host: self.process,
+                    requested_at,
+                    responded_at: self.now(),
+                };
                 self.book.open().skips.push(skip);
             }
             // Only jobs use these keys, so whatever is in the way may still go.
-            Ok(JobOutcome::Blocked(by)) if self.now() < asked + PERIOD * 98 / 100 => {
+            Ok(JobOutcome::Blocked(by)) if self.now() < requested_at + PERIOD * 98 / 100 => {
                 self.node.fail(format!("a job has given up within its period: {by}"));
             }
             Err(error)
                 if !stop.is_cancelled()
                     && error.kind() != ErrorKind::Closed
-                    && self.now() < asked + PERIOD * 98 / 100 =>
+                    && self.now() < requested_at + PERIOD * 98 / 100 =>
             {
                 self.node.fail(format!("a job has given up before its work: {error}"));
             }
@@ -166,7 +171,7 @@ impl Program {
             let has_rival = works.iter().any(|work| {
                 work.period.job == period.job && work.lease.as_ref().is_some_and(Lease::is_valid)
             });
-            works.push(Work {
+            works.push(JobRun {
                 period,
                 host: self.process,
                 began: self.now(),

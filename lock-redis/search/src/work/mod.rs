@@ -28,7 +28,7 @@ use self::entry::Entry;
 use crate::{
     book::{Book, DEFAULT_WAIT, How, LIMIT, Process, Revocation, Terms, Time, millis},
     dice::Dice,
-    habits::{COLLECTING, Habits, PROBED, Role},
+    habits::{COLLECTING, PROBED, Role, WorkloadConfig},
     jobs::JOBS,
     share::Share,
 };
@@ -47,13 +47,19 @@ struct Program {
     locker: Locker,
     store: Option<FencedRedis>,
     process: Process,
-    habits: Habits,
+    habits: WorkloadConfig,
     book: Book,
     /// When it stops to take locks.
     until: Time,
 }
 
-pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, until: Time) {
+pub(crate) async fn program(
+    node: Node,
+    seed: u64,
+    habits: WorkloadConfig,
+    book: Book,
+    until: Time,
+) {
     let process = (node.number(), node.life());
     let mut dice = Dice::new(seed, 1 << 32 | u64::from(process.0) << 16 | u64::from(process.1));
     let role = habits.role(process.0);
@@ -288,11 +294,12 @@ impl Program {
     }
 
     async fn revoke_key(&self, key: usize) {
-        let revocation = Revocation { key, by: self.process, asked: self.now(), answered: None };
+        let revocation =
+            Revocation { key, by: self.process, requested_at: self.now(), responded_at: None };
         let number = self.book.open().revocations.len();
         self.book.open().revocations.push(revocation);
         if self.locker.revoke(self.key(key)).await.is_ok() {
-            self.book.open().revocations[number].answered = Some(self.now());
+            self.book.open().revocations[number].responded_at = Some(self.now());
         }
     }
 
@@ -303,7 +310,7 @@ impl Program {
 }
 
 #[expect(clippy::expect_used, reason = "the value is a constant")]
-fn locker_config(habits: &Habits) -> Config {
+fn locker_config(habits: &WorkloadConfig) -> Config {
     if !habits.has_renew_timeout {
         return Config::default();
     }
