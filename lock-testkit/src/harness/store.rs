@@ -80,8 +80,11 @@ impl<T: Send + 'static> SimStore<T> {
     /// Reports show the source line that called this method.
     ///
     /// # Names
-    /// `point` can be any text, such as `write`, `s3.put` or `PUT /object`, but must be the same in
-    /// every run. [Fault plans](super::FaultPlan#names) percent-encode it, and reserve these names:
+    /// `point` can be any text, such as `write`, `s3.put` or `PUT /object`. Use a few fixed names
+    /// without IDs, or list those that matter in [`points`](super::Harness::points). Faults are
+    /// spread over all distinct names, so a name per item leaves few for each access.
+    ///
+    /// [Fault plans](super::FaultPlan#names) percent-encode a name, and reserve these:
     ///
     /// | Name | Meaning in a plan | Faults target such an access |
     /// |---|---|---|
