@@ -1,25 +1,25 @@
-//! Looks for a program that a backend fails, and shrinks it.
+//! Searches for a random program that fails on a backend, and shrinks it.
 
 use std::fmt;
 
 use proptest::strategy::ValueTree;
 
 use super::{
-    judge::{CheckedRun, Finding},
     program::Program,
     reduce::reduce,
     strategy::{Profile, programs},
+    verdict::{CheckedRun, Finding},
 };
 use crate::{history::History, report::Evidence, seeded};
 
 /// Which programs a [`hunt`] tries.
 #[derive(Clone, Debug)]
 pub struct Hunt {
-    /// The kind of the programs.
+    /// The family of programs.
     pub profile: Profile,
-    /// The seed of the first program. Each later program has the next seed.
+    /// The first of the consecutive seeds.
     pub first: u64,
-    /// How many programs are tried at most.
+    /// The maximum number of programs.
     pub programs: u64,
 }
 
@@ -28,31 +28,29 @@ pub struct Hunt {
 pub struct SearchResult {
     /// How many programs were run.
     pub programs: u64,
-    /// The counters over the histories of all programs.
+    /// What the programs exercised, in total.
     pub evidence: Evidence,
-    /// The first program that failed, which ended the hunt.
+    /// The first failure, at which the search stopped.
     pub failure: Option<Box<Failure>>,
 }
 
-/// A program that a backend fails. `Display` says what is wrong, and prints the program as text
-/// that can be parsed again.
+/// A failing program. It displays as the finding, followed by the program in parseable form.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The profile of the program that failed first.
+    /// The profile of the original program.
     pub profile: Profile,
-    /// The seed of the program that failed first.
+    /// The seed of the original program.
     pub seed: u64,
-    /// The program that failed first.
+    /// The original program, before shrinking.
     pub first: Program,
-    /// The smallest program found that fails too.
+    /// The smallest failing program found.
     pub program: Program,
-    /// What is wrong with the run of the smallest program.
+    /// Why the smallest program failed.
     pub finding: Finding,
     /// The history of the smallest program.
     pub history: History,
-    /// Whether the first program failed again when it was run again. If not, nothing was shrunk,
-    /// and the finding and the history are those of the first run. Then the backend depends on more
-    /// than its seed and its clock, or the failure needs luck.
+    /// Whether the failure could be reproduced. If not, the backend is not deterministic, nothing
+    /// was shrunk, and `finding` and `history` are those of the original run.
     pub repeats: bool,
 }
 
@@ -68,24 +66,24 @@ impl fmt::Display for Failure {
     }
 }
 
-/// How many smaller programs are tried at most, by each of two ways to shrink.
-const SHRINKS: u32 = 5_000;
+/// The maximum number of candidates in each of the two phases of shrinking.
+const MAX_SHRINK_ATTEMPTS: u32 = 5_000;
 
-/// Makes the program of a seed. One version of this crate makes the same program on every machine.
+/// Generates the program for `seed`. It is the same on every machine, for one version of the crate.
 #[must_use]
 pub fn generate(profile: Profile, seed: u64) -> Program {
     tree(profile, seed).map_or_else(Program::default, |tree| tree.current())
 }
 
-/// Runs program after program until one fails. `run` must run a program on the backend and judge
-/// it.
+/// Tries programs until one fails. `run` must execute a program and check its history.
 pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> CheckedRun) -> SearchResult {
-    let mut hunted = SearchResult::default();
+    let mut result = SearchResult::default();
     for seed in (0..hunt.programs).map(|number| hunt.first.wrapping_add(number)) {
         let program = generate(hunt.profile, seed);
         let CheckedRun { history, finding } = run(&program);
-        hunted.evidence += Evidence::of(&history);
-        hunted.programs += 1;
+        result.evidence += Evidence::of(&history);
+        result.programs += 1;
+
         if let Some(finding) = finding {
             let failure = shrink(hunt.profile, seed, &mut run).unwrap_or_else(|| Failure {
                 profile: hunt.profile,
@@ -96,15 +94,14 @@ pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> CheckedRun) -> SearchR
                 history,
                 repeats: false,
             });
-            hunted.failure = Some(Box::new(failure));
+            result.failure = Some(Box::new(failure));
             break;
         }
     }
-    hunted
+    result
 }
 
-/// Makes the program of this seed as small as possible while it still fails. `None` if it does not
-/// fail (any more).
+/// Shrinks the program of `seed` as far as it still fails. Returns `None` if it does not fail.
 pub fn shrink(
     profile: Profile,
     seed: u64,
@@ -112,34 +109,48 @@ pub fn shrink(
 ) -> Option<Failure> {
     let tree = tree(profile, seed)?;
     let first = tree.current();
-    let ran = run(&first);
-    let mut failed = (first.clone(), ran.finding?, ran.history);
-    // Only a failure of the same check counts.
-    let check = failed.1.check();
-    let mut fails = |program: &Program| {
-        let ran = run(program);
-        let same = ran.finding.filter(|found| found.check() == check);
-        let fails = same.is_some();
-        if let Some(found) = same {
-            failed = (program.clone(), found, ran.history);
-        }
-        fails
+    let CheckedRun { history, finding } = run(&first);
+    let mut failure = Failure {
+        profile,
+        seed,
+        first: first.clone(),
+        program: first.clone(),
+        finding: finding?,
+        history,
+        repeats: true,
     };
-    let (mut smallest, mut tries) = (first.clone(), 0..SHRINKS);
-    seeded::simplify(tree, |smaller| {
-        tries.next()?;
-        let so = fails(&smaller);
-        if so {
-            smallest = smaller;
+
+    // A candidate counts only if it fails the same check. It then replaces the recorded failure.
+    let check = failure.finding.check();
+    let mut try_candidate = |program: &Program| {
+        let CheckedRun { history, finding } = run(program);
+        let Some(finding) = finding.filter(|finding| finding.check() == check) else {
+            return false;
+        };
+
+        failure.program = program.clone();
+        failure.finding = finding;
+        failure.history = history;
+        true
+    };
+
+    // Let proptest shrink first, and continue from its result with our own edits.
+    let mut smallest = first;
+    let mut attempts = 0..MAX_SHRINK_ATTEMPTS;
+    seeded::simplify(tree, |candidate| {
+        attempts.next()?;
+        let still_fails = try_candidate(&candidate);
+        if still_fails {
+            smallest = candidate;
         }
-        Some(so)
+        Some(still_fails)
     });
-    reduce(smallest, SHRINKS, &mut fails);
-    let (program, finding, history) = failed;
-    Some(Failure { profile, seed, first, program, finding, history, repeats: true })
+    reduce(smallest, MAX_SHRINK_ATTEMPTS, &mut try_candidate);
+
+    Some(failure)
 }
 
 fn tree(profile: Profile, seed: u64) -> Option<impl ValueTree<Value = Program>> {
-    // The strategy has no filter, so it always makes a value.
+    // The strategy has no filter, so this is never `None`.
     seeded::tree(&programs(profile), seed)
 }

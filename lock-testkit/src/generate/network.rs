@@ -1,4 +1,4 @@
-//! Slow and lossy connections.
+//! A simulated network link with random delays and message loss.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -10,10 +10,10 @@ use leasehold::{Effect, Error, ErrorKind, LockBackend, Result};
 use super::program::Link;
 use crate::call::{Request, Response, backend_by_call};
 
-/// A connection to a backend that delays and loses requests and replies.
+/// A backend wrapper that delays and loses requests and responses.
 ///
-/// A lost message is noticed at once: the answer is an error with an unknown effect. Once a call
-/// was dropped or answered, none of its messages is still under way.
+/// A lost message fails the call with an unknown effect, without waiting for a timeout. No message
+/// remains in flight after its call has completed or been dropped.
 #[derive(Debug)]
 pub struct Network<B> {
     inner: B,
@@ -23,19 +23,20 @@ pub struct Network<B> {
 }
 
 impl<B: LockBackend> Network<B> {
-    /// Puts `inner` behind this link. Each client has its own stream of delays and losses, so that
-    /// the calls of one client do not change those of the others.
+    /// Puts `inner` behind `link`. Each `client` has its own random stream, so that its calls don't
+    /// change the delays and losses of the others.
     #[must_use]
     pub const fn new(inner: B, link: Link, client: u64) -> Self {
-        let first = link.seed ^ client.wrapping_mul(STEP);
-        Self { inner, link, draws: AtomicU64::new(first) }
+        let seed = link.seed ^ client.wrapping_mul(GOLDEN_GAMMA);
+        Self { inner, link, draws: AtomicU64::new(seed) }
     }
 
-    /// Waits as long as one message takes, a request or a reply. Fails if the message is lost.
-    async fn message(&self) -> Result<()> {
-        let lost = self.draw(1_000) < u64::from(self.link.loss);
-        let longest = u64::try_from(self.link.delay.as_micros()).unwrap_or(u64::MAX);
-        let delay = Duration::from_micros(self.draw(longest.saturating_add(1)));
+    /// Simulates the transit of one request or response. Fails if the message is lost.
+    async fn transmit(&self) -> Result<()> {
+        let lost = self.random_below(1_000) < u64::from(self.link.loss);
+        let max_micros = u64::try_from(self.link.delay.as_micros()).unwrap_or(u64::MAX);
+        let delay = Duration::from_micros(self.random_below(max_micros.saturating_add(1)));
+
         self.inner.runtime().sleep(delay).await;
         if lost {
             let message = "the connection was lost";
@@ -44,22 +45,22 @@ impl<B: LockBackend> Network<B> {
         Ok(())
     }
 
-    /// A number below `bound`.
-    fn draw(&self, bound: u64) -> u64 {
-        split_mix(&mut self.draws.fetch_add(STEP, Ordering::Relaxed)) % bound.max(1)
+    /// Returns a random number in `0..bound`.
+    fn random_below(&self, bound: u64) -> u64 {
+        split_mix(&mut self.draws.fetch_add(GOLDEN_GAMMA, Ordering::Relaxed)) % bound.max(1)
     }
 
-    async fn call(&self, ask: Request) -> Result<Response> {
-        self.message().await?;
-        let answer = ask.send_to(&self.inner).await;
-        self.message().await?;
-        answer
+    async fn call(&self, request: Request) -> Result<Response> {
+        self.transmit().await?;
+        let response = request.send_to(&self.inner).await;
+        self.transmit().await?;
+        response
     }
 }
 
-/// The next number of the SplitMix64 generator with this state.
+/// Advances a SplitMix64 generator, and returns its next number.
 pub(crate) const fn split_mix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(STEP);
+    *state = state.wrapping_add(GOLDEN_GAMMA);
     mix(*state)
 }
 
@@ -70,7 +71,7 @@ pub(crate) const fn mix(state: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What SplitMix64 adds to its state for each number: 2⁶⁴ divided by the golden ratio.
-const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+/// The increment of SplitMix64: 2⁶⁴ divided by the golden ratio.
+const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 backend_by_call!(impl<B: LockBackend> LockBackend for Network<B> as inner);

@@ -1,61 +1,67 @@
-//! Programs of lock operations as values.
+//! The data model of a concurrent test program.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What some clients do with some locks, and when. A program decides everything about a run except
-/// the backend.
+/// A concurrent test program: the lock operations that each client performs, and their timing.
 ///
-/// As text, which is also its serialized form, a program is one line that fits into single quotes
-/// of a shell. Two runs of one program on one backend of this process are the same, byte for byte.
+/// A program is displayed, parsed and serialized as one line of text, which is safe within a
+/// shell's single quotes. On an in-process backend in virtual time, every run of it is identical.
+///
+/// # Examples
 ///
 /// ```
-/// use leasehold_testkit::generate::Program;
+/// use leasehold_testkit::suite::Program;
 ///
 /// let text = "try a x 20ms; +20ms extend 1 20ms | +5ms wait a x 20ms 40ms cut 10ms";
 /// let program: Program = text.parse()?;
 /// assert_eq!(program.clients.len(), 2);
 /// assert_eq!(program.to_string(), text);
-/// # Ok::<(), leasehold_testkit::generate::ParseProgramError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// | Step | What it does |
-/// |---|---|
-/// | `try KEYS MODE TTL` | one attempt, under a fresh id; `hold TIME` after it asks for a minimum hold |
-/// | `wait KEYS MODE TTL FOR` | waits in the queue for this long |
-/// | `again LEASE`, `again LEASE FOR` | repeats the acquire of that lease under its id, once or waiting; `other` after it: in another mode |
-/// | `extend LEASE TTL`, `downgrade LEASE`, `release LEASE` | on each key of the lease |
-/// | `look KEY`, `revoke KEY` | inspects or revokes the key |
+/// # Syntax
 ///
-/// `KEYS` are letters. `MODE` is `x` (exclusive), `s` (shared) or `s3` (shared, limit 3), with `*2`
-/// for two permits. `LEASE` is the number of a client (from 1), and means the lease that this
-/// client asked for last. Each `-` after the number goes one lease further back. If there is no
-/// such lease, `again` does nothing, and other steps use an id that nobody ever asked for. `+TIME`
-/// before a step is how long the client waits first. `cut TIME` after a step drops its call after
-/// that time. `link SEED DELAY LOSS /` before all clients is a slow connection: each message takes
-/// up to `DELAY`, and `LOSS` of a thousand are lost. `order SEED /` decides which of the clients
-/// that are ready runs first.
+/// `|` separates the clients, and `;` separates the steps of a client. Times are in `ms` or `us`.
+///
+/// | Step | Meaning |
+/// |---|---|
+/// | `try KEYS MODE TTL` | Calls `try_acquire` with a new id. Append `hold TIME` for a minimum hold. |
+/// | `wait KEYS MODE TTL TIMEOUT` | Calls `acquire` with a new id. |
+/// | `again LEASE`, `again LEASE TIMEOUT` | Retries an acquire with the same id. Append `other` to change its mode. |
+/// | `extend LEASE TTL`, `downgrade LEASE`, `release LEASE` | Makes that call on each key of the lease. |
+/// | `look KEY`, `revoke KEY` | Inspects or revokes the key. |
+///
+/// - `KEYS` are letters from `a` to `h`.
+/// - `MODE` is `x` (exclusive), `s` (shared) or `s3` (shared with a limit of 3). Append `*2` for
+///   two permits.
+/// - `LEASE` is a client's number, counted from 1, and refers to its latest acquire. Each `-` after
+///   the number goes back by one. If there is no such lease, `again` does nothing and other steps
+///   use an unknown id.
+/// - `+TIME` before a step delays it, and `cut TIME` after a step cancels its call after that time.
+/// - `link SEED DELAY LOSS /` before the clients delays each message by up to `DELAY`, and loses
+///   `LOSS` in 1,000.
+/// - `order SEED /` before the clients sets the [scheduling order](Self::order).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Program {
-    /// Decides which of the clients that are ready at an instant runs first: 0 for first come first
-    /// served, else a seed.
+    /// The seed that schedules clients that are ready at the same instant, or 0 for FIFO order.
     pub order: u64,
-    /// The clients' connections; `None` for no latency at all.
+    /// The simulated network, or `None` for no added latency or loss.
     pub link: Option<Link>,
-    /// The steps of each client, one after the other.
+    /// The steps of each client, in order.
     pub clients: Vec<Vec<Step>>,
 }
 
-/// Connections that delay and lose messages.
+/// The settings of a simulated network that delays and loses messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Link {
     /// The seed of the delays and the losses.
     pub seed: u64,
-    /// The longest time that a message takes. The shortest is zero.
+    /// The maximum delay of a message. The minimum is zero.
     pub delay: Duration,
-    /// How many of a thousand messages are lost, requests and replies alike.
+    /// How many in 1,000 requests and responses are lost.
     pub loss: u16,
 }
 
@@ -66,80 +72,80 @@ pub struct Step {
     pub think: Duration,
     /// What the client does.
     pub action: Action,
-    /// After how long the client drops the call, if the call has not ended by itself.
+    /// How long the client lets the call run before it cancels it, or `None` for no limit.
     pub cut: Option<Duration>,
 }
 
-/// What a client does.
+/// The operation of a [`Step`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// One attempt under a fresh id.
+    /// Calls `try_acquire` with a new id.
     Try(LeaseSpec),
-    /// Waits under a fresh id, for this long.
+    /// Calls `acquire` with a new id and this timeout.
     Wait(LeaseSpec, Duration),
-    /// Repeats the acquire of an earlier lease, under its id.
+    /// Retries an earlier acquire with the same id.
     Again {
         /// The earlier lease.
         lease: LeaseRef,
         /// How long the client waits for the keys; `None` for one attempt.
         wait: Option<Duration>,
-        /// Whether the client asks for another mode than before.
+        /// Whether to request a different mode than before.
         other: bool,
     },
     /// Extends a lease on each of its keys.
     Extend(LeaseRef, Duration),
-    /// Makes a lease a read lock on each of its keys, if the backend can.
+    /// Downgrades a lease to a read lock on each of its keys, if the backend supports that.
     Downgrade(LeaseRef),
     /// Releases a lease on each of its keys.
     Release(LeaseRef),
-    /// Inspects the key of this letter.
+    /// Inspects the key with this index, where 0 is `a`.
     Look(u8),
-    /// Revokes the key of this letter.
+    /// Revokes the key with this index.
     Revoke(u8),
 }
 
-/// The lease that a client asks for.
+/// The parameters of an acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseSpec {
-    /// The keys, one bit each: 1 is `a`, 2 is `b`, …
+    /// The keys as a bit set, where 1 is `a`, 2 is `b`, and 3 is both.
     pub keys: u8,
-    /// With whom the lease shares its keys.
+    /// The lock mode.
     pub sharing: Sharing,
     /// How many permits the lease takes.
     pub permits: u32,
-    /// The ttl that the client asks for.
+    /// The requested TTL.
     pub ttl: Duration,
     /// The minimum hold; zero for none.
     pub hold: Duration,
 }
 
-/// With whom a lease shares its keys.
+/// The lock mode of a [`LeaseSpec`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Sharing {
-    /// Nobody.
+    /// An exclusive lock.
     Exclusive,
-    /// Other shared leases.
+    /// A read lock.
     Shared,
-    /// Other shared leases, up to this many permits.
+    /// A semaphore with this many permits.
     Limit(u32),
 }
 
-/// A lease, named by the client that asked for it.
+/// A reference to one of a client's earlier acquires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseRef {
-    /// The client, from 0.
+    /// The index of the client, counted from 0.
     pub client: usize,
-    /// How many leases the client has asked for after this one.
+    /// How many acquires to go back, where 0 is the client's latest.
     pub back: usize,
 }
 
 impl Program {
-    /// The keys that the program names, one bit each.
+    /// Returns the keys that the program uses, as a bit set in which 1 is `a`.
     #[must_use]
     pub fn keys(&self) -> u8 {
         self.steps().fold(0, |keys, step| {
             keys | match &step.action {
-                Action::Try(ask) | Action::Wait(ask, _) => ask.keys,
+                Action::Try(spec) | Action::Wait(spec, _) => spec.keys,
                 Action::Look(key) | Action::Revoke(key) => 1 << key,
                 Action::Again { .. }
                 | Action::Extend(..)
@@ -149,18 +155,18 @@ impl Program {
         })
     }
 
-    /// The longest time that a lease may last after the last step.
+    /// Returns the longest TTL or minimum hold, which bounds how long a lease outlives the program.
     #[must_use]
     pub fn longest(&self) -> Duration {
         let ttl = |step: &Step| match &step.action {
-            Action::Try(ask) | Action::Wait(ask, _) => ask.ttl.max(ask.hold),
+            Action::Try(spec) | Action::Wait(spec, _) => spec.ttl.max(spec.hold),
             Action::Extend(_, ttl) => *ttl,
             _ => Duration::ZERO,
         };
         self.steps().map(ttl).max().unwrap_or_default()
     }
 
-    /// All steps of all clients.
+    /// Iterates over the steps of all clients.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.clients.iter().flatten()
     }

@@ -1,4 +1,4 @@
-//! Runs on a real server, in real time.
+//! Runs a program on a real server, and records its history.
 
 use std::sync::Arc;
 
@@ -6,26 +6,28 @@ use futures::future::join_all;
 use leasehold::{LockBackend, Runtime};
 
 use super::{
+    interpreter::{Ids, Interpreter, Keys},
     network::Network,
-    play::{Ids, Keys, Stage},
     program::Program,
-    virtual_time::name,
+    virtual_time::client_name,
 };
 use crate::{
     history::History,
     record::{Recorder, Recording},
 };
 
-/// Runs a program on a server, and returns the recorded history. Client `n` uses connection `n`. If
-/// there are fewer connections than clients, clients share them. The history leaves open whether
-/// dropped calls took effect, because their requests may still arrive.
+/// Runs `program` on a server, and returns the recorded history.
 ///
-/// Each key begins with `prefix`, which must be new to the server. The lease ids are new too. A
-/// [link](super::Link) of the program adds its delays and losses to those of the real connection.
-/// All connections must use the clock of `runtime`.
+/// Clients are assigned to `connections` round-robin, and all connections must use the clock of
+/// `runtime`. The program's [link](super::Link), if any, adds to the real delays and losses. A
+/// dropped call has an unknown outcome in the history, because its request may still arrive.
+///
+/// Every key starts with `prefix`, which must not have been used on the server. Lease ids are
+/// random.
 ///
 /// # Errors
-/// The prefix can't be part of a key.
+///
+/// Returns an error if `prefix` is not valid in a key.
 pub async fn in_real_time(
     program: &Program,
     runtime: &Runtime,
@@ -33,27 +35,30 @@ pub async fn in_real_time(
     prefix: &str,
 ) -> leasehold::Result<History> {
     let keys = Keys::with_prefix(prefix)?;
-    let stage = Stage::new(program, &keys, Ids::random(runtime));
+    let interpreter = Interpreter::new(program, &keys, Ids::random(runtime));
     let recording = Recording::new(runtime);
-    let connect = |number: usize| {
-        let connection = Arc::clone(&connections[number % connections.len()]);
-        let name = name(number + 1);
-        match program.link {
-            None => erased(Recorder::over(connection, recording.clone(), name)),
-            Some(link) => {
-                let far = Network::new(connection, link, number as u64 + 1);
-                erased(Recorder::over(far, recording.clone(), name))
-            }
-        }
-    };
     if connections.is_empty() {
         return Ok(recording.history());
     }
+
+    let connect = |number: usize| {
+        let connection = Arc::clone(&connections[number % connections.len()]);
+        let name = client_name(number + 1);
+        match program.link {
+            None => erased(Recorder::over(connection, recording.clone(), name)),
+            Some(link) => {
+                let remote = Network::new(connection, link, number as u64 + 1);
+                erased(Recorder::over(remote, recording.clone(), name))
+            }
+        }
+    };
     let backends: Vec<_> = (0..program.clients.len()).map(connect).collect();
-    let client = |(number, backend)| stage.play(number, backend);
-    join_all(backends.iter().map(|backend| &**backend).enumerate().map(client)).await;
+
+    let run_client = |(number, backend)| interpreter.play(number, backend);
+    join_all(backends.iter().map(|backend| &**backend).enumerate().map(run_client)).await;
+
     let auditor = Recorder::over(Arc::clone(&connections[0]), recording.clone(), "audit");
-    stage.audit(&auditor).await;
+    interpreter.audit(&auditor).await;
     Ok(recording.history())
 }
 

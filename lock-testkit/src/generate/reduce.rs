@@ -1,30 +1,30 @@
-//! Shrinks a failing program further, where proptest got stuck.
+//! Greedy shrinking of a failing program, beyond what proptest achieves.
 //!
-//! Proptest shrinks each part of a program once, in order. But a program fails at certain instants,
-//! and removing a step moves all later steps. The edits here keep the instants if they can. They
-//! are tried again and again until none helps.
+//! Proptest shrinks each part of a program once, in order. Failures depend on timing, though, and
+//! removing a step moves all later ones. The edits here include removals that preserve the timing,
+//! and are repeated until none helps.
 
 use std::time::Duration;
 
 use super::program::{Action, LeaseSpec, Program, Sharing, Step};
 
-/// Replaces `program` by a smaller one as long as a smaller one fails too, with at most `tries`
-/// tries.
+/// Shrinks `program` while a smaller one still `fails`, trying at most `max_attempts` candidates.
 pub(super) fn reduce(
     mut program: Program,
-    tries: u32,
+    max_attempts: u32,
     mut fails: impl FnMut(&Program) -> bool,
 ) -> Program {
-    let mut left = tries;
-    'again: loop {
-        for smaller in smaller(&program) {
-            if left == 0 {
-                break 'again;
+    let mut attempts_left = max_attempts;
+    'restart: loop {
+        for candidate in shrink_candidates(&program) {
+            if attempts_left == 0 {
+                break 'restart;
             }
-            left -= 1;
-            if fails(&smaller) {
-                program = smaller;
-                continue 'again;
+            attempts_left -= 1;
+
+            if fails(&candidate) {
+                program = candidate;
+                continue 'restart;
             }
         }
         break;
@@ -32,16 +32,18 @@ pub(super) fn reduce(
     program
 }
 
-/// Programs that are a little smaller, those with the largest change first.
-pub(super) fn smaller(program: &Program) -> Vec<Program> {
-    let mut made = Vec::new();
+/// Returns the programs that are one edit simpler than `program`, with the largest edits first.
+pub(super) fn shrink_candidates(program: &Program) -> Vec<Program> {
+    let mut candidates = Vec::new();
     let mut edit = |change: &dyn Fn(&mut Program)| {
         let mut next = program.clone();
         change(&mut next);
         if next != *program {
-            made.push(next);
+            candidates.push(next);
         }
     };
+
+    // Simplify the program as a whole.
     edit(&|next| {
         next.clients.pop_if(|steps| steps.is_empty());
     });
@@ -51,42 +53,47 @@ pub(super) fn smaller(program: &Program) -> Vec<Program> {
     for client in 0..program.clients.len() {
         edit(&|next| next.clients[client].clear());
     }
+
+    // Remove one step.
     for (client, steps) in program.clients.iter().enumerate() {
         for step in 0..steps.len() {
             edit(&|next| {
                 next.clients[client].remove(step);
             });
-            edit(&|next| remove_in_place(&mut next.clients[client], step));
+            edit(&|next| remove_keeping_timing(&mut next.clients[client], step));
         }
     }
+
+    // Simplify one step.
     for (client, steps) in program.clients.iter().enumerate() {
         for step in 0..steps.len() {
             edit(&|next| next.clients[client][step].think = Duration::ZERO);
             edit(&|next| next.clients[client][step].cut = None);
-            edit(&|next| plainer(&mut next.clients[client][step].action));
-            edit(&|next| plain(&mut next.clients[client][step]));
+            edit(&|next| simplify_action(&mut next.clients[client][step].action));
+            edit(&|next| simplify_lease(&mut next.clients[client][step]));
         }
     }
-    made
+
+    candidates
 }
 
-/// Removes a step. The later steps keep their instants.
-fn remove_in_place(steps: &mut Vec<Step>, step: usize) {
+/// Removes a step, and adds its think time to the next one.
+fn remove_keeping_timing(steps: &mut Vec<Step>, step: usize) {
     let removed = steps.remove(step);
     if let Some(next) = steps.get_mut(step) {
         next.think += removed.think;
     }
 }
 
-/// Makes the action simpler in one respect.
-fn plainer(action: &mut Action) {
+/// Simplifies one aspect of `action`.
+fn simplify_action(action: &mut Action) {
     match action {
-        Action::Wait(ask, _) => *action = Action::Try(*ask),
+        Action::Wait(spec, _) => *action = Action::Try(*spec),
         Action::Again { wait: Some(_), lease, other } => {
             *action = Action::Again { wait: None, lease: *lease, other: *other };
         }
         Action::Again { other, .. } => *other = false,
-        Action::Try(ask) => ask.hold = Duration::ZERO,
+        Action::Try(spec) => spec.hold = Duration::ZERO,
         Action::Extend(..)
         | Action::Downgrade(_)
         | Action::Release(_)
@@ -95,9 +102,9 @@ fn plainer(action: &mut Action) {
     }
 }
 
-/// Makes an acquire ask for one key, exclusively.
-fn plain(step: &mut Step) {
-    if let Action::Try(ask) | Action::Wait(ask, _) = &mut step.action {
-        *ask = LeaseSpec { keys: 1, sharing: Sharing::Exclusive, permits: 1, ..*ask };
+/// Turns an acquire into an exclusive request for the first key.
+fn simplify_lease(step: &mut Step) {
+    if let Action::Try(spec) | Action::Wait(spec, _) = &mut step.action {
+        *spec = LeaseSpec { keys: 1, sharing: Sharing::Exclusive, permits: 1, ..*spec };
     }
 }

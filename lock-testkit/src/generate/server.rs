@@ -1,5 +1,7 @@
-//! Property-based checks of a real server: programs that fit its speed, the criteria for real
-//! clocks, and shrinking of failures that need luck.
+//! Checks linearizability on a real server.
+//!
+//! Programs are scaled to the server's latency, and checked with a tolerance for clock error. Runs
+//! are not deterministic, so shrinking runs each candidate several times.
 
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
@@ -12,7 +14,7 @@ use proptest::strategy::ValueTree as _;
 use super::{
     CheckedRun, Criteria, Finding, Profile, Program, Stuck, generate, in_real_time,
     probe::assert_reachable,
-    reduce::smaller,
+    reduce::shrink_candidates,
     sessions::{TTL, scaled, sessions},
 };
 use crate::{
@@ -24,35 +26,37 @@ use crate::{
     suite::{self, progress::Progress},
 };
 
-/// How many programs run at a time.
-const AT_ONCE: usize = 24;
+/// How many programs run concurrently.
+const CONCURRENCY: usize = 24;
 
-/// How often a program is run to see whether it can fail.
-const REPEATS: usize = 12;
+/// How many times a program is run to reproduce a failure.
+const RERUNS: usize = 12;
 
-/// How long a failing program is shrunk, on a fast server.
-const SHRINKING: Duration = Duration::from_secs(20);
+/// The time budget for shrinking on a fast server.
+const SHRINK_BUDGET: Duration = Duration::from_secs(20);
 
-/// How many calls fit into a ttl.
+/// The minimum TTL, as a multiple of the measured latency.
 const CALLS_PER_TTL: u32 = 12;
 
-/// Checks that a server behind these clients behaves as one correct lock service, and returns what
-/// was tried.
+/// Checks that a real server behaves as one linearizable lock service, and returns counts of what
+/// the check exercised.
 ///
-/// Give it two or more separate connections to one server, as separate processes would have.
-/// First it runs generated sequences of every call that the backend has, and compares all keys with
-/// the specification after each call; in some, leases end and other clients act in the middle of a
-/// call. Then it runs this many concurrent programs, and checks that
-/// what they recorded is linearizable. Their times are scaled to the measured latency. It uses keys
-/// of its own, so the server may be shared.
+/// Pass two or more clients with separate connections to the server. The check uses random keys, so
+/// the server may be shared. It has two phases:
 ///
-/// Leases must run out during the check, and last four times the backend's resolution at least. So
-/// with a resolution of seconds the check takes many minutes. It then writes its progress to the
-/// standard error.
+/// 1. Random sequences of all supported calls are compared with a model after each step. Some calls
+///    are interrupted by an expiry or by another client.
+/// 2. The given number of concurrent `programs` are run, and their histories are checked. Their
+///    timing is scaled to the measured latency.
+///
+/// The check waits for leases to expire, and they last at least four times the backend's expiry
+/// resolution. With a resolution of seconds, it takes many minutes and reports progress on stderr.
+///
+/// # Examples
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
-/// use leasehold_testkit::generate::check_linearizable;
+/// use leasehold_testkit::suite::check_linearizable;
 ///
 /// # let backend = leasehold_memory::MemoryBackend::new();
 /// # let connect = async || backend.clone();
@@ -62,11 +66,15 @@ const CALLS_PER_TTL: u32 = 12;
 /// ```
 ///
 /// # Panics
-/// With the smallest sequence or program found that fails; if the server can't be reached; or if
-/// the programs prove little, because nothing was granted, refused or seen to expire.
+///
+/// - If a sequence or program fails. The message shows the smallest one found.
+/// - If the server is unreachable at the start, or for 60 s on the backend's clock after the
+///   programs. Occasional errors and a restart during the programs are acceptable.
+/// - If the programs saw no grant, no contention or no expiry, and so prove little.
 pub async fn check_linearizable<B: LockBackend + Clone>(clients: &[B], programs: u64) -> Evidence {
     let check = ServerCheck::new(clients).await;
     let check = check.unwrap_or_else(|error| panic!("the check can't begin: {error}"));
+
     if let Err(report) = suite::check_sequences(&check.clients, programs.div_ceil(5)).await {
         panic!("{report}");
     }
@@ -80,27 +88,47 @@ pub async fn check_linearizable<B: LockBackend + Clone>(clients: &[B], programs:
     evidence
 }
 
-/// The concurrent programs of [`check_linearizable`], with results as values.
+/// Runs the concurrent programs of [`check_linearizable`], and returns failures instead of
+/// panicking.
+///
+/// # Examples
+///
+/// Rerun the program from a failure report:
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasehold_testkit::suite::{Program, ServerCheck};
+///
+/// # let clients = vec![leasehold_memory::MemoryBackend::new(); 2];
+/// let check = ServerCheck::new(&clients).await?;
+/// let program: Program = "try a x 40ms | +5ms try a x 40ms".parse()?;
+///
+/// if let Some(finding) = check.run(&program).await.finding {
+///     panic!("{finding}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct ServerCheck {
     clients: Vec<Arc<dyn LockBackend>>,
     runtime: Runtime,
     criteria: Criteria,
-    /// By how much the times of a program are multiplied.
+    /// The multiplier for every duration in a generated program.
     factor: u32,
 }
 
-/// A program that a server failed. `Display` is the report.
+/// A program that failed a [`ServerCheck`]. It displays as the full report.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Counterexample {
-    /// The seed of the program that failed first.
+    /// The seed of the original program, before shrinking.
     pub seed: u64,
-    /// The smallest program found that fails.
+    /// The smallest failing program found.
     pub program: Program,
-    /// Its run.
+    /// A failing run of that program.
     pub ran: CheckedRun,
-    /// The criteria by which the run was judged.
+    /// The settings with which the run was checked.
     pub criteria: Criteria,
 }
 
@@ -113,28 +141,35 @@ impl fmt::Display for Counterexample {
 }
 
 impl ServerCheck {
-    /// Measures the latency of the server, and chooses the times of the programs by it.
+    /// Measures the server's latency, and creates a check whose programs are scaled to it.
     ///
     /// # Errors
-    /// There is no client, or a call failed.
+    ///
+    /// Returns an error if `clients` is empty or a call fails.
     pub async fn new<B: LockBackend + Clone>(clients: &[B]) -> Result<Self> {
         let first = clients.first().ok_or_else(|| Error::invalid("clients", 0, "at least 1"))?;
-        let (runtime, capabilities) = (first.runtime().clone(), first.capabilities());
-        let clients: Vec<_> = clients.iter().map(|it| Arc::new(it.clone()) as Arc<_>).collect();
+        let runtime = first.runtime().clone();
+        let capabilities = first.capabilities();
+        let clients: Vec<_> =
+            clients.iter().map(|client| Arc::new(client.clone()) as Arc<_>).collect();
+
         let resolution = capabilities.expiry_resolution();
-        let ttl = (latency(&clients).await? * CALLS_PER_TTL).max(resolution * 4);
+        let ttl = (measure_latency(&clients).await? * CALLS_PER_TTL).max(resolution * 4);
         let ttl = ttl.min(capabilities.longest_ttl().unwrap_or(Ttl::MAX).get() / 2);
         let factor = u32::try_from(ttl.as_nanos().div_ceil(TTL.as_nanos())).unwrap_or(1).max(1);
-        // Two clocks that NTP slews by 500 ppm each.
+
+        // NTP may slew the client's and the server's clock by 500 ppm each.
         let resolution_ns = u64::try_from(resolution.as_nanos()).unwrap_or(u64::MAX);
         let slack = Slack { rate_ppm: 1_000, jitter_ns: 200_000, resolution_ns };
         let options = Options { slack, ..Options::default() };
+
         Ok(Self { clients, runtime, criteria: Criteria { options, ..Criteria::default() }, factor })
     }
 
-    /// Lets a lease end up to `jitter` sooner or later than its ttl says; the default is 200 µs. A
-    /// backend needs more if it reads its clock before the write that grants, as with
-    /// compare-and-swap: give it the longest round trip.
+    /// Allows a lease to expire up to `jitter` early or late. The default is 200 µs.
+    ///
+    /// If your backend reads the clock before it writes a grant, as with compare-and-swap, pass its
+    /// longest round-trip time.
     #[must_use]
     pub fn with_jitter(mut self, jitter: Duration) -> Self {
         self.criteria.options.slack.jitter_ns =
@@ -142,14 +177,16 @@ impl ServerCheck {
         self
     }
 
-    /// The criteria by which runs are judged.
+    /// Returns the settings with which histories are checked.
     #[must_use]
     pub const fn criteria(&self) -> &Criteria {
         &self.criteria
     }
 
-    /// The program of a seed. In three of four, clients wait for a lock, use it and release it.
-    /// The others are those of [`Profile::Real`], in which clients do anything at any time.
+    /// Generates the program for `seed`.
+    ///
+    /// In three of four programs, clients wait for a lock, use it and usually release it. In the
+    /// others, they make arbitrary calls at arbitrary times.
     #[must_use]
     pub fn program(&self, seed: u64) -> Program {
         let program = if seed % 4 == 3 {
@@ -161,116 +198,145 @@ impl ServerCheck {
         scaled(program, self.factor)
     }
 
-    /// Runs the programs of these seeds, and returns what they tried. A run on which the checker
-    /// gave up is not counted.
+    /// Runs the program of each seed, and returns counts of what they exercised.
+    ///
+    /// A run on which the checker reached its limits is not counted. Failed calls are always
+    /// linearizable, so unlike [`check_linearizable`], this does not detect a server that has died.
     ///
     /// # Errors
-    /// The first program that failed, shrunk for 20 s, or longer on a slow server. A failure that a
-    /// step of the server's clock or a waiter's lost place in the queue explains counts only if it
-    /// repeats.
+    ///
+    /// Returns the first failing program, after shrinking it for 20 s, or longer on a slow server.
+    /// A failure that a clock step or a lost queue position could explain counts only if it recurs.
     pub async fn search(
         &self,
         seeds: Range<u64>,
     ) -> std::result::Result<Evidence, Box<Counterexample>> {
         let mut evidence = Evidence::default();
-        let progress = Progress::of(seeds.end.saturating_sub(seeds.start), "programs");
-        for first in seeds.clone().step_by(AT_ONCE) {
-            let some = (first..seeds.end).take(AT_ONCE);
-            let programs: Vec<_> = some.map(|seed| (seed, self.program(seed))).collect();
+        let progress = Progress::new(seeds.end.saturating_sub(seeds.start), "programs");
+
+        for first in seeds.clone().step_by(CONCURRENCY) {
+            let batch = (first..seeds.end).take(CONCURRENCY);
+            let programs: Vec<_> = batch.map(|seed| (seed, self.program(seed))).collect();
             let runs = join_all(programs.iter().map(|(_, program)| self.record(program)));
             let recorded = progress.show_during(runs).await;
             progress.add(recorded.len());
+
             for ((seed, program), recorded) in programs.into_iter().zip(recorded) {
-                let ran = self.judge(recorded);
-                if ran.finding.is_none() {
-                    evidence += Evidence::of(&ran.history);
-                } else if fails(&ran) && (self.is_certain(&ran) || fails(&self.run(&program).await))
+                let run = self.check_history(recorded);
+                if run.finding.is_none() {
+                    evidence += Evidence::of(&run.history);
+                } else if has_violation(&run)
+                    && (self.is_conclusive(&run) || has_violation(&self.run(&program).await))
                 {
-                    return Err(Box::new(self.shrink(seed, program, ran).await));
+                    return Err(Box::new(self.shrink(seed, program, run).await));
                 }
             }
         }
+
         Ok(evidence)
     }
 
-    /// Runs a program 12 times, because a failure may need luck. Returns a run that failed, if one
-    /// did.
+    /// Runs `program` 12 times, since a failure may depend on timing. Returns the first run that
+    /// failed, or otherwise the last.
     pub async fn run(&self, program: &Program) -> CheckedRun {
-        let recorded = join_all((0..REPEATS).map(|_| self.record(program))).await;
+        let recorded = join_all((0..RERUNS).map(|_| self.record(program))).await;
+
         let mut last = CheckedRun { history: History::default(), finding: None };
         for recorded in recorded {
-            last = self.judge(recorded);
-            if fails(&last) {
+            last = self.check_history(recorded);
+            if has_violation(&last) {
                 break;
             }
         }
         last
     }
 
-    /// The history of one run; `None` if a call never returns.
+    /// Runs `program` once, and returns its history, or `None` if it hangs.
     async fn record(&self, program: &Program) -> Option<History> {
         let prefix = format!("generated:{}:", self.runtime.lease_id().expose_hex());
         let deadline = self.runtime.now() + Duration::from_secs(60) + TTL * 100 * self.factor;
         let run = in_real_time(program, &self.runtime, &self.clients, &prefix);
-        // The prefix is always a valid one.
+
+        // The only possible error is an invalid prefix, and this one is valid.
         Some(timeout_at(self.runtime.clock(), deadline, run).await?.unwrap_or_default())
     }
 
-    fn judge(&self, recorded: Option<History>) -> CheckedRun {
-        let stuck = Some(Finding::Stuck(Stuck { tasks: 1 }));
-        let stuck = || CheckedRun { history: History::default(), finding: stuck };
-        recorded.map_or_else(stuck, |history| self.criteria.judge(history))
+    fn check_history(&self, recorded: Option<History>) -> CheckedRun {
+        match recorded {
+            Some(history) => self.criteria.judge(history),
+            None => CheckedRun {
+                history: History::default(),
+                finding: Some(Finding::Stuck(Stuck { tasks: 1 })),
+            },
+        }
     }
 
-    /// Whether the run fails also if the server's clock stepped, or waiters lost their places.
-    fn is_certain(&self, ran: &CheckedRun) -> bool {
+    /// Returns whether the run fails even allowing for a 10 ms clock step and reordered waiters.
+    fn is_conclusive(&self, run: &CheckedRun) -> bool {
         let mut lenient = self.criteria;
         lenient.options.slack.jitter_ns = lenient.options.slack.jitter_ns.max(10_000_000);
         lenient.options.policy = Policy { fifo: false, ..Policy::STRICT };
-        matches!(ran.finding, Some(Finding::Stuck(_))) || fails(&lenient.judge(ran.history.clone()))
+
+        matches!(run.finding, Some(Finding::Stuck(_)))
+            || has_violation(&lenient.judge(run.history.clone()))
     }
 
-    async fn shrink(&self, seed: u64, mut program: Program, mut ran: CheckedRun) -> Counterexample {
-        let end = self.runtime.now() + SHRINKING * self.factor.div_ceil(4);
-        // An edit that did not help is tried again only after the others.
-        let (mut place, mut in_vain) = (0, 0);
-        while self.runtime.now() < end {
-            let mut candidates = smaller(&program);
-            if in_vain >= candidates.len() {
+    async fn shrink(
+        &self,
+        seed: u64,
+        mut program: Program,
+        mut failing_run: CheckedRun,
+    ) -> Counterexample {
+        let deadline = self.runtime.now() + SHRINK_BUDGET * self.factor.div_ceil(4);
+
+        // Cycle through the candidates, until all of them have passed in a row.
+        let mut index = 0;
+        let mut passed_in_a_row = 0;
+        while self.runtime.now() < deadline {
+            let mut candidates = shrink_candidates(&program);
+            if passed_in_a_row >= candidates.len() {
                 break;
             }
-            place %= candidates.len();
-            let candidate = candidates.swap_remove(place);
-            let again = self.run(&candidate).await;
-            if fails(&again) {
-                (program, ran, in_vain) = (candidate, again, 0);
+
+            index %= candidates.len();
+            let candidate = candidates.swap_remove(index);
+            let run = self.run(&candidate).await;
+            if has_violation(&run) {
+                program = candidate;
+                failing_run = run;
+                passed_in_a_row = 0;
             } else {
-                (place, in_vain) = (place + 1, in_vain + 1);
+                index += 1;
+                passed_in_a_row += 1;
             }
         }
-        Counterexample { seed, program, ran, criteria: self.criteria }
+
+        Counterexample { seed, program, ran: failing_run, criteria: self.criteria }
     }
 }
 
-fn fails(ran: &CheckedRun) -> bool {
-    ran.finding.as_ref().is_some_and(Finding::is_violation)
+fn has_violation(run: &CheckedRun) -> bool {
+    run.finding.as_ref().is_some_and(Finding::is_violation)
 }
 
-/// How long three of four calls take at most, while as many run at a time as later.
-async fn latency(clients: &[Arc<dyn LockBackend>]) -> Result<Duration> {
-    let pair = async |client: &dyn LockBackend| {
-        let (id, began) = (client.runtime().lease_id(), client.runtime().now());
+/// Measures the 75th percentile of the call latency, at the concurrency of the programs.
+async fn measure_latency(clients: &[Arc<dyn LockBackend>]) -> Result<Duration> {
+    let sample = async |client: &dyn LockBackend| {
+        let id = client.runtime().lease_id();
+        let start = client.runtime().now();
         let key = LockKey::new(format!("generated:{}", id.expose_hex()))?;
         client.try_acquire(&AcquireRequest::new(key.clone(), id, Ttl::new(TTL)?)).await?;
         client.release(&key, id).await?;
-        Ok::<_, Error>(client.runtime().now().since(began) / 2)
+        Ok::<_, Error>(client.runtime().now().since(start) / 2)
     };
-    let mut took = Vec::new();
-    // The first round makes the connections.
+
+    let mut latencies = Vec::new();
+    // The first round only warms up the connections.
     for _ in 0..2 {
-        let pairs = (0..AT_ONCE).map(|number| pair(&*clients[number % clients.len()]));
-        took = try_join_all(pairs).await?;
+        let samples = (0..CONCURRENCY).map(|number| sample(&*clients[number % clients.len()]));
+        latencies = try_join_all(samples).await?;
     }
-    took.sort_unstable();
-    Ok(took[AT_ONCE * 3 / 4])
+
+    latencies.sort_unstable();
+    Ok(latencies[CONCURRENCY * 3 / 4])
 }

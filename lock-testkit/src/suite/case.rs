@@ -1,11 +1,11 @@
-//! The cases as values.
+//! [`Case`], and the table that maps each case's name to its code.
 
 use futures::future::BoxFuture;
 use leasehold::Capability;
 
 use super::{cases, spec, trial::Trial};
 
-/// One promise of the contract, and the code that puts a backend to the test.
+/// A conformance test for one requirement of [`LockBackend`](leasehold::LockBackend).
 #[derive(Clone, Copy)]
 pub struct Case {
     name: &'static str,
@@ -14,38 +14,38 @@ pub struct Case {
 }
 
 impl Case {
-    /// Every case there is, family by family.
+    /// Returns all cases, grouped by subject.
     #[must_use]
     pub const fn all() -> &'static [Self] {
         CASES
     }
 
-    /// The case of this name.
+    /// Looks up a case by its [name](Self::name).
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         CASES.iter().find(|case| case.name == name)
     }
 
-    /// The promise, as a sentence; it begins with the guarantee.
+    /// Returns the name of the case, such as `g1_a_released_key_is_free`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The guarantee that the case tests: `G1` to `G8`.
+    /// Returns the guarantee that the case tests, from `G1` to `G8`.
     #[must_use]
     pub fn guarantee(&self) -> String {
         self.name.chars().take(2).collect::<String>().to_uppercase()
     }
 
-    /// The capabilities that a backend needs for this case.
+    /// Returns the capabilities that a backend needs for this case.
     #[must_use]
     pub const fn needs(&self) -> &'static [Capability] {
         self.needs
     }
 
-    /// Whether the case crashes the server, if the fixture has a
-    /// [restart](super::Running::with_restart). Such a case needs a server of its own.
+    /// Returns whether the case [restarts the server](super::Running::with_restart),
+    /// and therefore needs a dedicated one.
     #[must_use]
     pub fn restarts(&self) -> bool {
         self.name.contains("restart")
@@ -65,6 +65,7 @@ impl std::fmt::Debug for Case {
     }
 }
 
+/// Maps a capability's name in the case list to its value.
 macro_rules! capability {
     (queue) => {
         Capability::Queue
@@ -89,11 +90,11 @@ macro_rules! capability {
     };
 }
 
-/// The future that runs a case. The cases of the family `spec` are vectors, all others are
-/// functions in `cases`.
+/// Expands to the future that runs a case. The `spec` family consists of test vectors, and every
+/// other family is a module of `cases`.
 macro_rules! run {
     (spec $case:ident $trial:ident) => {
-        spec::keeps_to($trial, stringify!($case))
+        spec::run_vectors($trial, stringify!($case))
     };
     ($family:ident $case:ident $trial:ident) => {
         cases::$family::$case($trial)

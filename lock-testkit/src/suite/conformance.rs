@@ -1,17 +1,17 @@
-//! The macro `conformance!`, which makes the tests of the conformance suite for a backend.
+//! The `conformance!` macro, which generates a test for each case of the suite.
 
-/// Tests a backend with the conformance suite: makes a `#[test]` function for each
-/// [`Case`](crate::suite::Case), with the name of the case.
+/// Generates a `#[test]` function for each [`Case`](crate::suite::Case) of the conformance suite.
 ///
-/// The first argument is an expression that makes a [`Fixture`](crate::suite::Fixture), which
-/// starts the backend. Every test makes its own.
+/// The first argument is an expression for the [`Fixture`](crate::suite::Fixture) that starts your
+/// backend. Each test evaluates it once, and is named after its case.
 ///
-/// In the `without` list, write each capability that your backend does not declare among its
-/// [`Capabilities`](leasehold::Capabilities), with a reason. The cases that need such a capability
-/// become ignored tests with this reason. One more test,
-/// `the_without_list_is_exactly_what_the_backend_lacks`, fails if the list names too much or too
-/// little. The names are `queue`, `shared`, `several_keys`, `min_hold`, `admin` (or `revoke`, its
-/// former name), `batch` and `downgrade`.
+/// In `without`, list each capability that your backend does not declare in its
+/// [`Capabilities`](leasehold::Capabilities), with a reason. Cases that need one of them become
+/// ignored tests that show the reason. The names are `queue`, `shared`, `several_keys`, `min_hold`,
+/// `admin` (formerly `revoke`), `batch` and `downgrade`. An additional test,
+/// `the_without_list_is_exactly_what_the_backend_lacks`, verifies the list.
+///
+/// # Examples
 ///
 /// ```
 /// # mod conformance {
@@ -74,12 +74,11 @@ macro_rules! conformance {
     };
 }
 
-/// Sorts the `without` list, so that `__conformance_test!` finds the reason for each capability at
-/// a fixed place.
+/// Sorts the `without` list into fixed slots, where `__conformance_test!` looks up the reasons.
 ///
-/// There are seven places, each with `["reason"]`, or `[]` if the capability is not on the list:
-/// `$q` queue, `$s` shared, `$k` several keys, `$m` minimum hold, `$r` revoke, `$b` batch, `$d`
-/// downgrade. `$f` is the fixture.
+/// Each slot is `["reason"]`, or `[]` if the capability is not listed. The slots are `$q` (queue),
+/// `$s` (shared), `$k` (several keys), `$m` (minimum hold), `$r` (revoke), `$b` (batch) and `$d`
+/// (downgrade). `$f` is the fixture.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __sort_without_list {
@@ -113,7 +112,7 @@ macro_rules! __sort_without_list {
             [$crate::__conformance_tests] { $f [$q $s $k $m $r $b $d] }
         }
     };
-    // The next name on the list fits no rule above.
+    // The next name matches none of the rules above.
     ([$unknown:ident $($more:tt)*] $($rest:tt)*) => {
         compile_error!(concat!(
             "`", stringify!($unknown), "` is given twice, or is not a capability. ",
@@ -122,8 +121,8 @@ macro_rules! __sort_without_list {
     };
 }
 
-/// Makes a test for each case. `$needs` lists the capabilities that the case needs, and `$without`
-/// is the sorted `without` list.
+/// Generates a test for each case. `$needs` lists the capabilities that the case requires, and
+/// `$without` is the sorted `without` list.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __conformance_tests {
@@ -132,12 +131,10 @@ macro_rules! __conformance_tests {
     };
 }
 
-/// Makes the test for one case. If a capability that the case needs is on the `without` list, the
-/// test is ignored, with the reason there.
+/// Generates the test for one case, which is ignored if it needs a capability in `without`.
 ///
-/// The needed capabilities are looked up one after the other. For each, the macro calls itself with
-/// `@reason` and what the sorted list has for the capability: `["reason"]`, or `[]` if the backend
-/// has the capability.
+/// The macro consumes the required capabilities one at a time. For each, it calls itself with
+/// `@reason` and that capability's slot in the sorted list.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __conformance_test {
@@ -169,7 +166,7 @@ macro_rules! __conformance_test {
     ($case:ident [downgrade $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
         $crate::__conformance_test! { @reason $d $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
     };
-    // The backend has this capability: looks up the next one.
+    // The backend has this capability, so continue with the next one.
     (@reason [] $case:ident $needs:tt $f:tt $without:tt) => {
         $crate::__conformance_test! { $case $needs $f $without }
     };

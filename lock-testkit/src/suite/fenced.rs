@@ -1,4 +1,4 @@
-//! Tests of what a fenced store promises.
+//! Conformance checks for implementations of `FencedStore`.
 
 use leasehold::{
     ErrorKind, FencingToken, LeaseId, Result,
@@ -35,18 +35,19 @@ const REALISTIC_TOKEN: u64 = 1_700_000_000_000_001;
 pub async fn check_fenced_store(store: &(impl FencedStore + ?Sized)) {
     let run = LeaseId::random(&OsEntropy).expose_hex();
     let value = |name: &str| Value { store, name: format!("{run}:{name}") };
+
     a_read_alone_raises_the_fence(value("read")).await;
     an_equal_token_passes_only_from_its_owner(value("equal")).await;
     a_removed_value_keeps_its_fence(value("removed")).await;
-    readers_refuse_a_writer_and_not_each_other(value("readers")).await;
+    readers_fence_out_a_writer_but_not_each_other(value("readers")).await;
     names_do_not_share_a_fence(value("one"), value("other")).await;
-    a_bad_name_is_refused(store).await;
+    an_invalid_name_is_rejected(store).await;
     a_write_replaces_the_value(value("replaced")).await;
     a_reader_cannot_remove(value("kept")).await;
     tokens_are_compared_as_64_bit_numbers(value).await;
 }
 
-/// A value of the store.
+/// One named value in the store. Its methods panic if the store returns an error.
 struct Value<'a, S: ?Sized> {
     store: &'a S,
     name: String,
@@ -93,11 +94,14 @@ fn stale(shown: Fence, newest: Fence) -> StaleFence {
 /// Otherwise a paused holder could write between the read and the write of the next holder, and its
 /// update would be lost.
 async fn a_read_alone_raises_the_fence(value: Value<'_, impl FencedStore + ?Sized>) {
-    let (first, next) = (writer(1, 1), writer(2, 2));
+    let first = writer(1, 1);
+    let next = writer(2, 2);
     assert_eq!(value.read(first).await, Ok(None));
     assert_eq!(value.write(first, b"old\0\xff").await, Ok(()));
+
     let seen = Ok(Some(b"old\0\xff".to_vec()));
     assert_eq!(value.read(next).await, seen);
+
     assert_eq!(value.write(first, b"late").await, Err(stale(first, next)));
     assert_eq!(value.remove(first).await, Err(stale(first, next)));
     assert_eq!(value.read(first).await, Err(stale(first, next)));
@@ -105,32 +109,43 @@ async fn a_read_alone_raises_the_fence(value: Value<'_, impl FencedStore + ?Size
 }
 
 async fn an_equal_token_passes_only_from_its_owner(value: Value<'_, impl FencedStore + ?Sized>) {
-    let (mine, twin) = (writer(5, 1), writer(5, 2));
+    let mine = writer(5, 1);
+    let twin = writer(5, 2);
+
     assert_eq!(value.read(mine).await, Ok(None));
     assert_eq!(value.write(twin, b"twin").await, Err(stale(twin, mine)));
     assert_eq!(value.write(mine, b"mine").await, Ok(()));
 }
 
 async fn a_removed_value_keeps_its_fence(value: Value<'_, impl FencedStore + ?Sized>) {
-    let (last, late) = (writer(5, 1), writer(4, 1));
+    let last = writer(5, 1);
+    let late = writer(4, 1);
     assert_eq!(value.write(late, b"x").await, Ok(()));
     assert_eq!(value.remove(last).await, Ok(()));
+
     assert_eq!(value.write(late, b"late").await, Err(stale(late, last)));
     assert_eq!(value.read(last).await, Ok(None));
 }
 
-async fn readers_refuse_a_writer_and_not_each_other(value: Value<'_, impl FencedStore + ?Sized>) {
-    let (before, first, second) = (writer(1, 1), reader(2, 2), reader(3, 3));
-    assert_eq!(value.write(before, b"x").await, Ok(()));
+async fn readers_fence_out_a_writer_but_not_each_other(
+    value: Value<'_, impl FencedStore + ?Sized>,
+) {
+    let old_writer = writer(1, 1);
+    let first = reader(2, 2);
+    let second = reader(3, 3);
+    assert_eq!(value.write(old_writer, b"x").await, Ok(()));
+
     for reader in [second, first, second] {
         assert_eq!(value.read(reader).await, Ok(Some(b"x".to_vec())));
     }
-    assert_eq!(value.write(before, b"late").await, Err(stale(before, second)));
+    assert_eq!(value.write(old_writer, b"late").await, Err(stale(old_writer, second)));
+
     let written = value.store.write(&value.name, second, b"y").await.map_err(|error| error.kind());
     assert_eq!(written, Err(ErrorKind::Invalid), "others may hold the key beside a reader");
-    let after = writer(4, 4);
-    assert_eq!(value.write(after, b"y").await, Ok(()));
-    assert_eq!(value.read(second).await, Err(stale(second, after)));
+
+    let new_writer = writer(4, 4);
+    assert_eq!(value.write(new_writer, b"y").await, Ok(()));
+    assert_eq!(value.read(second).await, Err(stale(second, new_writer)));
 }
 
 async fn names_do_not_share_a_fence<S: FencedStore + ?Sized>(
@@ -141,7 +156,7 @@ async fn names_do_not_share_a_fence<S: FencedStore + ?Sized>(
     assert_eq!(other.read(writer(1, 2)).await, Ok(None));
 }
 
-async fn a_bad_name_is_refused(store: &(impl FencedStore + ?Sized)) {
+async fn an_invalid_name_is_rejected(store: &(impl FencedStore + ?Sized)) {
     for name in ["", &"x".repeat(513)] {
         let read = store.read(name, writer(1, 1)).await.map_err(|error| error.kind());
         assert_eq!(read, Err(ErrorKind::Invalid), "a name of {} bytes", name.len());

@@ -1,4 +1,4 @@
-//! How a backend is started for a case.
+//! Fixtures, which start the backend under test.
 
 use std::{any::Any, fmt, future::Future, sync::Arc, time::Duration};
 
@@ -6,7 +6,11 @@ use leasehold::{LockBackend, VirtualClock};
 
 use super::Case;
 
-/// Starts a backend for one case. Every case gets a start of its own.
+/// Starts the backend under test, once for each case.
+///
+/// Pass it to [`conformance!`](crate::conformance) or [`Suite`](super::Suite).
+///
+/// # Examples
 ///
 /// ```
 /// use leasehold_testkit::suite::{Fixture, Running};
@@ -27,25 +31,26 @@ use super::Case;
 /// }
 /// ```
 pub trait Fixture: Send + Sync {
-    /// The backend that is put to the test.
+    /// The backend under test.
     type Backend: LockBackend;
 
-    /// Starts the backend. This runs on a tokio runtime that has [`threads`](Self::threads) threads
-    /// and lives as long as the case.
+    /// Starts the backend, on a tokio runtime that lives as long as the case.
     ///
-    /// A server may be shared between cases: their keys are random, and nothing is ever flushed.
+    /// Cases may share a server, because they use random keys and never flush it.
     fn start(&self) -> impl Future<Output = Running<Self::Backend>> + Send;
 
-    /// Starts the backend for this case. By default it calls [`start`](Self::start). Implement it
-    /// to give a server of their own only to the cases that [restart](Case::restarts) theirs.
+    /// Starts the backend for a specific case. The default calls [`start`](Self::start).
+    ///
+    /// Override it to start a dedicated server only for cases that [restart](Case::restarts) it.
     fn start_for(&self, case: &Case) -> impl Future<Output = Running<Self::Backend>> + Send {
-        let _any = case;
+        let _unused = case;
         self.start()
     }
 
-    /// How many threads the runtime of a case has. The default is 1, with which one run is like
-    /// another. A backend that blocks its thread, for example by
-    /// [`block_in_place`](tokio::task::block_in_place), needs more.
+    /// Returns the number of threads of each case's runtime.
+    ///
+    /// The default is 1, which keeps runs reproducible. A backend that blocks its thread, for
+    /// example with [`block_in_place`](tokio::task::block_in_place), needs more.
     fn threads(&self) -> usize {
         1
     }
@@ -54,14 +59,14 @@ pub trait Fixture: Send + Sync {
 /// The clock of a backend under test.
 #[derive(Clone, Debug)]
 pub enum TestTime {
-    /// This virtual clock: the cases turn it, and look at exact instants.
+    /// A virtual clock. Cases advance it themselves, and check exact instants.
     Virtual(VirtualClock),
-    /// Tokio's time: the cases wait, and look only where the contract is certain. A fixture that
-    /// calls [`tokio::time::pause`] belongs here too.
+    /// Tokio's clock, even if it is [paused](tokio::time::pause). Cases sleep, and check only what
+    /// holds regardless of timing.
     Real,
 }
 
-/// A started backend.
+/// A backend that a [`Fixture`] has started, and the settings for testing it.
 pub struct Running<B> {
     pub(crate) backend: B,
     pub(crate) time: TestTime,
@@ -76,14 +81,16 @@ pub struct Running<B> {
 pub(crate) type Restart = Box<dyn FnMut() + Send>;
 
 impl<B> Running<B> {
-    /// A backend that uses this clock. If its calls take time on the clock, the suite lets that
-    /// time pass, and the cases look only where the contract is certain, as in real time.
+    /// Wraps a backend that runs on `clock`.
+    ///
+    /// If its calls take time on that clock, the suite advances it automatically. Cases then check
+    /// only what holds regardless of timing, as they do in real time.
     #[must_use]
     pub const fn on_virtual_time(backend: B, clock: VirtualClock) -> Self {
         Self::new(backend, TestTime::Virtual(clock))
     }
 
-    /// A backend that uses real time.
+    /// Wraps a backend that runs in real time, or on tokio's paused clock.
     #[must_use]
     pub const fn on_real_time(backend: B) -> Self {
         Self::new(backend, TestTime::Real)
@@ -94,61 +101,66 @@ impl<B> Running<B> {
         Self { backend, time, timeout: None, guard: None, second: None, restart: None, slow_cases }
     }
 
-    /// Keeps `guard` until the backend was dropped. Use it for what must be cleaned up then, such
-    /// as a server that the fixture started.
+    /// Keeps `guard`, such as the fixture's server, alive until the backend is dropped.
     #[must_use]
     pub fn with_guard(mut self, guard: impl Any + Send) -> Self {
         self.guard = Some(Box::new(guard));
         self
     }
 
-    /// Adds a second client of the same server, connected as another process would be. Lease ids
-    /// then belong to the two clients in turn, so that every case checks its promise between
-    /// processes. Without it, a backend passes even if it excludes only the tasks of one process.
+    /// Adds a second client of the same server, connected as another process would be.
     ///
-    /// One case lets this client die while it waits. It stops the client's
-    /// [background thread](leasehold::Runtime::background), which must not be that of the first
-    /// client, and the tokio tasks that the wait spawns. It can't stop other tasks or threads.
+    /// Requests then alternate between the two clients. Without a second client, a backend passes
+    /// even if its locks only work within one process.
+    ///
+    /// One case simulates a crash of this client while it waits. It freezes the client's
+    /// [background thread](leasehold::Runtime::background), which the first client must not share,
+    /// and the tokio tasks that the wait spawns. It cannot freeze other tasks or threads.
     #[must_use]
     pub fn with_second_client(mut self, client: impl LockBackend) -> Self {
         self.second = Some(Arc::new(client));
         self
     }
 
-    /// Lets the cases that [restart](Case::restarts) crash the server. `restart` kills it without a
-    /// warning, and returns when it accepts connections again. It is called several times, also
-    /// while calls are under way. It may block, and it may own the server: it is dropped after the
-    /// backend. No other case may be using that server: see [`Fixture::start_for`].
+    /// Sets the function with which [some cases](Case::restarts) crash the server.
+    ///
+    /// `restart` must kill the server abruptly, and return once it accepts connections again. It is
+    /// called several times, also while calls are in flight. It may block, and it may own the
+    /// server, because it is dropped after the backend.
+    ///
+    /// No other case may be using that server. See [`Fixture::start_for`].
     #[must_use]
     pub fn with_restart(mut self, restart: impl FnMut() + Send + 'static) -> Self {
         self.restart = Some(Box::new(restart));
         self
     }
 
-    /// Excuses the case of this name if the backend is too slow for it. The case then does not
-    /// apply; without this it fails. It still fails for any other reason.
+    /// Treats the named case as not applicable, instead of failed, if the backend is too slow for
+    /// it. The case still reports any other failure.
     ///
     /// # Panics
-    /// If no case has the name.
+    ///
+    /// Panics if there is no case with this name.
     #[must_use]
     #[track_caller]
     pub fn with_slow_case(mut self, name: &str) -> Self {
         let Some(case) = Case::named(name) else {
             panic!("invalid slow case: must be the name of a case of the suite, value=`{name}`")
         };
+
         self.slow_cases.push(case.name());
         self
     }
 
-    /// How long after a key became free a waiter may still wait (G7).
+    /// Sets how long the backend may take to grant a free key to a waiter (G7).
     ///
-    /// The default is 30 s in real time, where a case must not fail because the machine is busy, or
-    /// 80 times the backend's resolution if that is more, but at most half its [longest
-    /// ttl](leasehold::Capabilities::longest_ttl). On a virtual clock it is 0 for a backend with a
-    /// queue, and 2 s for one without.
+    /// In real time, the default is generous so that a busy machine does not fail a case. It is
+    /// 30 s or 80 times the expiry resolution, whichever is longer, but at most half the backend's
+    /// [longest TTL](leasehold::Capabilities::longest_ttl). On a virtual clock, it is zero for a
+    /// backend with a queue, and 2 s otherwise.
     ///
-    /// With a queue and a [second client](Self::with_second_client), some waiters must also be
-    /// woken within 250 ms, unless this is set.
+    /// With a queue and a [second client](Self::with_second_client), one case also requires some
+    /// waiters to be woken within 250 ms. This setting replaces that limit too.
     #[must_use]
     pub const fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
@@ -162,8 +174,8 @@ impl<B> Running<B> {
         self.with_timeout(timeout)
     }
 
-    /// The same run with another backend: the one that `wrap` makes of the present one. A
-    /// [second client](Self::with_second_client) stays as it is.
+    /// Replaces the backend with `wrap(backend)`. The settings and the
+    /// [second client](Self::with_second_client) are unchanged.
     #[must_use]
     pub fn map<C>(self, wrap: impl FnOnce(B) -> C) -> Running<C> {
         Running {
@@ -187,7 +199,7 @@ impl<B: fmt::Debug> fmt::Debug for Running<B> {
     }
 }
 
-/// The fixture's backend as `Arc<T>`.
+/// A fixture that tests another fixture's backend through an `Arc<T>`.
 #[derive(Clone, Copy, Debug)]
 pub struct InArc<F>(pub F);
 
@@ -207,7 +219,7 @@ impl<F: Fixture> Fixture for InArc<F> {
     }
 }
 
-/// The fixture's backend as `Box<T>`.
+/// A fixture that tests another fixture's backend through a `Box<T>`.
 #[derive(Clone, Copy, Debug)]
 pub struct InBox<F>(pub F);
 
@@ -227,7 +239,7 @@ impl<F: Fixture> Fixture for InBox<F> {
     }
 }
 
-/// The fixture's backend as `Arc<dyn LockBackend>`.
+/// A fixture that tests another fixture's backend through an `Arc<dyn LockBackend>`.
 #[derive(Clone, Copy, Debug)]
 pub struct Erased<F>(pub F);
 

@@ -1,6 +1,6 @@
-//! The list of all cases: the one place where a case is entered.
+//! The list of all cases, from which both the tests and `Case::all` are generated.
 
-/// Calls `callback! { { context } family::case [capabilities it needs], … }`.
+/// Expands to `callback! { { context } family::case [required capabilities], … }`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __pass_conformance_cases_to {
@@ -34,7 +34,7 @@ macro_rules! __pass_conformance_cases_to {
             spec::g2_a_token_is_above_those_before_a_minimum_hold [min_hold],
             spec::g2_the_token_shown_is_the_token_granted [],
             fencing::g2_an_id_that_ran_out_never_gets_its_token_again [],
-            votes::g2_tokens_grow_over_raised_ones [],
+            quorum::g2_tokens_grow_over_raised_ones [],
             spec::g4_a_foreign_id_can_not_extend [],
             spec::g4_a_foreign_id_can_not_release [],
             ownership::g4_an_id_must_match_in_every_byte [],
@@ -190,11 +190,11 @@ macro_rules! __pass_conformance_cases_to {
             sizes::g7_many_readers_that_wait_are_all_granted [shared queue],
             sizes::g5_the_first_of_many_ids_that_were_given_up_is_not_granted [],
             sizes::g8_a_listing_has_each_of_many_keys [revoke],
-            crowds::g1_every_holder_of_a_large_semaphore_counts [shared],
-            crowds::g1_a_crowd_of_readers_runs_out_together [shared],
-            crowds::g1_each_of_a_crowd_of_keys_stays_held [],
-            crowds::g2_a_key_is_granted_and_a_lease_renewed_very_often [],
-            crowds::g7_a_waiter_behind_many_that_have_left_is_granted [queue],
+            scale::g1_every_holder_of_a_large_semaphore_counts [shared],
+            scale::g1_a_crowd_of_readers_runs_out_together [shared],
+            scale::g1_each_of_a_crowd_of_keys_stays_held [],
+            scale::g2_a_key_is_granted_and_a_lease_renewed_very_often [],
+            scale::g7_a_waiter_behind_many_that_have_left_is_granted [queue],
             extremes::g3_every_kind_of_grant_can_have_the_longest_ttl [],
             extremes::g3_every_kind_of_renewal_can_have_the_longest_ttl [],
             extremes::g1_the_longest_minimum_hold_keeps_the_key [min_hold],
@@ -210,9 +210,9 @@ macro_rules! __pass_conformance_cases_to {
             spec::g4_a_revoked_holder_touches_nobody [revoke],
             spec::g1_a_revocation_removes_every_shared_lease [revoke shared],
             spec::g8_revoking_a_free_key_removes_nothing [revoke],
-            extras::g4_a_batch_answers_each_lease_for_itself_in_order [batch],
-            extras::g3_a_batch_moves_every_end [batch],
-            extras::g8_an_empty_batch_has_no_answers [batch],
+            batch::g4_a_batch_answers_each_lease_for_itself_in_order [batch],
+            batch::g3_a_batch_moves_every_end [batch],
+            batch::g8_an_empty_batch_has_no_answers [batch],
             list::g8_a_listing_has_exactly_the_held_keys_of_its_prefix [revoke],
             list::g8_a_prefix_is_taken_literally [revoke],
             list::g8_pages_together_have_every_held_key [revoke],
@@ -234,8 +234,8 @@ macro_rules! __pass_conformance_cases_to {
             generated::g8_generated_calls_do_what_is_specified_and_nothing_else [],
             generated::g1_generated_interruptions_split_no_call [],
             generated::g1_generated_restarts_leave_the_keys_as_they_were [],
-            extras::g8_what_is_not_declared_is_refused_as_unsupported [],
-            extras::g8_what_is_declared_is_there [],
+            capabilities::g8_what_is_not_declared_is_refused_as_unsupported [],
+            capabilities::g8_what_is_declared_is_there [],
         }
     };
 }

@@ -1,39 +1,41 @@
-//! The conformance suite: one case for each promise that a backend makes.
+//! Conformance tests for your own [`LockBackend`](leasehold::LockBackend) or fenced store.
 //!
-//! To test a backend, call [`conformance!`](crate::conformance) in a test file of its crate. Each
-//! case becomes a test that can be run by its name. Most cases are vectors: lists
-//! of operations with their expected outcomes. The others are code. On a virtual clock, the cases
-//! check exact instants. In real time, they measure no durations, and check only what the contract
-//! makes certain.
+//! Implement [`Fixture`] to start your backend, and call [`conformance!`](crate::conformance) in a
+//! test file. Each [`Case`] becomes a test that you can run by name. On a virtual clock, the cases
+//! check exact instants. In real time, they allow for latency and clock drift.
 //!
-//! On a server, [`check_linearizable`] also runs concurrent programs, and checks their histories.
+//! If your backend has a server, also call [`check_linearizable`], which runs concurrent programs
+//! on it and checks their histories.
 //!
-//! The guarantees have the numbers of the page `guarantees` in [`leasehold::guide`]:
+//! # Coverage
 //!
-//! | Family | Guarantees | Promise |
+//! A case's name begins with the number of a guarantee from the `guarantees` page of
+//! [`leasehold::guide`].
+//!
+//! | Subject | Guarantees | What is checked |
 //! |---|---|---|
-//! | exclusion, shared, several keys, minimum hold | G1 | which leases of a key may be live at the same time |
-//! | expiry, extend | G1, G3 | a lease is live until its end, and no longer at its end |
-//! | fencing | G2 | tokens are unique and grow |
-//! | ownership | G4 | only the id of a lease can extend and release it |
-//! | cancellation, identity | G5, G8 | a request that was dropped, repeated or given up leaves nothing behind |
-//! | queue | G6 | first come, first served |
-//! | waiting | G7 | a freed key reaches a waiter |
-//! | processes | G1, G2, G7 | the same between two clients, and over a crash of the server |
-//! | sizes, idle | G1 to G8 | the same with many leases, waiters and keys, and after a long time |
-//! | generated | G1, G8 | every call changes what it names and nothing else, also if a lease ends, another client acts or the server restarts in the middle of it |
-//! | inspect, extras | G8 | what a backend answers is true |
+//! | Exclusive and shared locks, several keys, minimum holds | G1 | Only compatible leases are live at the same time. |
+//! | Expiry and extension | G1, G3 | A lease is live until it expires, and no longer. |
+//! | Fencing | G2 | Tokens are unique and increasing. |
+//! | Ownership | G4 | Only a lease's own id can extend or release it. |
+//! | Cancellation and retries | G5, G8 | A dropped, retried or released request leaks nothing. |
+//! | Queues | G6 | Waiters are served in FIFO order. |
+//! | Waiting | G7 | A key that becomes free is granted to a waiter. |
+//! | Processes and restarts | G1, G2, G7 | The guarantees hold between two clients, and across a server crash. |
+//! | Scale and idle time | G1 to G8 | They hold with many leases, waiters and keys, and after a long time. |
+//! | Random sequences | G1, G8 | A call has exactly its specified effect, even if an expiry, another client or a restart interrupts it. |
+//! | Inspection and capabilities | G8 | The backend's responses are accurate. |
 //!
-//! The part of G3 about `is_valid` and `lost` is a promise of the `Locker`, not of a backend. G9 is
-//! a promise of the resource that checks the tokens: [`check_fenced_store`] tests such a store.
+//! `Locker`, not the backend, upholds the part of G3 about `is_valid` and `lost`. G9 is up to the
+//! resource that checks the tokens, which you can test with [`check_fenced_store`].
 
+mod auto_advance;
 mod case;
 mod cases;
 mod conformance;
 mod fenced;
 mod fixture;
 mod list;
-mod pace;
 pub(crate) mod progress;
 mod run;
 mod sequence;

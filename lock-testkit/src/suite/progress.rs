@@ -1,4 +1,4 @@
-//! Tells how far a long check has come.
+//! Reports the progress of a long check on stderr.
 
 use std::{
     convert::Infallible,
@@ -11,40 +11,43 @@ use std::{
 use futures::future::{Either, select};
 use leasehold::{__internal::Mutex, Clock as _, Timestamp, runtime::SystemClock};
 
-/// The least time between two lines. It grows with the length of the check.
+/// The minimum time between two lines. The interval grows as the check goes on.
 const INTERVAL: Duration = Duration::from_secs(20);
 
-/// Writes a line to the standard error. Unlike `eprintln!`, this is not captured by a test.
-pub(crate) fn tell(line: &str) {
-    let _or_closed = io::stderr().write_all(format!("{line}\n").as_bytes());
+/// Writes a line to stderr. Unlike `eprintln!`, this bypasses the test runner's output capture.
+pub(crate) fn print_uncaptured(line: &str) {
+    let _may_be_closed = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
+/// Counts the completed items of a check.
 pub(crate) struct Progress {
     total: u64,
-    what: &'static str,
+    unit: &'static str,
     done: AtomicUsize,
-    /// Its origin is the beginning of the check.
+    /// Starts at zero when the check begins.
     clock: SystemClock,
-    next_line: Mutex<Timestamp>,
+    next_line_at: Mutex<Timestamp>,
 }
 
 impl Progress {
-    /// For a check of `total` things, which `what` names.
-    pub(crate) fn of(total: u64, what: &'static str) -> Self {
-        let (clock, next_line) = (SystemClock::new(), Mutex::new(Timestamp::ORIGIN + INTERVAL));
-        Self { total, what, done: AtomicUsize::new(0), clock, next_line }
+    /// Starts counting towards `total`. The `unit` is a plural, such as "programs".
+    pub(crate) fn new(total: u64, unit: &'static str) -> Self {
+        let clock = SystemClock::new();
+        let next_line_at = Mutex::new(Timestamp::ORIGIN + INTERVAL);
+        Self { total, unit, done: AtomicUsize::new(0), clock, next_line_at }
     }
 
     pub(crate) fn add(&self, done: usize) {
         self.done.fetch_add(done, Ordering::Relaxed);
     }
 
-    /// Awaits a part of the check, and writes a line whenever one is due.
+    /// Awaits `work`, and prints a line whenever one is due.
     pub(crate) async fn show_during<T>(&self, work: impl Future<Output = T> + Send) -> T {
         if !self.clock.can_sleep() {
             return work.await;
         }
-        match select(pin!(work), pin!(self.show(tell))).await {
+
+        match select(pin!(work), pin!(self.show(print_uncaptured))).await {
             Either::Left((output, _)) => output,
             Either::Right((never, _)) => match never {},
         }
@@ -52,12 +55,16 @@ impl Progress {
 
     async fn show(&self, mut write: impl FnMut(&str) + Send) -> Infallible {
         loop {
-            let due = *self.next_line.lock();
+            let due = *self.next_line_at.lock();
             self.clock.sleep_until(due).await;
-            let (now, done) = (self.clock.now(), self.done.load(Ordering::Relaxed));
-            let (Self { total, what, .. }, took) = (self, now.since(Timestamp::ORIGIN));
-            write(&format!("checked {done} of {total} {what} in {} s", took.as_secs()));
-            *self.next_line.lock() = now + INTERVAL.max(took / 4);
+
+            let now = self.clock.now();
+            let done = self.done.load(Ordering::Relaxed);
+            let elapsed = now.since(Timestamp::ORIGIN);
+            let Self { total, unit, .. } = self;
+            write(&format!("checked {done} of {total} {unit} in {} s", elapsed.as_secs()));
+
+            *self.next_line_at.lock() = now + INTERVAL.max(elapsed / 4);
         }
     }
 }
@@ -68,7 +75,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_check_tells_how_far_it_has_come() {
-        let (progress, mut lines) = (Progress::of(200, "programs"), Vec::new());
+        let (progress, mut lines) = (Progress::new(200, "programs"), Vec::new());
         let work = async {
             progress.clock.sleep_until(Timestamp::ORIGIN + INTERVAL * 3 / 2).await;
             progress.add(24);

@@ -1,4 +1,4 @@
-//! Runs cases: one by name, or all into a report.
+//! The suite's entry points, which run one case by name or many cases into a report.
 
 use std::{
     collections::BTreeSet,
@@ -14,27 +14,29 @@ use leasehold::{
 use tokio::runtime::Builder;
 
 use super::{
-    Case, Fixture, Running, pace,
-    progress::tell,
+    Case, Fixture, Running, auto_advance,
+    progress::print_uncaptured,
     sequence::{Mix, search},
-    trial::{LONG, Trial, stands_still},
+    trial::{LONG_TTL, Trial, is_simulated},
 };
 use crate::execute::panic_message;
 
-/// How long a case may idle on tokio's paused time.
-const IDLE: Duration = Duration::from_secs(6 * 3_600);
+/// The extra time that a case may sleep on tokio's paused clock before it counts as hung.
+const MAX_IDLE: Duration = Duration::from_secs(6 * 3_600);
 
-/// What came of each case. One that does not apply, because it needs a handover, a second client or
-/// a restart and there is none, is in none of the lists. Nor is one that was too slow, and is
+/// The results of a [`Suite`] run. It displays as the failures, followed by the totals.
+///
+/// A case that does not apply is in none of the lists. That happens if it needs a handover, a
+/// second client or a restart that the fixture lacks, or if it was too slow and is
 /// [excused](Running::with_slow_case).
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Report {
     /// The cases that passed.
     pub passed: Vec<&'static str>,
-    /// The cases that failed, each with the message of its panic.
+    /// The cases that failed, with their panic messages.
     pub failed: Vec<(&'static str, String)>,
-    /// The cases left out, each with the first capability that the backend lacks.
+    /// The cases that were skipped, with the first required capability that the backend lacks.
     pub skipped: Vec<(&'static str, Capability)>,
 }
 
@@ -43,89 +45,102 @@ impl fmt::Display for Report {
         for (name, message) in &self.failed {
             writeln!(f, "{name}: {message}")?;
         }
-        let (passed, failed) = (self.passed.len(), self.failed.len());
+
+        let passed = self.passed.len();
+        let failed = self.failed.len();
         write!(f, "{passed} passed, {failed} failed, {} skipped", self.skipped.len())?;
-        let lacks: BTreeSet<_> = self.skipped.iter().map(|(_, lacks)| lacks.name()).collect();
-        if !lacks.is_empty() {
-            let lacks: Vec<_> = lacks.into_iter().collect();
-            write!(f, " (no {})", lacks.join(", no "))?;
+
+        let missing: BTreeSet<_> = self.skipped.iter().map(|(_, missing)| missing.name()).collect();
+        if !missing.is_empty() {
+            let missing: Vec<_> = missing.into_iter().collect();
+            write!(f, " (no {})", missing.join(", no "))?;
         }
         Ok(())
     }
 }
 
-/// The whole suite at once.
+/// Runs many cases in one call, and returns a [`Report`].
+///
+/// To get a separate test for each case, use [`conformance!`](crate::conformance).
 #[derive(Clone, Copy, Debug)]
 pub struct Suite;
 
 impl Suite {
-    /// Runs every case that the backend's capabilities allow, and does not stop at a failure.
+    /// Runs every case that the backend has the capabilities for, continuing after failures.
     ///
     /// # Panics
-    /// Within a tokio runtime: each case gets one of its own.
+    ///
+    /// Panics if called within a tokio runtime, because each case starts its own.
     pub fn run_all(fixture: &impl Fixture) -> Report {
         Self::run_those(fixture, |_| true)
     }
 
-    /// Runs those cases that `choose` picks by name.
+    /// Like [`run_all`](Self::run_all), but runs only the cases whose name satisfies `choose`.
     ///
     /// # Panics
-    /// As [`run_all`](Self::run_all).
+    ///
+    /// Panics if called within a tokio runtime.
     pub fn run_those(fixture: &impl Fixture, choose: impl Fn(&str) -> bool) -> Report {
         let capabilities = capabilities(fixture);
         let mut report = Report::default();
+
         for case in Case::all().iter().filter(|case| choose(case.name())) {
-            let lacks = case.needs().iter().find(|needed| !capabilities.has(**needed));
-            if let Some(lacks) = lacks {
-                report.skipped.push((case.name(), *lacks));
+            let missing = case.needs().iter().find(|needed| !capabilities.has(**needed));
+            if let Some(missing) = missing {
+                report.skipped.push((case.name(), *missing));
                 continue;
             }
+
             match catch_unwind(AssertUnwindSafe(|| run(fixture, case))) {
                 Ok(None) => report.passed.push(case.name()),
-                Ok(Some(_lacks)) => {}
+                Ok(Some(_missing)) => {}
                 Err(panic) => {
                     let message = panic_message(&*panic).unwrap_or_else(|| "panicked".to_owned());
                     report.failed.push((case.name(), message));
                 }
             }
         }
+
         report
     }
 }
 
-/// Runs the case of this name. Tests made by [`conformance!`](crate::conformance) call this.
+/// Runs one case by name, as the tests generated by [`conformance!`](crate::conformance) do.
 ///
-/// A test can't be ignored once it runs. So if the case turns out to need a handover, a second
-/// client or a restart and there is none, it writes `not applicable: …` to the standard error. So
-/// does a case that was too slow, and is [excused](Running::with_slow_case).
+/// A running test cannot mark itself as ignored. A case that [does not apply](Report) therefore
+/// passes, and writes `not applicable: …` to stderr.
 ///
 /// # Panics
-/// If the backend breaks the promise, or no case has the name.
+///
+/// Panics if the case fails, or if there is no case with this name.
 pub fn run_case(fixture: &impl Fixture, name: &str) {
     let Some(case) = Case::named(name) else {
         panic!("no case is named {name}");
     };
-    if let Some(lacks) = run(fixture, case) {
-        tell(&format!("not applicable: {name} needs {lacks}"));
+
+    if let Some(missing) = run(fixture, case) {
+        print_uncaptured(&format!("not applicable: {name} needs {missing}"));
     }
 }
 
-/// Compares the `without` list of [`conformance!`](crate::conformance) with the capabilities that
-/// the backend lacks.
+/// Checks the `without` list of [`conformance!`](crate::conformance) against the backend.
 ///
 /// # Panics
-/// If they differ.
+///
+/// Panics unless the list names exactly the capabilities that the backend lacks.
 pub fn check_without(fixture: &impl Fixture, without: &[&str]) {
     let capabilities = capabilities(fixture);
-    let lacks = Capability::ALL.iter().copied().filter(|capability| !capabilities.has(*capability));
-    let lacks: BTreeSet<_> = lacks.map(Capability::name).collect();
-    let named = |name| if name == "admin" { Capability::Admin.name() } else { name };
-    let without: BTreeSet<_> = without.iter().copied().map(named).collect();
-    assert_eq!(without, lacks, "`without` is not what the backend lacks");
+    let missing =
+        Capability::ALL.iter().copied().filter(|capability| !capabilities.has(*capability));
+    let missing: BTreeSet<_> = missing.map(Capability::name).collect();
+
+    let canonical = |name| if name == "admin" { Capability::Admin.name() } else { name };
+    let without: BTreeSet<_> = without.iter().copied().map(canonical).collect();
+    assert_eq!(without, missing, "`without` is not what the backend lacks");
 }
 
-/// Runs so many generated sequences on the first two of these clients, in real time, and half as
-/// many with interruptions.
+/// Runs `sequences` random sequences of calls on the first two clients, in real time, and then half
+/// as many with interruptions.
 pub(crate) async fn check_sequences(
     clients: &[Arc<dyn LockBackend>],
     sequences: u64,
@@ -134,36 +149,40 @@ pub(crate) async fn check_sequences(
     let mut running = Running::on_real_time(Arc::clone(first));
     running.second = clients.get(1).cloned();
     let trial = Trial::new(running);
+
     search(&trial, Mix::Calls, sequences).await?;
     search(&trial, Mix::Interruptions, sequences.div_ceil(2)).await
 }
 
 fn capabilities(fixture: &impl Fixture) -> Capabilities {
-    on_tokio(fixture, async { fixture.start().await.backend.capabilities() })
+    block_on(fixture, async { fixture.start().await.backend.capabilities() })
 }
 
-/// Returns what the fixture lacks, if the case does not apply.
+/// Runs `case`, and panics if it fails. Returns the missing prerequisite if it does not apply.
 fn run(fixture: &impl Fixture, case: &Case) -> Option<&'static str> {
-    on_tokio(fixture, async {
+    block_on(fixture, async {
         let mut running: Running<_> = fixture.start_for(case).await;
         // Dropped after the backend, also when the case panics.
         let _cleanup = running.guard.take();
-        let ticked = pace::clock_to_tick(&mut running).await;
+
+        let auto_clock = auto_advance::enable_if_needed(&mut running).await;
         let may_be_slow = running.slow_cases.contains(&case.name());
         let mut trial = Trial::new(running);
         trial.may_be_slow = may_be_slow;
+
         let clock = SystemClock::new();
-        let idle = if stands_still(&clock) { IDLE } else { Duration::ZERO };
-        let hung = LONG.max(trial.long().get()) * 3 + idle;
-        let run = pace::run_ticking(ticked, case.run(&trial));
-        let ended = timeout_at(&clock, clock.now() + hung, run).await;
-        assert!(ended.is_some(), "the case hangs: no end after {hung:?}");
-        trial.lacks.get().copied()
+        let idle = if is_simulated(&clock) { MAX_IDLE } else { Duration::ZERO };
+        let timeout = LONG_TTL.max(trial.long_ttl().get()) * 3 + idle;
+        let run = auto_advance::run(auto_clock, case.run(&trial));
+        let finished = timeout_at(&clock, clock.now() + timeout, run).await;
+        assert!(finished.is_some(), "the case hangs: no end after {timeout:?}");
+
+        trial.missing_prerequisite.get().copied()
     })
 }
 
 #[expect(clippy::expect_used, reason = "without a runtime there is nothing to test with")]
-fn on_tokio<T>(fixture: &impl Fixture, future: impl Future<Output = T>) -> T {
+fn block_on<T>(fixture: &impl Fixture, future: impl Future<Output = T>) -> T {
     let runtime = match fixture.threads() {
         0 | 1 => Builder::new_current_thread().enable_all().build(),
         threads => Builder::new_multi_thread().worker_threads(threads).enable_all().build(),

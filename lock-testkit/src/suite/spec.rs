@@ -1,66 +1,74 @@
-//! Cases that are vectors of the specification.
+//! Runs the cases that are defined by test vectors: timed operations with expected outcomes.
 
 use std::sync::Arc;
 
-use super::trial::{Timed, Trial, UNDER_WAY};
+use super::trial::{MAX_TRANSIT, TimedMachine, Trial};
 use crate::vectors::{BackendMachine, Mismatch, Terms, Vector, run};
 
-/// Runs every vector of this case.
-pub(super) async fn keeps_to(trial: &Trial, case: &str) {
+/// Runs every vector that belongs to `case`.
+pub(super) async fn run_vectors(trial: &Trial, case: &str) {
     let all = Vector::specification().iter();
-    let vectors: Vec<_> = all.filter(|vector| vector.cases().any(|its| its == case)).collect();
+    let vectors: Vec<_> = all.filter(|vector| vector.cases().any(|name| name == case)).collect();
     assert!(!vectors.is_empty(), "no vector belongs to {case}");
+
     for vector in vectors {
         match trial.exact_clock() {
             Some(clock) => {
-                let vector = of_this_run(trial, vector, 1);
+                let vector = instantiate(trial, vector, 1);
                 let mut machine = BackendMachine::new(Arc::clone(&trial.backend), clock.clone());
-                expect(&vector, run(&vector, &mut machine).await);
+                assert_passed(&vector, run(&vector, &mut machine).await);
             }
-            None => run_in_backend_time(trial, vector).await,
+            None => run_in_real_time(trial, vector).await,
         }
     }
 }
 
-/// Runs the vector in a time that the suite does not control, and again with longer times if the
-/// machine was too slow for it.
-async fn run_in_backend_time(trial: &Trial, vector: &Vector) {
-    // If nothing ends in the vector, its leases can be so long that no machine is too slow.
-    let ends = vector.length() >= vector.shortest() / 2;
-    let shortest = if ends { trial.short().get() } else { trial.long().get() };
+/// Runs `vector` on a clock that the suite does not control. If the machine was too slow, retries
+/// with all durations doubled.
+async fn run_in_real_time(trial: &Trial, vector: &Vector) {
+    // If nothing expires in the vector, its leases can be long enough for any machine.
+    let has_expiry = vector.length() >= vector.shortest() / 2;
+    let shortest = if has_expiry { trial.short_ttl().get() } else { trial.long_ttl().get() };
     let scale = shortest.as_micros() / vector.shortest().as_micros().max(1);
     let scale = u32::try_from(scale).unwrap_or(u32::MAX);
-    let most = trial.longest().get().as_micros() / vector.longest().as_micros().max(1);
-    let most = u32::try_from(most).unwrap_or(u32::MAX).max(1);
-    for doubled in 0..8 {
-        let vector = of_this_run(trial, vector, scale.saturating_mul(1 << doubled).min(most));
-        let mut machine = Timed::new(trial, ends);
-        let ran = run(&vector, &mut machine).await;
-        if ran.is_err() && machine.may_have_forgotten() {
-            // Where leases end so coarsely that the step can't come sooner, it has either answer.
-            if trial.resolution() < UNDER_WAY / 40 {
-                trial.too_slow(format_args!("a few calls take longer than {UNDER_WAY:?}"));
+
+    let max_scale = trial.max_ttl().get().as_micros() / vector.longest().as_micros().max(1);
+    let max_scale = u32::try_from(max_scale).unwrap_or(u32::MAX).max(1);
+
+    for doublings in 0..8 {
+        let vector =
+            instantiate(trial, vector, scale.saturating_mul(1 << doublings).min(max_scale));
+        let mut machine = TimedMachine::new(trial, has_expiry);
+        let result = run(&vector, &mut machine).await;
+
+        if result.is_err() && machine.may_have_forgotten() {
+            // With a coarse expiry resolution, the step cannot come any sooner, so either response
+            // is correct.
+            if trial.resolution() < MAX_TRANSIT / 40 {
+                trial
+                    .fail_as_too_slow(format_args!("a few calls take longer than {MAX_TRANSIT:?}"));
             }
             return;
         }
         if !machine.is_late() {
-            return expect(&vector, ran);
+            return assert_passed(&vector, result);
         }
     }
-    trial.too_slow(format_args!("leases end before the calls that must find them live"));
+
+    trial.fail_as_too_slow(format_args!("leases end before the calls that must find them live"));
 }
 
-/// The vector with keys and ids of its own: other runs may share the server.
-fn of_this_run(trial: &Trial, vector: &Vector, scale: u32) -> Vector {
-    let ids = trial.id().expose_bytes();
-    let terms = Terms { scale, keys: trial.key_text(&format!("{}:", trial.id())), ids };
+/// Scales the vector's durations, and gives it unique keys and ids, since the server may be shared.
+fn instantiate(trial: &Trial, vector: &Vector, scale: u32) -> Vector {
+    let ids = trial.new_id().expose_bytes();
+    let terms = Terms { scale, keys: trial.key_text(&format!("{}:", trial.new_id())), ids };
     vector.on(terms).unwrap_or_else(|error| panic!("the vector has a bad value: {error}"))
 }
 
 #[track_caller]
-fn expect(vector: &Vector, ran: Result<bool, Mismatch>) {
-    match ran {
-        Ok(ran) => assert!(ran, "`{}` needs more than its case", vector.name()),
-        Err(wrong) => panic!("{wrong}\n{}", vector.story(wrong.step)),
+fn assert_passed(vector: &Vector, result: Result<bool, Mismatch>) {
+    match result {
+        Ok(was_supported) => assert!(was_supported, "`{}` needs more than its case", vector.name()),
+        Err(mismatch) => panic!("{mismatch}\n{}", vector.story(mismatch.step)),
     }
 }

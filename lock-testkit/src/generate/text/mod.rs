@@ -1,4 +1,4 @@
-//! Programs as text, on one line.
+//! Parses the one-line text syntax that [`Program`] documents.
 
 mod write;
 
@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 
-/// Why a text is not a program.
+/// The error returned when a text is not a valid [`Program`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no program: {message}, at `{at}`")]
 pub struct ParseProgramError {
@@ -14,7 +14,7 @@ pub struct ParseProgramError {
     at: String,
 }
 
-fn bad(message: &'static str, at: impl fmt::Display) -> ParseProgramError {
+fn parse_error(message: &'static str, at: impl fmt::Display) -> ParseProgramError {
     ParseProgramError { message, at: at.to_string() }
 }
 
@@ -37,20 +37,24 @@ impl FromStr for Program {
 
     fn from_str(text: &str) -> Result<Self, ParseProgramError> {
         let mut program = Self::default();
-        let mut parts: Vec<&str> = text.split('/').collect();
-        let clients = parts.pop().unwrap_or_default();
-        for part in parts {
-            let mut words = Words::of(part);
+        let mut settings: Vec<&str> = text.split('/').collect();
+        let clients = settings.pop().unwrap_or_default();
+
+        for setting in settings {
+            let mut words = Words::new(setting);
             match words.next("`link` or `order`")? {
                 "order" => program.order = words.number("a seed")?,
                 "link" => {
-                    let (seed, delay) = (words.number("a seed")?, words.time("a delay")?);
-                    program.link = Some(Link { seed, delay, loss: words.number("a loss")? });
+                    let seed = words.number("a seed")?;
+                    let delay = words.time("a delay")?;
+                    let loss = words.number("a loss")?;
+                    program.link = Some(Link { seed, delay, loss });
                 }
-                other => return Err(bad("`link` or `order` is expected", other)),
+                other => return Err(parse_error("`link` or `order` is expected", other)),
             }
-            words.end()?;
+            words.expect_end()?;
         }
+
         for client in clients.split('|') {
             let steps = client.split(';').map(str::trim).filter(|step| !matches!(*step, "" | "-"));
             program.clients.push(steps.map(str::parse).collect::<Result<_, _>>()?);
@@ -63,26 +67,27 @@ impl FromStr for Step {
     type Err = ParseProgramError;
 
     fn from_str(text: &str) -> Result<Self, ParseProgramError> {
-        let mut words = Words::of(text);
-        let think = match words.after('+') {
+        let mut words = Words::new(text);
+        let think = match words.eat_prefixed('+') {
             Some(time) => parse_time(time)?,
             None => Duration::ZERO,
         };
-        let action = action(&mut words)?;
-        let cut = if words.take("cut") { Some(words.time("a time")?) } else { None };
-        words.end()?;
+        let action = parse_action(&mut words)?;
+        let cut = if words.eat("cut") { Some(words.time("a time")?) } else { None };
+
+        words.expect_end()?;
         Ok(Self { think, action, cut })
     }
 }
 
-fn action(words: &mut Words<'_>) -> Result<Action, ParseProgramError> {
+fn parse_action(words: &mut Words<'_>) -> Result<Action, ParseProgramError> {
     let action = match words.next("a step")? {
-        "try" => Action::Try(ask(words)?),
+        "try" => Action::Try(parse_spec(words)?),
         "wait" => {
-            let mut ask = ask(words)?;
+            let mut spec = parse_spec(words)?;
             let wait = words.time("how long to wait")?;
-            hold(words, &mut ask)?;
-            Action::Wait(ask, wait)
+            parse_min_hold(words, &mut spec)?;
+            Action::Wait(spec, wait)
         }
         "again" => {
             let lease = words.lease()?;
@@ -90,23 +95,26 @@ fn action(words: &mut Words<'_>) -> Result<Action, ParseProgramError> {
             if wait.is_some() {
                 words.next("a time")?;
             }
-            Action::Again { lease, wait, other: words.take("other") }
+            Action::Again { lease, wait, other: words.eat("other") }
         }
         "extend" => Action::Extend(words.lease()?, words.time("a ttl")?),
         "downgrade" => Action::Downgrade(words.lease()?),
         "release" => Action::Release(words.lease()?),
         "look" => Action::Look(words.key()?),
         "revoke" => Action::Revoke(words.key()?),
-        other => return Err(bad("a step is expected", other)),
+        other => return Err(parse_error("a step is expected", other)),
     };
+
     Ok(action)
 }
 
-fn ask(words: &mut Words<'_>) -> Result<LeaseSpec, ParseProgramError> {
+/// Parses `KEYS MODE TTL`, optionally followed by `hold TIME`.
+fn parse_spec(words: &mut Words<'_>) -> Result<LeaseSpec, ParseProgramError> {
     let mut keys = 0;
     for letter in words.next("keys")?.chars() {
         keys |= 1 << parse_letter(letter)?;
     }
+
     let mode = words.next("a mode")?;
     let (sharing, permits) = mode.split_once('*').unwrap_or((mode, "1"));
     let sharing = match sharing {
@@ -114,19 +122,20 @@ fn ask(words: &mut Words<'_>) -> Result<LeaseSpec, ParseProgramError> {
         "s" => Sharing::Shared,
         limited => {
             let limit = limited.strip_prefix('s').and_then(|limit| limit.parse().ok());
-            Sharing::Limit(limit.ok_or_else(|| bad("a mode is expected", mode))?)
+            Sharing::Limit(limit.ok_or_else(|| parse_error("a mode is expected", mode))?)
         }
     };
-    let permits = permits.parse().map_err(|_| bad("permits are expected", mode))?;
+    let permits = permits.parse().map_err(|_| parse_error("permits are expected", mode))?;
+
     let ttl = words.time("a ttl")?;
-    let mut ask = LeaseSpec { keys, sharing, permits, ttl, hold: Duration::ZERO };
-    hold(words, &mut ask)?;
-    Ok(ask)
+    let mut spec = LeaseSpec { keys, sharing, permits, ttl, hold: Duration::ZERO };
+    parse_min_hold(words, &mut spec)?;
+    Ok(spec)
 }
 
-fn hold(words: &mut Words<'_>, ask: &mut LeaseSpec) -> Result<(), ParseProgramError> {
-    if words.take("hold") {
-        ask.hold = words.time("a minimum hold")?;
+fn parse_min_hold(words: &mut Words<'_>, spec: &mut LeaseSpec) -> Result<(), ParseProgramError> {
+    if words.eat("hold") {
+        spec.hold = words.time("a minimum hold")?;
     }
     Ok(())
 }
@@ -134,7 +143,7 @@ fn hold(words: &mut Words<'_>, ask: &mut LeaseSpec) -> Result<(), ParseProgramEr
 fn parse_letter(letter: char) -> Result<u8, ParseProgramError> {
     match letter {
         'a'..='h' => Ok(u8::try_from(letter).unwrap_or(b'a') - b'a'),
-        other => Err(bad("a key from a to h is expected", other)),
+        other => Err(parse_error("a key from a to h is expected", other)),
     }
 }
 
@@ -145,17 +154,19 @@ fn parse_time(text: &str) -> Result<Duration, ParseProgramError> {
         (None, Some(micros)) => scaled(micros, 1),
         (None, None) => None,
     };
-    micros.map(Duration::from_micros).ok_or_else(|| bad("a time in ms or us is expected", text))
+    micros
+        .map(Duration::from_micros)
+        .ok_or_else(|| parse_error("a time in ms or us is expected", text))
 }
 
-/// The words of a step, one after the other.
+/// A cursor over whitespace-separated words. In its methods, `expected` is the text of the error.
 struct Words<'a> {
     words: std::iter::Peekable<std::str::SplitWhitespace<'a>>,
     text: &'a str,
 }
 
 impl<'a> Words<'a> {
-    fn of(text: &'a str) -> Self {
+    fn new(text: &'a str) -> Self {
         Self { words: text.split_whitespace().peekable(), text }
     }
 
@@ -163,32 +174,36 @@ impl<'a> Words<'a> {
         self.words.peek().copied()
     }
 
-    fn next(&mut self, what: &'static str) -> Result<&'a str, ParseProgramError> {
-        self.words.next().ok_or_else(|| bad(what, format_args!("{} …", self.text)))
+    fn next(&mut self, expected: &'static str) -> Result<&'a str, ParseProgramError> {
+        self.words.next().ok_or_else(|| parse_error(expected, format_args!("{} …", self.text)))
     }
 
-    fn take(&mut self, word: &str) -> bool {
+    /// Consumes the next word if it equals `word`.
+    fn eat(&mut self, word: &str) -> bool {
         self.words.next_if(|next| *next == word).is_some()
     }
 
-    fn after(&mut self, prefix: char) -> Option<&'a str> {
+    /// Consumes the next word if it starts with `prefix`, and returns the rest of it.
+    fn eat_prefixed(&mut self, prefix: char) -> Option<&'a str> {
         self.words.next_if(|next| next.starts_with(prefix)).and_then(|word| word.get(1..))
     }
 
-    fn number<T: FromStr>(&mut self, what: &'static str) -> Result<T, ParseProgramError> {
-        let word = self.next(what)?;
-        word.parse().map_err(|_| bad(what, word))
+    fn number<T: FromStr>(&mut self, expected: &'static str) -> Result<T, ParseProgramError> {
+        let word = self.next(expected)?;
+        word.parse().map_err(|_| parse_error(expected, word))
     }
 
-    fn time(&mut self, what: &'static str) -> Result<Duration, ParseProgramError> {
-        parse_time(self.next(what)?)
+    fn time(&mut self, expected: &'static str) -> Result<Duration, ParseProgramError> {
+        parse_time(self.next(expected)?)
     }
 
+    /// Parses a client's number, followed by one `-` for each lease to go back.
     fn lease(&mut self) -> Result<LeaseRef, ParseProgramError> {
         let word = self.next("a lease")?;
         let client = word.trim_end_matches('-');
-        let number: usize = client.parse().map_err(|_| bad("a client's number", word))?;
-        let client = number.checked_sub(1).ok_or_else(|| bad("clients count from 1", word))?;
+        let number: usize = client.parse().map_err(|_| parse_error("a client's number", word))?;
+        let client =
+            number.checked_sub(1).ok_or_else(|| parse_error("clients count from 1", word))?;
         Ok(LeaseRef { client, back: word.len() - word.trim_end_matches('-').len() })
     }
 
@@ -197,14 +212,14 @@ impl<'a> Words<'a> {
         let mut letters = word.chars();
         match (letters.next(), letters.next()) {
             (Some(letter), None) => parse_letter(letter),
-            _ => Err(bad("one key is expected", word)),
+            _ => Err(parse_error("one key is expected", word)),
         }
     }
 
-    fn end(&mut self) -> Result<(), ParseProgramError> {
+    fn expect_end(&mut self) -> Result<(), ParseProgramError> {
         match self.words.next() {
             None => Ok(()),
-            Some(word) => Err(bad("nothing more is expected", word)),
+            Some(word) => Err(parse_error("nothing more is expected", word)),
         }
     }
 }

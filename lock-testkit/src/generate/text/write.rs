@@ -1,4 +1,4 @@
-//! Writes programs as text.
+//! Formats programs in the text syntax that [`Program`] documents.
 
 use std::{fmt, time::Duration};
 
@@ -12,10 +12,12 @@ impl fmt::Display for Program {
         if self.order != 0 {
             write!(f, "order {} / ", self.order)?;
         }
-        let mut between = "";
+
+        let mut separator = "";
         for client in &self.clients {
-            f.write_str(between)?;
-            between = " | ";
+            f.write_str(separator)?;
+            separator = " | ";
+
             let steps: Vec<_> = client.iter().map(Step::to_string).collect();
             f.write_str(if steps.is_empty() { "-" } else { "" })?;
             f.write_str(&steps.join("; "))?;
@@ -29,9 +31,10 @@ impl fmt::Display for Step {
         if !self.think.is_zero() {
             write!(f, "+{} ", Time(self.think))?;
         }
+
         match &self.action {
-            Action::Try(ask) => write!(f, "try {ask}")?,
-            Action::Wait(ask, wait) => write!(f, "wait {ask} {}", Time(*wait))?,
+            Action::Try(spec) => write!(f, "try {spec}")?,
+            Action::Wait(spec, wait) => write!(f, "wait {spec} {}", Time(*wait))?,
             Action::Again { lease, wait, other } => {
                 write!(f, "again {lease}")?;
                 if let Some(wait) = wait {
@@ -42,9 +45,10 @@ impl fmt::Display for Step {
             Action::Extend(lease, ttl) => write!(f, "extend {lease} {}", Time(*ttl))?,
             Action::Downgrade(lease) => write!(f, "downgrade {lease}")?,
             Action::Release(lease) => write!(f, "release {lease}")?,
-            Action::Look(key) => write!(f, "look {}", letter(*key))?,
-            Action::Revoke(key) => write!(f, "revoke {}", letter(*key))?,
+            Action::Look(key) => write!(f, "look {}", key_letter(*key))?,
+            Action::Revoke(key) => write!(f, "revoke {}", key_letter(*key))?,
         }
+
         match self.cut {
             Some(cut) => write!(f, " cut {}", Time(cut)),
             None => Ok(()),
@@ -55,8 +59,9 @@ impl fmt::Display for Step {
 impl fmt::Display for LeaseSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for key in (0..8).filter(|key| self.keys & (1 << key) != 0) {
-            write!(f, "{}", letter(key))?;
+            write!(f, "{}", key_letter(key))?;
         }
+
         match self.sharing {
             Sharing::Exclusive => f.write_str(" x")?,
             Sharing::Shared => f.write_str(" s")?,
@@ -65,6 +70,7 @@ impl fmt::Display for LeaseSpec {
         if self.permits != 1 {
             write!(f, "*{}", self.permits)?;
         }
+
         write!(f, " {}", Time(self.ttl))?;
         if !self.hold.is_zero() {
             write!(f, " hold {}", Time(self.hold))?;
@@ -79,10 +85,11 @@ impl fmt::Display for LeaseRef {
     }
 }
 
-fn letter(key: u8) -> char {
+fn key_letter(key: u8) -> char {
     char::from(b'a' + key % 8)
 }
 
+/// Displays a duration in milliseconds if that is exact, and otherwise in microseconds.
 struct Time(Duration);
 
 impl fmt::Display for Time {

@@ -1,80 +1,98 @@
-//! Long times between calls. In real time the cases are the same, with short times.
+//! Behaviour over hours or weeks of simulated time. In real time, the cases use short pauses.
 
 use std::time::Duration;
 
 use leasehold::{ErrorKind, Extension, Release};
 
-use crate::suite::trial::{Lease, Trial, UNDER_WAY};
+use crate::suite::trial::{Lease, MAX_TRANSIT, Trial};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A backend that forgets unused keys must not forget how far their tokens have come.
+/// A backend that discards idle keys must still grant greater tokens for them afterwards.
 pub(crate) async fn g2_tokens_grow_over_a_long_idle_time(trial: &Trial) {
-    let (key, is_free) = (trial.key("a"), trial.time_is_free());
-    let mut last = trial.is_free(&key).await;
+    let key = trial.key("a");
+    let mut last = trial.assert_free(&key).await;
+
     for idle in [HOUR / 30, HOUR * 2, HOUR * 24 * 40] {
-        let expires = trial.grant(&trial.request(&key, trial.short())).await;
-        assert!(expires.grant.token > last.grant.token, "{expires:?} after {last:?}");
-        // Without a jump, a backend's timers would fire too often in weeks.
-        if !trial.leap(idle).await {
-            trial.pass(if is_free { idle.min(HOUR * 2) } else { trial.short().get() }).await;
+        let expiring = trial.expect_granted(&trial.request(&key, trial.short_ttl())).await;
+        assert!(expiring.grant.token > last.grant.token, "{expiring:?} after {last:?}");
+
+        // Jump if possible, since the backend's periodic timers would fire too often in 40 days.
+        if !trial.jump_clock(idle).await {
+            let pause = if trial.has_simulated_time() {
+                idle.min(HOUR * 2)
+            } else {
+                trial.short_ttl().get()
+            };
+            trial.wait_out(pause).await;
         }
-        last = trial.is_free(&key).await;
-        assert!(last.grant.token > expires.grant.token, "{last:?} after {expires:?} and {idle:?}");
+
+        last = trial.assert_free(&key).await;
+        assert!(
+            last.grant.token > expiring.grant.token,
+            "{last:?} after {expiring:?} and {idle:?}"
+        );
     }
 }
 
-/// Renews a long lease for ten ttls, or in real time for a moment.
-async fn renew_for_long(trial: &Trial, lease: &Lease) {
-    let is_free = trial.time_is_free();
-    for _ in 0..if is_free { 30 } else { 1 } {
-        assert_eq!(trial.extend(lease, trial.long()).await, Extension::Extended);
-        trial.pass(if is_free { trial.long().get() / 3 } else { trial.short().get() }).await;
+/// Keeps `lease` alive for ten long TTLs. In real time, renews it only once.
+async fn keep_renewing(trial: &Trial, lease: &Lease) {
+    let is_simulated = trial.has_simulated_time();
+    let renewals = if is_simulated { 30 } else { 1 };
+    let interval = if is_simulated { trial.long_ttl().get() / 3 } else { trial.short_ttl().get() };
+
+    for _ in 0..renewals {
+        assert_eq!(trial.extend(lease, trial.long_ttl()).await, Extension::Extended);
+        trial.wait_out(interval).await;
     }
 }
 
-/// What a backend keeps beside a lease, such as its holder or its token, must last as long.
+/// A renewal must also preserve the lease's metadata, such as its holder and token.
 pub(crate) async fn g3_a_lease_can_be_renewed_for_long(trial: &Trial) {
-    let request = trial.request(&trial.key("a"), trial.long());
-    let lease = trial.grant(&request).await;
-    renew_for_long(trial, &lease).await;
-    let shown = trial.inspect(&lease.key).await.leases;
-    let shown: Vec<_> = shown.iter().map(|it| (it.token, &it.holder)).collect();
-    assert_eq!(shown, [(lease.grant.token, request.holder())]);
-    trial.is_taken(&lease.key).await;
+    let request = trial.request(&trial.key("a"), trial.long_ttl());
+    let lease = trial.expect_granted(&request).await;
+    keep_renewing(trial, &lease).await;
+
+    let leases = trial.inspect(&lease.key).await.leases;
+    let leases: Vec<_> = leases.iter().map(|info| (info.token, &info.holder)).collect();
+    assert_eq!(leases, [(lease.grant.token, request.holder())]);
+    trial.assert_taken(&lease.key).await;
+
     assert_eq!(trial.release(&lease).await, Release::Released);
-    assert!(trial.is_free(&lease.key).await.grant.token > lease.grant.token);
+    assert!(trial.assert_free(&lease.key).await.grant.token > lease.grant.token);
 }
 
 pub(crate) async fn g6_waiters_keep_their_places_for_long(trial: &Trial) {
-    let mut holder = trial.hold(&trial.key("a")).await;
+    let mut holder = trial.expect_lock(&trial.key("a")).await;
     let mut queue = Vec::new();
-    for place in 1..=3 {
-        let request = trial.request(&holder.key, trial.long());
-        queue.push((
-            trial.wait_until(&request, trial.now() + HOUR.max(trial.long().get() * 20)),
-            request,
-        ));
-        trial.queued(&holder.key, place).await;
-        if place == 2 {
-            renew_for_long(trial, &holder).await;
+    for position in 1..=3 {
+        let request = trial.request(&holder.key, trial.long_ttl());
+        let deadline = trial.now() + HOUR.max(trial.long_ttl().get() * 20);
+        queue.push((trial.spawn_acquire_until(&request, deadline), request));
+        trial.expect_waiters(&holder.key, position).await;
+        if position == 2 {
+            keep_renewing(trial, &holder).await;
         }
     }
+
     for (waiting, request) in queue {
         assert_eq!(trial.release(&holder).await, Release::Released);
-        holder = trial.soon_granted(waiting, &request).await;
-        trial.is_believed_no_longer_than_it_lasts(&holder).await;
+        holder = trial.expect_wait_granted(waiting, &request).await;
+        trial.assert_validity_within_lease(&holder).await;
     }
 }
 
 pub(crate) async fn g5_an_id_stays_given_up_while_its_acquire_may_arrive(trial: &Trial) {
-    let (late, began) = (trial.request(&trial.key("a"), trial.short()), trial.now());
+    let delayed = trial.request(&trial.key("a"), trial.short_ttl());
+    let start = trial.now();
+
     let check = async {
-        trial.give_up(late.key(), late.id()).await;
-        // Others use the key meanwhile.
-        trial.is_free(late.key()).await;
-        trial.pass_until(began + UNDER_WAY).await;
-        trial.refused(&late, ErrorKind::IdReused).await;
+        trial.release_id(delayed.key(), delayed.id()).await;
+        // Another client's use of the key must not erase the released id.
+        trial.assert_free(delayed.key()).await;
+
+        trial.sleep_until(start + MAX_TRANSIT).await;
+        trial.expect_error(&delayed, ErrorKind::IdReused).await;
     };
-    trial.relying_on(UNDER_WAY * 5 / 4, check).await;
+    trial.with_time_limit(MAX_TRANSIT * 5 / 4, check).await;
 }

@@ -1,14 +1,16 @@
-//! The cases: each tests one promise of the contract. Its name begins with the guarantee that the
-//! promise belongs to.
+//! The conformance cases that are written as code, grouped by subject.
+//!
+//! Each case tests one requirement, and its name begins with the number of the guarantee. A new
+//! case must also be added to `suite/list.rs`.
 
+pub(crate) mod batch;
 pub(crate) mod cancellation;
-pub(crate) mod crowds;
+pub(crate) mod capabilities;
 pub(crate) mod downgrade;
 pub(crate) mod edges;
 pub(crate) mod exclusion;
 pub(crate) mod expiry;
 pub(crate) mod extend;
-pub(crate) mod extras;
 pub(crate) mod extremes;
 pub(crate) mod fencing;
 pub(crate) mod generated;
@@ -22,9 +24,10 @@ pub(crate) mod outage;
 pub(crate) mod ownership;
 pub(crate) mod processes;
 pub(crate) mod queue;
+pub(crate) mod quorum;
 pub(crate) mod restarts;
+pub(crate) mod scale;
 pub(crate) mod several_keys;
 pub(crate) mod shared;
 pub(crate) mod sizes;
-pub(crate) mod votes;
 pub(crate) mod waiting;

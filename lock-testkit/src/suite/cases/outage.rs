@@ -1,4 +1,4 @@
-//! What a backend answers while its server is away.
+//! A backend's responses while its server is down.
 
 use std::time::Duration;
 
@@ -11,60 +11,64 @@ use leasehold::{
     backend::{Acquire, TryAcquire},
 };
 
-use crate::suite::{sequence::restart_until_it_grants, trial::Trial};
+use crate::suite::{sequence::restart_and_recover, trial::Trial};
 
-/// The least pause between two questions. It grows, since a quarantine can take a minute.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The minimum time between two probes. The interval grows, since a quarantine can take a minute.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The call with which a client probes a free key.
 #[derive(Clone, Copy, Debug)]
-enum Question {
+enum Probe {
     Try,
     Wait,
     Inspect,
 }
 
-/// A caller that gets the answer "held" skips its work, in the belief that another does it. A
-/// backend that can't know must return an error, or give the quarantine as its reason.
+/// A caller that is told `Held` skips its work, assuming that someone else is doing it. A backend
+/// that does not know must return an error, or the reason `Quarantine`.
 pub(crate) async fn g8_a_restart_makes_no_free_key_look_held(trial: &Trial) {
-    if !trial.can_restart() {
+    if !trial.require_restart() {
         return;
     }
-    let began = trial.now();
-    let restart = restart_until_it_grants(trial).boxed().shared();
 
-    let mut askers = Vec::new();
+    let start = trial.now();
+    let restart = restart_and_recover(trial).boxed().shared();
+
+    let mut probers = Vec::new();
     for client in &trial.clients {
-        for question in [Question::Try, Question::Wait, Question::Inspect] {
+        for probe in [Probe::Try, Probe::Wait, Probe::Inspect] {
             let restart = restart.clone();
-            askers.push(async move {
-                let mut is_back = false;
-                while !is_back {
-                    // The last question begins after the restart, however short that was.
-                    is_back = restart.peek().is_some();
-                    ask_about_a_new_key(trial, &**client, question).await;
-                    trial.idle(PAUSE + trial.now().since(began) / 10).await;
+            probers.push(async move {
+                let mut has_recovered = false;
+                while !has_recovered {
+                    // The last probe starts after the restart, however quick that was.
+                    has_recovered = restart.peek().is_some();
+                    assert_new_key_not_held(trial, &**client, probe).await;
+                    trial.sleep(PROBE_INTERVAL + trial.now().since(start) / 10).await;
                 }
             });
         }
     }
 
-    join(restart, join_all(askers)).await;
+    join(restart, join_all(probers)).await;
 }
 
-async fn ask_about_a_new_key(trial: &Trial, client: &dyn LockBackend, question: Question) {
-    let key = trial.key(&trial.id().expose_hex());
-    let request = trial.request(&key, trial.short());
+async fn assert_new_key_not_held(trial: &Trial, client: &dyn LockBackend, probe: Probe) {
+    let key = trial.key(&trial.new_id().expose_hex());
+    let request = trial.request(&key, trial.short_ttl());
 
-    let reason = match question {
-        Question::Try => match client.try_acquire(&request).await {
+    let reason = match probe {
+        Probe::Try => match client.try_acquire(&request).await {
             Ok(TryAcquire::Held(held)) => Some(held.reason),
             _ => None,
         },
-        Question::Wait => match client.acquire(&request, client.runtime().now() + PAUSE).await {
-            Ok(Acquire::TimedOut(held)) => Some(held.reason),
-            _ => None,
-        },
-        Question::Inspect => match client.inspect(&key).await {
+        Probe::Wait => {
+            match client.acquire(&request, client.runtime().now() + PROBE_INTERVAL).await {
+                Ok(Acquire::TimedOut(held)) => Some(held.reason),
+                _ => None,
+            }
+        }
+        Probe::Inspect => match client.inspect(&key).await {
             Ok(state) if !state.leases.is_empty() => Some(ContentionReason::Lease),
             Ok(state) if !state.waiters.is_empty() => Some(ContentionReason::Queue),
             _ => None,
@@ -73,7 +77,7 @@ async fn ask_about_a_new_key(trial: &Trial, client: &dyn LockBackend, question: 
 
     if let Some(reason @ (ContentionReason::Lease | ContentionReason::Queue)) = reason {
         panic!(
-            "in a restart, a free key is said to be held by a {reason} ({question:?}): return an \
+            "in a restart, a free key is said to be held by a {reason} ({probe:?}): return an \
              error, or give the reason `Quarantine`"
         );
     }

@@ -1,4 +1,7 @@
-//! Compares the keys of the backend with those of the reference.
+//! Compares the backend's state with the model's at the end of each round.
+//!
+//! Holders, modes, permits and waiters must be equal. Tokens and times differ between backends, so
+//! they are checked against earlier observations and tolerances instead.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,130 +12,152 @@ use leasehold::{
 };
 
 use super::{
-    order::{Event, Known, outcomes},
+    linearize::{Event, Outcome, linearizations},
+    model::{Change, Model},
     player::Player,
-    reference::{Change, Reference},
 };
 use crate::call::{Request, Response};
 
-/// What the backend has shown that the reference can't know: tokens, and how late it may be.
+/// What the backend has reported that the model cannot predict: tokens and timing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observed {
-    /// The token of each lease, by key and holder, and since when it is certainly there.
-    leases: BTreeMap<(LockKey, String), (FencingToken, Timestamp)>,
-    /// The greatest token of each key before the present round.
-    newest: BTreeMap<LockKey, FencingToken>,
-    /// How much later than in the reference a call may have taken effect in the backend.
+    /// Every lease seen so far, by key and holder.
+    leases: BTreeMap<(LockKey, String), ObservedLease>,
+    /// The greatest token of each key before the current round.
+    max_token: BTreeMap<LockKey, FencingToken>,
+    /// How much later a call may have taken effect in the backend than in the model.
     lag: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ObservedLease {
+    token: FencingToken,
+    /// When the lease was first seen, which gives a lower bound on its age.
+    since: Timestamp,
 }
 
 impl Observed {
     pub(super) fn token(&self, key: &LockKey, holder: &Holder) -> Option<FencingToken> {
-        self.leases.get(&(key.clone(), holder.to_string())).map(|(token, _)| *token)
+        self.leases.get(&(key.clone(), holder.to_string())).map(|lease| lease.token)
     }
 
-    pub(super) fn allow_a_lag_of(&mut self, lag: Duration) {
+    pub(super) fn allow_lag(&mut self, lag: Duration) {
         self.lag = self.lag.max(lag);
     }
 
-    /// Lets the ages of all leases begin anew, as they may in a restart.
-    pub(super) fn forget_ages(&mut self, now: Timestamp) {
-        self.leases.values_mut().for_each(|(_, since)| *since = now);
+    /// Counts the age of every lease from `now`, as a restarted server may.
+    pub(super) fn reset_ages(&mut self, now: Timestamp) {
+        self.leases.values_mut().for_each(|lease| lease.since = now);
     }
 
-    /// Notes a lease unless it is known, and returns its token and since when it is there.
-    fn note(
+    /// Returns the first observation of a lease. A new token must exceed those of earlier rounds.
+    fn record(
         &mut self,
-        (key, holder): (&LockKey, &Holder),
+        key: &LockKey,
+        holder: &Holder,
         token: FencingToken,
         now: Timestamp,
-    ) -> Result<(FencingToken, Timestamp), String> {
-        let newest = self.newest.get(key).copied();
-        if self.token(key, holder).is_none() && Some(token) <= newest {
-            return Err(format!("has the token {token}, which is not above {newest:?}"));
+    ) -> Result<ObservedLease, String> {
+        let max_token = self.max_token.get(key).copied();
+        if self.token(key, holder).is_none() && Some(token) <= max_token {
+            return Err(format!("has the token {token}, which is not above {max_token:?}"));
         }
-        Ok(*self.leases.entry((key.clone(), holder.to_string())).or_insert((token, now)))
+
+        let entry = self.leases.entry((key.clone(), holder.to_string()));
+        Ok(*entry.or_insert(ObservedLease { token, since: now }))
     }
 
     fn end_round(&mut self) {
-        for ((key, _), (token, _)) in &self.leases {
-            let newest = self.newest.entry(key.clone()).or_insert(*token);
-            *newest = (*newest).max(*token);
+        for ((key, _), ObservedLease { token, .. }) in &self.leases {
+            let max_token = self.max_token.entry(key.clone()).or_insert(*token);
+            *max_token = (*max_token).max(*token);
         }
     }
 }
 
-/// One reading of all keys and waits.
-struct Reading {
-    asked: Timestamp,
-    answered: Timestamp,
+/// The backend's state, read between `sent` and `received`.
+struct Snapshot {
+    sent: Timestamp,
+    received: Timestamp,
     keys: Vec<(KeyState, KeySummary)>,
-    endings: Vec<Option<String>>,
+    /// The result of each waiter's `acquire`, or `None` if it is pending.
+    wait_results: Vec<Option<String>>,
 }
 
 impl Player<'_> {
-    /// Ends a round: finds an order of its events that explains their answers, and after which the
-    /// reference shows what the backend does.
-    pub(super) async fn conclude(&mut self, events: &[Event]) -> Result<(), String> {
-        let (trial, began) = (self.trial, self.reference.now);
-        self.observed.allow_a_lag_of(trial.now().since(began));
-        self.note_answers(events)?;
-        let candidates = outcomes(&self.reference, events)?;
-        let is_patient = std::mem::take(&mut self.is_patient) || !self.waiters.is_empty();
+    /// Ends a round by finding an order of `events` that explains both their responses and the
+    /// backend's state. The model continues from that order.
+    pub(super) async fn finish_round(&mut self, events: &[Event]) -> Result<(), String> {
+        let trial = self.trial;
+        let round_start = self.model.now;
+        self.observed.allow_lag(trial.now().since(round_start));
+        self.record_responses(events)?;
+        let candidates = linearizations(&self.model, events)?;
+
+        // Background work and reconnects take time, so the state may only match eventually.
+        let may_lag = std::mem::take(&mut self.may_lag) || !self.waiters.is_empty();
         let timeout =
-            if is_patient || trial.has_restarted() { trial.timeout() / 2 } else { Duration::ZERO };
-        let end = trial.now() + timeout;
+            if may_lag || trial.has_restarted() { trial.timeout() / 2 } else { Duration::ZERO };
+        let deadline = trial.now() + timeout;
+
         loop {
             trial.settle().await;
-            let mismatch = match self.read().await {
-                Ok(reading) => match self.adopt(&candidates, &reading, began) {
+            let mismatch = match self.take_snapshot().await {
+                Ok(snapshot) => match self.adopt(&candidates, &snapshot, round_start) {
                     Ok(()) => return Ok(()),
                     Err(mismatch) => mismatch,
                 },
                 Err(error) => format!("the backend failed: {error}"),
             };
-            if trial.now() >= end {
+
+            if trial.now() >= deadline {
                 return Err(mismatch);
             }
-            trial.step().await;
+            trial.tick().await;
         }
     }
 
-    /// Notes the tokens that these events granted or raised, and the leases that they revoked.
-    pub(super) fn note_answers(&mut self, events: &[Event]) -> Result<(), String> {
+    /// Records the tokens that `events` granted or raised, and the leases they may have revoked.
+    pub(super) fn record_responses(&mut self, events: &[Event]) -> Result<(), String> {
         let now = self.trial.now();
         let calls = || {
             events.iter().filter_map(|event| match &event.change {
-                Change::Call(call) => Some((call, &event.known)),
+                Change::Call(call) => Some((call, &event.outcome)),
                 _ => None,
             })
         };
-        for (call, known) in calls() {
-            match (call, known) {
+
+        for (call, outcome) in calls() {
+            match (call, outcome) {
                 (Request::Revoke(key), _) => {
-                    let before = self.live().into_iter().filter(|(of, _)| of == key);
-                    self.revoked.extend(before.map(|(_, request)| request.id()));
-                    let beside = calls().filter_map(|(call, _)| call.acquire_request());
-                    self.revoked.extend(beside.map(AcquireRequest::id));
+                    let live = self.live_leases().into_iter().filter(|target| target.key == *key);
+                    self.revoked.extend(live.map(|target| target.request.id()));
+
+                    let concurrent = calls().filter_map(|(call, _)| call.acquire_request());
+                    self.revoked.extend(concurrent.map(AcquireRequest::id));
                 }
                 (
                     Request::Raise { key, id, token },
-                    Known::Answer(Ok(Response::Raise(Raise::Raised))),
+                    Outcome::Returned(Ok(Response::Raise(Raise::Raised))),
                 ) => {
                     let request = self.requests.iter().find(|request| request.id() == *id);
-                    let place = request.map(|request| (key.clone(), request.holder().to_string()));
-                    if let Some((known, _)) = place.and_then(|it| self.observed.leases.get_mut(&it))
-                    {
-                        *known = (*known).max(*token);
+                    let lease_key =
+                        request.map(|request| (key.clone(), request.holder().to_string()));
+                    let lease =
+                        lease_key.and_then(|lease_key| self.observed.leases.get_mut(&lease_key));
+                    if let Some(lease) = lease {
+                        lease.token = lease.token.max(*token);
                     }
                 }
-                (call, Known::Answer(Ok(answer))) => {
-                    let Some((request, grant)) = call.acquire_request().zip(answer.grant()) else {
+                (call, Outcome::Returned(Ok(response))) => {
+                    let Some((request, grant)) = call.acquire_request().zip(response.grant())
+                    else {
                         continue;
                     };
                     for key in request.keys() {
-                        let noted = self.observed.note((key, request.holder()), grant.token, now);
-                        noted.map_err(|what| format!("{} {what}", request.holder()))?;
+                        self.observed
+                            .record(key, request.holder(), grant.token, now)
+                            .map_err(|mismatch| format!("{} {mismatch}", request.holder()))?;
                     }
                 }
                 _ => {}
@@ -141,127 +166,150 @@ impl Player<'_> {
         Ok(())
     }
 
-    async fn read(&mut self) -> leasehold::Result<Reading> {
-        let (backend, asked) = (&self.trial.backend, self.trial.now());
+    async fn take_snapshot(&mut self) -> leasehold::Result<Snapshot> {
+        let backend = &self.trial.backend;
+        let sent = self.trial.now();
+
         let read = |key| try_join(backend.inspect(key), backend.summary(key));
         let keys = try_join_all(self.keys.iter().map(read)).await?;
-        let endings = self.waiters.iter_mut().map(|waiter| waiter.ending()).collect();
-        Ok(Reading { asked, answered: self.trial.now(), keys, endings })
+        let wait_results = self.waiters.iter_mut().map(|waiter| waiter.wait_result()).collect();
+        Ok(Snapshot { sent, received: self.trial.now(), keys, wait_results })
     }
 
-    /// Goes on with the first candidate that fits the reading. The error is about the first of all.
+    /// Adopts the first candidate that matches `snapshot`. Otherwise returns the first mismatch.
     fn adopt(
         &mut self,
-        candidates: &[Reference],
-        reading: &Reading,
-        round_began: Timestamp,
+        candidates: &[Model],
+        snapshot: &Snapshot,
+        round_start: Timestamp,
     ) -> Result<(), String> {
-        let mut first = None;
+        let mut first_mismatch = None;
         for candidate in candidates {
-            match self.compare(candidate, reading, round_began) {
+            match self.compare(candidate, snapshot, round_start) {
                 Ok(observed) => {
-                    (self.reference, self.observed) = (candidate.clone(), observed);
+                    self.model = candidate.clone();
+                    self.observed = observed;
                     self.observed.end_round();
-                    self.waiters.retain(|it| candidate.ending(it.request.id()).is_none());
+                    self.waiters
+                        .retain(|waiter| candidate.wait_result(waiter.request.id()).is_none());
                     return Ok(());
                 }
-                Err(mismatch) => drop(first.get_or_insert(mismatch)),
+                Err(mismatch) => drop(first_mismatch.get_or_insert(mismatch)),
             }
         }
-        Err(first.unwrap_or_default())
+
+        Err(first_mismatch.unwrap_or_default())
     }
 
+    /// Compares one candidate with `snapshot`, and returns the updated observations if they match.
     fn compare(
         &self,
-        reference: &Reference,
-        reading: &Reading,
-        round_began: Timestamp,
+        model: &Model,
+        snapshot: &Snapshot,
+        round_start: Timestamp,
     ) -> Result<Observed, String> {
-        for (waiter, ending) in self.waiters.iter().zip(&reading.endings) {
+        for (waiter, wait_result) in self.waiters.iter().zip(&snapshot.wait_results) {
             let what = format!("the acquire of {} has the result", waiter.request.holder());
-            same(&what, &ending.as_deref(), &reference.ending(waiter.request.id()))?;
+            check_eq(&what, &wait_result.as_deref(), &model.wait_result(waiter.request.id()))?;
         }
+
         let mut observed = self.observed.clone();
-        for (key, (state, summary)) in self.keys.iter().zip(&reading.keys) {
-            let (expected, name) = (reference.shows(key), self.name(key));
-            same(&format!("{name} shows"), &shape(state), &shape(&expected))?;
-            let of_state = totals(&KeySummary::from(state));
-            same(&format!("the summary of {name} is"), &totals(summary), &of_state)?;
-            for (shown, expected) in by_holder(state).into_iter().zip(by_holder(&expected)) {
-                if observed.token(key, &shown.holder).is_none() {
-                    // A waiter may be granted until its lease is first seen.
-                    observed.allow_a_lag_of(reading.answered.since(round_began));
+        for (key, (state, summary)) in self.keys.iter().zip(&snapshot.keys) {
+            let expected = model.inspect(key);
+            let name = self.key_name(key);
+            check_eq(&format!("{name} shows"), &describe_state(state), &describe_state(&expected))?;
+
+            let expected_totals = totals(&KeySummary::from(state));
+            check_eq(&format!("the summary of {name} is"), &totals(summary), &expected_totals)?;
+
+            for (actual, expected) in
+                leases_by_holder(state).into_iter().zip(leases_by_holder(&expected))
+            {
+                if observed.token(key, &actual.holder).is_none() {
+                    // A waiter's grant can have happened at any time before it was first seen.
+                    observed.allow_lag(snapshot.received.since(round_start));
                 }
-                let end = reference.now + expected.remaining;
-                let compared = self.compare_lease(key, shown, end, reading, &mut observed);
-                compared.map_err(|what| format!("{} on {name} {what}", shown.holder))?;
+
+                let expiry = model.now + expected.remaining;
+                self.compare_lease(key, actual, expiry, snapshot, &mut observed)
+                    .map_err(|mismatch| format!("{} on {name} {mismatch}", actual.holder))?;
             }
         }
         Ok(observed)
     }
 
-    /// Compares the times and the token of a lease that has this `end` in the reference.
+    /// Checks the remaining time, token and age of a lease, given its `expiry` in the model.
     fn compare_lease(
         &self,
         key: &LockKey,
-        shown: &LeaseInfo,
-        end: Timestamp,
-        &Reading { asked, answered, .. }: &Reading,
+        actual: &LeaseInfo,
+        expiry: Timestamp,
+        &Snapshot { sent, received, .. }: &Snapshot,
         observed: &mut Observed,
     ) -> Result<(), String> {
         let trial = self.trial;
-        let slack = if trial.is_virtual() { Duration::ZERO } else { trial.long().get() / 100 };
-        // In real time the backend's clock may run at another rate.
+
+        // In real time, allow an error of 1% of the long TTL, and 5% drift of the backend's clock.
+        let slack = if trial.is_virtual() { Duration::ZERO } else { trial.long_ttl().get() / 100 };
         let drift =
-            if trial.is_virtual() { Duration::ZERO } else { answered.since(self.began) / 20 };
+            if trial.is_virtual() { Duration::ZERO } else { received.since(self.started_at) / 20 };
         let slack = slack + trial.resolution();
-        let most = (end + (observed.lag + drift + trial.resolution() + slack / 6)).since(asked);
-        let least = end.since(answered).saturating_sub(drift + slack);
-        if !(least..=most).contains(&shown.remaining) {
-            return Err(format!("has {:?} left, not {least:?} to {most:?}", shown.remaining));
+
+        // The backend read its clock at some time between `sent` and `received`.
+        let max = (expiry + (observed.lag + drift + trial.resolution() + slack / 6)).since(sent);
+        let min = expiry.since(received).saturating_sub(drift + slack);
+        if !(min..=max).contains(&actual.remaining) {
+            return Err(format!("has {:?} left, not {min:?} to {max:?}", actual.remaining));
         }
-        let (token, since) = observed.note((key, &shown.holder), shown.token, answered)?;
-        same("has the token", &shown.token, &token)?;
-        let age = asked.since(since) * 19 / 20;
-        if shown.age + slack < age {
-            return Err(format!("is {:?} old, not {age:?} or more", shown.age));
+
+        let ObservedLease { token, since } =
+            observed.record(key, &actual.holder, actual.token, received)?;
+        check_eq("has the token", &actual.token, &token)?;
+
+        let age = sent.since(since) * 19 / 20;
+        if actual.age + slack < age {
+            return Err(format!("is {:?} old, not {age:?} or more", actual.age));
         }
         Ok(())
     }
 
-    /// Checks that the backend has reported no revocation but the true ones. After a restart it may
-    /// report any lease that is gone.
-    pub(super) fn compare_notices(&self) -> Result<(), String> {
-        let live = || self.live().into_iter().map(|(_, request)| request).collect();
-        let requests = if self.trial.has_restarted() { live() } else { self.requests.clone() };
+    /// Checks that the backend has reported only actual revocations. After a restart, it may also
+    /// report any lease that is no longer live.
+    pub(super) fn check_revocation_notices(&self) -> Result<(), String> {
+        let live_requests =
+            || self.live_leases().into_iter().map(|target| target.request).collect();
+        let requests =
+            if self.trial.has_restarted() { live_requests() } else { self.requests.clone() };
+
         let notified = self.notified.0.lock();
-        let wrong = |request: &&AcquireRequest| {
+        let is_spurious = |request: &&AcquireRequest| {
             notified.contains(&request.id()) && !self.revoked.contains(&request.id())
         };
-        requests.iter().find(wrong).map_or(Ok(()), |request| {
+        requests.iter().find(is_spurious).map_or(Ok(()), |request| {
             Err(format!("{} was reported as revoked, and was not", request.holder()))
         })
     }
 }
 
-pub(super) fn same<T: PartialEq + std::fmt::Debug>(
+/// Like `assert_eq!`, but returns the mismatch, so that the sequence can be shrunk.
+pub(super) fn check_eq<T: PartialEq + std::fmt::Debug>(
     what: &str,
-    got: &T,
+    actual: &T,
     expected: &T,
 ) -> Result<(), String> {
-    if got == expected { Ok(()) } else { Err(format!("{what} {got:?}, not {expected:?}")) }
+    if actual == expected { Ok(()) } else { Err(format!("{what} {actual:?}, not {expected:?}")) }
 }
 
-/// Leases that were granted together have no order.
-fn by_holder(state: &KeyState) -> Vec<&LeaseInfo> {
+/// Sorts the leases by holder, because those granted together have no defined order.
+fn leases_by_holder(state: &KeyState) -> Vec<&LeaseInfo> {
     let mut leases: Vec<_> = state.leases.iter().collect();
     leases.sort_by_key(|lease| lease.holder.to_string());
     leases
 }
 
-/// What a key shows, without tokens and times.
-pub(super) fn shape(state: &KeyState) -> Vec<String> {
-    let leases = by_holder(state).into_iter().map(|lease| {
+/// Describes a key's leases and waiters, omitting tokens and times.
+pub(super) fn describe_state(state: &KeyState) -> Vec<String> {
+    let leases = leases_by_holder(state).into_iter().map(|lease| {
         let released = if lease.released { ", released" } else { "" };
         format!("{} ({:?}, {} permits{released})", lease.holder, lease.mode, lease.permits)
     });

@@ -1,8 +1,8 @@
-//! A call in the middle of which its lease ends, other calls are made, or a wait is dropped.
+//! Steps in which a call is interrupted by an expiry, by other calls, or by a dropped waiter.
 //!
-//! Either the call is *suspended*: it is polled a few times, and again when all else is done. That
-//! stops a backend which works in its caller's task between two of its steps. Or the call *races*
-//! with the rest, which also reaches a backend that works in the background.
+//! There are two techniques. A *suspended* call is polled a few times, and resumed after the
+//! interruption, which splits an operation that runs in the caller's task. A *racing* call runs
+//! concurrently with the interruption, which also reaches a backend that works in the background.
 
 use std::{pin::pin, time::Duration};
 
@@ -13,220 +13,247 @@ use leasehold::{
 };
 
 use super::{
-    order::{Event, Known},
-    pick::{Target, limited},
+    arguments::{DescribedCall, Target, semaphore_mode},
+    linearize::{Event, Outcome},
+    model::Change,
     player::Player,
-    reference::Change,
-    send::{give_up, poll_times, send},
-    step::{Dice, Interruption, KEYS, Verb},
+    send::{abandon, poll_times, send},
+    step::{Interruption, KEY_COUNT, Rng, Verb},
 };
 use crate::{
     call::{Request, Response},
     suite::trial::{Moment, Trial},
 };
 
-/// When a short lease ends.
+/// An estimate of when a short lease expires.
 #[derive(Clone, Copy)]
-struct End {
+struct Expiry {
     likely: Timestamp,
     latest: Timestamp,
-    /// How long the call took that was granted the lease.
-    call_took: Duration,
+    /// The duration of the call that acquired the lease.
+    latency: Duration,
 }
 
 impl Player<'_> {
-    /// Takes a new lease, lets some wait behind it, and makes a call on it that is interrupted.
+    /// Acquires a new lease, queues up to two waiters behind it, and interrupts a call on it.
     pub(super) async fn interrupt(
         &mut self,
         verb: Verb,
         interruption: Interruption,
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Result<(), String> {
         let trial = self.trial;
-        let ends = interruption == Interruption::End;
-        let request = self.request_that_fits(verb, ends, dice).await?;
-        let target = (request.key().clone(), request);
+        let expires = interruption == Interruption::Expiry;
+        let request = self.grantable_request(verb, expires, rng).await?;
+        let target = Target::first_key(request);
+
         self.begin_round();
-        let (mut events, end) = self.take(&target.1, ends).await?;
-        if self.observed.token(&target.0, target.1.holder()).is_none() {
-            return self.conclude(&events).await;
+        let (mut events, expiry) = self.acquire_target(&target.request, expires).await?;
+        if self.observed.token(&target.key, target.request.holder()).is_none() {
+            return self.finish_round(&events).await;
         }
 
-        // A waiter whose grant is revoked before it hears of it may return it, or wait again.
-        let queues = trial.has(Capability::Queue) && verb != Verb::Revoke;
-        let waiters = if queues { dice.among([0, 0, 1, 1, 2]) } else { 0 };
-        for place in 0..waiters {
-            let request = self.rival(&target, place > 0, dice);
+        // Revocations get no waiters. One whose grant is revoked before it learns of it may either
+        // return the grant or keep waiting, so the model could not predict its result.
+        let can_queue = trial.has(Capability::Queue) && verb != Verb::Revoke;
+        let waiters = if can_queue { rng.choose([0, 0, 1, 1, 2]) } else { 0 };
+        for index in 0..waiters {
+            let request = self.rival_request(&target, index > 0, rng);
             events.push(self.start_wait(request).await?);
         }
+
+        // The first of two waiters ignores its wake-up and is dropped later, which must not block
+        // the second.
         let dropped = (waiters == 2).then(|| self.waiters.len() - 2);
-        if let Some(place) = dropped {
-            self.waiters[place].suspend(trial);
-            self.calls.push("stop polling the first of these acquires".to_owned());
+        if let Some(index) = dropped {
+            self.waiters[index].suspend(trial);
+            self.call_log.push("stop polling the first of these acquires".to_owned());
         }
 
-        let (call, words) = self.call_on(verb, &target, dice);
+        // Choose the call, and the calls that interrupt it.
+        let DescribedCall { call, description } = self.call_or_release(verb, &target, rng);
         let mut others = Vec::new();
-        if !ends {
+        if !expires {
             let revoke = if waiters == 0 { Verb::Revoke } else { Verb::Release };
-            let verb = dice.among([revoke, revoke, Verb::Release, Verb::Resume, Verb::Extend]);
-            others.push(self.call_on(verb, &target, dice));
+            let verb = rng.choose([revoke, revoke, Verb::Release, Verb::Resume, Verb::Extend]);
+            others.push(self.call_or_release(verb, &target, rng));
         }
-        others.push(self.call_on(Verb::Try, &target, dice));
-        let (others, meanwhile): (Vec<_>, Vec<_>) = others.into_iter().unzip();
-        let meanwhile = format!("{}{}", if ends { "it ends; " } else { "" }, meanwhile.join("; "));
-        let polls = dice.among([Some(1), Some(1), Some(2), None, None]);
-        let how =
-            polls.map_or("racing".to_owned(), |polls| format!("suspended after {polls} polls"));
-        self.calls.push(format!("{words}, {how}; meanwhile: {meanwhile}"));
-        let made = match polls {
-            Some(polls) => suspended(trial, &call, polls, end, &others).await,
-            None => racing(trial, &call, end, &others, dice).await,
-        };
-        events.extend(at_once(made));
+        others.push(self.call_or_release(Verb::Try, &target, rng));
+        let (others, meanwhile): (Vec<_>, Vec<_>) =
+            others.into_iter().map(|other| (other.call, other.description)).unzip();
+        let meanwhile =
+            format!("{}{}", if expires { "it ends; " } else { "" }, meanwhile.join("; "));
 
-        let given_up = dropped.map(|place| self.waiters[place].request.clone());
-        events.extend(dropped.map(|place| self.drop_wait(place)));
-        if let Some(end) = end {
-            trial.pass_until(end.latest).await;
+        // Suspend the call after this many polls, or let it race.
+        let polls = rng.choose([Some(1), Some(1), Some(2), None, None]);
+        let technique =
+            polls.map_or("racing".to_owned(), |polls| format!("suspended after {polls} polls"));
+        self.call_log.push(format!("{description}, {technique}; meanwhile: {meanwhile}"));
+        let call_events = match polls {
+            Some(polls) => run_suspended(trial, &call, polls, expiry, &others).await,
+            None => run_racing(trial, &call, expiry, &others, rng).await,
+        };
+        events.extend(relax_concurrent(call_events));
+
+        let dropped_request = dropped.map(|index| self.waiters[index].request.clone());
+        events.extend(dropped.map(|index| self.drop_wait(index)));
+        if let Some(expiry) = expiry {
+            trial.sleep_until(expiry.latest).await;
         }
-        self.conclude(&events).await?;
-        let Some(request) = given_up else { return Ok(()) };
+        self.finish_round(&events).await?;
+
+        // The dropped waiter may have been granted the key, so release its id as a `Locker` would.
+        let Some(request) = dropped_request else { return Ok(()) };
         self.begin_round();
-        self.calls.push(format!("release {}", request.holder()));
-        self.is_patient = true;
-        let events = give_up(trial, &request, trial.has_restarted()).await;
-        self.conclude(&events).await
+        self.call_log.push(format!("release {}", request.holder()));
+        self.may_lag = true;
+        let events = abandon(trial, &request, trial.has_restarted()).await;
+        self.finish_round(&events).await
     }
 
-    /// A request in a mode that suits the verb, for a key that has room for it or is cleared.
-    async fn request_that_fits(
+    /// Generates a request in a mode that suits `verb`. If no key would grant it, clears one.
+    async fn grantable_request(
         &mut self,
         verb: Verb,
         short: bool,
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Result<AcquireRequest, String> {
-        let place = dice.below(KEYS);
+        let index = rng.below(KEY_COUNT);
         let (mode, permits) = match verb {
             Verb::Downgrade | Verb::Raise | Verb::Resume => (Mode::Exclusive, 1),
-            Verb::KeepPermits => (limited(6), 3),
-            _ => (self.mode_of(place, dice), dice.among([1, 2])),
+            Verb::KeepPermits => (semaphore_mode(6), 3),
+            _ => (self.random_mode(index, rng), rng.choose([1, 2])),
         };
-        let ttl = if short { self.trial.short() } else { self.ttl(dice) };
-        let on = |key: &LockKey| self.in_mode(self.trial.request(key, ttl), mode, permits);
-        let mut requests = self.keys.iter().cycle().skip(place).take(KEYS).map(on);
-        let fits = requests.find(|request| self.reference.admits(request));
-        let request = fits.unwrap_or_else(|| on(&self.keys[place]));
-        if !self.reference.admits(&request) {
+        let ttl = if short { self.trial.short_ttl() } else { self.random_ttl(rng) };
+
+        let request_for =
+            |key: &LockKey| self.with_supported_mode(self.trial.request(key, ttl), mode, permits);
+        let mut requests = self.keys.iter().cycle().skip(index).take(KEY_COUNT).map(request_for);
+        let grantable = requests.find(|request| self.model.would_grant(request));
+        let request = grantable.unwrap_or_else(|| request_for(&self.keys[index]));
+
+        if !self.model.would_grant(&request) {
             self.clear(request.key()).await?;
         }
-        Ok(self.numbered(request))
+        Ok(self.register(request))
     }
 
-    /// Tries this request. If its lease `ends` in this round, that is one of the events.
-    async fn take(
+    /// Calls `try_acquire`. If the lease `expires` in this round, the events include its expiry.
+    async fn acquire_target(
         &mut self,
         request: &AcquireRequest,
-        ends: bool,
-    ) -> Result<(Vec<Event>, Option<End>), String> {
-        let (trial, ttl, asked) = (self.trial, request.ttl().get(), self.trial.now());
-        let (call, words) = self.try_call(request.clone());
-        self.calls.push(words);
+        expires: bool,
+    ) -> Result<(Vec<Event>, Option<Expiry>), String> {
+        let trial = self.trial;
+        let ttl = request.ttl().get();
+        let sent = trial.now();
+
+        let DescribedCall { call, description } = self.try_acquire_call(request.clone());
+        self.call_log.push(description);
         let mut events = send(trial, &call, trial.has_restarted()).await;
-        self.note_answers(&events)?;
-        if !ends || self.observed.token(request.key(), request.holder()).is_none() {
+        self.record_responses(&events)?;
+        if !expires || self.observed.token(request.key(), request.holder()).is_none() {
             return Ok((events, None));
         }
-        let (call_took, latest) = (trial.now().since(asked), trial.now() + ttl + trial.slack(ttl));
+
+        let latency = trial.now().since(sent);
+        let latest = trial.now() + ttl + trial.slack(ttl);
         events.push(Event {
-            change: Change::Pass(self.reference.now + ttl),
-            from: Moment::at(asked + ttl * 19 / 20).max(trial.moment()),
+            change: Change::AdvanceTo(self.model.now + ttl),
+            from: Moment::at(sent + ttl * 19 / 20).max(trial.moment()),
             to: Moment::at(latest),
-            known: Known::Happened,
+            outcome: Outcome::Applied,
         });
-        Ok((events, Some(End { likely: asked + ttl + call_took / 2, latest, call_took })))
+        Ok((events, Some(Expiry { likely: sent + ttl + latency / 2, latest, latency })))
     }
 
-    /// A request of the other client for the key of this lease. Most are exclusive.
-    fn rival(&mut self, (key, of): &Target, any_mode: bool, dice: &mut Dice) -> AcquireRequest {
-        let mode = if any_mode && dice.one_in(4) { of.mode() } else { Mode::Exclusive };
-        let request = self.in_mode(self.trial.request(key, self.ttl(dice)), mode, 1);
-        self.trial.give_to_the_other_client(request.id(), of.id());
-        self.numbered(request)
+    /// Generates the other client's request for the key of `target`. It is usually exclusive.
+    fn rival_request(&mut self, target: &Target, any_mode: bool, rng: &mut Rng) -> AcquireRequest {
+        let mode = if any_mode && rng.one_in(4) { target.request.mode() } else { Mode::Exclusive };
+        let request = self.trial.request(&target.key, self.random_ttl(rng));
+        let request = self.with_supported_mode(request, mode, 1);
+
+        self.trial.assign_to_other_client(request.id(), target.request.id());
+        self.register(request)
     }
 
-    /// The call for this verb on this lease, or a release if the backend lacks it.
-    fn call_on(&mut self, verb: Verb, target: &Target, dice: &mut Dice) -> (Request, String) {
+    /// Builds the call for `verb` on `target`, or a release if the backend does not support it.
+    fn call_or_release(&mut self, verb: Verb, target: &Target, rng: &mut Rng) -> DescribedCall {
         if verb == Verb::Try {
-            let request = self.rival(target, true, dice);
-            return self.try_call(request);
+            let request = self.rival_request(target, true, rng);
+            return self.try_acquire_call(request);
         }
-        self.call(verb, target, &[], dice).unwrap_or_else(|| {
-            let (key, id, name) = (target.0.clone(), target.1.id(), self.name(&target.0));
-            (Request::Release { key, id }, format!("release {} on {name}", target.1.holder()))
-        })
+
+        self.build_call(verb, target, &[], rng).unwrap_or_else(|| self.release_call(target))
     }
 }
 
-/// The events of calls that overlapped, without the answers that the contract leaves open then.
-pub(super) fn at_once(mut events: Vec<Event>) -> Vec<Event> {
-    // Two tries may refuse each other, and a waiter may be about to take its turn.
+/// Discards the responses that the contract leaves unspecified when calls overlap.
+pub(super) fn relax_concurrent(mut events: Vec<Event>) -> Vec<Event> {
+    // Two attempts may reject each other, and a waiter may be about to take its turn.
     let is_held = |event: &Event| {
-        matches!(event.known, Known::Answer(Ok(Response::TryAcquire(TryAcquire::Held(_)))))
+        matches!(event.outcome, Outcome::Returned(Ok(Response::TryAcquire(TryAcquire::Held(_)))))
     };
     events.retain(|event| !is_held(event));
-    // Each copy of a release may report that the lease was released.
-    let releases = |event: &&Event| matches!(event.change, Change::Call(Request::Release { .. }));
-    if events.iter().filter(releases).count() > 1 {
-        events.iter_mut().for_each(Event::forget_whether_released);
+
+    // Concurrent releases of one lease may all report `Released`.
+    let is_release = |event: &&Event| matches!(event.change, Change::Call(Request::Release { .. }));
+    if events.iter().filter(is_release).count() > 1 {
+        events.iter_mut().for_each(Event::ignore_release_result);
     }
     events
 }
 
-async fn suspended(
+/// Polls `call` a few times, lets the lease expire and `others` run, and then resumes it.
+async fn run_suspended(
     trial: &Trial,
     call: &Request,
     polls: u32,
-    end: Option<End>,
+    expiry: Option<Expiry>,
     others: &[Request],
 ) -> Vec<Event> {
     // The call may fail, because its timeout runs while it is suspended.
     let mut call = pin!(maybe_done(send(trial, call, true)));
     poll_times(call.as_mut(), polls).await;
-    if let Some(end) = end {
-        trial.pass_until(end.latest).await;
+    if let Some(expiry) = expiry {
+        trial.sleep_until(expiry.latest).await;
     }
+
     let mut events = Vec::new();
     for other in others {
         let other = pin!(send(trial, other, trial.has_restarted()));
-        events.extend(match select(other, pin!(trial.linger())).await {
-            Either::Left((made, _)) => made,
-            // The suspended call may have a connection or a mutex that the other one needs.
+        events.extend(match select(other, pin!(trial.settle_fully())).await {
+            Either::Left((call_events, _)) => call_events,
+            // The suspended call may hold a connection or a mutex that the other one needs.
             Either::Right(((), other)) => join(other, call.as_mut()).await.0,
         });
     }
-    trial.breathe().await;
+
+    trial.settle_briefly().await;
     call.as_mut().await;
     events.extend(call.take_output().unwrap_or_default());
     events
 }
 
-async fn racing(
+/// Runs `call` concurrently with `others`. If the lease expires, both are timed for that instant.
+async fn run_racing(
     trial: &Trial,
     call: &Request,
-    end: Option<End>,
+    expiry: Option<Expiry>,
     others: &[Request],
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) -> Vec<Event> {
-    if let Some(End { likely, call_took, .. }) = end {
-        let lead = (call_took + Duration::from_millis(1)) * dice.among([1, 2, 4]) / 2;
-        trial.pass_until(likely.before(lead)).await;
+    if let Some(Expiry { likely, latency, .. }) = expiry {
+        let lead = (latency + Duration::from_millis(1)) * rng.choose([1, 2, 4]) / 2;
+        trial.sleep_until(likely.before(lead)).await;
     }
-    let (may_fail, call_is_first) = (trial.has_restarted(), dice.one_in(2));
+
+    let may_fail = trial.has_restarted();
+    let call_is_first = rng.one_in(2);
     let call = send(trial, call, may_fail);
     let others = async {
-        if let Some(end) = end {
-            trial.pass_until(end.likely).await;
+        if let Some(expiry) = expiry {
+            trial.sleep_until(expiry.likely).await;
         }
         let mut events = Vec::new();
         for other in others {
@@ -234,6 +261,7 @@ async fn racing(
         }
         events
     };
+
     let (first, second) =
         if call_is_first { join(call, others).await } else { join(others, call).await };
     [first, second].concat()

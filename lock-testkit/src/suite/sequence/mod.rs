@@ -1,23 +1,26 @@
-//! Generated sequences of steps. Each step is made to the backend and to a reference, which is the
-//! state machine of the in-memory backend. The answers must agree, and so must everything that the
-//! keys show afterwards, also the leases that the step did not name.
+//! Model-based testing with random sequences of calls.
 //!
-//! A step is one call, or a call in the middle of which something else happens: a lease ends,
-//! another client takes the key, a wait is dropped, or the server restarts. The backend may then
-//! behave as in any order of these events that their times allow. So no sequence depends on the
-//! speed of the backend.
+//! Each step is applied to the backend and to a model, the state machine of the in-memory backend.
+//! The responses must agree, and so must the state of all keys afterwards, including leases that
+//! the step did not name. A failing sequence is shrunk.
 //!
-//! Unlike concurrent programs, sequences have the calls that a history can't record.
+//! A step is one call, which may be interrupted: its lease expires, another client acquires the
+//! key, a waiter is dropped, or the server restarts. Events that overlap form a *round*, and the
+//! backend may apply them in any order that their times allow. The verdict therefore does not
+//! depend on its speed.
+//!
+//! Unlike the concurrent programs of `generate`, sequences include the calls that a history cannot
+//! record.
 
+mod arguments;
 mod compare;
-mod describe;
 mod interrupt;
+mod linearize;
 mod listing;
+mod metadata;
+mod model;
 mod names;
-mod order;
-mod pick;
 mod player;
-mod reference;
 mod restart;
 mod send;
 mod step;
@@ -26,8 +29,8 @@ mod waiter;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
 pub(super) use self::{
-    names::alike,
-    restart::{begin as restart_until_it_grants, suspend_over},
+    names::similar_names,
+    restart::{restart_and_recover, suspend_across_restart},
     send::had_no_effect,
     step::Mix,
 };
@@ -38,23 +41,27 @@ use self::{
 };
 use super::{progress::Progress, trial::Trial};
 
-/// The backend is too slow if its long leases last for fewer steps than this, again and again.
-const FEWEST_STEPS: usize = 6;
+/// The backend is too slow if its long leases repeatedly last for fewer steps than this.
+const MIN_STEPS: usize = 6;
 
-/// Runs the sequences of the first `seeds` seeds. The error is the report on the first that fails,
-/// with as few calls as possible.
+/// How many sets of arguments shrinking tries for the last step.
+const SHRINK_ATTEMPTS: usize = 6;
+
+/// Runs the sequences of the seeds `0..seeds`. Shrinks and reports the first that fails.
 pub(super) async fn search(trial: &Trial, mix: Mix, seeds: u64) -> Result<(), String> {
-    // A sequence turns a virtual clock, so it must run alone.
-    let at_once = if trial.is_virtual() { 1 } else { mix.at_once() };
-    let sequences: Vec<_> = (0..seeds).map(|seed| (seed, step::sequence(seed, mix))).collect();
-    let progress = Progress::of(seeds, mix.name());
-    for some in sequences.chunks(at_once) {
-        match progress.show_during(play_together(trial, some)).await {
-            Ok(()) => progress.add(some.len()),
-            Err(Stop::Failed(failed)) => return Err(shrink(trial, failed).await.report),
+    // A sequence advances the virtual clock, so it must run alone on one.
+    let concurrency = if trial.is_virtual() { 1 } else { mix.concurrency() };
+    let sequences: Vec<_> =
+        (0..seeds).map(|seed| Sequence { seed, steps: step::sequence(seed, mix) }).collect();
+    let progress = Progress::new(seeds, mix.name());
+
+    for batch in sequences.chunks(concurrency) {
+        match progress.show_during(play_batch(trial, batch)).await {
+            Ok(()) => progress.add(batch.len()),
+            Err(Stop::Failed(failure)) => return Err(shrink(trial, failure).await.report),
             Err(Stop::TooSlow) => {
-                let long = trial.long();
-                trial.too_slow(format_args!("{FEWEST_STEPS} steps take half a ttl of {long}"));
+                let long = trial.long_ttl();
+                trial.fail_as_too_slow(format_args!("{MIN_STEPS} steps take half a ttl of {long}"));
                 break;
             }
         }
@@ -62,85 +69,108 @@ pub(super) async fn search(trial: &Trial, mix: Mix, seeds: u64) -> Result<(), St
     Ok(())
 }
 
-/// Why sequences were not played to their ends.
+struct Sequence {
+    /// Determines the names of the keys.
+    seed: u64,
+    steps: Vec<Step>,
+}
+
+/// Why a batch of sequences stopped early.
 enum Stop {
-    Failed(Failed),
+    Failed(Failure),
     TooSlow,
 }
 
-/// The steps up to the one at which the backend differed.
-struct Failed {
+/// A sequence up to the step at which the backend and the model disagreed.
+struct Failure {
     seed: u64,
     steps: Vec<Step>,
     report: String,
 }
 
-/// Leaves out steps as long as the sequence fails, in real time for a third of a long ttl at most.
-/// Without a step, the last one may name another lease than before, so it is also tried with other
-/// arguments.
-async fn shrink(trial: &Trial, mut failed: Failed) -> Failed {
-    let end = trial.now() + trial.long().get() / 3;
-    // A step that was needed is tried again only after the others.
-    let (mut place, mut needed) = (0, 0);
-    'steps: while needed < failed.steps.len() - 1 {
-        place %= failed.steps.len() - 1;
-        let mut fewer = (failed.seed, failed.steps.clone());
-        fewer.1.remove(place);
-        for _ in 0..6 {
-            if !trial.time_is_free() && trial.now() >= end {
-                return failed;
+/// Removes steps one at a time, as long as the sequence still fails. In real time, stops after a
+/// third of the long TTL.
+async fn shrink(trial: &Trial, mut failure: Failure) -> Failure {
+    let deadline = trial.now() + trial.long_ttl().get() / 3;
+
+    // Cycle through all steps but the last, until each of them has proved necessary.
+    let mut index = 0;
+    let mut necessary = 0;
+    'steps: while necessary < failure.steps.len() - 1 {
+        index %= failure.steps.len() - 1;
+        let mut candidate = Sequence { seed: failure.seed, steps: failure.steps.clone() };
+        candidate.steps.remove(index);
+
+        for _ in 0..SHRINK_ATTEMPTS {
+            if !trial.has_simulated_time() && trial.now() >= deadline {
+                return failure;
             }
-            let played = play_together(trial, std::slice::from_ref(&fewer)).await;
-            if let Err(Stop::Failed(smaller)) = played {
-                (failed, needed) = (smaller, 0);
+
+            let result = play_batch(trial, std::slice::from_ref(&candidate)).await;
+            if let Err(Stop::Failed(smaller)) = result {
+                failure = smaller;
+                necessary = 0;
                 continue 'steps;
             }
-            fewer.1.last_mut().into_iter().for_each(Step::reroll);
+
+            // The removal may have made the last step pick another lease, so try other arguments.
+            if let Some(last) = candidate.steps.last_mut() {
+                last.reseed();
+            }
         }
-        (place, needed) = (place + 1, needed + 1);
+
+        index += 1;
+        necessary += 1;
     }
-    failed
+    failure
 }
 
-/// Plays these sequences side by side. Restarts take time, so the sequences share them.
-async fn play_together(trial: &Trial, sequences: &[(u64, Vec<Step>)]) -> Result<(), Stop> {
+/// Plays `sequences` concurrently. Restarts are slow, so all sequences wait for each and share it.
+async fn play_batch(trial: &Trial, sequences: &[Sequence]) -> Result<(), Stop> {
     let mut runs: Vec<_> =
-        sequences.iter().map(|(seed, steps)| Run::new(trial, *seed, steps)).collect();
+        sequences.iter().map(|Sequence { seed, steps }| Run::new(trial, *seed, steps)).collect();
+
     loop {
-        all(runs.iter_mut().map(Run::play_until_a_restart).collect()).await?;
+        try_join_woken(runs.iter_mut().map(Run::play_until_restart).collect()).await?;
         runs.retain(|run| run.next < run.steps.len());
         if runs.is_empty() {
             return Ok(());
         }
-        let restart = restart::begin(trial).boxed().shared();
-        all(runs.iter_mut().map(|run| run.play_next(Some(restart.clone()))).collect()).await?;
-        // After such a quarantine no lease is left, and every further restart would take as long.
-        if restart.await > trial.long().get() / 3 {
+
+        let restart = restart_and_recover(trial).boxed().shared();
+        try_join_woken(runs.iter_mut().map(|run| run.play_next(Some(restart.clone()))).collect())
+            .await?;
+
+        // No lease outlives such a long quarantine, and every further restart would take as long.
+        if restart.await > trial.long_ttl().get() / 3 {
             return Ok(());
         }
     }
 }
 
-/// Awaits all, and polls each only when it was woken: some steps count their polls.
-async fn all<F: Future<Output = Result<(), Stop>> + Send>(runs: Vec<F>) -> Result<(), Stop> {
+/// Like `try_join_all`, but polls a future only when it is woken, since some steps count polls.
+async fn try_join_woken<F: Future<Output = Result<(), Stop>> + Send>(
+    runs: Vec<F>,
+) -> Result<(), Stop> {
     let mut runs: FuturesUnordered<_> = runs.into_iter().collect();
-    while let Some(played) = runs.next().await {
-        played?;
+    while let Some(result) = runs.next().await {
+        result?;
     }
     Ok(())
 }
 
-/// One sequence that is being played. If its long leases may be about to end, it goes on with new
-/// keys, so that every step is checked.
+/// A sequence in progress. When its long leases are about to expire, it continues with a new player
+/// and new keys, so that every step is checked.
 struct Run<'a> {
     seed: u64,
     steps: &'a [Step],
     player: Player<'a>,
-    /// The first step that the player made, and its next one.
+    /// The index of the current player's first step.
     first: usize,
+    /// The index of the next step.
     next: usize,
-    /// How often the keys lasted for fewer than [`FEWEST_STEPS`].
-    cut_short: u32,
+    /// How many players ran out of time within [`MIN_STEPS`].
+    early_timeouts: u32,
 }
 
 impl<'a> Run<'a> {
@@ -151,15 +181,15 @@ impl<'a> Run<'a> {
             player: Player::new(trial, seed, steps),
             first: 0,
             next: 0,
-            cut_short: 0,
+            early_timeouts: 0,
         }
     }
 
-    async fn play_until_a_restart(&mut self) -> Result<(), Stop> {
+    async fn play_until_restart(&mut self) -> Result<(), Stop> {
         while let Some(step) = self.steps.get(self.next) {
             if step.interruption == Some(Interruption::Restart) {
-                let ready = self.player.prepare_for_a_restart().await;
-                return self.judge(ready).map(drop);
+                let ready = self.player.prepare_for_restart().await;
+                return self.accept_result(ready).map(drop);
             }
             self.play_next(None).await?;
         }
@@ -170,34 +200,41 @@ impl<'a> Run<'a> {
         let step = self.steps[self.next];
         let checked = match restart {
             None => {
-                let played = self.player.play(step).await;
-                self.judge(played)?
+                let result = self.player.play(step).await;
+                self.accept_result(result)?
             }
             Some(restart) => {
-                let played = self.player.play_over(restart, step).await;
-                played.map_err(|mismatch| self.failed(&mismatch))?;
+                let result = self.player.play_across_restart(restart, step).await;
+                result.map_err(|mismatch| self.failure(&mismatch))?;
                 true
             }
         };
+
         self.next += usize::from(checked);
         Ok(())
     }
 
-    /// Returns whether the result of a step counts. If it doesn't, the step is made again.
-    fn judge(&mut self, played: Result<(), String>) -> Result<bool, Stop> {
+    /// Returns whether a step's result counts. If it was late, replaces the player for a retry.
+    fn accept_result(&mut self, result: Result<(), String>) -> Result<bool, Stop> {
         if !self.player.is_late() {
-            return played.map(|()| true).map_err(|mismatch| self.failed(&mismatch));
+            return result.map(|()| true).map_err(|mismatch| self.failure(&mismatch));
         }
-        self.cut_short += u32::from(self.next - self.first < FEWEST_STEPS);
-        (self.player, self.first) =
-            (Player::new(self.player.trial, self.seed, self.steps), self.next);
-        if self.cut_short > 2 { Err(Stop::TooSlow) } else { Ok(false) }
+
+        self.early_timeouts += u32::from(self.next - self.first < MIN_STEPS);
+        self.player = Player::new(self.player.trial, self.seed, self.steps);
+        self.first = self.next;
+        if self.early_timeouts > 2 { Err(Stop::TooSlow) } else { Ok(false) }
     }
 
-    fn failed(&self, mismatch: &str) -> Stop {
-        let calls = self.player.calls.iter().zip(1..).map(|(call, n)| format!("\n  {n}. {call}"));
+    fn failure(&self, mismatch: &str) -> Stop {
+        let calls = self
+            .player
+            .call_log
+            .iter()
+            .zip(1..)
+            .map(|(call, number)| format!("\n  {number}. {call}"));
         let report = format!("{mismatch}, after these calls:{}", calls.collect::<String>());
         let steps = self.steps[self.first..=self.next].to_vec();
-        Stop::Failed(Failed { seed: self.seed, steps, report })
+        Stop::Failed(Failure { seed: self.seed, steps, report })
     }
 }

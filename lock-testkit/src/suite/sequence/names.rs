@@ -1,20 +1,21 @@
-//! Names that a backend could take for one another, or for a pattern that matches another.
+//! Key names that a backend could confuse with each other, or mistake for patterns.
 
-use super::step::{Dice, KEYS};
+use super::step::{KEY_COUNT, Rng};
 
-/// Names that differ only in the character between `before` and `after`, or by having none: each
-/// character of ASCII that a key may have, and some others.
-pub(in crate::suite) fn alike(before: &str, after: &str) -> Vec<String> {
-    let others =
+/// Returns names that differ only in the character between `before` and `after`. It is any
+/// printable ASCII character, one of several others, or absent.
+pub(in crate::suite) fn similar_names(before: &str, after: &str) -> Vec<String> {
+    let non_ascii =
         ['é', 'É', 'ß', 'ı', '\u{a0}', '\u{301}', '\u{200b}', '\u{fffd}', '日', '🔒', '🔑'];
-    let with = (' '..='~').chain(others).map(|character| format!("{before}{character}{after}"));
-    with.chain([format!("{before}{after}")]).collect()
+    let variants =
+        (' '..='~').chain(non_ascii).map(|character| format!("{before}{character}{after}"));
+    variants.chain([format!("{before}{after}")]).collect()
 }
 
-/// The names of the keys of a sequence.
-pub(super) fn names(seed: u64) -> [String; KEYS] {
+/// Chooses the key names of the sequence with this seed.
+pub(super) fn key_names(seed: u64) -> [String; KEY_COUNT] {
     let long = "x".repeat(300);
-    let known = [
+    let presets = [
         ["a", "b", "c"],
         ["job", "job:1", "job:1:q"],
         ["order 1", "order 10", "order 1 "],
@@ -26,12 +27,14 @@ pub(super) fn names(seed: u64) -> [String; KEYS] {
         ["{a}", "{a}b", "{}a"],
         [&format!("{long}é"), &format!("{long}e\u{301}"), &long],
     ];
-    let mut dice = Dice::new(seed);
-    let mut names = dice.among(known).map(str::to_owned);
-    if dice.one_in(3) {
-        let mut alike = alike("a", dice.among(["", "b"]));
-        names = names.map(|_| alike.swap_remove(dice.below(alike.len())));
+
+    let mut rng = Rng::new(seed);
+    let mut names = rng.choose(presets).map(str::to_owned);
+    if rng.one_in(3) {
+        let mut similar = similar_names("a", rng.choose(["", "b"]));
+        names = names.map(|_| similar.swap_remove(rng.below(similar.len())));
     }
-    names.rotate_left(dice.below(KEYS));
+
+    names.rotate_left(rng.below(KEY_COUNT));
     names
 }

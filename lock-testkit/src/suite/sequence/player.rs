@@ -1,4 +1,4 @@
-//! Plays the steps of a sequence.
+//! Executes the steps of a sequence against the backend.
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
@@ -10,13 +10,13 @@ use leasehold::{
 };
 
 use super::{
+    arguments::{DescribedCall, Target},
     compare::Observed,
-    names::names,
-    order::Event,
-    pick::Target,
-    reference::Reference,
-    send::{give_up, perhaps, send},
-    step::{Dice, Interruption, KEYS, Step, Verb},
+    linearize::Event,
+    model::Model,
+    names::key_names,
+    send::{abandon, send, uncertain_event},
+    step::{Interruption, KEY_COUNT, Rng, Step, Verb},
     waiter::Waiter,
 };
 use crate::{
@@ -24,42 +24,46 @@ use crate::{
     suite::trial::{Trial, expect_ok},
 };
 
-/// One run of a sequence, on keys of its own.
+/// Pauses up to this length, in millionths of the long TTL, are omitted from the report. In real
+/// time they are skipped.
+const SHORT_PAUSE_PPM: u32 = 10_000;
+
+/// Plays a sequence on a fresh set of keys, and tracks their expected state.
 pub(super) struct Player<'a> {
     pub(super) trial: &'a Trial,
     pub(super) prefix: String,
-    pub(super) keys: [LockKey; KEYS],
-    /// The fence names that the keys had at the beginning.
-    pub(super) fence_names: [String; KEYS],
-    pub(super) reference: Reference,
+    pub(super) keys: [LockKey; KEY_COUNT],
+    /// The initial fence names of the keys, which must not change.
+    pub(super) fence_names: [String; KEY_COUNT],
+    pub(super) model: Model,
     pub(super) observed: Observed,
-    /// Every request so far. Reports call a lease by its number here.
+    /// Every request so far. Reports identify a lease by its position in this list.
     pub(super) requests: Vec<AcquireRequest>,
-    /// The calls so far, in words.
-    pub(super) calls: Vec<String>,
+    /// A description of every call so far, for the report.
+    pub(super) call_log: Vec<String>,
     pub(super) waiters: Vec<Waiter>,
-    pub(super) began: Timestamp,
+    pub(super) started_at: Timestamp,
     /// Whether the sequence has a restart.
-    pub(super) meets_restarts: bool,
-    /// Whether the backend may take its time to show what the present step did.
-    pub(super) is_patient: bool,
+    pub(super) has_restarts: bool,
+    /// Whether the current round's effects may become visible only after a delay.
+    pub(super) may_lag: bool,
     /// The leases that a `detach` or a `resume` has named since the last restart.
     pub(super) handed_over: Vec<Target>,
     /// The leases that may have been revoked.
     pub(super) revoked: BTreeSet<LeaseId>,
-    pub(super) notified: Arc<Notified>,
+    pub(super) notified: Arc<RevocationLog>,
 }
 
-/// The ids of which the backend said that they were revoked.
+/// The ids that the backend has reported as revoked.
 #[derive(Debug, Default)]
-pub(super) struct Notified(pub(super) Mutex<Vec<LeaseId>>);
+pub(super) struct RevocationLog(pub(super) Mutex<Vec<LeaseId>>);
 
-impl RevocationListener for Notified {
+impl RevocationListener for RevocationLog {
     fn revoked(&self, id: LeaseId) {
         self.0.lock().push(id);
     }
 
-    /// A restart that takes long is a reason for this.
+    /// Ignored, because a slow restart legitimately causes it.
     fn unconfirmed(&self, _id: LeaseId) {}
 
     fn clock_stepped(&self, _by: Duration, _seen: Timestamp) {}
@@ -67,130 +71,140 @@ impl RevocationListener for Notified {
 
 impl<'a> Player<'a> {
     pub(super) fn new(trial: &'a Trial, seed: u64, steps: &[Step]) -> Self {
-        let prefix = trial.key_text(&format!("{}:", trial.id().expose_hex()));
-        let keys = names(seed).map(|name| expect_ok(LockKey::new(format!("{prefix}{name}"))));
-        let notified = Arc::<Notified>::default();
+        let prefix = trial.key_text(&format!("{}:", trial.new_id().expose_hex()));
+        let keys = key_names(seed).map(|name| expect_ok(LockKey::new(format!("{prefix}{name}"))));
+
+        let notified = Arc::<RevocationLog>::default();
         if let Some(admin) = trial.backend.admin() {
             admin.watch_revocations(Arc::downgrade(&notified) as _);
         }
-        let began = trial.now();
+
+        let started_at = trial.now();
         Self {
             trial,
             prefix,
             fence_names: keys.each_ref().map(|key| trial.clients[0].fence_name(key)),
             keys,
-            reference: Reference::new(began),
+            model: Model::new(started_at),
             observed: Observed::default(),
             requests: Vec::new(),
-            calls: Vec::new(),
+            call_log: Vec::new(),
             waiters: Vec::new(),
-            began,
-            meets_restarts: steps.iter().any(|it| it.interruption == Some(Interruption::Restart)),
-            is_patient: false,
+            started_at,
+            has_restarts: steps.iter().any(|step| step.interruption == Some(Interruption::Restart)),
+            may_lag: false,
             handed_over: Vec::new(),
             revoked: BTreeSet::new(),
             notified,
         }
     }
 
-    pub(super) fn name<'k>(&self, key: &'k LockKey) -> &'k str {
+    /// Returns `key` without this player's prefix.
+    pub(super) fn key_name<'k>(&self, key: &'k LockKey) -> &'k str {
         key.as_str().strip_prefix(&self.prefix).unwrap_or(key.as_str())
     }
 
-    /// Whether a long lease may have run out, so that the keys prove nothing any more.
+    /// Returns whether a long lease may have expired, after which comparisons prove nothing.
     pub(super) fn is_late(&self) -> bool {
-        self.trial.now().since(self.began) > self.trial.long().get() * 9 / 20
+        // The shortest random TTL is half the long one, and a tenth of that is a safety margin.
+        self.trial.now().since(self.started_at) > self.trial.long_ttl().get() * 9 / 20
     }
 
-    /// Makes the step, if the backend has its call, and compares.
+    /// Executes `step` if the backend supports it, and compares the result with the model.
     pub(super) async fn play(&mut self, step: Step) -> Result<(), String> {
-        let Step { verb, interruption, mut dice, pause } = step;
-        let (trial, dice, before) = (self.trial, &mut dice, self.calls.len());
-        let pause = self.pause(pause).await;
+        let Step { verb, interruption, mut rng, pause_ppm } = step;
+        let trial = self.trial;
+        let rng = &mut rng;
+        let first_call = self.call_log.len();
+        let pause_text = self.pause(pause_ppm).await;
+
         self.begin_round();
-        let played = match interruption {
-            Some(interruption) => self.interrupt(verb, interruption, dice).boxed().await,
-            None => self.act(verb, dice).boxed().await,
+        let result = match interruption {
+            Some(interruption) => self.interrupt(verb, interruption, rng).boxed().await,
+            None => self.play_uninterrupted(verb, rng).boxed().await,
         };
-        if let Some(words) = self.calls.get_mut(before) {
-            words.insert_str(0, &pause);
+        if let Some(description) = self.call_log.get_mut(first_call) {
+            description.insert_str(0, &pause_text);
         }
-        played?;
-        // What a call does a moment after its answer shows in the next step.
-        trial.pass_exactly(trial.long().get() / 5_000).await;
-        self.compare_notices()
+        result?;
+
+        // Let any delayed side effect of the call happen, so that the next step detects it.
+        trial.advance_clock(trial.long_ttl().get() / 5_000).await;
+        self.check_revocation_notices()
     }
 
-    /// Lets so many millionths of a long ttl pass, in real time a twentieth of that. Returns the
-    /// words for a long pause.
+    /// Sleeps for `millionths` of the long TTL, or a twentieth of that in real time. Returns the
+    /// text that precedes the next call in the report.
     async fn pause(&mut self, millionths: u32) -> String {
-        let mut pause = self.trial.long().get() * millionths / 1_000_000;
-        if !self.trial.pass_exactly(pause).await {
+        let mut pause = self.trial.long_ttl().get() * millionths / 1_000_000;
+        if !self.trial.advance_clock(pause).await {
             pause /= 20;
-            if millionths > 10_000 {
-                self.trial.idle(pause).await;
+            if millionths > SHORT_PAUSE_PPM {
+                self.trial.sleep(pause).await;
             }
         }
-        if millionths > 10_000 { format!("after {pause:?}, ") } else { String::new() }
+        if millionths > SHORT_PAUSE_PPM { format!("after {pause:?}, ") } else { String::new() }
     }
 
-    /// Sets the clock of the reference to the present, before the events that are compared next.
+    /// Starts a round by setting the model's clock to the current time.
     pub(super) fn begin_round(&mut self) {
-        self.reference.now = self.trial.now();
+        self.model.now = self.trial.now();
     }
 
-    async fn act(&mut self, verb: Verb, dice: &mut Dice) -> Result<(), String> {
+    async fn play_uninterrupted(&mut self, verb: Verb, rng: &mut Rng) -> Result<(), String> {
         let trial = self.trial;
         let events = match verb {
             Verb::Wait if trial.has(Capability::Queue) => {
-                let request = self.request(dice, false, false);
+                let request = self.random_request(rng);
                 vec![self.start_wait(request).await?]
             }
             Verb::CancelWait if !self.waiters.is_empty() => {
-                vec![self.drop_wait(dice.below(self.waiters.len()))]
+                vec![self.drop_wait(rng.below(self.waiters.len()))]
             }
-            Verb::Abandon => {
-                let request = self.request(dice, false, false);
-                let dropped =
-                    self.start_and_drop(&Request::TryAcquire(request.clone()), dice).await;
-                let terms = self.terms(&request);
-                self.calls.push(format!("try_acquire {terms}, {dropped}, and release"));
-                self.is_patient = true;
-                give_up(trial, &request, trial.has_restarted()).await
+            Verb::CancelTry => {
+                let request = self.random_request(rng);
+                let dropped = self.start_and_drop(&Request::TryAcquire(request.clone()), rng).await;
+                let terms = self.describe_request(&request);
+                self.call_log.push(format!("try_acquire {terms}, {dropped}, and release"));
+                self.may_lag = true;
+                abandon(trial, &request, trial.has_restarted()).await
             }
-            Verb::Glance => {
-                let key = self.keys[dice.below(KEYS)].clone();
-                let dropped = self.start_and_drop(&Request::Inspect(key.clone()), dice).await;
-                self.calls.push(format!("inspect {}, {dropped}", self.name(&key)));
+            Verb::CancelInspect => {
+                let key = self.keys[rng.below(KEY_COUNT)].clone();
+                let dropped = self.start_and_drop(&Request::Inspect(key.clone()), rng).await;
+                self.call_log.push(format!("inspect {}, {dropped}", self.key_name(&key)));
                 Vec::new()
             }
-            Verb::List if trial.has(Capability::Admin) => return self.list(dice).await,
-            Verb::Describe => self.describe().await.map(|()| Vec::new())?,
+            Verb::List if trial.has(Capability::Admin) => return self.check_listing(rng).await,
+            Verb::Metadata => self.check_metadata().await.map(|()| Vec::new())?,
             _ => {
-                let Some((call, words)) = self.any_call(verb, dice) else { return Ok(()) };
-                self.make(&call, words, dice).await
+                let Some(DescribedCall { call, description }) = self.random_call(verb, rng) else {
+                    return Ok(());
+                };
+                self.send_with_retry(&call, description, rng).await
             }
         };
-        self.conclude(&events).await
+
+        self.finish_round(&events).await
     }
 
     pub(super) async fn start_wait(&mut self, request: AcquireRequest) -> Result<Event, String> {
-        self.calls.push(format!("acquire {}", self.terms(&request)));
+        self.call_log.push(format!("acquire {}", self.describe_request(&request)));
         let (waiter, event) = Waiter::start(self.trial, request).await?;
         self.waiters.push(waiter);
         Ok(event)
     }
 
-    pub(super) fn drop_wait(&mut self, place: usize) -> Event {
-        let waiter = self.waiters.remove(place);
-        self.calls.push(format!("drop the acquire of {}", waiter.request.holder()));
-        self.is_patient = true;
+    pub(super) fn drop_wait(&mut self, index: usize) -> Event {
+        let waiter = self.waiters.remove(index);
+        self.call_log.push(format!("drop the acquire of {}", waiter.request.holder()));
+        self.may_lag = true;
         waiter.drop_now(self.trial)
     }
 
-    /// Drops a call to the backend after a few polls. Returns the words for that.
-    async fn start_and_drop(&mut self, call: &Request, dice: &mut Dice) -> String {
-        let polls = dice.among([0, 1, 1, 2, 3, 5]);
+    /// Polls `call` a few times and drops it. Returns a description for the report.
+    async fn start_and_drop(&mut self, call: &Request, rng: &mut Rng) -> String {
+        let polls = rng.choose([0, 1, 1, 2, 3, 5]);
         let mut call = pin!(call.send_to(&*self.trial.backend).boxed());
         for _ in 0..polls {
             if poll!(call.as_mut()).is_ready() {
@@ -198,46 +212,58 @@ impl<'a> Player<'a> {
             }
             self.trial.settle().await;
         }
+
         if !self.trial.is_virtual() {
-            // Nobody knows when it reaches a server.
-            self.observed.allow_a_lag_of(self.trial.long().get() / 100);
+            // The request may still reach the server later.
+            self.observed.allow_lag(self.trial.long_ttl().get() / 100);
         }
         format!("dropped after {polls} polls")
     }
 
-    /// Makes a call. Some are first dropped after a few polls, and must still be safe to repeat.
-    async fn make(&mut self, call: &Request, mut words: String, dice: &mut Dice) -> Vec<Event> {
-        let (trial, from) = (self.trial, self.trial.moment());
-        // A late copy of a try or of a revocation could hit a later state of the key.
-        let dropped =
-            !matches!(call, Request::TryAcquire(_) | Request::Revoke(_)) && dice.one_in(5);
+    /// Sends `call`. Sometimes drops a first attempt, which tests that the call is safe to retry.
+    async fn send_with_retry(
+        &mut self,
+        call: &Request,
+        mut description: String,
+        rng: &mut Rng,
+    ) -> Vec<Event> {
+        let trial = self.trial;
+        let from = trial.moment();
+
+        // A delayed duplicate of an acquire or a revocation could affect a later state of the key.
+        let dropped = !matches!(call, Request::TryAcquire(_) | Request::Revoke(_)) && rng.one_in(5);
         if dropped {
-            words += &format!(" (first {})", self.start_and_drop(call, dice).await);
+            description += &format!(" (first {})", self.start_and_drop(call, rng).await);
         }
-        self.calls.push(words);
+
+        self.call_log.push(description);
         let mut events = send(trial, call, trial.has_restarted()).await;
-        events.extend(dropped.then(|| perhaps(trial, call, from)));
+        events.extend(dropped.then(|| uncertain_event(trial, call, from)));
         events
     }
 
-    /// Makes one call, and compares.
-    pub(super) async fn play_call(&mut self, call: &Request, words: String) -> Result<(), String> {
+    /// Plays a round that consists of one call.
+    pub(super) async fn play_call(
+        &mut self,
+        DescribedCall { call, description }: DescribedCall,
+    ) -> Result<(), String> {
         self.begin_round();
-        self.calls.push(words);
-        let events = send(self.trial, call, self.trial.has_restarted()).await;
-        self.conclude(&events).await
+        self.call_log.push(description);
+        let events = send(self.trial, &call, self.trial.has_restarted()).await;
+        self.finish_round(&events).await
     }
 
-    /// Drops the waits for a key, and releases its leases. Only a minimum hold keeps it taken.
+    /// Drops the waiters of `key` and releases its leases. Only a minimum hold keeps it locked.
     pub(super) async fn clear(&mut self, key: &LockKey) -> Result<(), String> {
-        while let Some(place) = self.waiters.iter().rposition(|it| it.request.key() == key) {
+        while let Some(index) = self.waiters.iter().rposition(|waiter| waiter.request.key() == key)
+        {
             self.begin_round();
-            let dropped = self.drop_wait(place);
-            self.conclude(&[dropped]).await?;
+            let dropped = self.drop_wait(index);
+            self.finish_round(&[dropped]).await?;
         }
-        for (key, request) in self.live().into_iter().filter(|(of, _)| of == key) {
-            let words = format!("release {} on {}", request.holder(), self.name(&key));
-            self.play_call(&Request::Release { key, id: request.id() }, words).await?;
+
+        for target in self.live_leases().into_iter().filter(|target| target.key == *key) {
+            self.play_call(self.release_call(&target)).await?;
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
-//! A restart of the server, in the middle of a call and of waits.
+//! Steps that restart the server while a call and some waits are in flight.
 //!
-//! Afterwards the keys must be as they were, except that leases may last up to a ttl longer and
-//! count their ages again, and that waiters may have lost their order. No wait may have ended
-//! with an error, and a call whose error says that it had no effect must have had none.
+//! Afterwards the keys must be unchanged, except that leases may last up to one TTL longer, their
+//! ages may restart, and waiters may be reordered. No wait may have failed, and a call that fails
+//! with `Effect::None` must have had no effect.
 
 use std::{pin::pin, time::Duration};
 
@@ -13,86 +13,94 @@ use leasehold::{
 };
 
 use super::{
-    interrupt::at_once,
-    order::Event,
+    arguments::{DescribedCall, Target},
+    interrupt::relax_concurrent,
+    linearize::Event,
     player::Player,
     send::{poll_times, send_until_certain},
-    step::{Dice, KEYS, Step, Verb},
+    step::{KEY_COUNT, Rng, Step, Verb},
 };
 use crate::{call::Request, suite::trial::Trial};
 
-/// A restart that several sequences await. Its output is how long the server granted nothing.
+/// A restart that several sequences await. It resolves to the length of the outage.
 pub(in crate::suite) type Restart<'a> = Shared<BoxFuture<'a, Duration>>;
 
-/// Restarts the server, and waits until each client is granted a free key again. A quarantine may
-/// last as long as the longest lease.
-pub(in crate::suite) async fn begin(trial: &Trial) -> Duration {
-    // The sequences send their calls meanwhile.
-    trial.breathe().await;
-    let began = trial.now();
+/// Restarts the server, waits until every client can acquire a free key, and returns how long that
+/// took. A quarantine may last as long as the longest lease.
+pub(in crate::suite) async fn restart_and_recover(trial: &Trial) -> Duration {
+    // Let concurrent sequences send their calls first.
+    trial.settle_briefly().await;
+    let started_at = trial.now();
     trial.restart().await;
-    let end = trial.now() + trial.long().get() * 2;
+
+    let deadline = trial.now() + trial.long_ttl().get() * 2;
     for client in &trial.clients {
         loop {
-            let key = trial.key(&trial.id().expose_hex());
-            match client.try_acquire(&trial.request(&key, trial.short())).await {
+            let key = trial.key(&trial.new_id().expose_hex());
+            match client.try_acquire(&trial.request(&key, trial.short_ttl())).await {
                 Ok(TryAcquire::Granted(_)) => break,
                 Ok(TryAcquire::Held(held)) if held.reason != ContentionReason::Quarantine => {
                     panic!("after a restart, a free key is said to be held by a {}", held.reason)
                 }
                 Err(error) if !error.is_retryable() => panic!("after a restart: {error}"),
-                refusal => assert!(trial.now() < end, "a free key after a restart: {refusal:?}"),
+                rejection => {
+                    assert!(trial.now() < deadline, "a free key after a restart: {rejection:?}");
+                }
             }
-            trial.idle(Duration::from_millis(10) + trial.now().since(began) / 10).await;
+            trial.sleep(Duration::from_millis(10) + trial.now().since(started_at) / 10).await;
         }
     }
-    trial.now().since(began)
+
+    trial.now().since(started_at)
 }
 
 impl Player<'_> {
-    /// Leaves at most one waiter on each key, whose order can't change. Ends the leases that a
-    /// process need not store again: those that it has handed over, and those that differ between
-    /// their keys.
-    pub(super) async fn prepare_for_a_restart(&mut self) -> Result<(), String> {
-        for (key, request) in std::mem::take(&mut self.handed_over) {
-            if self.live().contains(&(key.clone(), request.clone())) {
-                self.end_lease(key.clone(), &request).await?;
+    /// Removes the state that a correct backend need not preserve across a restart.
+    pub(super) async fn prepare_for_restart(&mut self) -> Result<(), String> {
+        // A client need not restore a lease that it has handed over.
+        for target in std::mem::take(&mut self.handed_over) {
+            if self.live_leases().contains(&target) {
+                self.end_lease(&target).await?;
             }
-            let words = format!("release {} on {}", request.holder(), self.name(&key));
-            self.play_call(&Request::Release { key, id: request.id() }, words).await?;
+            self.play_call(self.release_call(&target)).await?;
         }
-        // The revocation of one key can split another lease.
-        for _ in 0..KEYS {
-            for (key, request) in self.live() {
-                if !self.is_whole(&request) {
-                    self.end_lease(key, &request).await?;
+
+        // Nor need it restore a lease that differs between its keys. Revoking a key can split
+        // another lease in this way, so repeat.
+        for _ in 0..KEY_COUNT {
+            for target in self.live_leases() {
+                if !self.is_uniform(&target.request) {
+                    self.end_lease(&target).await?;
                 }
             }
         }
+
+        // Waiters may be reordered, so keep at most one per key.
         for key in self.keys.clone() {
             while let [_, .., last] = self.waiting_for(&key)[..] {
                 self.begin_round();
                 let dropped = self.drop_wait(last);
-                self.conclude(&[dropped]).await?;
+                self.finish_round(&[dropped]).await?;
             }
         }
         Ok(())
     }
 
-    /// Revokes the key if the backend can, since that also ends a minimum hold.
-    async fn end_lease(&mut self, key: LockKey, request: &AcquireRequest) -> Result<(), String> {
-        let name = self.name(&key).to_owned();
-        if self.trial.has(Capability::Admin) {
-            return self.play_call(&Request::Revoke(key), format!("revoke {name}")).await;
-        }
-        let words = format!("release {} on {name}", request.holder());
-        self.play_call(&Request::Release { key, id: request.id() }, words).await
+    /// Ends a lease. Prefers revocation to release, since that also ends a minimum hold.
+    async fn end_lease(&mut self, target: &Target) -> Result<(), String> {
+        let call = if self.trial.has(Capability::Admin) {
+            let description = format!("revoke {}", self.key_name(&target.key));
+            DescribedCall { call: Request::Revoke(target.key.clone()), description }
+        } else {
+            self.release_call(target)
+        };
+        self.play_call(call).await
     }
 
-    /// Whether this lease is the same on all of its keys.
-    fn is_whole(&self, request: &AcquireRequest) -> bool {
-        let on = |key: &LockKey| {
-            let mut leases = self.reference.shows(key).leases.into_iter();
+    /// Returns whether the lease of `request` is in the same state on all of its keys.
+    fn is_uniform(&self, request: &AcquireRequest) -> bool {
+        let state_on = |key: &LockKey| {
+            let mut leases = self.model.inspect(key).leases.into_iter();
             let lease = leases.find(|lease| lease.holder == *request.holder())?;
             Some((
                 lease.mode,
@@ -101,105 +109,120 @@ impl Player<'_> {
                 self.observed.token(key, &lease.holder),
             ))
         };
-        request.keys().iter().all(|key| on(key) == on(request.key()))
+        request.keys().iter().all(|key| state_on(key) == state_on(request.key()))
     }
 
+    /// Returns the indices of the waiters for `key`.
     fn waiting_for(&self, key: &LockKey) -> Vec<usize> {
-        (0..self.waiters.len()).filter(|place| self.waiters[*place].request.key() == key).collect()
+        (0..self.waiters.len()).filter(|index| self.waiters[*index].request.key() == key).collect()
     }
 
-    /// Makes the call of this step while the server restarts, and compares when it is back.
-    pub(super) async fn play_over(
+    /// Sends the call of `step` while the server restarts, and compares the state afterwards.
+    pub(super) async fn play_across_restart(
         &mut self,
         restart: Restart<'_>,
         step: Step,
     ) -> Result<(), String> {
-        let (trial, mut dice) = (self.trial, step.dice);
+        let trial = self.trial;
+        let mut rng = step.rng;
         self.begin_round();
-        let call = self.call_for_a_restart(step.verb, &mut dice);
-        let call = call.or_else(|| self.call_for_a_restart(Verb::Try, &mut dice));
-        let words = call.as_ref().map(|(_, words)| format!(" in the middle of {words}"));
-        self.calls.push(format!("restart the server{}", words.unwrap_or_default()));
+
+        let call = self.call_for_restart(step.verb, &mut rng);
+        let call = call.or_else(|| self.call_for_restart(Verb::Try, &mut rng));
+        let description =
+            call.as_ref().map(|call| format!(" in the middle of {}", call.description));
+        self.call_log.push(format!("restart the server{}", description.unwrap_or_default()));
+
         let mut events = match &call {
-            Some((call, _)) => {
-                let events = send_over(trial, restart, call, &mut dice).await;
-                self.calls.extend(
-                    events.is_none().then(|| "that call fails with `Effect::None`".to_owned()),
-                );
-                at_once(events.unwrap_or_default())
+            Some(DescribedCall { call, .. }) => {
+                let events = send_across_restart(trial, restart, call, &mut rng).await;
+                if events.is_none() {
+                    self.call_log.push("that call fails with `Effect::None`".to_owned());
+                }
+                relax_concurrent(events.unwrap_or_default())
             }
             None => {
                 restart.await;
                 Vec::new()
             }
         };
+
         // The backend may have sent a release twice.
-        events.iter_mut().for_each(Event::forget_whether_released);
-        self.observed.allow_a_lag_of(trial.now().since(self.began));
-        self.observed.forget_ages(trial.now());
+        events.iter_mut().for_each(Event::ignore_release_result);
+        self.observed.allow_lag(trial.now().since(self.started_at));
+        self.observed.reset_ages(trial.now());
+
         if !self.is_late() {
-            let compared = async {
-                self.conclude(&events).await?;
-                self.end_the_waits().await
+            let comparison = async {
+                self.finish_round(&events).await?;
+                self.drain_waiters().await
             };
-            let compared = compared.await;
+            let comparison = comparison.await;
             if !self.is_late() {
-                return compared;
+                return comparison;
             }
         }
-        self.find_the_longest_leases(
-            &call.as_ref().map(|(call, _)| call.keys()).unwrap_or_default(),
-        )
-        .await
+
+        // The outage was so long that some leases may have expired, so check only the others.
+        let touched_keys = call.as_ref().map(|sent| sent.call.keys()).unwrap_or_default();
+        self.check_unexpired_leases(&touched_keys).await
     }
 
-    /// Lets the waiters in that have lived through a restart, and drops those that must still wait.
-    /// Such a waiter may lose its place at any time, so a later request could pass it.
-    async fn end_the_waits(&mut self) -> Result<(), String> {
-        for (key, request) in self.live() {
-            if !self.waiting_for(&key).is_empty() {
-                let words = format!("release {} on {}", request.holder(), self.name(&key));
-                self.play_call(&Request::Release { key, id: request.id() }, words).await?;
+    /// Frees the keys that have waiters from before the restart, and drops any that remain blocked.
+    /// Such a waiter may lose its position at any time, so a later request could overtake it.
+    async fn drain_waiters(&mut self) -> Result<(), String> {
+        for target in self.live_leases() {
+            if !self.waiting_for(&target.key).is_empty() {
+                self.play_call(self.release_call(&target)).await?;
             }
         }
+
         while !self.waiters.is_empty() {
             self.begin_round();
             let dropped = self.drop_wait(0);
-            self.conclude(&[dropped]).await?;
+            self.finish_round(&[dropped]).await?;
         }
         Ok(())
     }
 
-    fn call_for_a_restart(&mut self, verb: Verb, dice: &mut Dice) -> Option<(Request, String)> {
+    /// Generates a call for `verb`, if the model can predict its outcome across a restart.
+    fn call_for_restart(&mut self, verb: Verb, rng: &mut Rng) -> Option<DescribedCall> {
         if verb == Verb::Try {
-            // Only a try that is granted has an effect.
-            let mut request = self.request(dice, false, false);
-            for _ in 0..KEYS {
-                if !self.reference.admits(&request) {
-                    request = self.request(dice, false, false);
+            // Prefer a request that will be granted, since only that has an effect.
+            let mut request = self.random_request(rng);
+            for _ in 0..KEY_COUNT {
+                if !self.model.would_grant(&request) {
+                    request = self.random_request(rng);
                 }
             }
-            // It could pass a waiter that has lost its place.
-            return self.waiting_for(request.key()).is_empty().then(|| self.try_call(request));
+
+            // It could overtake a waiter that has lost its position.
+            let queue_is_empty = self.waiting_for(request.key()).is_empty();
+            return queue_is_empty.then(|| self.try_acquire_call(request));
         }
-        // A revocation is never repeated, and a detached lease need not outlive lost data.
-        let is_certain = !matches!(verb, Verb::Revoke | Verb::Detach);
-        let target = self.target(dice, verb).filter(|_| is_certain)?;
-        (target.1.keys().len() == 1).then_some(())?;
-        self.call(verb, &target, &[], dice)
+
+        // A revocation is never retried, and a detached lease need not survive data loss.
+        let is_predictable = !matches!(verb, Verb::Revoke | Verb::Detach);
+        let target = self.random_target(rng, verb).filter(|_| is_predictable)?;
+        if target.request.keys().len() != 1 {
+            return None;
+        }
+        self.build_call(verb, &target, &[], rng)
     }
 
-    /// After a long quarantine, checks that the leases which are far from their ends are there,
-    /// except on these keys.
-    async fn find_the_longest_leases(&mut self, except: &[&LockKey]) -> Result<(), String> {
+    /// Checks that the leases that are far from expiry still exist, ignoring the keys in `except`.
+    async fn check_unexpired_leases(&mut self, except: &[&LockKey]) -> Result<(), String> {
         let trial = self.trial;
         for key in self.keys.iter().filter(|key| !except.contains(key)) {
-            let shown = trial.once_it_answers(|| trial.backend.inspect(key)).await;
-            let shown = shown.map_err(|error| format!("the backend failed: {error}"))?.leases;
-            let passed = trial.now().since(self.reference.now) + trial.long().get() / 10;
-            for lease in self.reference.shows(key).leases {
-                if lease.remaining > passed && shown.iter().all(|it| it.holder != lease.holder) {
-                    return Err(format!("{} on {} is gone", lease.holder, self.name(key)));
+            let actual = trial.retry_after_restart(|| trial.backend.inspect(key)).await;
+            let actual = actual.map_err(|error| format!("the backend failed: {error}"))?.leases;
+
+            let elapsed = trial.now().since(self.model.now) + trial.long_ttl().get() / 10;
+            for lease in self.model.inspect(key).leases {
+                if lease.remaining > elapsed
+                    && actual.iter().all(|info| info.holder != lease.holder)
+                {
+                    return Err(format!("{} on {} is gone", lease.holder, self.key_name(key)));
                 }
             }
         }
@@ -207,29 +230,30 @@ impl Player<'_> {
     }
 }
 
-/// Makes a call that is suspended until the server is back, or that races with its crash. `None`
-/// if it has failed without an effect.
-async fn send_over(
+/// Sends a call that is either suspended during the restart or races with it. Returns `None` if it
+/// failed without effect.
+async fn send_across_restart(
     trial: &Trial,
     restart: Restart<'_>,
     call: &Request,
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) -> Option<Vec<Event>> {
-    let end = Some(trial.now() + trial.long().get() * 2);
-    if trial.is_virtual() || dice.one_in(3) {
-        let call = send_until_certain(trial, call, end);
-        return suspend_over(trial, restart, call, dice.among([1, 1, 2])).await;
+    let deadline = Some(trial.now() + trial.long_ttl().get() * 2);
+    if trial.is_virtual() || rng.one_in(3) {
+        let call = send_until_certain(trial, call, deadline);
+        return suspend_across_restart(trial, restart, call, rng.choose([1, 1, 2])).await;
     }
-    let delay = Duration::from_millis(dice.among([0, 1, 2, 4, 10, 30]));
+
+    let delay = Duration::from_millis(rng.choose([0, 1, 2, 4, 10, 30]));
     let call = async {
-        trial.idle(delay).await;
-        send_until_certain(trial, call, end).await
+        trial.sleep(delay).await;
+        send_until_certain(trial, call, deadline).await
     };
     join(restart, call).await.1
 }
 
-/// Polls a call so many times, and suspends it while the server crashes.
-pub(in crate::suite) async fn suspend_over<T: Send>(
+/// Polls `call` up to `polls` times, suspends it while the server crashes, and then resumes it.
+pub(in crate::suite) async fn suspend_across_restart<T: Send>(
     trial: &Trial,
     restart: Restart<'_>,
     call: impl Future<Output = T> + Send,
@@ -237,11 +261,13 @@ pub(in crate::suite) async fn suspend_over<T: Send>(
 ) -> T {
     let mut call = pin!(maybe_done(call));
     poll_times(call.as_mut(), polls).await;
-    // The restart ends with calls, which may need a connection that this one has.
+
+    // Don't wait for the whole restart: its final calls may need a connection that this one holds.
     let resumed = async {
-        trial.linger().await;
+        trial.settle_fully().await;
         call.as_mut().await;
     };
     join(restart, resumed).await;
+
     call.take_output().unwrap_or_else(|| unreachable!("the call has ended"))
 }

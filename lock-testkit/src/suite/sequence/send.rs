@@ -1,4 +1,4 @@
-//! Makes calls to the backend, and returns what is known of them.
+//! Sends calls to the backend, retries them after a restart, and turns the results into events.
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
@@ -6,74 +6,82 @@ use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Effect, Error, ErrorKind, Release, Result, Timestamp, backend::AcquireRequest};
 
 use super::{
-    order::{Event, Known},
-    reference::Change,
+    linearize::{Event, Outcome},
+    model::Change,
 };
 use crate::{
     call::{Request, Response},
     suite::trial::{Moment, Trial},
 };
 
-/// The pause before a call that failed is made again.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Makes a call. If it `may_fail`, it is repeated after an error that is retryable, except that a
-/// try is given up, as a locker would.
+/// Sends `call`. If it `may_fail`, retries it after a retryable error. A failed `try_acquire` is
+/// abandoned instead, as it would be by a `Locker`.
 pub(super) async fn send(trial: &Trial, call: &Request, may_fail: bool) -> Vec<Event> {
-    let end = may_fail.then(|| trial.now() + trial.long().get() * 2);
+    let deadline = may_fail.then(|| trial.now() + trial.long_ttl().get() * 2);
     loop {
-        match send_until_certain(trial, call, end).await {
+        match send_until_certain(trial, call, deadline).await {
             Some(events) => return events,
             None if matches!(call, Request::TryAcquire(_)) => return Vec::new(),
-            None => trial.idle(RETRY).await,
+            None => trial.sleep(RETRY_DELAY).await,
         }
     }
 }
 
-/// Makes a call that may fail until `end`, and repeats it only if it may have taken effect. `None`
-/// if its error says that it has not: the keys must then be as they were.
+/// Sends `call`, and retries it while its effect is unknown, until `deadline` if there is one.
+///
+/// Returns `None` if the first attempt fails without effect, so that the keys must be unchanged.
 pub(super) async fn send_until_certain(
     trial: &Trial,
     call: &Request,
-    end: Option<Timestamp>,
+    deadline: Option<Timestamp>,
 ) -> Option<Vec<Event>> {
-    let first = trial.moment();
-    let mut failed = false;
+    let first_attempt = trial.moment();
+    let mut has_failed = false;
+
     loop {
         let from = trial.moment();
-        let answer = call.send_to(&*trial.backend).boxed().await;
-        if !(is_retryable(&answer) && end.is_some_and(|end| trial.now() < end)) {
-            let mut events = Vec::from_iter(failed.then(|| perhaps(trial, call, first)));
-            if !is_optional_and_missing(call, &answer) {
-                // A backend that sends a release again on a new connection can't know whether its
-                // first copy or an earlier release has ended the lease.
-                let is_open = trial.has_restarted()
-                    && matches!(answer, Ok(Response::Release(Release::Released)));
-                let known = if is_open { Known::Happened } else { Known::Answer(answer) };
+        let response = call.send_to(&*trial.backend).boxed().await;
+
+        let can_retry =
+            is_retryable(&response) && deadline.is_some_and(|deadline| trial.now() < deadline);
+        if !can_retry {
+            let mut events =
+                Vec::from_iter(has_failed.then(|| uncertain_event(trial, call, first_attempt)));
+            if !is_optional_and_missing(call, &response) {
+                // A backend that resends a release after reconnecting cannot tell whether its first
+                // attempt or an earlier release ended the lease.
+                let is_ambiguous = trial.has_restarted()
+                    && matches!(response, Ok(Response::Release(Release::Released)));
+                let outcome =
+                    if is_ambiguous { Outcome::Applied } else { Outcome::Returned(response) };
                 events.push(Event {
                     change: Change::Call(call.clone()),
                     from,
                     to: trial.moment(),
-                    known,
+                    outcome,
                 });
             }
             return Some(events);
         }
-        if !failed && had_no_effect(&answer) {
+
+        if !has_failed && had_no_effect(&response) {
             return None;
         }
         if let Request::TryAcquire(request) = call {
-            let mut events = give_up(trial, request, true).await;
-            events.push(perhaps(trial, call, first));
+            let mut events = abandon(trial, request, true).await;
+            events.push(uncertain_event(trial, call, first_attempt));
             return Some(events);
         }
-        failed = true;
-        trial.idle(RETRY).await;
+
+        has_failed = true;
+        trial.sleep(RETRY_DELAY).await;
     }
 }
 
-/// Releases the id of a request that may have been granted or not.
-pub(super) fn give_up<'a>(
+/// Releases the id of `request` on all its keys, whether or not it was granted.
+pub(super) fn abandon<'a>(
     trial: &'a Trial,
     request: &'a AcquireRequest,
     may_fail: bool,
@@ -84,56 +92,65 @@ pub(super) fn give_up<'a>(
             let release = Request::Release { key: key.clone(), id: request.id() };
             events.extend(send(trial, &release, may_fail).await);
         }
-        events.iter_mut().for_each(Event::forget_whether_released);
+
+        events.iter_mut().for_each(Event::ignore_release_result);
         events
     })
 }
 
-/// A call that began at `from`, and may have taken effect by now.
-pub(super) fn perhaps(trial: &Trial, call: &Request, from: Moment) -> Event {
-    Event { change: Change::Call(call.clone()), from, to: trial.moment(), known: Known::Nothing }
+/// Returns the event for a call that started at `from`, and may have taken effect by now.
+pub(super) fn uncertain_event(trial: &Trial, call: &Request, from: Moment) -> Event {
+    Event {
+        change: Change::Call(call.clone()),
+        from,
+        to: trial.moment(),
+        outcome: Outcome::Unknown,
+    }
 }
 
 impl Event {
-    /// Accepts either outcome, if this is a release.
-    pub(super) fn forget_whether_released(&mut self) {
-        if matches!(self.known, Known::Answer(Ok(Response::Release(_)))) {
-            self.known = Known::Happened;
+    /// If this is a release, accepts both `Released` and `NotHeld` as its response.
+    pub(super) fn ignore_release_result(&mut self) {
+        if matches!(self.outcome, Outcome::Returned(Ok(Response::Release(_)))) {
+            self.outcome = Outcome::Applied;
         }
     }
 }
 
-fn is_retryable(answer: &Result<Response>) -> bool {
-    match answer {
-        Ok(Response::ExtendMany(each)) => {
-            each.iter().any(|one| one.as_ref().is_err_and(Error::is_retryable))
+fn is_retryable(response: &Result<Response>) -> bool {
+    match response {
+        Ok(Response::ExtendMany(results)) => {
+            results.iter().any(|result| result.as_ref().is_err_and(Error::is_retryable))
         }
         Ok(_) => false,
         Err(error) => error.is_retryable(),
     }
 }
 
-pub(in crate::suite) fn had_no_effect(answer: &Result<Response>) -> bool {
-    let says_so = |error: &Error| error.effect() == Effect::None;
-    match answer {
-        Ok(Response::ExtendMany(each)) => each.iter().all(|one| one.as_ref().is_err_and(says_so)),
-        _ => answer.as_ref().is_err_and(says_so),
+/// Returns whether the call, or every entry of a batch, failed with `Effect::None`.
+pub(in crate::suite) fn had_no_effect(response: &Result<Response>) -> bool {
+    let is_without_effect = |error: &Error| error.effect() == Effect::None;
+    match response {
+        Ok(Response::ExtendMany(results)) => {
+            results.iter().all(|result| result.as_ref().is_err_and(is_without_effect))
+        }
+        _ => response.as_ref().is_err_and(is_without_effect),
     }
 }
 
-/// Whether a backend has left out `keep_permits`, as it may.
-fn is_optional_and_missing(call: &Request, answer: &Result<Response>) -> bool {
-    let missing = answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unsupported);
+/// Returns whether the backend rejected `keep_permits` as unsupported, which is allowed.
+fn is_optional_and_missing(call: &Request, response: &Result<Response>) -> bool {
+    let missing = response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unsupported);
     missing && matches!(call, Request::KeepPermits { .. })
 }
 
-/// Awaits `call` until it has been polled so many times, or has ended.
+/// Awaits `call` until it completes or has been polled `polls` times.
 pub(super) async fn poll_times(mut call: Pin<&mut (impl Future<Output = ()> + Send)>, polls: u32) {
-    let mut left = polls;
+    let mut polls_left = polls;
     poll_fn(|context| {
-        left = left.saturating_sub(1);
-        let ended = call.as_mut().poll(context).is_ready();
-        if ended || left == 0 { Poll::Ready(()) } else { Poll::Pending }
+        polls_left = polls_left.saturating_sub(1);
+        let completed = call.as_mut().poll(context).is_ready();
+        if completed || polls_left == 0 { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }

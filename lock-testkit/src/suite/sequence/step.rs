@@ -1,16 +1,21 @@
-//! The steps of a sequence. A step names no lease, so any step can be left out.
+//! Generates the steps of a sequence.
+//!
+//! A step picks its lease only when it is played, so shrinking can remove any step.
 
 use crate::generate::{mix, split_mix};
 
-/// How many keys a sequence has.
-pub(super) const KEYS: usize = 3;
+/// The number of keys that a sequence uses.
+pub(super) const KEY_COUNT: usize = 3;
 
-/// Which steps a sequence has.
+/// A sequence starts with this many acquires, so that later calls have leases to act on.
+const INITIAL_ACQUIRES: usize = 3;
+
+/// The kinds of steps that a sequence contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::suite) enum Mix {
-    /// One call after the other.
+    /// Only uninterrupted calls.
     Calls,
-    /// Also calls that the end of a lease or another client interrupts.
+    /// Also calls that are interrupted by an expiry or by another client.
     Interruptions,
     /// Also restarts of the server.
     Restarts,
@@ -25,8 +30,8 @@ impl Mix {
         }
     }
 
-    /// How many sequences run side by side in real time: more where they wait much.
-    pub(super) const fn at_once(self) -> usize {
+    /// Returns how many sequences run concurrently in real time. Those that sleep more allow more.
+    pub(super) const fn concurrency(self) -> usize {
         match self {
             Self::Calls => 8,
             Self::Interruptions => 12,
@@ -35,14 +40,16 @@ impl Mix {
     }
 }
 
+/// The operation of a step, without its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Try,
-    Again,
-    /// A try that is dropped, and then given up.
-    Abandon,
-    /// A reading that is dropped.
-    Glance,
+    /// Repeats the `try_acquire` of a live lease.
+    Retry,
+    /// Drops a `try_acquire` in flight, and releases its id.
+    CancelTry,
+    /// Drops an `inspect` in flight.
+    CancelInspect,
     Wait,
     CancelWait,
     Extend,
@@ -55,16 +62,16 @@ pub(super) enum Verb {
     Release,
     Revoke,
     List,
-    /// The methods by which a client describes itself and its server.
-    Describe,
+    /// Checks each client's health, capabilities and fence names.
+    Metadata,
 }
 
-/// How often each verb is drawn: for a call of its own, and for one that is interrupted.
+/// Each verb's relative frequency, as `(verb, uninterrupted, interrupted)`.
 const WEIGHTS: [(Verb, usize, usize); 17] = [
     (Verb::Try, 8, 1),
-    (Verb::Again, 2, 0),
-    (Verb::Abandon, 1, 0),
-    (Verb::Glance, 1, 0),
+    (Verb::Retry, 2, 0),
+    (Verb::CancelTry, 1, 0),
+    (Verb::CancelInspect, 1, 0),
     (Verb::Wait, 3, 0),
     (Verb::CancelWait, 1, 0),
     (Verb::Extend, 2, 2),
@@ -77,16 +84,17 @@ const WEIGHTS: [(Verb, usize, usize); 17] = [
     (Verb::Release, 3, 3),
     (Verb::Revoke, 1, 1),
     (Verb::List, 2, 0),
-    (Verb::Describe, 1, 0),
+    (Verb::Metadata, 1, 0),
 ];
 
 /// What happens in the middle of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Interruption {
-    /// The lease that it names runs out, and another client asks for the key.
-    End,
-    /// Another call names that lease, and another client asks for the key.
+    /// The call's lease expires, and another client requests the key.
+    Expiry,
+    /// A second call acts on the same lease, and another client requests the key.
     Rival,
+    /// The server crashes and restarts.
     Restart,
 }
 
@@ -94,24 +102,24 @@ pub(super) enum Interruption {
 pub(super) struct Step {
     pub(super) verb: Verb,
     pub(super) interruption: Option<Interruption>,
-    /// Decides the arguments.
-    pub(super) dice: Dice,
-    /// How long nothing happens before it, in millionths of a long ttl.
-    pub(super) pause: u32,
+    /// Generates the arguments.
+    pub(super) rng: Rng,
+    /// The idle time before the step, in millionths of the long TTL.
+    pub(super) pause_ppm: u32,
 }
 
 impl Step {
-    /// Gives the step other arguments.
-    pub(super) fn reroll(&mut self) {
-        self.dice = Dice(self.dice.next());
+    /// Gives the step different random arguments.
+    pub(super) fn reseed(&mut self) {
+        self.rng = Rng(self.rng.next());
     }
 }
 
-/// A stream of random numbers.
+/// A SplitMix64 random number generator.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(mix(seed))
     }
@@ -120,7 +128,7 @@ impl Dice {
         split_mix(&mut self.0)
     }
 
-    /// A number below `count`, or 0.
+    /// Returns a number in `0..count`, or 0 if that range is empty.
     pub(super) fn below(&mut self, count: usize) -> usize {
         usize::try_from(self.next() >> 40).unwrap_or(0) % count.max(1)
     }
@@ -129,40 +137,44 @@ impl Dice {
         self.below(count) == 0
     }
 
-    pub(super) fn among<T: Copy, const N: usize>(&mut self, values: [T; N]) -> T {
+    pub(super) fn choose<T: Copy, const N: usize>(&mut self, values: [T; N]) -> T {
         values[self.below(N)]
     }
 }
 
-/// The sequence of a seed. It begins with some leases, so that the other calls have one to name.
-/// All sequences have their restarts at the same places.
-pub(super) fn sequence(seed: u64, of: Mix) -> Vec<Step> {
-    let (length, interrupted_one_in) = match of {
+/// Generates the steps for `seed`. All sequences restart at the same indices, so that they can
+/// share the restarts.
+pub(super) fn sequence(seed: u64, kind: Mix) -> Vec<Step> {
+    let (length, interrupted_one_in) = match kind {
         Mix::Calls => (24, None),
         Mix::Interruptions => (18, Some(2)),
         Mix::Restarts => (36, Some(16)),
     };
-    let mut dice = Dice::new(seed ^ (of as u64) << 32);
-    let step = |place: usize| {
-        let interruption = if place < 3 {
+    let mut rng = Rng::new(seed ^ (kind as u64) << 32);
+
+    let step = |index: usize| {
+        let interruption = if index < INITIAL_ACQUIRES {
             None
-        } else if of == Mix::Restarts && place.is_multiple_of(8) {
+        } else if kind == Mix::Restarts && index.is_multiple_of(8) {
             Some(Interruption::Restart)
         } else {
-            let interrupted = interrupted_one_in.is_some_and(|count| dice.one_in(count));
-            interrupted.then(|| dice.among([Interruption::End, Interruption::Rival]))
+            let interrupted = interrupted_one_in.is_some_and(|count| rng.one_in(count));
+            interrupted.then(|| rng.choose([Interruption::Expiry, Interruption::Rival]))
         };
-        let weighted = |&(verb, alone, interrupted): &(Verb, usize, usize)| {
-            vec![verb; if interruption.is_some() { interrupted } else { alone }]
+
+        let weighted = |&(verb, uninterrupted, interrupted): &(Verb, usize, usize)| {
+            vec![verb; if interruption.is_some() { interrupted } else { uninterrupted }]
         };
         let verbs: Vec<_> = WEIGHTS.iter().flat_map(weighted).collect();
-        let verb = if place < 3 { Verb::Try } else { verbs[dice.below(verbs.len())] };
-        let pause = match dice.below(30) {
+        let verb = if index < INITIAL_ACQUIRES { Verb::Try } else { verbs[rng.below(verbs.len())] };
+
+        let pause_ppm = match rng.below(30) {
             0 => 90_000,
             1..4 => 18_000,
-            _ => dice.among([0, 0, 1, 50, 3_000]),
+            _ => rng.choose([0, 0, 1, 50, 3_000]),
         };
-        Step { verb, interruption, dice: Dice(dice.next()), pause }
+        Step { verb, interruption, rng: Rng(rng.next()), pause_ppm }
     };
+
     (0..length).map(step).collect()
 }

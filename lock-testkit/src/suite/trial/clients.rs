@@ -1,4 +1,4 @@
-//! Two clients of one server as one backend, so that every case spans two processes.
+//! Presents two clients of one server as a single backend, so that every case spans two processes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,10 +6,11 @@ use leasehold::{__internal::Mutex, LeaseId, LockBackend, Result, Timestamp};
 
 use crate::call::{Request, Response, backend_by_call};
 
-/// Lease ids belong to the two clients in turn, in the order of their first use. A call that names
-/// no id goes to the client that was used last, so that it comes after that client's requests.
+/// Routes each call to the client that owns its lease id.
 ///
-/// Instants are those of the first client's clock.
+/// New ids are assigned to the clients alternately. A call without an id goes to the most recently
+/// used client, so that it is ordered after that client's requests. Timestamps are translated to
+/// and from the first client's clock.
 #[derive(Debug)]
 pub(super) struct TwoClients {
     clients: [Arc<dyn LockBackend>; 2],
@@ -18,27 +19,30 @@ pub(super) struct TwoClients {
 
 #[derive(Debug, Default)]
 struct Routes {
+    /// The index of the client that owns each id.
     owners: BTreeMap<LeaseId, usize>,
-    last: usize,
-    only_the_first: bool,
+    last_used: usize,
+    first_only: bool,
 }
 
-/// A client, and by how many nanoseconds its clock is ahead of the first client's.
-struct Routed<'a> {
+/// The client that a call is routed to.
+struct Route<'a> {
     client: &'a dyn LockBackend,
-    ahead: i128,
+    /// How far this client's clock is ahead of the first client's.
+    offset_ns: i128,
 }
 
-impl Routed<'_> {
-    fn to_its_clock(&self, instant: &mut Timestamp) {
-        shift(instant, self.ahead);
+impl Route<'_> {
+    fn to_client_clock(&self, instant: &mut Timestamp) {
+        shift(instant, self.offset_ns);
     }
 
-    fn to_our_clock(&self, instant: &mut Timestamp) {
-        shift(instant, -self.ahead);
+    fn to_first_clock(&self, instant: &mut Timestamp) {
+        shift(instant, -self.offset_ns);
     }
 }
 
+/// Moves `instant` by `nanos`, unless it is `Timestamp::MAX`, which means "never".
 fn shift(instant: &mut Timestamp, nanos: i128) {
     if *instant < Timestamp::MAX {
         let shifted = (i128::from(instant.as_nanos()) + nanos).max(0);
@@ -51,38 +55,41 @@ impl TwoClients {
         Self { clients: [first, second], routes: Mutex::default() }
     }
 
-    /// The number of the client that this id belongs to, if it was used before.
+    /// Returns the index of the client that owns `id`, or `None` for a new id.
     pub(super) fn owner(&self, id: LeaseId) -> Option<usize> {
         self.routes.lock().owners.get(&id).copied()
     }
 
-    /// Lets `id` belong to the client that `other` does not belong to.
+    /// Assigns `id` to the client that does not own `other`.
     pub(super) fn separate(&self, id: LeaseId, other: LeaseId) {
         let owners = &mut self.routes.lock().owners;
-        let taken = *owners.entry(other).or_insert(0);
-        owners.insert(id, 1 - taken);
+        let other_owner = *owners.entry(other).or_insert(0);
+        owners.insert(id, 1 - other_owner);
     }
 
     /// Sends all further calls to the first client.
-    pub(super) fn use_only_the_first(&self) {
-        *self.routes.lock() = Routes { only_the_first: true, ..Routes::default() };
+    pub(super) fn use_first_only(&self) {
+        *self.routes.lock() = Routes { first_only: true, ..Routes::default() };
     }
 
-    fn route(&self, id: Option<LeaseId>) -> Routed<'_> {
+    fn route(&self, id: Option<LeaseId>) -> Route<'_> {
         let mut routes = self.routes.lock();
-        if let Some(id) = id.filter(|_| !routes.only_the_first) {
+        if let Some(id) = id.filter(|_| !routes.first_only) {
             let next = routes.owners.len() % 2;
-            routes.last = *routes.owners.entry(id).or_insert(next);
+            routes.last_used = *routes.owners.entry(id).or_insert(next);
         }
-        let client = &*self.clients[routes.last];
-        let nanos = |of: &dyn LockBackend| i128::from(of.runtime().now().as_nanos());
-        // In this order, a pause between the readings makes deadlines later and grants older.
-        let (ours, its) = (nanos(&*self.clients[0]), nanos(client));
-        Routed { client, ahead: if routes.last == 0 { 0 } else { its - ours } }
+
+        let client = &*self.clients[routes.last_used];
+
+        // In this order, a pause between the readings errs on the safe side: it makes deadlines
+        // later and grants older.
+        let first_now = i128::from(self.clients[0].runtime().now().as_nanos());
+        let client_now = i128::from(client.runtime().now().as_nanos());
+        Route { client, offset_ns: if routes.last_used == 0 { 0 } else { client_now - first_now } }
     }
 
-    async fn call(&self, mut ask: Request) -> Result<Response> {
-        let routed = self.route(match &ask {
+    async fn call(&self, mut call: Request) -> Result<Response> {
+        let route = self.route(match &call {
             Request::TryAcquire(request) | Request::Acquire { request, .. } => Some(request.id()),
             Request::Resume(request) => Some(request.to().id()),
             Request::Extend(lease) | Request::Detach(lease) => Some(lease.id),
@@ -97,14 +104,17 @@ impl TwoClients {
                 None
             }
         });
-        if let Request::Acquire { deadline, .. } | Request::ExtendMany { deadline, .. } = &mut ask {
-            routed.to_its_clock(deadline);
+
+        if let Request::Acquire { deadline, .. } | Request::ExtendMany { deadline, .. } = &mut call
+        {
+            route.to_client_clock(deadline);
         }
-        let mut answer = ask.send_to(routed.client).await?;
-        if let Some(grant) = answer.grant_mut() {
-            routed.to_our_clock(&mut grant.since);
+
+        let mut response = call.send_to(route.client).await?;
+        if let Some(grant) = response.grant_mut() {
+            route.to_first_clock(&mut grant.since);
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 

@@ -1,5 +1,7 @@
-//! What a case works with: a backend, its clock, and the operations and checks that cases are made
-//! of.
+//! [`Trial`], the context in which a conformance case runs.
+//!
+//! This file sets it up and builds requests. The helpers that cases call are in `operations`
+//! (single calls and assertions), `waiting` (pending acquires) and `time` (TTLs and the clock).
 
 mod clients;
 mod operations;
@@ -26,40 +28,42 @@ use leasehold::{
 
 use self::clients::TwoClients;
 use super::{Running, TestTime, fixture::Restart};
-use crate::generate::POLLING;
+use crate::generate::MAX_POLL_INTERVAL;
 
-pub(crate) use time::{LONG, Moment, UNDER_WAY, stands_still};
-pub(crate) use timed::Timed;
-pub(crate) use waiting::Waiting;
+pub(crate) use time::{LONG_TTL, MAX_TRANSIT, Moment, is_simulated};
+pub(crate) use timed::TimedMachine;
+pub(crate) use waiting::AcquireTask;
 
-/// More leases, waiters or keys than a backend is likely to handle at a time.
+/// More leases, waiters or keys than a backend is likely to process in one batch or page.
 pub(crate) const MANY: usize = 131;
 
-/// One run of one case.
+/// One run of one case: the backend under test, its clock, and a private key namespace.
 pub(crate) struct Trial {
     /// All clients as one backend.
     pub(crate) backend: Arc<dyn LockBackend>,
     /// The first client, and the second if there is one.
     pub(crate) clients: Vec<Arc<dyn LockBackend>>,
-    both: Option<Arc<TwoClients>>,
+    /// The concrete type behind `backend`, if there are two clients.
+    router: Option<Arc<TwoClients>>,
     time: TestTime,
-    time_is_free: bool,
+    has_simulated_time: bool,
     timeout: Duration,
-    longest: Ttl,
-    long: Ttl,
+    max_ttl: Ttl,
+    long_ttl: Ttl,
+    /// A random part of every key.
     namespace: LeaseId,
-    holders: AtomicU32,
-    moments: AtomicU64,
-    /// Has a further reference for each task of the case that is being polled.
-    polls: Arc<()>,
+    holder_count: AtomicU32,
+    moment_count: AtomicU64,
+    /// Has an extra strong reference for each spawned task that is currently being polled.
+    active_polls: Arc<()>,
     /// How soon a waiter of another client should be woken; `None` if there is only one client.
-    wake_up: Option<Duration>,
+    wake_up_limit: Option<Duration>,
     /// Whether the fixture excuses the case if the backend is too slow for it.
     pub(super) may_be_slow: bool,
-    /// What the case needs and the fixture lacks, if it found that it can check nothing.
-    pub(crate) lacks: OnceLock<&'static str>,
+    /// The prerequisite that the fixture lacks, if the case turned out not to apply.
+    pub(crate) missing_prerequisite: OnceLock<&'static str>,
     has_restarted: AtomicBool,
-    /// Last, because it may own the server.
+    /// Declared last so that it is dropped last, because it may own the server.
     restart: Option<Arc<Mutex<Restart>>>,
 }
 
@@ -73,40 +77,44 @@ pub(crate) struct Lease {
 
 impl Trial {
     pub(crate) fn new<B: LockBackend>(running: Running<B>) -> Self {
-        let longest = running.backend.capabilities().longest_ttl().unwrap_or(Ttl::MAX);
-        let long = time::long_for(&running.backend.capabilities());
+        let max_ttl = running.backend.capabilities().longest_ttl().unwrap_or(Ttl::MAX);
+        let long_ttl = time::long_ttl_for(&running.backend.capabilities());
+
         let timeout = running.timeout.unwrap_or(match running.time {
-            // The end of a long lease must not pass for a wake-up.
-            TestTime::Real => long.get() / 2,
+            // Short enough that the expiry of a long lease is not mistaken for a wake-up.
+            TestTime::Real => long_ttl.get() / 2,
             TestTime::Virtual(_) if running.backend.capabilities().has(Capability::Queue) => {
                 Duration::ZERO
             }
-            TestTime::Virtual(_) => POLLING,
+            TestTime::Virtual(_) => MAX_POLL_INTERVAL,
         });
-        let wake_up = running.timeout.unwrap_or(Duration::from_millis(250));
-        let wake_up = running.second.as_ref().map(|_| wake_up);
+        let wake_up_limit = running.timeout.unwrap_or(Duration::from_millis(250));
+        let wake_up_limit = running.second.as_ref().map(|_| wake_up_limit);
+
         let first: Arc<dyn LockBackend> = Arc::new(running.backend);
         let clients = [Arc::clone(&first)].into_iter().chain(running.second.clone()).collect();
-        let both = running.second.map(|it| Arc::new(TwoClients::new(Arc::clone(&first), it)));
+        let router =
+            running.second.map(|second| Arc::new(TwoClients::new(Arc::clone(&first), second)));
+
         Self {
-            time_is_free: stands_still(first.runtime().clock()),
-            backend: both.clone().map_or(first, |both| both as _),
+            has_simulated_time: is_simulated(first.runtime().clock()),
+            backend: router.clone().map_or(first, |router| router as _),
             clients,
-            both,
-            wake_up,
+            router,
+            wake_up_limit,
             restart: running.restart.map(|restart| Arc::new(Mutex::new(restart))),
             time: running.time,
             timeout,
-            longest,
-            long,
+            max_ttl,
+            long_ttl,
             // Random even if the backend is seeded, because a shared server may hold the keys of
             // other runs.
             namespace: LeaseId::random(&OsEntropy),
-            holders: AtomicU32::new(0),
-            polls: Arc::default(),
-            moments: AtomicU64::new(0),
+            holder_count: AtomicU32::new(0),
+            active_polls: Arc::default(),
+            moment_count: AtomicU64::new(0),
             may_be_slow: false,
-            lacks: OnceLock::new(),
+            missing_prerequisite: OnceLock::new(),
             has_restarted: AtomicBool::new(false),
         }
     }
@@ -115,50 +123,51 @@ impl Trial {
         self.backend.capabilities().has(capability)
     }
 
-    /// Returns `it`. If there is none, the case does not apply, because it needs `what`.
-    pub(crate) fn needs<T>(&self, what: &'static str, it: Option<T>) -> Option<T> {
-        if it.is_none() {
-            self.lacks.get_or_init(|| what);
+    /// Returns `value`. If it is `None`, marks the case as not applicable for lack of `what`.
+    pub(crate) fn require<T>(&self, what: &'static str, value: Option<T>) -> Option<T> {
+        if value.is_none() {
+            self.missing_prerequisite.get_or_init(|| what);
         }
-        it
+        value
     }
 
-    /// Whether there is a second client. If not, the case does not apply.
-    pub(crate) fn has_two_clients(&self) -> bool {
-        self.needs("a second client", self.wake_up).is_some()
+    /// Returns whether there is a second client, and otherwise marks the case as not applicable.
+    pub(crate) fn require_second_client(&self) -> bool {
+        self.require("a second client", self.wake_up_limit).is_some()
     }
 
-    /// Whether these two ids belong to the same client.
-    pub(crate) fn have_one_client(&self, id: LeaseId, other: LeaseId) -> bool {
-        self.both.as_ref().is_none_or(|both| both.owner(id) == both.owner(other))
+    /// Returns whether the same client owns both ids.
+    pub(crate) fn share_client(&self, id: LeaseId, other: LeaseId) -> bool {
+        self.router.as_ref().is_none_or(|router| router.owner(id) == router.owner(other))
     }
 
-    /// Lets `id` belong to the client that `other` does not belong to.
-    pub(crate) fn give_to_the_other_client(&self, id: LeaseId, other: LeaseId) {
-        if let Some(both) = &self.both {
-            both.separate(id, other);
+    /// Assigns `id` to the client that does not own `other`.
+    pub(crate) fn assign_to_other_client(&self, id: LeaseId, other: LeaseId) {
+        if let Some(router) = &self.router {
+            router.separate(id, other);
         }
     }
 
     /// Returns the second client, and sends all further calls of [`backend`](Self::backend) to the
     /// first. If there is no second client, the case does not apply.
     pub(crate) fn take_second_client(&self) -> Option<Arc<dyn LockBackend>> {
-        self.needs("a second client", self.both.as_ref())?.use_only_the_first();
+        self.require("a second client", self.router.as_ref())?.use_first_only();
         self.clients.get(1).cloned()
     }
 
-    /// Whether the fixture can restart the server. If not, the case does not apply.
-    pub(crate) fn can_restart(&self) -> bool {
-        self.needs("a restart", self.restart.as_ref()).is_some()
+    /// Returns whether the server can be restarted, and otherwise marks the case as not applicable.
+    pub(crate) fn require_restart(&self) -> bool {
+        self.require("a restart", self.restart.as_ref()).is_some()
     }
 
-    /// Crashes the server and starts it again, if the fixture [can](Self::can_restart).
+    /// Crashes and restarts the server. Does nothing if the fixture has no restart function.
     pub(crate) async fn restart(&self) {
         let Some(restart) = self.restart.clone() else { return };
         self.has_restarted.store(true, Ordering::Relaxed);
+
         let restart = move || restart.lock()();
-        let restarted = if self.time_is_free {
-            // If the case waited for another thread, such a clock would jump to its next timer.
+        let restarted = if self.has_simulated_time {
+            // Block instead of awaiting, or the simulated clock would jump to its next timer.
             let tokio = tokio::runtime::Handle::current();
             let within_tokio = move || {
                 let _entered = tokio.enter();
@@ -166,80 +175,81 @@ impl Trial {
             };
             thread::spawn(within_tokio).join().is_ok()
         } else {
-            // On a thread of its own, so that the clients notice the crash meanwhile.
+            // Keep the runtime running, so that the clients notice the crash.
             tokio::task::spawn_blocking(restart).await.is_ok()
         };
+
         assert!(restarted, "the restart failed");
     }
 
-    /// Whether the server has restarted. From then on a call may fail on a broken connection.
+    /// Returns whether the server has restarted, after which calls may hit a broken connection.
     pub(crate) fn has_restarted(&self) -> bool {
         self.has_restarted.load(Ordering::Relaxed)
     }
 
-    /// Makes a call. After a restart, repeats it while the client has not connected again.
-    pub(crate) async fn once_it_answers<T: Send, F: Future<Output = Result<T>> + Send>(
+    /// Makes a call. If the server has restarted, retries it until the client has reconnected.
+    pub(crate) async fn retry_after_restart<T: Send, F: Future<Output = Result<T>> + Send>(
         &self,
         call: impl Fn() -> F + Send,
     ) -> Result<T> {
-        let end = self.now() + self.long().get() / 2;
+        let deadline = self.now() + self.long_ttl().get() / 2;
         loop {
             match call().await {
-                Err(error) if self.has_restarted() && error.is_retryable() && self.now() < end => {}
-                answer => return answer,
+                Err(error)
+                    if self.has_restarted() && error.is_retryable() && self.now() < deadline => {}
+                result => return result,
             }
-            self.idle(Duration::from_millis(20)).await;
+            self.sleep(Duration::from_millis(20)).await;
         }
     }
 
-    // Values.
-
+    /// Returns the key `name` in this trial's namespace.
     pub(crate) fn key(&self, name: &str) -> LockKey {
         let key = LockKey::new(self.key_text(name));
         key.unwrap_or_else(|error| panic!("the case uses a bad key: {error}"))
     }
 
-    /// The text of the key `name` of this run. The keys of other runs begin differently.
+    /// Prefixes `name` with this trial's namespace.
     pub(crate) fn key_text(&self, name: &str) -> String {
         format!("conformance:{}:{name}", self.namespace.expose_hex())
     }
 
-    pub(crate) fn id(&self) -> LeaseId {
+    pub(crate) fn new_id(&self) -> LeaseId {
         self.backend.runtime().lease_id()
     }
 
-    /// An exclusive request under a new id.
+    /// Builds an exclusive request with a new id and holder.
     pub(crate) fn request(&self, key: &LockKey, ttl: Ttl) -> AcquireRequest {
-        AcquireRequest::new(key.clone(), self.id(), ttl).with_holder(self.holder())
+        AcquireRequest::new(key.clone(), self.new_id(), ttl).with_holder(self.new_holder())
     }
 
-    /// A long shared request under a new id.
-    pub(crate) fn shared(&self, key: &LockKey, limit: u32, permits: u32) -> AcquireRequest {
+    /// Builds a request for `permits` out of `limit`, with the long TTL.
+    pub(crate) fn shared_request(&self, key: &LockKey, limit: u32, permits: u32) -> AcquireRequest {
         let limit = Limit::new(limit).unwrap_or_else(|error| panic!("{error}"));
         let mode = Mode::Shared { limit };
-        in_mode(self.request(key, self.long()), mode, permits)
+        with_mode(self.request(key, self.long_ttl()), mode, permits)
     }
 
-    /// A long read lock under a new id.
-    pub(crate) fn read(&self, key: &LockKey) -> AcquireRequest {
-        in_mode(self.request(key, self.long()), Mode::READ, 1)
+    /// Builds a request for a read lock with the long TTL.
+    pub(crate) fn read_request(&self, key: &LockKey) -> AcquireRequest {
+        with_mode(self.request(key, self.long_ttl()), Mode::READ, 1)
     }
 
-    /// A long exclusive request for several keys under a new id.
-    pub(crate) fn request_all(&self, keys: &[LockKey], ttl: Ttl) -> AcquireRequest {
-        let request = AcquireRequest::for_keys(keys.iter().cloned(), self.id(), ttl);
+    /// Builds an exclusive request for several keys.
+    pub(crate) fn multi_key_request(&self, keys: &[LockKey], ttl: Ttl) -> AcquireRequest {
+        let request = AcquireRequest::for_keys(keys.iter().cloned(), self.new_id(), ttl);
         let request = request.unwrap_or_else(|error| panic!("{error}"));
-        request.with_holder(self.holder())
+        request.with_holder(self.new_holder())
     }
 
-    fn holder(&self) -> Holder {
-        let number = self.holders.fetch_add(1, Ordering::Relaxed);
+    fn new_holder(&self) -> Holder {
+        let number = self.holder_count.fetch_add(1, Ordering::Relaxed);
         let holder = Holder::new(format!("client-{number}"));
         holder.unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
-/// The outcome of a call that must not fail.
+/// Unwraps the result of a call that must not fail.
 #[track_caller]
 pub(crate) fn expect_ok<T>(result: Result<T>) -> T {
     result.unwrap_or_else(|error| panic!("the backend failed: {error}"))
@@ -249,12 +259,12 @@ pub(crate) fn ttl(length: Duration) -> Ttl {
     Ttl::new(length).unwrap_or_else(|error| panic!("the case uses a bad ttl: {error}"))
 }
 
-pub(crate) fn in_mode(request: AcquireRequest, mode: Mode, permits: u32) -> AcquireRequest {
+pub(crate) fn with_mode(request: AcquireRequest, mode: Mode, permits: u32) -> AcquireRequest {
     let request = request.with_mode(mode, permits);
     request.unwrap_or_else(|error| panic!("the case asks for bad permits: {error}"))
 }
 
-pub(crate) fn holding(request: AcquireRequest, min_hold: Duration) -> AcquireRequest {
+pub(crate) fn with_min_hold(request: AcquireRequest, min_hold: Duration) -> AcquireRequest {
     let request = request.with_min_hold(min_hold);
     request.unwrap_or_else(|error| panic!("the case uses a bad minimum hold: {error}"))
 }

@@ -1,4 +1,4 @@
-//! The backend's operations, with the outcome that a case relies on.
+//! Single backend calls and assertions about keys. An unexpected error fails the case.
 
 use leasehold::{
     Downgrade, Effect, ErrorKind, Extension, Held, KeyState, KeySummary, LeaseId, LockKey, Release,
@@ -13,8 +13,9 @@ impl Trial {
         expect_ok(self.backend.try_acquire(request).await)
     }
 
+    /// Returns the lease in `outcome`, and panics if it is not a grant.
     #[track_caller]
-    pub(crate) fn granted(&self, request: &AcquireRequest, outcome: &TryAcquire) -> Lease {
+    pub(crate) fn unwrap_grant(&self, request: &AcquireRequest, outcome: &TryAcquire) -> Lease {
         let TryAcquire::Granted(grant) = outcome else {
             panic!("expected a grant of {request:?}, got {outcome:?}");
         };
@@ -25,50 +26,52 @@ impl Trial {
         Lease { key: request.key().clone(), id: request.id(), grant }
     }
 
-    /// Tries once, and checks that the request is granted.
-    pub(crate) async fn grant(&self, request: &AcquireRequest) -> Lease {
+    /// Calls `try_acquire`, and asserts that the request is granted.
+    pub(crate) async fn expect_granted(&self, request: &AcquireRequest) -> Lease {
         let outcome = self.try_acquire(request).await;
-        self.granted(request, &outcome)
+        self.unwrap_grant(request, &outcome)
     }
 
-    /// Takes the key exclusively for long.
-    pub(crate) async fn hold(&self, key: &LockKey) -> Lease {
-        self.grant(&self.request(key, self.long())).await
+    /// Locks `key` exclusively with the long TTL, and asserts that this succeeds.
+    pub(crate) async fn expect_lock(&self, key: &LockKey) -> Lease {
+        self.expect_granted(&self.request(key, self.long_ttl())).await
     }
 
-    /// Tries once, and checks that the request is refused as held.
-    pub(crate) async fn held(&self, request: &AcquireRequest) -> Held {
+    /// Calls `try_acquire`, and asserts that the response is `Held`.
+    pub(crate) async fn expect_held(&self, request: &AcquireRequest) -> Held {
         match self.try_acquire(request).await {
             TryAcquire::Held(held) => held,
             TryAcquire::Granted(grant) => panic!("expected {request:?} to be held, got {grant:?}"),
         }
     }
 
-    /// Checks that the key is taken: another client's exclusive try is refused as held.
-    pub(crate) async fn is_taken(&self, key: &LockKey) -> Held {
-        self.held(&self.request(key, self.long())).await
+    /// Asserts that a new exclusive request for `key` is rejected as `Held`.
+    pub(crate) async fn assert_taken(&self, key: &LockKey) -> Held {
+        self.expect_held(&self.request(key, self.long_ttl())).await
     }
 
-    /// Checks that the key is free: `inspect` shows no lease, and another client can take the key.
-    /// Releases it again.
-    pub(crate) async fn is_free(&self, key: &LockKey) -> Lease {
+    /// Asserts that `key` shows no lease, and can be acquired and released. Returns the released
+    /// lease, so that the caller can compare its token.
+    pub(crate) async fn assert_free(&self, key: &LockKey) -> Lease {
         assert_eq!(self.inspect(key).await.leases, [], "a lease stayed on {key}");
-        let lease = self.hold(key).await;
+
+        let lease = self.expect_lock(key).await;
         assert_eq!(self.release(&lease).await, Release::Released);
         lease
     }
 
-    /// Checks that `since + ttl`, until when a client may believe that it holds the lease, is no
-    /// later than the end that the backend shows.
-    pub(crate) async fn is_believed_no_longer_than_it_lasts(&self, lease: &Lease) {
-        let shown = self.inspect(&lease.key).await.leases.remove(0);
-        let end = self.now() + shown.remaining + shown.remaining / 100 + self.resolution();
-        let believed = lease.grant.since + lease.grant.ttl.get();
-        assert!(believed <= end, "believed until {believed}, ended by {end}");
+    /// Asserts that `since + ttl`, until which the client trusts its lease, is no later than the
+    /// expiry that the backend reports.
+    pub(crate) async fn assert_validity_within_lease(&self, lease: &Lease) {
+        let info = self.inspect(&lease.key).await.leases.remove(0);
+        let expiry = self.now() + info.remaining + info.remaining / 100 + self.resolution();
+        let valid_until = lease.grant.since + lease.grant.ttl.get();
+
+        assert!(valid_until <= expiry, "believed until {valid_until}, ended by {expiry}");
     }
 
-    /// Tries once, and checks that the request fails with an error of this kind, without effect.
-    pub(crate) async fn refused(&self, request: &AcquireRequest, kind: ErrorKind) {
+    /// Calls `try_acquire`, and asserts that it fails with `kind` and has no effect.
+    pub(crate) async fn expect_error(&self, request: &AcquireRequest, kind: ErrorKind) {
         match self.backend.try_acquire(request).await {
             Ok(outcome) => {
                 panic!("expected {request:?} to be refused as {kind:?}, got {outcome:?}")
@@ -82,10 +85,11 @@ impl Trial {
     }
 
     pub(crate) async fn release(&self, lease: &Lease) -> Release {
-        self.give_up(&lease.key, lease.id).await
+        self.release_id(&lease.key, lease.id).await
     }
 
-    pub(crate) async fn give_up(&self, key: &LockKey, id: LeaseId) -> Release {
+    /// Releases `id`, which need not have been granted.
+    pub(crate) async fn release_id(&self, key: &LockKey, id: LeaseId) -> Release {
         expect_ok(self.backend.release(key, id).await)
     }
 
@@ -93,17 +97,20 @@ impl Trial {
         expect_ok(self.backend.inspect(key).await)
     }
 
-    /// The summary of the key. Checks that it agrees with an `inspect`, which reads all leases.
-    pub(crate) async fn summary_agrees(&self, key: &LockKey) -> KeySummary {
-        let all = KeySummary::from(&self.inspect(key).await);
+    /// Asserts that `summary` agrees with a full `inspect`, and returns the summary.
+    pub(crate) async fn assert_summary_matches(&self, key: &LockKey) -> KeySummary {
+        let expected = KeySummary::from(&self.inspect(key).await);
         let summary = expect_ok(self.backend.summary(key).await);
-        let token = |of: &KeySummary| of.exclusive.as_ref().map(|lease| lease.token);
-        let said = |of: &KeySummary| (token(of), of.permits, of.limit);
-        assert_eq!(said(&summary), said(&all), "{summary:?}");
+
+        let totals = |summary: &KeySummary| {
+            let token = summary.exclusive.as_ref().map(|lease| lease.token);
+            (token, summary.permits, summary.limit)
+        };
+        assert_eq!(totals(&summary), totals(&expected), "{summary:?}");
         summary
     }
 
-    /// What the cases that need `downgrade` work with.
+    /// Returns the downgrade interface, for cases that require that capability.
     pub(crate) fn downgrader(&self) -> &dyn DowngradeBackend {
         let Some(downgrader) = self.backend.downgrader() else {
             panic!("the backend declares `downgrade` but has no downgrader()");

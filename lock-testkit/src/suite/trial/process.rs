@@ -1,4 +1,4 @@
-//! The second client as a process that can die: its tasks, timers and sockets all stop.
+//! Simulates the death of the second client's process by blocking its threads.
 
 use std::{
     sync::{Arc, mpsc},
@@ -11,27 +11,32 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::Trial;
 
-/// The second client, with a tokio runtime of its own for what it spawns from now on. The case goes
-/// on with the first client alone.
+/// The second client, with a dedicated tokio runtime for the tasks that it spawns from now on.
 pub(crate) struct Process {
     client: Arc<dyn LockBackend>,
     executor: Option<Runtime>,
-    /// The frozen threads go on when these are dropped.
+    /// Dropping these unblocks the frozen threads.
     thaw: Vec<mpsc::Sender<()>>,
 }
 
 impl Trial {
-    /// Takes the second client out of the case. `None` if there is none that can be stopped alone:
-    /// then the case does not apply.
+    /// Moves the second client into a [`Process`], and continues the trial with the first alone.
+    /// Marks the case as not applicable if there is no second client that can be frozen separately.
     pub(crate) async fn second_process(&self) -> Option<Process> {
         let second = self.take_second_client()?;
+
         let thread_of = async |client: &dyn LockBackend| {
             let runtime = client.runtime();
             runtime.is_background().then_some(runtime.run(async { thread::current().id() }).await)
         };
-        let (first, own) = (thread_of(&*self.clients[0]).await, thread_of(&*second).await);
-        let is_apart = own.is_none() || own != first;
-        self.needs("a second client that shares no thread with the first", is_apart.then_some(()))?;
+        let first_thread = thread_of(&*self.clients[0]).await;
+        let second_thread = thread_of(&*second).await;
+        let is_separate = second_thread.is_none() || second_thread != first_thread;
+        self.require(
+            "a second client that shares no thread with the first",
+            is_separate.then_some(()),
+        )?;
+
         let executor = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let executor = executor.unwrap_or_else(|error| panic!("no tokio runtime starts: {error}"));
         Some(Process { client: second, executor: Some(executor), thaw: Vec::new() })
@@ -39,19 +44,19 @@ impl Trial {
 }
 
 impl Process {
-    /// Starts an `acquire` that waits for this long.
-    pub(crate) fn wait(&self, request: AcquireRequest, wait: std::time::Duration) {
+    /// Spawns an `acquire` that waits for at most `wait`.
+    pub(crate) fn spawn_acquire(&self, request: AcquireRequest, wait: std::time::Duration) {
         let client = Arc::clone(&self.client);
         let deadline = client.runtime().now() + wait;
         self.spawn(Box::pin(async move { drop(client.acquire(&request, deadline).await) }));
     }
 
-    /// Returns when the thread of the executor is blocked, and the client's background thread too.
+    /// Blocks the executor's thread and the client's background thread, and waits until both stop.
     pub(crate) fn freeze(&mut self) {
         let runtime = self.client.runtime().clone();
-        let thaw = block(|task| self.spawn(task));
+        let thaw = block_thread(|task| self.spawn(task));
         self.thaw.push(thaw);
-        self.thaw.extend(runtime.is_background().then(|| block(|task| runtime.spawn(task))));
+        self.thaw.extend(runtime.is_background().then(|| block_thread(|task| runtime.spawn(task))));
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
@@ -62,13 +67,17 @@ impl Process {
 }
 
 /// Blocks the thread on which `spawn` runs its task, until the returned value is dropped.
-fn block(spawn: impl FnOnce(BoxFuture<'static, ()>)) -> mpsc::Sender<()> {
-    let ((frozen, is_frozen), (thaw, thawed)) = (mpsc::channel::<()>(), mpsc::channel());
+fn block_thread(spawn: impl FnOnce(BoxFuture<'static, ()>)) -> mpsc::Sender<()> {
+    // Nothing is sent on these channels. Each signals by disconnecting.
+    let (frozen_tx, frozen_rx) = mpsc::channel::<()>();
+    let (thaw, thaw_rx) = mpsc::channel();
+
     spawn(Box::pin(async move {
-        drop(frozen);
-        let _or_dropped = thawed.recv();
+        drop(frozen_tx);
+        let _disconnected = thaw_rx.recv();
     }));
-    let _dropped = is_frozen.recv();
+
+    let _disconnected = frozen_rx.recv();
     thaw
 }
 

@@ -1,4 +1,7 @@
-//! The times of a case: its ttls, which follow the backend's resolution, and how time passes.
+//! The TTLs that cases use, and the ways in which they let time pass.
+//!
+//! On a virtual clock, a case advances time itself and can check exact instants. Otherwise it
+//! sleeps, and allows for the backend's expiry resolution and clock drift.
 
 use std::{
     fmt,
@@ -14,96 +17,109 @@ use leasehold::{Capabilities, Capability, Clock, Timestamp, Ttl, VirtualClock};
 use super::{Trial, ttl};
 use crate::suite::TestTime;
 
-/// The ttl of a lease that outlives any case on any machine, unless the backend's clock is coarse.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+/// A TTL that outlives any case on any machine, unless the backend's expiry resolution is coarse.
+pub(crate) const LONG_TTL: Duration = Duration::from_secs(60);
 
-/// How long a request may be under way, so that a backend must remember an id that was given up.
-pub(crate) const UNDER_WAY: Duration = Duration::from_secs(4);
+/// How long a request may be in flight, and so how long a backend must remember a released id.
+pub(crate) const MAX_TRANSIT: Duration = Duration::from_secs(4);
 
-/// A short lease lasts at least so many times the backend's resolution.
-const RESOLUTIONS: u32 = 4;
+/// The minimum short TTL, as a multiple of the backend's expiry resolution.
+const RESOLUTIONS_PER_TTL: u32 = 4;
 
-/// An instant, and a number that orders the events of one instant.
+/// A timestamp with a sequence number, which orders events that happen at the same instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(Timestamp, u64);
+pub(crate) struct Moment {
+    instant: Timestamp,
+    sequence: u64,
+}
 
 impl Moment {
-    pub(crate) const NEVER: Self = Self(Timestamp::MAX, u64::MAX);
+    pub(crate) const NEVER: Self = Self { instant: Timestamp::MAX, sequence: u64::MAX };
 
-    /// The moment before all events of this instant.
+    /// Returns the moment that precedes all events at `instant`.
     pub(crate) const fn at(instant: Timestamp) -> Self {
-        Self(instant, 0)
+        Self { instant, sequence: 0 }
     }
 }
 
-/// The long ttl for this backend: forty short ones at least, if it grants that.
-pub(super) fn long_for(capabilities: &Capabilities) -> Ttl {
-    let long = LONG.max(capabilities.expiry_resolution().saturating_mul(RESOLUTIONS * 40));
+/// Chooses the long TTL: at least forty short TTLs, unless that exceeds the backend's maximum.
+pub(super) fn long_ttl_for(capabilities: &Capabilities) -> Ttl {
+    let long =
+        LONG_TTL.max(capabilities.expiry_resolution().saturating_mul(RESOLUTIONS_PER_TTL * 40));
     ttl(long.min(capabilities.longest_ttl().unwrap_or(Ttl::MAX).get()))
 }
 
-/// Whether this clock moves only when nothing can run: a virtual one, or tokio's paused one.
-pub(crate) fn stands_still(clock: &dyn Clock) -> bool {
+/// Returns whether `clock` is independent of real time, like a virtual clock or tokio's paused one.
+pub(crate) fn is_simulated(clock: &dyn Clock) -> bool {
     let before = clock.now();
     thread::park_timeout(Duration::from_micros(50));
     clock.now() == before
 }
 
 impl Trial {
-    /// The longest ttl that the backend grants.
-    pub(crate) const fn longest(&self) -> Ttl {
-        self.longest
+    /// Returns the longest TTL that the backend grants.
+    pub(crate) const fn max_ttl(&self) -> Ttl {
+        self.max_ttl
     }
 
-    /// A ttl that outlives the case.
-    pub(crate) const fn long(&self) -> Ttl {
-        self.long
+    /// Returns a TTL that outlives the case.
+    pub(crate) const fn long_ttl(&self) -> Ttl {
+        self.long_ttl
     }
 
-    /// A ttl that a case can wait out: on a virtual clock one that any rounding would change.
-    pub(crate) fn short(&self) -> Ttl {
+    /// Returns a TTL that a case can wait out. Its odd value on a virtual clock exposes rounding.
+    pub(crate) fn short_ttl(&self) -> Ttl {
         let short = match self.time {
             TestTime::Virtual(_) => Duration::from_micros(1_234_567),
             TestTime::Real => Duration::from_millis(120),
         };
-        ttl(short.max(self.resolution() * RESOLUTIONS).min(self.long().get() / 13))
+        ttl(short.max(self.resolution() * RESOLUTIONS_PER_TTL).min(self.long_ttl().get() / 13))
     }
 
-    /// Ever longer ttls, for a case that must act before a short lease ends. If the case acted too
-    /// late, it proved nothing, and tries the next ttl.
-    pub(crate) fn scales(&self) -> impl Iterator<Item = Ttl> + Send {
-        let (first, most) = (self.short().get(), self.long().get() / 3);
-        let scales = (0..8).map(move |doubled| ttl(most.min(first * (1 << doubled))));
-        scales.chain(std::iter::from_fn(move || {
-            self.too_slow(format_args!("a few calls take longer than a lease of {most:?}"));
+    /// Yields doubling TTLs, for a case that must act before a short lease expires.
+    ///
+    /// An attempt that was too late proves nothing, so the case retries with the next TTL. If it
+    /// exhausts the iterator, it fails as too slow.
+    pub(crate) fn growing_ttls(&self) -> impl Iterator<Item = Ttl> + Send {
+        let first = self.short_ttl().get();
+        let max = self.long_ttl().get() / 3;
+        let ttls = (0..8).map(move |doublings| ttl(max.min(first * (1 << doublings))));
+
+        ttls.chain(std::iter::from_fn(move || {
+            self.fail_as_too_slow(format_args!("a few calls take longer than a lease of {max:?}"));
             None
         }))
     }
 
-    /// Fails the case, which could not check its promise in time, unless the fixture excuses it.
-    pub(crate) fn too_slow(&self, why: fmt::Arguments<'_>) {
+    /// Fails the case because it ran out of time, or marks it as not applicable if it is excused.
+    pub(crate) fn fail_as_too_slow(&self, why: fmt::Arguments<'_>) {
         assert!(
             self.may_be_slow,
             "the backend or the machine is too slow for this case: {why}. \
              `Running::with_slow_case` excuses a case by its name"
         );
-        self.needs::<()>("a faster backend, and the fixture excuses it", None);
+        self.require::<()>("a faster backend, and the fixture excuses it", None);
     }
 
-    /// Runs a check that relies on something which lasts for `limit`. If the check fails after that
-    /// time, the backend was too slow for it.
-    pub(crate) async fn relying_on(&self, limit: Duration, check: impl Future<Output = ()> + Send) {
-        let began = self.now();
+    /// Runs a check that is only valid for `limit`, such as the TTL of its leases. A failure after
+    /// that time is reported as slowness instead of as a bug.
+    pub(crate) async fn with_time_limit(
+        &self,
+        limit: Duration,
+        check: impl Future<Output = ()> + Send,
+    ) {
+        let start = self.now();
         let Err(panic) = AssertUnwindSafe(check).catch_unwind().await else { return };
-        let took = self.now().since(began);
-        if took < limit * 19 / 20 {
+
+        let elapsed = self.now().since(start);
+        if elapsed < limit * 19 / 20 {
             resume_unwind(panic);
         }
-        self.too_slow(format_args!("it took {took:?}, and must end within {limit:?}"));
+        self.fail_as_too_slow(format_args!("it took {elapsed:?}, and must end within {limit:?}"));
     }
 
-    /// Whether a lease asked for at `since` may have run out by now.
-    pub(crate) fn too_late(&self, since: Timestamp, ttl: Ttl) -> bool {
+    /// Returns whether a lease requested at `since` may have expired, allowing for 5% clock drift.
+    pub(crate) fn may_have_expired(&self, since: Timestamp, ttl: Ttl) -> bool {
         self.now() >= since + ttl.get() * 19 / 20
     }
 
@@ -111,23 +127,27 @@ impl Trial {
         self.backend.runtime().now()
     }
 
-    /// The present moment, which is after every earlier one.
+    /// Returns a moment that is later than all those returned before.
     pub(crate) fn moment(&self) -> Moment {
-        Moment(self.now(), self.moments.fetch_add(1, Ordering::Relaxed) + 1)
+        Moment {
+            instant: self.now(),
+            sequence: self.moment_count.fetch_add(1, Ordering::Relaxed) + 1,
+        }
     }
 
-    /// How long after a key became free a waiter may still wait.
+    /// Returns how long the backend may take to grant a free key to a waiter.
     pub(crate) const fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    pub(crate) fn wake_up(&self) -> Duration {
-        self.wake_up.unwrap_or(self.timeout)
+    /// Returns how soon a release should wake a waiter of another client.
+    pub(crate) fn wake_up_limit(&self) -> Duration {
+        self.wake_up_limit.unwrap_or(self.timeout)
     }
 
-    /// A deadline that no case reaches.
-    pub(crate) fn far(&self) -> Timestamp {
-        self.now() + LONG.max(self.long.get())
+    /// Returns a deadline that no case reaches.
+    pub(crate) fn far_deadline(&self) -> Timestamp {
+        self.now() + LONG_TTL.max(self.long_ttl.get())
     }
 
     pub(crate) const fn is_virtual(&self) -> bool {
@@ -138,9 +158,8 @@ impl Trial {
         self.backend.capabilities().expiry_resolution()
     }
 
-    /// Lets exactly `length` pass, if time is virtual. In real time, does nothing and returns
-    /// `false`.
-    pub(crate) async fn pass_exactly(&self, length: Duration) -> bool {
+    /// Advances a virtual clock by exactly `length`. In real time, only returns `false`.
+    pub(crate) async fn advance_clock(&self, length: Duration) -> bool {
         match &self.time {
             TestTime::Virtual(clock) => clock.advance(length).await,
             TestTime::Real => return false,
@@ -148,9 +167,9 @@ impl Trial {
         true
     }
 
-    /// As [`pass_exactly`](Self::pass_exactly), but in one jump. Use it for long times, in which
-    /// tasks that wake at intervals would wake too often.
-    pub(crate) async fn leap(&self, length: Duration) -> bool {
+    /// Like [`advance_clock`](Self::advance_clock), but in one jump, so that periodic tasks don't
+    /// run for every interval of a long duration.
+    pub(crate) async fn jump_clock(&self, length: Duration) -> bool {
         let TestTime::Virtual(clock) = &self.time else { return false };
         clock.settle().await;
         clock.jump_to(self.now() + length);
@@ -158,36 +177,35 @@ impl Trial {
         true
     }
 
-    /// Whether hours can pass at no cost: on a virtual clock, or on tokio's paused one.
-    pub(crate) const fn time_is_free(&self) -> bool {
-        self.time_is_free
+    /// Returns whether hours can pass instantly, as on a virtual clock or tokio's paused one.
+    pub(crate) const fn has_simulated_time(&self) -> bool {
+        self.has_simulated_time
     }
 
-    /// Lets `length` pass on the client's clock, whose deadlines have no resolution.
-    pub(crate) async fn idle(&self, length: Duration) {
-        self.pass_until(self.now() + length).await;
+    /// Sleeps for `length` on the client's clock, with no allowance for the backend's.
+    pub(crate) async fn sleep(&self, length: Duration) {
+        self.sleep_until(self.now() + length).await;
     }
 
-    /// Waits until what began before this call and lasts `length` is certainly over.
-    pub(crate) async fn pass(&self, length: Duration) {
-        if !self.pass_exactly(length + self.resolution()).await {
+    /// Waits until an existing lease with a TTL of `length` has certainly expired.
+    pub(crate) async fn wait_out(&self, length: Duration) {
+        if !self.advance_clock(length + self.resolution()).await {
             self.backend.runtime().sleep(length + self.slack(length)).await;
         }
     }
 
-    /// How much later than `length` from now something that lasts `length` may end. In real time
-    /// the backend's clock may be the slower one. Waiting a little longer is always safe.
+    /// Returns how late a TTL of `length` may expire, due to resolution and a slower server clock.
     pub(crate) fn slack(&self, length: Duration) -> Duration {
         self.resolution() + length / 20 + Duration::from_millis(2)
     }
 
-    pub(crate) async fn pass_until(&self, instant: Timestamp) {
-        if !self.pass_exactly(instant.since(self.now())).await {
+    pub(crate) async fn sleep_until(&self, instant: Timestamp) {
+        if !self.advance_clock(instant.since(self.now())).await {
             self.backend.runtime().sleep_until(instant).await;
         }
     }
 
-    /// The virtual clock, if everything in the backend happens at exact instants of it.
+    /// Returns the virtual clock, if the backend's expiries and grants happen at exact instants.
     pub(crate) fn exact_clock(&self) -> Option<&VirtualClock> {
         match &self.time {
             TestTime::Virtual(clock) if self.resolution().is_zero() && self.is_prompt() => {
@@ -197,18 +215,18 @@ impl Trial {
         }
     }
 
-    /// Whether a waiter is granted at the instant at which the key becomes free.
+    /// Returns whether a queued waiter, if there can be one, is granted a free key without delay.
     fn is_prompt(&self) -> bool {
         self.timeout.is_zero() || !self.has(Capability::Queue)
     }
 
-    /// Lets all tasks run that can run without time passing. In real time, only yields once.
+    /// Runs all tasks that can make progress without time passing. In real time, yields once.
     pub(crate) async fn settle(&self) {
         match &self.time {
             TestTime::Virtual(clock) => loop {
                 clock.settle().await;
                 // The clock does not see a task that blocks its thread.
-                if std::sync::Arc::strong_count(&self.polls) == 1 {
+                if std::sync::Arc::strong_count(&self.active_polls) == 1 {
                     break;
                 }
                 thread::yield_now();
@@ -217,25 +235,24 @@ impl Trial {
         }
     }
 
-    /// As [`settle`](Self::settle), but in real time waits long enough for the answer of a server
-    /// near by.
-    pub(crate) async fn breathe(&self) {
+    /// Like [`settle`](Self::settle), but in real time sleeps for a round trip to a local server.
+    pub(crate) async fn settle_briefly(&self) {
         match &self.time {
             TestTime::Virtual(_) => self.settle().await,
             TestTime::Real => self.backend.runtime().sleep(Duration::from_millis(1)).await,
         }
     }
 
-    /// As [`settle`](Self::settle), but in real time waits for longer than a call usually takes.
-    pub(crate) async fn linger(&self) {
+    /// Like [`settle`](Self::settle), but in real time sleeps for much longer than a typical call.
+    pub(crate) async fn settle_fully(&self) {
         match &self.time {
             TestTime::Virtual(_) => self.settle().await,
             TestTime::Real => self.backend.runtime().sleep(Duration::from_millis(200)).await,
         }
     }
 
-    /// Lets a few milliseconds pass.
-    pub(crate) async fn step(&self) {
+    /// Lets a few milliseconds pass between the iterations of a polling loop.
+    pub(crate) async fn tick(&self) {
         match &self.time {
             TestTime::Virtual(clock) => clock.advance(Duration::from_millis(10)).await,
             TestTime::Real => self.backend.runtime().sleep(Duration::from_millis(3)).await,

@@ -1,5 +1,6 @@
-//! Lets time pass for a backend whose calls take time on a virtual clock: a case that waits for an
-//! answer can't turn the clock.
+//! Advances a virtual clock automatically, for a backend whose calls take time on it.
+//!
+//! A case normally advances the clock itself, but cannot do so while it awaits a response.
 
 use std::{convert::Infallible, future::poll_fn, pin::pin, time::Duration};
 
@@ -18,41 +19,42 @@ use leasehold::{
 use super::{Running, TestTime};
 use crate::call::Request;
 
-/// The virtual clock, if calls of the backend take time on it. It must then be turned while a case
-/// runs, and `running` is set to real time: the cases can't know at which instant a call takes
-/// effect.
-pub(super) async fn clock_to_tick<B: LockBackend>(
+/// Returns the virtual clock if it must advance automatically.
+///
+/// In that case, also switches `running` to the rules of real time, because a case cannot know at
+/// which instant a call takes effect.
+pub(super) async fn enable_if_needed<B: LockBackend>(
     running: &mut Running<B>,
 ) -> Option<VirtualClock> {
     let TestTime::Virtual(clock) = &running.time else { return None };
     let clock = clock.clone();
-    if !takes_time(&running.backend, &clock).await {
+    if !calls_take_time(&running.backend, &clock).await {
         return None;
     }
+
     running.time = TestTime::Real;
     Some(clock)
 }
 
-/// Runs a case. Whenever no task can run, time passes on `clock`, if there is one.
-pub(super) async fn run_ticking<T>(
-    clock: Option<VirtualClock>,
-    case: impl Future<Output = T>,
-) -> T {
+/// Runs `case`. If there is a `clock`, it jumps to the next timer whenever all tasks are idle.
+pub(super) async fn run<T>(clock: Option<VirtualClock>, case: impl Future<Output = T>) -> T {
     let Some(clock) = clock else { return case.await };
-    // A case that only yields can still run, but the clock sees only who uses it. So each poll
-    // uses it, and the set makes sure that the case is polled only when it was woken.
+
+    // The clock considers a task idle unless it reads the time, even if it has only yielded. So
+    // every poll reads it, and `FuturesUnordered` ensures that the case is polled only when woken.
     let mut case = pin!(case);
     let mut case = FuturesUnordered::from_iter([poll_fn(|context| {
-        let _used = clock.now();
+        let _now = clock.now();
         case.as_mut().poll(context)
     })]);
-    match select(case.select_next_some(), pin!(turn(&clock))).await {
-        Either::Left((ended, _)) => ended,
+
+    match select(case.select_next_some(), pin!(advance_forever(&clock))).await {
+        Either::Left((output, _)) => output,
         Either::Right((never, _)) => match never {},
     }
 }
 
-async fn turn(clock: &VirtualClock) -> Infallible {
+async fn advance_forever(clock: &VirtualClock) -> Infallible {
     loop {
         clock.settle().await;
         if let Some(next) = clock.next_deadline() {
@@ -61,40 +63,45 @@ async fn turn(clock: &VirtualClock) -> Infallible {
     }
 }
 
-/// Whether the backend answers only after time has passed on this clock.
-async fn takes_time(backend: &impl LockBackend, clock: &VirtualClock) -> bool {
+/// Returns whether any call of the backend sleeps on `clock`.
+async fn calls_take_time(backend: &impl LockBackend, clock: &VirtualClock) -> bool {
     clock.settle().await;
-    let others = clock.timers();
-    let calls = pin!(ask(backend));
+    let timers_before = clock.timers();
+
+    let calls = pin!(make_each_call(backend));
     match select(calls, pin!(clock.settle())).await {
         Either::Left(_) => false,
-        // The calls wait for something else than the clock: a thread, a socket.
-        Either::Right(((), calls)) if clock.timers() <= others => {
-            let _answered = calls.await;
+        // The calls set no timer, so they are waiting for a thread or a socket.
+        Either::Right(((), calls)) if clock.timers() <= timers_before => {
+            let _result = calls.await;
             false
         }
         Either::Right(((), calls)) => {
-            let _answered = run_ticking(Some(clock.clone()), calls).await;
+            let _result = run(Some(clock.clone()), calls).await;
             true
         }
     }
 }
 
-/// Makes one call of each kind, each on a live lease of a key that no case uses. The backend may
-/// lack some of them.
-async fn ask(backend: &impl LockBackend) -> Result<()> {
+/// Makes one call of each kind, each on a fresh lease of an unused key. The results are ignored,
+/// since the backend need not support them all.
+async fn make_each_call(backend: &impl LockBackend) -> Result<()> {
     let ttl = Ttl::new(Duration::from_millis(500))?;
     let request = |key: &LockKey| -> Result<_> {
         let id = LeaseId::random(&OsEntropy);
         Ok(AcquireRequest::new(key.clone(), id, ttl).with_holder(Holder::new(id.to_string())?))
     };
-    for place in 0.. {
+
+    for index in 0.. {
         let key = LockKey::new(format!("conformance:{}", LeaseId::random(&OsEntropy)))?;
-        let (held, next) = (request(&key)?, request(&key)?);
+        let held = request(&key)?;
+        let next = request(&key)?;
         let TryAcquire::Granted(Grant { token, .. }) = backend.try_acquire(&held).await? else {
             break;
         };
-        let (id, after) = (held.id(), [held.id(), next.id()]);
+
+        let id = held.id();
+        let ids_to_release = [id, next.id()];
         let lease = ExtendRequest { key: key.clone(), id, ttl };
         let calls = [
             Request::Inspect(key.clone()),
@@ -110,13 +117,15 @@ async fn ask(backend: &impl LockBackend) -> Result<()> {
             Request::KeepPermits { key: key.clone(), id, permits: 1 },
             Request::Revoke(key.clone()),
         ];
-        let _whatever_the_answer = calls[place].send_to(backend).await;
-        for id in after {
+        let _result = calls[index].send_to(backend).await;
+
+        for id in ids_to_release {
             backend.release(&key, id).await?;
         }
-        if place + 1 == calls.len() {
+        if index + 1 == calls.len() {
             break;
         }
     }
+
     backend.check_health().await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! The verdict on one run.
+//! Checks the history of a run for linearizability and liveness, and describes the result.
 
 use std::fmt;
 
@@ -13,87 +13,87 @@ use crate::{
     report::{Replay, Report},
 };
 
-/// A run and what is wrong with it.
+/// The history of one run of a program, and the result of checking it.
 #[derive(Clone, Debug)]
 pub struct CheckedRun {
-    /// What was recorded.
+    /// The recorded calls and responses.
     pub history: History,
-    /// What is wrong with the run, if anything.
+    /// Why the run did not pass, or `None` if it did.
+    ///
+    /// A finding displays as a one-line explanation. Its `is_violation()` method returns `false` if
+    /// the checker merely reached its limits.
     pub finding: Option<Finding>,
 }
 
-/// What is wrong with a run.
+/// The reason why a run did not pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
-    /// The lock checker found no way to explain the answers.
+    /// The history is not linearizable.
     Violation(Box<Impasse>),
-    /// The lock checker can explain every answer, but another guarantee is broken: for example, a
-    /// waiter was not granted in time.
+    /// The history is linearizable, but violates another guarantee, such as liveness.
     Broken(Box<Broken>),
-    /// The lock checker gave up without a verdict. That is a failure of the check, not of the
-    /// backend.
+    /// The checker reached a limit before it had a verdict. The backend may be correct.
     Undecided(LimitReached),
-    /// Clients wait for something that never happens.
+    /// Some clients never finished.
     Stuck(Stuck),
 }
 
-/// The criteria by which a history is judged.
+/// The settings with which the history of a program is checked.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Criteria {
-    /// The lock checker's options.
+    /// The options of the linearizability checker.
     pub options: Options,
-    /// Bounds that the lock checker does not check: how long a waiter may wait beside a free key.
+    /// The liveness bound: how long a waiter may wait for a free key. By default it is unset.
     pub bounds: Bounds,
 }
 
 impl Criteria {
-    /// Checks a history: first by the lock checker, then by the invariants (liveness only where a
-    /// bound is set).
+    /// Checks `history` for linearizability, and then against the invariants. Liveness is checked
+    /// only if it has a [bound](Self::bounds).
     ///
-    /// In real time, the recording does not show when a waiter joined the queue. Instead,
-    /// [inspections of the key](History::with_seen_waiters) show it.
+    /// A history from a real server does not show when a waiter joined the queue, so that is
+    /// [inferred from inspections](History::with_seen_waiters).
     #[must_use]
     pub fn judge(&self, history: History) -> CheckedRun {
-        let real = !self.options.slack.is_exact();
-        let history = if real { history.with_seen_waiters() } else { history };
+        let is_real_time = !self.options.slack.is_exact();
+        let history = if is_real_time { history.with_seen_waiters() } else { history };
+
         let finding = match lock::check(&history, &self.options).verdict {
             Verdict::Violation(impasse) => Some(Finding::Violation(impasse)),
             Verdict::Unknown(reached) => Some(Finding::Undecided(reached)),
-            Verdict::Ok => self.broken(&history).map(Finding::Broken),
+            Verdict::Ok => self.violated_invariant(&history).map(Finding::Broken),
         };
         CheckedRun { history, finding }
     }
 
-    /// A guarantee that is broken although the lock checker can explain every answer: a waiter
-    /// waited beside a free key for too long. The lock checker covers the other invariants. They
-    /// are checked anyway, in case it has a bug.
-    fn broken(&self, history: &History) -> Option<Box<Broken>> {
+    /// Returns the first violated invariant. Linearizability implies all of them except liveness,
+    /// but the others are checked too, in case the checker has a bug.
+    fn violated_invariant(&self, history: &History) -> Option<Box<Broken>> {
         // If the effect of an operation is unknown, it is also unknown when a key was free.
-        let unknown = history.operations().iter().any(Operation::is_unknown);
-        let bounds = if unknown { Bounds::default() } else { self.bounds };
+        let has_unknown = history.operations().iter().any(Operation::is_unknown);
+        let bounds = if has_unknown { Bounds::default() } else { self.bounds };
         broken(history, &self.options, bounds).into_iter().next().map(Box::new)
     }
 
-    /// The full report on a run that was judged by these criteria.
+    /// Formats the full report for a run that was checked with these criteria.
     #[must_use]
     pub fn report(&self, ran: &CheckedRun, replay: Replay) -> String {
+        let checked = lock::check(&ran.history, &self.options);
+        let report = Report::new(&ran.history, &self.options, &checked, replay);
+
         match &ran.finding {
+            // The linearizability report does not cover these findings.
             Some(finding @ (Finding::Broken(_) | Finding::Stuck(_))) => {
-                let checked = lock::check(&ran.history, &self.options);
-                let report = Report::new(&ran.history, &self.options, &checked, replay);
                 format!("{finding}\n{report}")
             }
-            _ => {
-                let checked = lock::check(&ran.history, &self.options);
-                Report::new(&ran.history, &self.options, &checked, replay).to_string()
-            }
+            _ => report.to_string(),
         }
     }
 }
 
 impl Finding {
-    /// The name of the check that made this finding.
+    /// Returns the name of the check that produced this finding.
     #[must_use]
     pub fn check(&self) -> String {
         match self {
@@ -104,7 +104,7 @@ impl Finding {
         }
     }
 
-    /// Whether the backend is certainly wrong.
+    /// Returns whether the backend is at fault, as opposed to the checker having reached a limit.
     #[must_use]
     pub const fn is_violation(&self) -> bool {
         !matches!(self, Self::Undecided(_))

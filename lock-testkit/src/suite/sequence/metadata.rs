@@ -1,35 +1,43 @@
-//! The methods by which a client describes itself and its server.
+//! Checks the methods that describe a client: health, capabilities and fence names.
 
 use std::{collections::BTreeSet, iter::successors};
 
 use leasehold::LockBackend;
 
-use super::{compare::same, player::Player};
+use super::{compare::check_eq, player::Player};
 
-/// More wrappers around one backend than anybody has.
-const MOST_WRAPPERS: usize = 100;
+/// A longer chain of `inner_backend` calls is assumed to be a cycle.
+const MAX_WRAPPERS: usize = 100;
 
 impl Player<'_> {
-    /// Checks that each client is healthy and connected, and that all say the same of their server.
-    pub(super) async fn describe(&mut self) -> Result<(), String> {
-        self.calls.push("check_health, first_connection, fence_name and the accessors".to_owned());
+    /// Checks that each client is healthy and connected, and that all report the same metadata.
+    pub(super) async fn check_metadata(&mut self) -> Result<(), String> {
+        self.call_log
+            .push("check_health, first_connection, fence_name and the accessors".to_owned());
         let trial = self.trial;
+
         if BTreeSet::from_iter(&self.fence_names).len() < self.fence_names.len() {
             return Err(format!("two keys share a fence name: {:?}", self.fence_names));
         }
+
         for (client, number) in trial.clients.iter().zip(1..) {
             let client: &dyn LockBackend = &**client;
-            if successors(Some(client), |it| it.inner_backend()).nth(MOST_WRAPPERS).is_some() {
+            if successors(Some(client), |backend| backend.inner_backend())
+                .nth(MAX_WRAPPERS)
+                .is_some()
+            {
                 return Err(format!("client {number} is its own inner backend"));
             }
+
             let names = self.keys.each_ref().map(|key| client.fence_name(key));
-            same(&format!("client {number} has the fence names"), &names, &self.fence_names)?;
-            let first = abilities(&*trial.clients[0]);
-            same(&format!("client {number} can do"), &abilities(client), &first)?;
+            check_eq(&format!("client {number} has the fence names"), &names, &self.fence_names)?;
+            let expected = features(&*trial.clients[0]);
+            check_eq(&format!("client {number} can do"), &features(client), &expected)?;
+
             if let Some(connecting) = client.first_connection() {
                 connecting.await;
             }
-            let health = trial.once_it_answers(|| client.check_health()).await;
+            let health = trial.retry_after_restart(|| client.check_health()).await;
             health.map_err(|error| format!("client {number} is not healthy: {error}"))?;
             if client.first_connection().is_some() {
                 return Err(format!(
@@ -41,7 +49,8 @@ impl Player<'_> {
     }
 }
 
-fn abilities(client: &dyn LockBackend) -> impl PartialEq + std::fmt::Debug + use<> {
+/// Returns the client's declared capabilities, and which optional interfaces it provides.
+fn features(client: &dyn LockBackend) -> impl PartialEq + std::fmt::Debug + use<> {
     let optional = [
         ("batch", client.batch().is_some()),
         ("admin", client.admin().is_some()),
