@@ -1,4 +1,4 @@
-//! How much a check may explore.
+//! Limits on the size of a search.
 
 use std::fmt;
 
@@ -15,10 +15,10 @@ pub struct Limits {
     pub alive: usize,
 }
 
-/// How many configurations the lock checker may make for any history, and how many more for each
-/// event (`EVENT`).
-const SHORT: u64 = 2_000_000;
-const EVENT: u64 = 100;
+/// The lock checker's minimum budget of configurations, however short the history.
+const BASE_BUDGET: u64 = 2_000_000;
+/// The additional budget for each event.
+const BUDGET_PER_EVENT: u64 = 100;
 
 impl Limits {
     /// Returns how many configurations the lock checker may explore for this many events.
@@ -28,7 +28,8 @@ impl Limits {
     /// early.
     #[must_use]
     pub fn for_events(&self, events: usize) -> u64 {
-        let allowed = SHORT.max(self.explored / 25).saturating_add(EVENT * events as u64);
+        let allowed =
+            BASE_BUDGET.max(self.explored / 25).saturating_add(BUDGET_PER_EVENT * events as u64);
         self.explored.min(allowed)
     }
 }

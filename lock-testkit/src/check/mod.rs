@@ -1,14 +1,15 @@
-//! Checkers: whether a history is one that the model allows.
+//! Checkers that decide whether a history satisfies a specification.
 //!
-//! - [`lock`]: the lock checker, exact and near-linear, with expiry, unknown outcomes and queues.
-//! - [`linear`]: the general linearizability checker over a [`Model`](crate::model::Model).
-//! - [`invariants`]: the guarantees one by one, for diagnosis.
+//! - [`lock`] checks leases for linearizability, including expiry, unknown outcomes and queues. It
+//!   is exact, and takes near-linear time.
+//! - [`linear`] checks any object that has a [`Model`](crate::model::Model).
+//! - [`invariants`] checks the guarantees one at a time, to name the one that was violated.
 
 pub mod invariants;
 mod limits;
 pub mod linear;
 pub mod lock;
-pub(crate) mod places;
+pub(crate) mod queue;
 
 pub use limits::{LimitReached, Limits};
 

@@ -1,8 +1,8 @@
-//! A register with compare-and-set.
+//! The model of a register with compare-and-set.
 
 use super::{Model, Window};
 
-/// A register with compare-and-set; `None` before the first write.
+/// A register with compare-and-set. Its value is `None` until the first write.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cas;
 
@@ -13,7 +13,7 @@ pub enum CasOp {
     Read,
     /// Replaces the value.
     Write(i64),
-    /// Replaces the first value by the second, if the register has the first.
+    /// Writes the second value if the register contains the first.
     CompareAndSet(i64, i64),
 }
 
@@ -46,20 +46,22 @@ impl Model for Cas {
         _window: Window,
         next: &mut Vec<Option<i64>>,
     ) {
-        let (holds, after) = match *op {
+        let (succeeds, next_state) = match *op {
             CasOp::Read => (true, *state),
             CasOp::Write(value) => (true, Some(value)),
             CasOp::CompareAndSet(old, new) if *state == Some(old) => (true, Some(new)),
             CasOp::CompareAndSet(..) => (false, *state),
         };
-        let fits = match ret {
+
+        let matches_ret = match ret {
             None => true,
             Some(CasRet::Value(value)) => matches!(op, CasOp::Read) && value == state,
-            Some(CasRet::Done) => holds && !matches!(op, CasOp::Read),
-            Some(CasRet::Refused) => !holds,
+            Some(CasRet::Done) => succeeds && !matches!(op, CasOp::Read),
+            Some(CasRet::Refused) => !succeeds,
         };
-        if fits {
-            next.push(after);
+
+        if matches_ret {
+            next.push(next_state);
         }
     }
 
@@ -73,11 +75,11 @@ impl Model for Cas {
 
     fn leads_to(&self, state: &Option<i64>, between: &[&CasOp], _op: &CasOp, ret: &CasRet) -> bool {
         let CasRet::Value(read) = ret else { return true };
-        let sets = |op: &&CasOp| match op {
+        let writes_value = |op: &&CasOp| match op {
             CasOp::Write(value) | CasOp::CompareAndSet(_, value) => Some(*value) == *read,
             CasOp::Read => false,
         };
-        state == read || between.iter().any(sets)
+        state == read || between.iter().any(writes_value)
     }
 
     fn part(&self, _op: &CasOp) {}

@@ -1,11 +1,12 @@
-//! A key-value map: get, put, append.
+//! The model of a key-value map with get, put and append.
 
 use std::sync::Arc;
 
 use super::{Model, Window};
 
-/// A map from text to text. A missing key reads as the empty text. Keys are independent parts; the
-/// state is that of one key.
+/// A map from strings to strings, in which a missing key reads as the empty string.
+///
+/// Each key is its own partition, so the state is the value of one key.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Kv;
 
@@ -25,7 +26,7 @@ pub enum KvOp {
 pub enum KvRet {
     /// The value read.
     Value(Arc<str>),
-    /// A put or an append was done.
+    /// A put or an append succeeded.
     Done,
 }
 
@@ -79,16 +80,25 @@ impl Model for Kv {
     }
 }
 
-/// Whether a get may return its value later. The value must begin with what the key has now, or
-/// with what one of `between` puts there. If more follows, it must begin with what one of `between`
-/// appends.
-pub(super) fn leads_to(now: &str, between: &[&KvOp], op: &KvOp, ret: &KvRet) -> bool {
+/// Whether a get can return its value after some of the operations in `between`.
+///
+/// The value must start with the current one, or with one that is put. Any remainder must start
+/// with one that is appended.
+pub(super) fn leads_to(current: &str, between: &[&KvOp], op: &KvOp, ret: &KvRet) -> bool {
     let (KvOp::Get(key), KvRet::Value(read)) = (op, ret) else { return true };
-    let appended = |rest: &str| {
-        let begins = |op: &&KvOp| matches!(op, KvOp::Append(on, value) if on == key && rest.starts_with(&**value));
-        rest.is_empty() || between.iter().any(begins)
+
+    let can_append = |suffix: &str| {
+        suffix.is_empty()
+            || between.iter().any(|op| match op {
+                KvOp::Append(target, value) => target == key && suffix.starts_with(&**value),
+                _ => false,
+            })
     };
-    let reaches = |from: &str| read.strip_prefix(from).is_some_and(appended);
-    let put = |op: &&KvOp| matches!(op, KvOp::Put(on, value) if on == key && reaches(value));
-    reaches(now) || between.iter().any(put)
+    let is_reachable_from = |start: &str| read.strip_prefix(start).is_some_and(can_append);
+
+    is_reachable_from(current)
+        || between.iter().any(|op| match op {
+            KvOp::Put(target, value) => target == key && is_reachable_from(value),
+            _ => false,
+        })
 }

@@ -1,4 +1,4 @@
-//! The key-value map as one object.
+//! The model of a key-value map that is not partitioned by key.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -6,17 +6,20 @@ use std::sync::Arc;
 use super::kv::leads_to;
 use super::{Kv, KvOp, KvRet, Model, Window};
 
-/// The map of [`Kv`] as one object without parts. It serves for comparison, and as a template for
-/// models whose operations touch several keys.
+/// The same map as [`Kv`], in a single partition.
+///
+/// It is a baseline for measuring the checker, and a template for models whose operations use
+/// several keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WholeKv;
 
-/// The values of all keys that were written. The hash is kept, as a search needs it often.
+/// The state of a [`WholeKv`]. Its hash is updated incrementally, because the search needs it at
+/// every step.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct KvValues {
-    /// Sum of the hashes of the entries.
+    /// The wrapping sum of the entries' hashes.
     hash: u64,
-    /// Ascending by key.
+    /// The keys that were written, in sorted order.
     entries: Vec<Arc<Entry>>,
 }
 
@@ -38,17 +41,18 @@ impl KvValues {
         self.entries.binary_search_by(|entry| (*entry.key).cmp(key))
     }
 
-    /// The value of a key; missing keys are empty.
+    /// Returns the value of a key, or the empty string if it is missing.
     #[must_use]
     pub fn get(&self, key: &str) -> &str {
         self.find(key).map_or("", |index| &self.entries[index].value)
     }
 
-    /// A copy of the map in which the key has this value.
+    /// Returns a copy of the map with `key` set to `value`.
     fn with(&self, key: &Arc<str>, value: Arc<str>) -> Self {
         let mut hasher = DefaultHasher::new();
         (key, &value).hash(&mut hasher);
         let entry = Arc::new(Entry { hash: hasher.finish(), key: Arc::clone(key), value });
+
         let mut values = self.clone();
         values.hash = values.hash.wrapping_add(entry.hash);
         match self.find(key) {

@@ -1,8 +1,8 @@
-//! Models: what an object should do, one operation at a time.
+//! Sequential specifications, which define what an object does one operation at a time.
 //!
-//! A [`Model`] is the specification that the general checker (`check::linear`) needs. The small
-//! models here are examples. [`lock`] is the sequential specification of leases: brute force
-//! (`selftest::brute`) runs it, and the lock checker is compared with brute force.
+//! The general checker, `check::linear`, takes a [`Model`]. The small models here serve as
+//! examples. [`lock`] specifies leases: the brute-force checker in `selftest::brute` runs it, and
+//! the lock checker is tested against that.
 
 mod cas;
 mod kv;

@@ -1,12 +1,12 @@
-//! A mutex that knows its owner. It never expires.
+//! The model of a mutex without expiry.
 
 use super::{Model, Window};
 
-/// A mutex that knows its owner.
+/// A mutex that only its owner can unlock. The state is the owner's id.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mutex;
 
-/// An operation; the number is the caller.
+/// An operation on the mutex, with the id of the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MutexOp {
     /// Tries to lock the mutex.
@@ -18,9 +18,9 @@ pub enum MutexOp {
 /// What an operation returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MutexRet {
-    /// Locked, or unlocked.
+    /// The operation succeeded.
     Done,
-    /// Somebody has it, or the caller does not have it.
+    /// The mutex was already locked, or the caller of `Unlock` is not its owner.
     Refused,
 }
 
@@ -42,13 +42,14 @@ impl Model for Mutex {
         _window: Window,
         next: &mut Vec<Option<u32>>,
     ) {
-        let (done, after) = match *op {
+        let (succeeds, next_state) = match *op {
             MutexOp::TryLock(caller) if state.is_none() => (true, Some(caller)),
             MutexOp::Unlock(caller) if *state == Some(caller) => (true, None),
             MutexOp::TryLock(_) | MutexOp::Unlock(_) => (false, *state),
         };
-        if ret.is_none_or(|ret| (*ret == MutexRet::Done) == done) {
-            next.push(after);
+
+        if ret.is_none_or(|ret| (*ret == MutexRet::Done) == succeeds) {
+            next.push(next_state);
         }
     }
 

@@ -1,34 +1,34 @@
-//! A semaphore. Its permits never expire.
+//! The model of a counting semaphore without expiry.
 
 use super::{Model, Window};
 
-/// A semaphore with a number of permits.
+/// A counting semaphore.
 #[derive(Clone, Copy, Debug)]
 pub struct Permits {
-    /// How many permits there are.
+    /// The total number of permits.
     pub limit: u32,
 }
 
 /// An operation with its number of permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermitsOp {
-    /// Tries to take permits, all or none.
+    /// Tries to acquire this many permits atomically.
     TryTake(u32),
-    /// Gives permits back.
+    /// Releases this many permits.
     Give(u32),
 }
 
 /// What an operation returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermitsRet {
-    /// Taken, or given back.
+    /// The operation succeeded.
     Done,
-    /// There were too few.
+    /// Too few permits were free to acquire, or held to release.
     Refused,
 }
 
 impl Model for Permits {
-    /// Permits taken.
+    /// The number of permits in use.
     type State = u32;
     type Op = PermitsOp;
     type Ret = PermitsRet;
@@ -46,14 +46,15 @@ impl Model for Permits {
         _window: Window,
         next: &mut Vec<u32>,
     ) {
-        let after = match *op {
+        let next_state = match *op {
             PermitsOp::TryTake(count) => {
-                state.checked_add(count).filter(|taken| *taken <= self.limit)
+                state.checked_add(count).filter(|in_use| *in_use <= self.limit)
             }
             PermitsOp::Give(count) => state.checked_sub(count),
         };
-        match (after, ret) {
-            (Some(after), Some(PermitsRet::Done) | None) => next.push(after),
+
+        match (next_state, ret) {
+            (Some(next_state), Some(PermitsRet::Done) | None) => next.push(next_state),
             (None, Some(PermitsRet::Refused) | None) => next.push(*state),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! A register: read and write.
+//! The model of a read-write register.
 
 use super::{Model, Window};
 
@@ -23,7 +23,7 @@ pub enum RegisterOp {
 pub enum RegisterRet {
     /// The value read.
     Value(i64),
-    /// The write was done.
+    /// The write succeeded.
     Written,
 }
 

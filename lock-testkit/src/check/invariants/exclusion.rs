@@ -1,4 +1,4 @@
-//! G1: two leases that exclude each other are never live on a key together.
+//! G1, exclusion: conflicting leases are never live on a key at the same time.
 
 use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
@@ -15,52 +15,65 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
     facts.granted_leases.values().flat_map(|granted_leases| on_key(granted_leases)).collect()
 }
 
+/// Sweeps over the intervals in which leases certainly block a key, and reports conflicting
+/// overlaps.
 fn on_key(granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
-    let certain = |granted: &&GrantedLease<'_>| granted.since.1 < granted.taken_until;
-    let mut starts: Vec<&GrantedLease<'_>> = granted_leases.iter().filter(certain).collect();
-    starts.sort_by_key(|granted| granted.since);
+    let has_certain_interval =
+        |granted: &&GrantedLease<'_>| granted.confirmed.at_ns < granted.blocks_until;
+    let mut by_start: Vec<&GrantedLease<'_>> =
+        granted_leases.iter().filter(has_certain_interval).collect();
+    by_start.sort_by_key(|granted| granted.confirmed);
+
     let mut live: Vec<&GrantedLease<'_>> = Vec::new();
     let mut broken = Vec::new();
-    for granted in starts {
-        live.retain(|other| other.taken_until > granted.since.1 && other.lease != granted.lease);
-        let excludes = |other: &&&GrantedLease<'_>| {
+    for granted in by_start {
+        live.retain(|other| {
+            other.blocks_until > granted.confirmed.at_ns && other.lease != granted.lease
+        });
+
+        let conflicts = |other: &&&GrantedLease<'_>| {
             granted.request.mode == Mode::Exclusive || other.request.mode == Mode::Exclusive
         };
-        if let Some(other) = live.iter().find(excludes) {
-            broken.push(told("mutual exclusion", granted, &[other]));
-        } else if permits(&live, granted) > limit(&live, granted) {
-            broken.push(told("permit limit", granted, &live));
+        if let Some(other) = live.iter().find(conflicts) {
+            broken.push(violation("mutual exclusion", granted, &[other]));
+        } else if total_permits(&live, granted) > smallest_limit(&live, granted) {
+            broken.push(violation("permit limit", granted, &live));
         }
+
         live.push(granted);
     }
+
     broken
 }
 
-fn permits(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
+fn total_permits(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
     live.iter().chain([&granted]).map(|granted| u64::from(granted.request.permits)).sum()
 }
 
-fn limit(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
-    let limit = |granted: &&&GrantedLease<'_>| match granted.request.mode {
+fn smallest_limit(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
+    let limits = live.iter().chain([&granted]).filter_map(|lease| match lease.request.mode {
         Mode::Exclusive => None,
-        Mode::Shared { limit } => limit.map(u64::from),
-    };
-    live.iter().chain([&granted]).filter_map(|granted| limit(&granted)).min().unwrap_or(u64::MAX)
+        Mode::Shared { limit } => limit,
+    });
+    limits.min().map_or(u64::MAX, u64::from)
 }
 
-fn told(what: &str, granted: &GrantedLease<'_>, others: &[&GrantedLease<'_>]) -> Broken {
-    let until = others.iter().chain([&granted]).map(|granted| granted.taken_until).min();
-    let until = until.unwrap_or(granted.taken_until);
-    let name = |granted: &&GrantedLease<'_>| format!("{} (token {})", granted.lease, granted.token);
-    let names: Vec<String> = others.iter().chain([&granted]).map(name).collect();
-    let (key, from) = (granted.key, granted.since.1);
+fn violation(label: &str, granted: &GrantedLease<'_>, others: &[&GrantedLease<'_>]) -> Broken {
+    let holders = || others.iter().copied().chain([granted]);
+    let names: Vec<String> =
+        holders().map(|holder| format!("{} (token {})", holder.lease, holder.token)).collect();
     let names = names.join(" and ");
+
+    let key = granted.key;
+    let from = granted.confirmed.at_ns;
+    let until = holders().map(|holder| holder.blocks_until).min().unwrap_or(granted.blocks_until);
+
     Broken {
         guarantee: Guarantee::G1,
         sentence: format!(
-            "{what}: {names} certainly held {key:?} together in [{from} ns, {until} ns)"
+            "{label}: {names} certainly held {key:?} together in [{from} ns, {until} ns)"
         ),
         key: key.to_string(),
-        operations: others.iter().chain([&granted]).map(|granted| granted.grant.id).collect(),
+        operations: holders().map(|holder| holder.grant.id).collect(),
     }
 }

@@ -1,14 +1,18 @@
-//! What is certain and what is possible about each lease on each key.
+//! Indexes a history for the invariants, and derives bounds on the lifetime of each lease.
+//!
+//! A call takes effect at an unknown time between its invocation and its return. Each lease
+//! therefore has an interval in which it was *certainly* live, and a wider one in which it was
+//! *possibly* live. All times are in nanoseconds, and intervals exclude their end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Bounds;
 use crate::check::lock::Options;
-use crate::check::places::overdue;
-use crate::history::{Call, History, LeaseRequest, OpId, Operation, Outcome};
+use crate::check::queue::overdue_at;
+use crate::history::{Call, History, LeaseRequest, OpId, Operation, Outcome, Stamp};
 
-/// An instant that never comes.
+/// A time that is never reached.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// A lease that was certainly granted on a key, under one token.
@@ -18,35 +22,35 @@ pub(super) struct GrantedLease<'a> {
     pub(super) lease: &'a Arc<str>,
     pub(super) token: u64,
     pub(super) request: &'a LeaseRequest,
-    /// An operation that was answered "granted".
+    /// The first acquire that returned this grant.
     pub(super) grant: &'a Operation,
-    /// The first event at which the lease was asked for on this key.
-    pub(super) asked: usize,
-    /// The first answer that proves the grant: index of its event, and time.
-    pub(super) since: (usize, u64),
-    /// It is certainly live from `since` until just before this instant.
+    /// The event index of the first request that may have led to the grant.
+    pub(super) requested_index: usize,
+    /// The first response that proves the grant.
+    pub(super) confirmed: Stamp,
+    /// The lease is certainly live from `confirmed` until this time.
     pub(super) certain_until: u64,
-    /// It certainly blocks the key until just before this instant. With a minimum hold, that may be
-    /// after `certain_until`.
-    pub(super) taken_until: u64,
-    /// It may be live from here (nanoseconds) …
+    /// It certainly blocks the key until this time. With a minimum hold, that may be later than
+    /// `certain_until`.
+    pub(super) blocks_until: u64,
+    /// The earliest time at which it may be live.
     pub(super) possible_from: u64,
-    /// … until just before this instant.
+    /// The time by which it has certainly ended.
     pub(super) possible_until: u64,
 }
 
-/// A stretch of time in which a key may be taken.
+/// An interval in which a key may be locked.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stretch {
+pub(super) struct Occupancy {
     pub(super) from: u64,
     pub(super) until: u64,
-    /// The acquire that took the key, or may have taken it.
+    /// The acquire that locked the key, or may have.
     pub(super) op: OpId,
     /// The token of its lease, if that was certainly granted.
     pub(super) token: Option<u64>,
 }
 
-/// Everything that the invariants look at.
+/// A history, with the indexes and bounds that the invariants use.
 #[derive(Debug)]
 pub(super) struct Facts<'a> {
     pub(super) history: &'a History,
@@ -54,14 +58,14 @@ pub(super) struct Facts<'a> {
     pub(super) bounds: Bounds,
     /// Certain grants by key, in order of token.
     pub(super) granted_leases: BTreeMap<&'a Arc<str>, Vec<GrantedLease<'a>>>,
-    /// When a key may be taken, by key, sorted by start.
-    pub(super) taken: BTreeMap<&'a Arc<str>, Vec<Stretch>>,
-    /// The operations that name a lease on a key.
+    /// The intervals in which each key may be locked, sorted by start.
+    pub(super) occupancies: BTreeMap<&'a Arc<str>, Vec<Occupancy>>,
+    /// The operations on each `(key, lease)` pair.
     pub(super) by_lease: BTreeMap<(&'a Arc<str>, &'a Arc<str>), Vec<&'a Operation>>,
     /// Revocations that may have happened, by key.
     pub(super) revokes: BTreeMap<&'a Arc<str>, Vec<&'a Operation>>,
     /// Calls of `inspect`, by key.
-    pub(super) readings: BTreeMap<&'a Arc<str>, Vec<&'a Operation>>,
+    pub(super) inspects: BTreeMap<&'a Arc<str>, Vec<&'a Operation>>,
 }
 
 impl<'a> Facts<'a> {
@@ -71,57 +75,66 @@ impl<'a> Facts<'a> {
             options,
             bounds,
             granted_leases: BTreeMap::new(),
-            taken: BTreeMap::new(),
+            occupancies: BTreeMap::new(),
             by_lease: BTreeMap::new(),
             revokes: BTreeMap::new(),
-            readings: BTreeMap::new(),
+            inspects: BTreeMap::new(),
         };
+
         for op in history.operations() {
             facts.index_operation(op);
         }
-        let names: Vec<_> = facts.by_lease.keys().copied().collect();
-        for (key, lease) in names {
-            facts.add_sessions(key, lease);
+
+        let leases: Vec<_> = facts.by_lease.keys().copied().collect();
+        for (key, lease) in leases {
+            facts.add_lease(key, lease);
         }
+
         for granted_leases in facts.granted_leases.values_mut() {
             granted_leases.sort_by_key(|granted| granted.token);
         }
-        for taken in facts.taken.values_mut() {
-            taken.sort_by_key(|stretch| stretch.from);
+        for occupancies in facts.occupancies.values_mut() {
+            occupancies.sort_by_key(|occupancy| occupancy.from);
         }
+
         facts
     }
 
-    /// The operations on a lease and key.
-    pub(super) fn of(&self, key: &'a Arc<str>, lease: &'a Arc<str>) -> &[&'a Operation] {
+    /// Returns the operations that refer to `lease` on `key`.
+    pub(super) fn operations_on(&self, key: &'a Arc<str>, lease: &'a Arc<str>) -> &[&'a Operation] {
         self.by_lease.get(&(key, lease)).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a waiter may have lost a grant before it received it, and queued again behind
-    /// others. On a server it may, if it waited past its deadline or for as long as an offer or a
-    /// lease lives, or if the lease may have been revoked or released during the wait.
-    pub(super) fn may_queue_again(&self, op: &Operation) -> bool {
+    /// Whether a waiter may have lost a grant before receiving it, and queued again behind others.
+    ///
+    /// On a real server, this can happen if it waited past its deadline or for the lifetime of an
+    /// offer or lease, or if the lease may have been revoked or released during the wait.
+    pub(super) fn may_requeue(&self, op: &Operation) -> bool {
         let (Some(request), Some(returned)) = (op.call.request(), op.returned_at()) else {
             return true;
         };
         if self.options.slack.is_exact() {
             return false;
         }
-        let meanwhile = |other: &Operation| {
+
+        let overlaps_wait = |other: &Operation| {
             other.invoked.index < returned.index
                 && other.closed().is_none_or(|closed| closed.index > op.invoked.index)
         };
         let mut revokes = request.keys.iter().flat_map(|key| self.revokes.get(key)).flatten();
-        let releases = |op: &&&Operation| matches!(op.call, Call::Release { .. }) && may_end(op);
-        let of_id = request.keys.iter().flat_map(|key| self.by_lease.get(&(key, &request.lease)));
-        let mut released = of_id.flatten().filter(releases);
+        let same_lease =
+            request.keys.iter().flat_map(|key| self.by_lease.get(&(key, &request.lease)));
+        let mut releases = same_lease
+            .flatten()
+            .filter(|op| matches!(op.call, Call::Release { .. }) && may_end(op));
+
         let waited = returned.at_ns.saturating_sub(op.invoked.at_ns);
         let offer = self.options.slack.offer(request.ttl_ns);
-        self.early(op.invoked.at_ns, request.ttl_ns) <= returned.at_ns
+        self.earliest_expiry(op.invoked.at_ns, request.ttl_ns) <= returned.at_ns
             || offer.is_some_and(|offer| offer.lo.unsigned_abs() <= waited)
-            || overdue(op, self.options.slack).is_some()
-            || revokes.any(|op| meanwhile(op))
-            || released.any(|op| meanwhile(op))
+            || overdue_at(op, self.options.slack).is_some()
+            || revokes.any(|op| overlaps_wait(op))
+            || releases.any(|op| overlaps_wait(op))
     }
 
     fn index_operation(&mut self, op: &'a Operation) {
@@ -133,14 +146,14 @@ impl<'a> Facts<'a> {
                 Call::Revoke { .. } if !op.is_void() => {
                     self.revokes.entry(key).or_default().push(op);
                 }
-                Call::Inspect { .. } => self.readings.entry(key).or_default().push(op),
+                Call::Inspect { .. } => self.inspects.entry(key).or_default().push(op),
                 _ => {}
             }
         }
     }
 
-    /// Finds out when a lease was certainly live on a key, and when it may have taken the key.
-    fn add_sessions(&mut self, key: &'a Arc<str>, lease: &'a Arc<str>) {
+    /// Records when a lease was certainly live on a key, and when it may have blocked it.
+    fn add_lease(&mut self, key: &'a Arc<str>, lease: &'a Arc<str>) {
         let ops = self.by_lease.get(&(key, lease)).cloned().unwrap_or_default();
         let mut by_token: BTreeMap<u64, Vec<&'a Operation>> = BTreeMap::new();
         for op in &ops {
@@ -148,124 +161,154 @@ impl<'a> Facts<'a> {
                 (Some(Outcome::Granted { token, .. }), _) => {
                     by_token.entry(*token).or_default().push(op);
                 }
-                (_, Some(request)) if unseen(op) => {
-                    let stretch = self.unseen(op, request, &ops);
-                    self.taken.entry(key).or_default().push(stretch);
+                (_, Some(request)) if may_have_unseen_effect(op) => {
+                    let occupancy = self.unseen_occupancy(op, request, &ops);
+                    self.occupancies.entry(key).or_default().push(occupancy);
                 }
                 _ => {}
             }
         }
-        let unseen = ops.iter().any(|op| op.call.request().is_some() && unseen(op));
-        let alone = by_token.len() == 1 && !unseen;
+
+        let may_have_unseen_grant =
+            ops.iter().any(|op| op.call.request().is_some() && may_have_unseen_effect(op));
+        let is_only_grant = by_token.len() == 1 && !may_have_unseen_grant;
         for (token, grants) in by_token {
-            let Some(granted) = self.granted(key, lease, token, &grants, &ops, alone) else {
+            let Some(granted) = self.granted_lease(key, lease, token, &grants, &ops, is_only_grant)
+            else {
                 continue;
             };
-            let (from, until) = (granted.possible_from, granted.possible_until);
-            let (op, token) = (granted.grant.id, Some(granted.token));
-            self.taken.entry(key).or_default().push(Stretch { from, until, op, token });
+            self.occupancies.entry(key).or_default().push(Occupancy {
+                from: granted.possible_from,
+                until: granted.possible_until,
+                op: granted.grant.id,
+                token: Some(granted.token),
+            });
             self.granted_leases.entry(key).or_default().push(granted);
         }
     }
 
-    /// When an acquire without a grant in its answer may have taken the key.
-    fn unseen(&self, op: &Operation, request: &LeaseRequest, ops: &[&Operation]) -> Stretch {
+    /// Returns when an acquire may have blocked the key although it returned no grant.
+    fn unseen_occupancy(
+        &self,
+        op: &Operation,
+        request: &LeaseRequest,
+        ops: &[&Operation],
+    ) -> Occupancy {
         let closed = op.closed().map_or(NEVER, |stamp| stamp.at_ns);
-        let longest = if timed_out(op) { 0 } else { request.ttl_ns };
-        // A lease that a waiter leaves ends at once. One that is released may have a minimum hold.
+        let lifetime = if timed_out(op) { 0 } else { request.ttl_ns };
+
+        // A lease that a waiter abandons ends at once. A released one may have a minimum hold.
         let released = ops.iter().any(|op| match &op.call {
             Call::Release { .. } => may_end(op),
             Call::TryAcquire(_) => op.is_unknown(),
             _ => false,
         });
-        let held = if released { longest.max(request.min_hold_ns) } else { longest };
-        let until = if held == 0 { closed.saturating_add(1) } else { self.late(closed, held) };
-        let until = self.prolonged(until, ops);
-        Stretch { from: op.invoked.at_ns, until, op: op.id, token: None }
+        let blocks_for = if released { lifetime.max(request.min_hold_ns) } else { lifetime };
+
+        let until = if blocks_for == 0 {
+            closed.saturating_add(1)
+        } else {
+            self.latest_expiry(closed, blocks_for)
+        };
+        let until = self.after_renewals(until, ops);
+        Occupancy { from: op.invoked.at_ns, until, op: op.id, token: None }
     }
 
-    /// The latest end of a lease that was granted or refreshed not after `at`.
-    fn late(&self, at: u64, ttl_ns: u64) -> u64 {
+    /// Returns the latest expiry of a lease that was granted or renewed no later than `at`.
+    fn latest_expiry(&self, at: u64, ttl_ns: u64) -> u64 {
         at.saturating_add(u64::try_from(self.options.slack.span(ttl_ns).hi).unwrap_or(NEVER))
     }
 
-    /// The earliest end of a lease that was granted or refreshed not before `at`.
-    fn early(&self, at: u64, ttl_ns: u64) -> u64 {
+    /// Returns the earliest expiry of a lease that was granted or renewed no earlier than `at`.
+    fn earliest_expiry(&self, at: u64, ttl_ns: u64) -> u64 {
         at.saturating_add(u64::try_from(self.options.slack.span(ttl_ns).lo).unwrap_or(0))
     }
 
-    /// What the answers prove about the lease with this token. `alone`: whether its id can't have
-    /// had any other lease on the key.
-    fn granted(
+    /// Derives the bounds of the lease with `token` from the acquires that returned it.
+    ///
+    /// `is_only_grant` means that its id cannot have had any other lease on the key.
+    fn granted_lease(
         &self,
         key: &'a Arc<str>,
         lease: &'a Arc<str>,
         token: u64,
         grants: &[&'a Operation],
         ops: &[&'a Operation],
-        alone: bool,
+        is_only_grant: bool,
     ) -> Option<GrantedLease<'a>> {
         let grant = *grants.first()?;
         let request = grant.call.request()?;
-        let acquires = ops.iter().filter(|op| op.call.request().is_some()).count();
-        let mut since = grant.returned_at().map(|stamp| (stamp.index, stamp.at_ns))?;
-        let (mut certain_until, mut taken_until) = (0, 0);
+        let acquire_count = ops.iter().filter(|op| op.call.request().is_some()).count();
+
+        // Start with what the grants themselves prove.
+        let mut confirmed = grant.returned_at()?;
+        let mut certain_until = 0;
+        let mut blocks_until = 0;
         let mut latest = 0;
         for op in grants {
             let Some(Outcome::Granted { ttl_ns, .. }) = op.outcome() else {
                 continue;
             };
             let returned = op.returned_at()?;
-            since = since.min((returned.index, returned.at_ns));
-            latest = latest.max(self.late(returned.at_ns, *ttl_ns));
-            if !op.call.waits() || acquires == 1 {
-                certain_until = certain_until.max(self.early(op.invoked.at_ns, *ttl_ns));
+            confirmed = confirmed.min(returned);
+            latest = latest.max(self.latest_expiry(returned.at_ns, *ttl_ns));
+
+            if !op.call.waits() || acquire_count == 1 {
+                certain_until = certain_until.max(self.earliest_expiry(op.invoked.at_ns, *ttl_ns));
             }
-            if acquires == 1 && request.min_hold_ns > 0 {
-                taken_until = self.early(op.invoked.at_ns, request.min_hold_ns.min(*ttl_ns));
+            if acquire_count == 1 && request.min_hold_ns > 0 {
+                blocks_until =
+                    self.earliest_expiry(op.invoked.at_ns, request.min_hold_ns.min(*ttl_ns));
             }
         }
-        let first = grants.iter().map(|op| op.invoked).min()?;
-        // A lease id may have been granted several times. Then it is unknown which of its leases an
-        // extension was for.
-        if alone {
+
+        // Renewals extend the certain interval. If the id was granted several times, it is unknown
+        // which lease they renewed.
+        if is_only_grant {
             for op in ops {
-                let extended = matches!(op.outcome(), Some(Outcome::Extended));
-                if let (Call::Extend { ttl_ns, .. }, true) = (&op.call, extended) {
-                    certain_until = certain_until.max(self.early(op.invoked.at_ns, *ttl_ns));
+                if let Call::Extend { ttl_ns, .. } = &op.call
+                    && op.outcome() == Some(&Outcome::Extended)
+                {
+                    certain_until =
+                        certain_until.max(self.earliest_expiry(op.invoked.at_ns, *ttl_ns));
                 }
             }
         }
-        let ends = ops.iter().filter(|op| may_end(op));
+
+        // Anything that may have ended the lease cuts that interval short.
+        let first_invoked = grants.iter().map(|op| op.invoked).min()?;
+        let releases = ops.iter().filter(|op| may_end(op));
         let revokes = self.revokes.get(key).into_iter().flatten();
-        for op in ends.chain(revokes) {
-            if op.closed().is_none_or(|closed| closed.index > first.index) {
+        for op in releases.chain(revokes) {
+            if op.closed().is_none_or(|closed| closed.index > first_invoked.index) {
                 certain_until = certain_until.min(op.invoked.at_ns);
                 if !matches!(op.call, Call::Release { .. }) {
-                    taken_until = taken_until.min(op.invoked.at_ns);
+                    blocks_until = blocks_until.min(op.invoked.at_ns);
                 }
             }
         }
-        let taken_until = taken_until.max(certain_until);
-        let possible_until = self.possible_until(latest, request, since.1, ops, alone);
-        let asked = ops.iter().filter(|op| may_grant(op)).map(|op| op.invoked).min()?;
+
+        let blocks_until = blocks_until.max(certain_until);
+        let possible_until =
+            self.possible_until(latest, request, confirmed.at_ns, ops, is_only_grant);
+        let requested = ops.iter().filter(|op| may_grant(op)).map(|op| op.invoked).min()?;
         Some(GrantedLease {
             key,
             lease,
             token,
             request,
             grant,
-            asked: asked.index,
-            since,
+            requested_index: requested.index,
+            confirmed,
             certain_until,
-            taken_until,
-            possible_from: asked.at_ns,
+            blocks_until,
+            possible_from: requested.at_ns,
             possible_until,
         })
     }
 
-    /// Moves the latest end of a lease, `until`, by every refresh that may have come in time.
-    fn prolonged(&self, mut until: u64, ops: &[&Operation]) -> u64 {
+    /// Extends the latest expiry `until` by every renewal that may have arrived in time.
+    fn after_renewals(&self, mut until: u64, ops: &[&Operation]) -> u64 {
         for op in ops {
             let closed = op.closed().map_or(NEVER, |stamp| stamp.at_ns);
             let ttl_ns = match &op.call {
@@ -273,43 +316,45 @@ impl<'a> Facts<'a> {
                 Call::TryAcquire(request) | Call::Acquire { request, .. } => request.ttl_ns,
                 _ => continue,
             };
-            let refreshes = matches!(op.outcome(), Some(Outcome::Extended)) || op.is_unknown();
-            if refreshes && op.invoked.at_ns < until {
-                until = until.max(self.late(closed.min(until), ttl_ns));
+
+            let may_renew = matches!(op.outcome(), Some(Outcome::Extended)) || op.is_unknown();
+            if may_renew && op.invoked.at_ns < until {
+                until = until.max(self.latest_expiry(closed.min(until), ttl_ns));
             }
         }
         until
     }
 
-    /// The latest end of a lease, given its refreshes, its minimum hold and its release.
+    /// Returns the latest end of a lease, given its renewals, its minimum hold and its release.
     fn possible_until(
         &self,
-        granted: u64,
+        initial_expiry: u64,
         request: &LeaseRequest,
-        since: u64,
+        confirmed_ns: u64,
         ops: &[&'a Operation],
-        alone: bool,
+        is_only_grant: bool,
     ) -> u64 {
-        let until = self.prolonged(granted, ops);
-        let hold = |at: u64| {
+        let until = self.after_renewals(initial_expiry, ops);
+        let with_min_hold = |at: u64| {
             if request.min_hold_ns == 0 {
                 at
             } else {
-                at.max(self.late(since, request.min_hold_ns))
+                at.max(self.latest_expiry(confirmed_ns, request.min_hold_ns))
             }
         };
+
         let released = ops.iter().filter(|op| matches!(op.outcome(), Some(Outcome::Released)));
         let released =
             released.filter_map(|op| op.returned_at()).map(|stamp| stamp.at_ns + 1).min();
         match released {
-            Some(at) if alone => hold(at.min(until)),
-            _ => hold(until),
+            Some(at) if is_only_grant => with_min_hold(at.min(until)),
+            _ => with_min_hold(until),
         }
     }
 }
 
 /// Whether an operation may have done something that its outcome does not show.
-fn unseen(op: &Operation) -> bool {
+fn may_have_unseen_effect(op: &Operation) -> bool {
     op.is_unknown() || timed_out(op)
 }
 
@@ -317,21 +362,21 @@ pub(super) fn timed_out(op: &Operation) -> bool {
     op.outcome().is_some_and(Outcome::is_timed_out)
 }
 
-/// Whether an operation may have ended its lease, or downgraded it: it then no longer excludes
-/// readers.
+/// Whether an operation may have ended its lease. A downgrade counts too, since the lease then
+/// stops excluding readers.
 fn may_end(op: &Operation) -> bool {
     match &op.call {
         Call::Release { .. } => op.is_unknown() || matches!(op.outcome(), Some(Outcome::Released)),
         Call::Downgrade { .. } => {
             op.is_unknown() || matches!(op.outcome(), Some(Outcome::Downgraded))
         }
-        Call::TryAcquire(_) | Call::Acquire { .. } => unseen(op),
+        Call::TryAcquire(_) | Call::Acquire { .. } => may_have_unseen_effect(op),
         _ => false,
     }
 }
 
-/// Whether an operation may have got its lease.
+/// Whether an operation is an acquire that may have been granted.
 pub(super) fn may_grant(op: &Operation) -> bool {
     let granted = matches!(op.outcome(), Some(Outcome::Granted { .. }));
-    op.call.request().is_some() && (granted || unseen(op))
+    op.call.request().is_some() && (granted || may_have_unseen_effect(op))
 }

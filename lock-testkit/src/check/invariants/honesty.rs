@@ -1,9 +1,9 @@
-//! G8: an outcome says what happened.
+//! G8, honest errors: a failed acquire holds nothing, and a wait lasts until its deadline.
 
 use super::facts::{Facts, may_grant, timed_out};
-use super::ownership::{before, succeeds};
+use super::ownership::{may_precede, succeeded_as_holder};
 use super::{Broken, Guarantee, Invariant};
-use crate::check::places::earliest_deadline;
+use crate::check::queue::earliest_deadline;
 use crate::history::Operation;
 
 pub(super) const INVARIANT: Invariant = Invariant {
@@ -15,22 +15,21 @@ pub(super) const INVARIANT: Invariant = Invariant {
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
     let mut broken: Vec<Broken> =
-        facts.history.operations().iter().filter_map(|op| gave_up_early(facts, op)).collect();
+        facts.history.operations().iter().filter_map(|op| timed_out_early(facts, op)).collect();
+
     for ((key, lease), ops) in &facts.by_lease {
-        for op in ops.iter().filter(|op| succeeds(op)) {
-            let asked: Vec<&&Operation> = ops
+        for op in ops.iter().filter(|op| succeeded_as_holder(op)) {
+            let acquires: Vec<&Operation> = ops
                 .iter()
-                .filter(|other| other.call.request().is_some() && before(other, op))
+                .copied()
+                .filter(|other| other.call.request().is_some() && may_precede(other, op))
                 .collect();
-            let refused = |acquire: &&&Operation| {
-                let over = acquire.returned_at().is_some_and(|at| at.index < op.invoked.index);
-                // A waiting acquire may have had a lease, and lost it before it returned.
-                let denied = !may_grant(acquire) && (over || !acquire.call.waits());
-                denied || timed_out(acquire) && over
-            };
-            if asked.is_empty() || !asked.iter().all(refused) {
+            if acquires.is_empty()
+                || !acquires.iter().all(|acquire| holds_nothing_during(acquire, op))
+            {
                 continue;
             }
+
             let name = op.call.name();
             broken.push(Broken {
                 guarantee: Guarantee::G8,
@@ -38,17 +37,28 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
                     "invented outcome: {name} of {lease} on {key:?} succeeded, but no earlier acquire of that lease returned a grant"
                 ),
                 key: key.to_string(),
-                operations: asked.iter().map(|asked| asked.id).chain([op.id]).collect(),
+                operations: acquires.iter().map(|acquire| acquire.id).chain([op.id]).collect(),
             });
         }
     }
+
     broken
 }
 
-/// A wait that timed out before its deadline.
-fn gave_up_early(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
+/// Whether the response to `acquire` rules out that it held a lease when `op` took effect.
+fn holds_nothing_during(acquire: &Operation, op: &Operation) -> bool {
+    let had_returned = acquire.returned_at().is_some_and(|at| at.index < op.invoked.index);
+
+    // A waiting acquire may have had a lease, and lost it before it returned.
+    let was_rejected = !may_grant(acquire) && (had_returned || !acquire.call.waits());
+    was_rejected || (timed_out(acquire) && had_returned)
+}
+
+/// Reports a wait that timed out before its deadline.
+fn timed_out_early(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
     let deadline = earliest_deadline(op, facts.options.slack)?;
     let returned = op.returned_at().filter(|_| timed_out(op))?.at_ns;
+
     (returned < deadline).then(|| Broken {
         guarantee: Guarantee::G8,
         sentence: format!(

@@ -1,12 +1,12 @@
-//! The guarantees as invariants over a history, one per file.
+//! The guarantees as invariants over a history, with one file for each.
 //!
-//! Each invariant looks for a direct contradiction between a few operations, and names them. The
-//! invariants find less than the [lock checker](super::lock), but they report it in the words of
-//! the guarantees. They take `O(n log n)`, also on histories that are too hard for a full search.
+//! Each invariant looks for a direct contradiction between a few operations. The invariants find
+//! fewer violations than the [lock checker](super::lock), but can name the violated guarantee. They
+//! take `O(n log n)` time, even on histories that are too hard for a full search.
 //!
-//! The lock checker refuses every history that breaks an invariant, with three exceptions, which no
-//! answer shows: a waiter waits though its key is free (G7), is passed over until it times out
-//! (G6), or times out too soon (G8).
+//! The lock checker rejects every history that violates an invariant, with three exceptions that
+//! are still linearizable: a waiter keeps waiting for a free key (G7), is skipped until it times
+//! out (G6), or times out early (G8).
 
 mod exclusion;
 mod facts;
@@ -45,7 +45,7 @@ pub enum Guarantee {
     G8,
 }
 
-/// A broken invariant.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
     /// The guarantee.
@@ -58,7 +58,7 @@ pub struct Broken {
     pub operations: Vec<OpId>,
 }
 
-/// One row of [`TABLE`].
+/// A guarantee, and the function that checks it.
 #[derive(Clone, Copy)]
 pub struct Invariant {
     /// The guarantee.
@@ -88,15 +88,15 @@ pub const TABLE: [Invariant; 8] = [
     honesty::INVARIANT,
 ];
 
-/// Bounds that the lock checker does not need.
+/// Time bounds for the liveness check, which the lock checker does not cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// A key may be certainly free for this long (nanoseconds) while somebody waits for it;
-    /// `None`: liveness is not judged.
+    /// How long a key may stay free while a request waits for it, in nanoseconds. `None` disables
+    /// the check.
     pub wake_within_ns: Option<u64>,
 }
 
-/// Every broken invariant of a history, in order of the guarantees.
+/// Returns all violations of the invariants, in the order of the guarantees.
 #[must_use]
 pub fn broken(history: &History, options: &Options, bounds: Bounds) -> Vec<Broken> {
     let facts = Facts::new(history, options, bounds);

@@ -1,4 +1,4 @@
-//! G6: first come, first served.
+//! G6, order: waiters are granted in FIFO order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,49 +18,57 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
     if !facts.options.policy.fifo {
         return Vec::new();
     }
+
     let granted_leases = facts.granted_leases.iter();
     let mut broken: Vec<Broken> = granted_leases
         .flat_map(|(key, granted_leases)| barging(facts, key, granted_leases))
         .collect();
-    // Only under exact time does a waiter certainly keep its place.
+
+    // Only with exact time is a waiter certain to keep its position.
     if facts.options.slack.is_exact() {
-        broken.extend(passed_over(facts));
+        broken.extend(skipped_waiters(facts));
     }
     broken
 }
 
-/// Finds grants that came too early: they were asked for when a waiter that got a greater token was
-/// already in the queue. Expects the leases in order of token.
+/// Finds grants that overtook a waiter: they were requested after it was queued, but have a smaller
+/// token. The leases must be sorted by token.
 fn barging(facts: &Facts<'_>, key: &Arc<str>, granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
-    let mut waiting: Option<(Stamp, &Operation)> = None;
+    let mut earliest_waiter: Option<(Stamp, &Operation)> = None;
+
+    // Go from the greatest token down, tracking the waiter that was queued first.
     for granted in granted_leases.iter().rev() {
         let op = granted.grant;
-        if let Some((enqueued, other)) = waiting
-            && enqueued.index < granted.asked
-            && other.returned_at().is_some_and(|at| at.index > granted.asked)
+        if let Some((enqueued, other)) = earliest_waiter
+            && enqueued.index < granted.requested_index
+            && other.returned_at().is_some_and(|at| at.index > granted.requested_index)
         {
             broken.push(overtaken(key, other, op));
         }
-        let alone = facts.of(key, granted.lease).iter().filter(|op| op.call.request().is_some());
-        let keeps_its_place = alone.count() == 1 && !facts.may_queue_again(op);
-        let enqueued = op.enqueued.filter(|_| keeps_its_place);
+
+        let acquires =
+            facts.operations_on(key, granted.lease).iter().filter(|op| op.call.request().is_some());
+        let keeps_position = acquires.count() == 1 && !facts.may_requeue(op);
+        let enqueued = op.enqueued.filter(|_| keeps_position);
         if let Some(stamp) = enqueued
-            && waiting.is_none_or(|(other, _)| stamp.index < other.index)
+            && earliest_waiter.is_none_or(|(other, _)| stamp.index < other.index)
         {
-            waiting = Some((stamp, op));
+            earliest_waiter = Some((stamp, op));
         }
     }
+
     broken
 }
 
-/// Waiters that timed out although a request that was made later was granted while they waited.
-fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
-    let served = facts
+/// Finds waiters that timed out although a later request was granted while they waited.
+fn skipped_waiters(facts: &Facts<'_>) -> Vec<Broken> {
+    let grants = facts
         .granted_leases
         .iter()
-        .map(|(key, granted_leases)| (*key, Served::new(granted_leases)));
-    let served: BTreeMap<&Arc<str>, Served<'_>> = served.collect();
+        .map(|(key, granted_leases)| (*key, GrantsByRequest::new(granted_leases)));
+    let grants: BTreeMap<&Arc<str>, GrantsByRequest<'_>> = grants.collect();
+
     let mut broken = Vec::new();
     for ((key, _), ops) in &facts.by_lease {
         let [op] = ops[..] else { continue };
@@ -71,49 +79,69 @@ fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
         if !timed_out(op) || facts.revokes.contains_key(key) {
             continue;
         }
-        // The waiter may have had a lease that ran out before it received the grant. It is then at
-        // the end of the queue.
+
+        // After one TTL, the waiter may have had a lease that expired before it received the grant.
+        // It would then be at the end of the queue.
         let until = enqueued.at_ns.saturating_add(request.ttl_ns).min(*deadline_ns);
-        let first = served.get(key).and_then(|served| served.first_asked_after(enqueued));
+        let first = grants.get(key).and_then(|grants| grants.first_requested_after(enqueued));
+
         // Two shared leases may have been granted together, and one of the waiters may not have
         // received its grant.
-        let beside = |other: &Operation| {
+        let can_share = |other: &Operation| {
             let other = other.call.request().map(|request| request.mode);
             request.mode != Mode::Exclusive && other.is_some_and(|mode| mode != Mode::Exclusive)
         };
-        let first = first.filter(|granted| granted.since.1 < until && !beside(granted.grant));
+        let first =
+            first.filter(|granted| granted.confirmed.at_ns < until && !can_share(granted.grant));
         if let Some(granted) = first {
             broken.push(overtaken(key, op, granted.grant));
         }
     }
+
     broken
 }
 
-/// The grants of a key in the order in which they were asked for. Each place has the event of the
-/// request, and the grant that was answered first among this one and all after it.
-struct Served<'a>(Vec<(usize, &'a GrantedLease<'a>)>);
+/// The grants of a key, sorted by when they were requested.
+struct GrantsByRequest<'a>(Vec<Suffix<'a>>);
 
-impl<'a> Served<'a> {
+/// The grants that were requested at or after an event.
+struct Suffix<'a> {
+    requested_index: usize,
+    /// The one among them that returned first.
+    first_confirmed: &'a GrantedLease<'a>,
+}
+
+impl<'a> GrantsByRequest<'a> {
     fn new(granted_leases: &'a [GrantedLease<'a>]) -> Self {
-        let mut served: Vec<_> =
-            granted_leases.iter().map(|granted| (granted.asked, granted)).collect();
-        served.sort_by_key(|(asked, _)| *asked);
-        for place in (1..served.len()).rev() {
-            if served[place].1.since < served[place - 1].1.since {
-                served[place - 1].1 = served[place].1;
+        let mut suffixes: Vec<_> = granted_leases
+            .iter()
+            .map(|granted| Suffix {
+                requested_index: granted.requested_index,
+                first_confirmed: granted,
+            })
+            .collect();
+        suffixes.sort_by_key(|suffix| suffix.requested_index);
+
+        for index in (1..suffixes.len()).rev() {
+            let later = suffixes[index].first_confirmed;
+            if later.confirmed < suffixes[index - 1].first_confirmed.confirmed {
+                suffixes[index - 1].first_confirmed = later;
             }
         }
-        Self(served)
+
+        Self(suffixes)
     }
 
-    fn first_asked_after(&self, stamp: Stamp) -> Option<&'a GrantedLease<'a>> {
-        let place = self.0.partition_point(|(asked, _)| *asked < stamp.index);
-        self.0.get(place).map(|(_, granted)| *granted)
+    /// Returns the grant that returned first among those requested after `stamp`.
+    fn first_requested_after(&self, stamp: Stamp) -> Option<&'a GrantedLease<'a>> {
+        let index = self.0.partition_point(|suffix| suffix.requested_index < stamp.index);
+        self.0.get(index).map(|suffix| suffix.first_confirmed)
     }
 }
 
 fn overtaken(key: &str, waiter: &Operation, other: &Operation) -> Broken {
-    let (first, second) = (&waiter.client, &other.client);
+    let first = &waiter.client;
+    let second = &other.client;
     Broken {
         guarantee: Guarantee::G6,
         sentence: format!(

@@ -1,6 +1,9 @@
-//! G5: a lease that has ended is neither in the way nor shown.
+//! G5, no orphan: a lease that has ended neither blocks its key nor appears in an `inspect`.
 
-use super::facts::{Facts, Stretch};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::facts::{Facts, Occupancy};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::{ContentionReason, Mode, Operation, Outcome};
 
@@ -12,53 +15,73 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
-    let latest = facts.taken.iter().map(|(key, taken)| (*key, latest_ends(taken))).collect();
+    let holders_by_key = facts
+        .occupancies
+        .iter()
+        .map(|(key, occupancies)| (*key, last_holders(occupancies)))
+        .collect();
+
     let mut broken = Vec::new();
     for op in facts.history.operations() {
-        broken.extend(false_refusal(facts, &latest, op));
-        broken.extend(stale_reading(facts, op));
+        broken.extend(false_contention(facts, &holders_by_key, op));
+        broken.extend(stale_inspect(facts, op));
     }
     broken
 }
 
-type Latest<'a> = std::collections::BTreeMap<&'a std::sync::Arc<str>, Vec<(u64, Stretch)>>;
-
-/// For each prefix of the stretches (sorted by start) the one that may end last.
-fn latest_ends(taken: &[Stretch]) -> Vec<(u64, Stretch)> {
-    let mut last: Option<Stretch> = None;
-    let mut ends = Vec::with_capacity(taken.len());
-    for stretch in taken {
-        let later = last.filter(|last| last.until >= stretch.until).unwrap_or(*stretch);
-        last = Some(later);
-        ends.push((stretch.from, later));
-    }
-    ends
+/// Among the occupancies of a key that start by `from`, the one that may end last.
+#[derive(Clone, Copy)]
+struct LastHolder {
+    from: u64,
+    occupancy: Occupancy,
 }
 
-/// Finds an acquire that was refused because of a lease, although none can have been live.
-fn false_refusal(facts: &Facts<'_>, latest: &Latest<'_>, op: &Operation) -> Option<Broken> {
-    let refused = matches!(op.outcome(), Some(Outcome::Held { reason: ContentionReason::Lease }));
-    let (request, returned) = (op.call.request()?, op.returned_at()?);
-    let first_time = request.keys.iter().all(|key| facts.of(key, &request.lease).len() == 1);
-    let limited =
+/// Computes the running maximum of the ends of `occupancies`, which must be sorted by start.
+fn last_holders(occupancies: &[Occupancy]) -> Vec<LastHolder> {
+    let mut last: Option<Occupancy> = None;
+    let mut holders = Vec::with_capacity(occupancies.len());
+    for occupancy in occupancies {
+        let later = last.filter(|last| last.until >= occupancy.until).unwrap_or(*occupancy);
+        last = Some(later);
+        holders.push(LastHolder { from: occupancy.from, occupancy: later });
+    }
+    holders
+}
+
+/// Reports an acquire that was rejected because of a lease, although none can have been live.
+fn false_contention(
+    facts: &Facts<'_>,
+    holders_by_key: &BTreeMap<&Arc<str>, Vec<LastHolder>>,
+    op: &Operation,
+) -> Option<Broken> {
+    let is_contended =
+        matches!(op.outcome(), Some(Outcome::Held { reason: ContentionReason::Lease }));
+    let request = op.call.request()?;
+    let returned = op.returned_at()?;
+    let is_fresh_id =
+        request.keys.iter().all(|key| facts.operations_on(key, &request.lease).len() == 1);
+    let exceeds_own_limit =
         matches!(request.mode, Mode::Shared { limit: Some(limit) } if limit < request.permits);
-    if limited || !refused || !facts.options.policy.honest_reasons || !first_time {
+    if exceeds_own_limit || !is_contended || !facts.options.policy.honest_reasons || !is_fresh_id {
         return None;
     }
-    let mut last: Option<Stretch> = None;
+
+    // Any holder that may overlap the call explains it. Otherwise, find the one that ended last.
+    let mut last: Option<Occupancy> = None;
     for key in &request.keys {
-        let Some(ends) = latest.get(key) else {
+        let Some(holders) = holders_by_key.get(key) else {
             continue;
         };
-        let place = ends.partition_point(|(from, _)| *from <= returned.at_ns);
-        let Some((_, stretch)) = place.checked_sub(1).map(|place| ends[place]) else {
+        let started = holders.partition_point(|holder| holder.from <= returned.at_ns);
+        let Some(&LastHolder { occupancy, .. }) = holders[..started].last() else {
             continue;
         };
-        if stretch.until > op.invoked.at_ns {
+        if occupancy.until > op.invoked.at_ns {
             return None;
         }
-        last = last.filter(|last| last.until >= stretch.until).or(Some(stretch));
+        last = last.filter(|last| last.until >= occupancy.until).or(Some(occupancy));
     }
+
     let key = &request.keys[0];
     let last_holder = last.map_or_else(
         || "nobody had acquired it yet".to_owned(),
@@ -75,16 +98,17 @@ fn false_refusal(facts: &Facts<'_>, latest: &Latest<'_>, op: &Operation) -> Opti
     })
 }
 
-/// Finds an `inspect` that shows a lease which had certainly ended.
-fn stale_reading(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
+/// Reports an `inspect` that returned a lease which had certainly ended.
+fn stale_inspect(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
     let Some(Outcome::State { leases, .. }) = op.outcome() else {
         return None;
     };
     let key = op.call.keys().first()?;
     let granted_leases = facts.granted_leases.get(key)?;
+
     for view in leases {
-        let place = granted_leases.partition_point(|granted| granted.token < view.token);
-        let granted = granted_leases.get(place).filter(|granted| granted.token == view.token)?;
+        let index = granted_leases.partition_point(|granted| granted.token < view.token);
+        let granted = granted_leases.get(index).filter(|granted| granted.token == view.token)?;
         let until = granted.possible_until;
         if op.invoked.at_ns >= until {
             let lease = granted.lease;
@@ -98,5 +122,6 @@ fn stale_reading(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
             });
         }
     }
+
     None
 }

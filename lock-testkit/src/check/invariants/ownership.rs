@@ -1,10 +1,10 @@
-//! G4: only a live lease can be extended or released.
+//! G4, ownership: only a live lease can be renewed, downgraded or released.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::facts::{Facts, GrantedLease, may_grant};
+use super::facts::{Facts, GrantedLease, may_grant, timed_out};
 use super::{Broken, Guarantee, Invariant};
-use crate::history::{Operation, Outcome};
+use crate::history::{OpId, Operation, Outcome};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G4,
@@ -14,7 +14,7 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
-    let mut broken = Vec::new();
+    // For each key and lease id, find the grant that may have lasted longest.
     let mut latest: BTreeMap<(&Arc<str>, &Arc<str>), &GrantedLease<'_>> = BTreeMap::new();
     for granted in facts.granted_leases.values().flatten() {
         let last = latest.entry((granted.key, granted.lease)).or_insert(granted);
@@ -22,46 +22,51 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
             *last = granted;
         }
     }
+
+    let mut broken = Vec::new();
     for ((key, lease), ops) in &facts.by_lease {
-        for op in ops.iter().filter(|op| succeeds(op)) {
-            let asked = ops.iter().any(|other| other.call.request().is_some() && before(other, op));
-            if !asked {
+        for op in ops.iter().filter(|op| succeeded_as_holder(op)) {
+            let was_requested =
+                ops.iter().any(|other| other.call.request().is_some() && may_precede(other, op));
+            if !was_requested {
                 let sentence = format!(
                     "{} of {lease} on {key:?}, which had not been requested, succeeded",
                     op.call.name()
                 );
-                broken.push(told(sentence, key, vec![op.id]));
+                broken.push(violation(sentence, key, vec![op.id]));
                 continue;
             }
-            let unseen =
-                ops.iter().any(|other| other.is_unknown() || super::facts::timed_out(other));
-            let ended = |until: u64| op.invoked.at_ns >= until;
-            if let (false, Some(granted)) = (unseen, latest.get(&(*key, *lease)))
-                && ended(granted.possible_until)
+
+            // A grant that no response shows could have lasted longer.
+            let has_unseen_effects = ops.iter().any(|other| other.is_unknown() || timed_out(other));
+            if !has_unseen_effects
+                && let Some(granted) = latest.get(&(*key, *lease))
+                && op.invoked.at_ns >= granted.possible_until
             {
                 let until = granted.possible_until;
                 let sentence = format!(
                     "late {}: {lease} on {key:?} had ended by {until} ns, but the call succeeded",
                     op.call.name()
                 );
-                broken.push(told(sentence, key, vec![granted.grant.id, op.id]));
+                broken.push(violation(sentence, key, vec![granted.grant.id, op.id]));
             }
         }
     }
+
     broken
 }
 
-/// Whether an operation succeeded that only succeeds for the holder of the lease.
-pub(super) fn succeeds(op: &Operation) -> bool {
+/// Whether an operation returned an outcome that only the holder of a lease can get.
+pub(super) fn succeeded_as_holder(op: &Operation) -> bool {
     matches!(op.outcome(), Some(Outcome::Extended | Outcome::Downgraded | Outcome::Released))
 }
 
-/// Whether an acquire may have come before an operation that succeeded.
-pub(super) fn before(acquire: &Operation, op: &Operation) -> bool {
+/// Whether `acquire` may have taken effect before `op`.
+pub(super) fn may_precede(acquire: &Operation, op: &Operation) -> bool {
     let returned = op.returned_at().map_or(usize::MAX, |stamp| stamp.index);
     acquire.invoked.index < returned && (may_grant(acquire) || acquire.outcome().is_some())
 }
 
-fn told(sentence: String, key: &str, operations: Vec<crate::history::OpId>) -> Broken {
+fn violation(sentence: String, key: &str, operations: Vec<OpId>) -> Broken {
     Broken { guarantee: Guarantee::G4, sentence, key: key.to_owned(), operations }
 }

@@ -1,4 +1,4 @@
-//! G3: a lease is not lost while it certainly lives.
+//! G3, validity: a lease is not lost before its TTL has passed.
 
 use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
@@ -14,40 +14,47 @@ pub(super) const INVARIANT: Invariant = Invariant {
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
     let mut broken = Vec::new();
     for granted in facts.granted_leases.values().flatten() {
-        let lost = |op: &&&Operation| {
-            matches!(op.outcome(), Some(Outcome::Lost | Outcome::NotHeld)) && inside(granted, op)
+        let reports_loss = |op: &&&Operation| {
+            matches!(op.outcome(), Some(Outcome::Lost | Outcome::NotHeld))
+                && ran_while_live(granted, op)
         };
-        let named = facts.of(granted.key, granted.lease).iter().find(lost);
-        let readings = facts.readings.get(granted.key).map_or(&[][..], Vec::as_slice);
-        // Calls of `inspect` are in order of invocation. One made before the grant was answered
-        // proves nothing.
-        let from = readings.partition_point(|op| op.invoked.index < granted.since.0);
-        let during = readings[from..].iter();
-        let read = during
+        let failed_call = facts.operations_on(granted.key, granted.lease).iter().find(reports_loss);
+
+        let inspects = facts.inspects.get(granted.key).map_or(&[][..], Vec::as_slice);
+        // The inspects are in order of invocation. One that began before the grant returned proves
+        // nothing.
+        let first_relevant =
+            inspects.partition_point(|op| op.invoked.index < granted.confirmed.index);
+        let failed_inspect = inspects[first_relevant..]
+            .iter()
             .take_while(|op| op.invoked.at_ns < granted.certain_until)
-            .find(|op| hides(granted, op) && inside(granted, op));
-        broken.extend(named.or(read).map(|op| told(granted, op)));
+            .find(|op| omits(granted, op) && ran_while_live(granted, op));
+
+        broken.extend(failed_call.or(failed_inspect).map(|op| violation(granted, op)));
     }
+
     broken
 }
 
-/// Whether the operation took place while the lease certainly lived.
-fn inside(granted: &GrantedLease<'_>, op: &Operation) -> bool {
+/// Whether the whole operation ran while the lease was certainly live.
+fn ran_while_live(granted: &GrantedLease<'_>, op: &Operation) -> bool {
     let returned = op.returned_at().is_some_and(|stamp| stamp.at_ns < granted.certain_until);
-    returned && op.invoked.index > granted.since.0
+    returned && op.invoked.index > granted.confirmed.index
 }
 
-/// Whether an `inspect` does not show the lease.
-fn hides(granted: &GrantedLease<'_>, op: &Operation) -> bool {
+/// Whether `op` is an `inspect` whose result lacks the lease.
+fn omits(granted: &GrantedLease<'_>, op: &Operation) -> bool {
     let Some(Outcome::State { leases, .. }) = op.outcome() else {
         return false;
     };
     leases.iter().all(|view| view.token != granted.token)
 }
 
-fn told(granted: &GrantedLease<'_>, op: &Operation) -> Broken {
+fn violation(granted: &GrantedLease<'_>, op: &Operation) -> Broken {
     let GrantedLease { key, lease, certain_until, .. } = granted;
-    let (name, client) = (op.call.name(), &op.client);
+    let name = op.call.name();
+    let client = &op.client;
+
     Broken {
         guarantee: Guarantee::G3,
         sentence: format!(

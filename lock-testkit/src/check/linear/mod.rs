@@ -20,10 +20,10 @@
 //! a hard partition cannot hide an obvious violation in another. The first violation ends the
 //! check.
 
-mod done;
-mod order;
+mod cache;
+mod event_list;
+mod op_set;
 mod search;
-mod seen;
 
 use std::collections::BTreeMap;
 
@@ -101,8 +101,8 @@ pub struct Checked {
     pub parts: usize,
 }
 
-/// Budget of the first turn of each part.
-const FIRST_BUDGET: u64 = 1_000;
+/// The number of configurations that each partition may explore in the first round.
+const INITIAL_BUDGET: u64 = 1_000;
 
 /// Checks whether a history is linearizable with respect to `model`.
 ///
@@ -153,42 +153,51 @@ pub fn check<M: Model>(model: &M, history: &[Recorded<M::Op, M::Ret>], limits: L
     for (index, recorded) in history.iter().enumerate() {
         parts.entry(model.part(&recorded.op)).or_default().push(index);
     }
+
     let count = parts.len();
     let mut searches: Vec<(String, Search<'_, M>)> = parts
         .into_iter()
         .map(|(part, ops)| (format!("{part:?}"), Search::new(model, history, ops)))
         .collect();
     searches.sort_by_key(|(_, search)| search.len());
-    let (verdict, explored) = take_turns(searches, limits);
+
+    let (verdict, explored) = run_round_robin(searches, limits);
     Checked { verdict, explored, parts: count }
 }
 
-/// Gives each search a turn with a budget that doubles from round to round, until one refutes its
-/// part or all have found a valid order.
-fn take_turns<M: Model>(
+/// Runs the searches in turn, doubling their budget each round, until one finds a violation or all
+/// succeed. Returns the verdict and the number of configurations explored.
+fn run_round_robin<M: Model>(
     mut searches: Vec<(String, Search<'_, M>)>,
     limits: Limits,
 ) -> (Verdict, u64) {
-    let mut budget = FIRST_BUDGET;
+    let mut budget = INITIAL_BUDGET;
     let mut explored = 0;
+
     while !searches.is_empty() {
         let mut unfinished = Vec::with_capacity(searches.len());
         for (part, mut search) in searches {
-            let left = limits.explored.saturating_sub(explored);
-            if left == 0 {
+            let remaining = limits.explored.saturating_sub(explored);
+            if remaining == 0 {
                 return (Verdict::Unknown(LimitReached::Explored(explored)), explored);
             }
+
             let before = search.explored();
-            let progress = search.run(budget.min(left));
+            let progress = search.run(budget.min(remaining));
             explored += search.explored() - before;
+
             match progress {
                 Progress::Linearizable => {}
-                Progress::Refuted => return (Verdict::Violation(search.refuted(part)), explored),
+                Progress::Refuted => {
+                    return (Verdict::Violation(search.explain_failure(part)), explored);
+                }
                 Progress::Unfinished => unfinished.push((part, search)),
             }
         }
+
         searches = unfinished;
         budget = budget.saturating_mul(2);
     }
+
     (Verdict::Ok, explored)
 }

@@ -1,8 +1,8 @@
-//! The possible states just before a violation, in words.
+//! Describes the states that were possible just before a violation, and why each of them fails.
 
-use super::config::Config;
-use super::guards::{Guards, compatible};
-use super::part::{Kind, Part};
+use super::configuration::{Configuration, LeaseEntry, UNSEEN_TOKEN};
+use super::partition::{OpKind, Partition};
+use super::preconditions::{Preconditions, is_compatible};
 use crate::history::{ContentionReason, OpId};
 use crate::model::lock::Span;
 
@@ -43,112 +43,130 @@ pub struct Impasse {
     pub states: Vec<CandidateState>,
 }
 
-/// How many states are shown at most.
-const TOLD: usize = 8;
+/// The maximum number of states in an [`Impasse`].
+const MAX_STATES: usize = 8;
 
+/// Describes the failure of an operation whose outcome none of `configs` explains.
 pub(super) fn impasse<const W: usize>(
-    guards: &Guards<'_, W>,
-    configs: &[Config<W>],
-    number: u32,
+    preconditions: &Preconditions<'_, W>,
+    configs: &[Configuration<W>],
+    op_index: u32,
     now: i64,
 ) -> Impasse {
-    let part = guards.part;
+    let partition = preconditions.partition;
     let mut states: Vec<CandidateState> = configs
         .iter()
         .map(|config| CandidateState {
-            leases: leases(part, config),
-            failed: failed(guards, config, number),
+            leases: leases(partition, config),
+            failed: obstacle(preconditions, config, op_index),
         })
         .collect();
+
     states.sort();
     states.dedup();
-    states.truncate(TOLD);
+    states.truncate(MAX_STATES);
+
     Impasse {
-        keys: part.keys.iter().map(ToString::to_string).collect(),
-        op: part.ops[number as usize].id,
+        keys: partition.keys.iter().map(ToString::to_string).collect(),
+        op: partition.ops[op_index as usize].id,
         at_ns: u64::try_from(now).unwrap_or(0),
         states,
     }
 }
 
-fn leases<const W: usize>(part: &Part, config: &Config<W>) -> Vec<PossibleLease> {
-    let one = |(index, entry): (usize, &super::config::Entry)| {
-        let var = config.end(index);
+fn leases<const W: usize>(partition: &Partition, config: &Configuration<W>) -> Vec<PossibleLease> {
+    let describe = |(index, entry): (usize, &LeaseEntry)| {
+        let var = config.expiry_var(index);
         PossibleLease {
-            key: part.keys[entry.key as usize].to_string(),
-            lease: name(part, entry.lease).to_owned(),
-            token: (entry.token != 0).then_some(entry.token),
-            ends: Span { lo: config.zone.least(var), hi: config.zone.greatest(var) },
+            key: partition.keys[entry.key as usize].to_string(),
+            lease: lease_name(partition, entry.lease).to_owned(),
+            token: (entry.token != UNSEEN_TOKEN).then_some(entry.token),
+            ends: Span { lo: config.zone.earliest(var), hi: config.zone.latest(var) },
             released: entry.released,
         }
     };
-    config.entries.iter().enumerate().map(one).collect()
+
+    config.entries.iter().enumerate().map(describe).collect()
 }
 
-fn name(part: &Part, lease: u32) -> &str {
-    part.leases.get(lease as usize).map_or("an acquire with an unknown outcome", |lease| &**lease)
+fn lease_name(partition: &Partition, lease: u32) -> &str {
+    partition
+        .leases
+        .get(lease as usize)
+        .map_or("an acquire with an unknown outcome", |lease| &**lease)
 }
 
 /// Explains why an operation cannot have its outcome in `config`.
-fn failed<const W: usize>(guards: &Guards<'_, W>, config: &Config<W>, number: u32) -> String {
-    let op = &guards.part.ops[number as usize];
-    let lease = name(guards.part, op.lease);
-    let is_holder = op.keys.iter().any(|key| config.held(*key, op.lease).is_some());
+fn obstacle<const W: usize>(
+    preconditions: &Preconditions<'_, W>,
+    config: &Configuration<W>,
+    op_index: u32,
+) -> String {
+    let op = &preconditions.partition.ops[op_index as usize];
+    let lease = lease_name(preconditions.partition, op.lease);
+    let is_holder = op.keys.iter().any(|key| config.find_held(*key, op.lease).is_some());
 
     match &op.kind {
-        Kind::Granted { .. } if is_holder => {
+        OpKind::Granted { .. } if is_holder => {
             format!("{lease} already holds the key under a different grant")
         }
-        Kind::Granted { token } => grant_obstacle(guards, config, number, *token),
-        Kind::Held { reason: ContentionReason::Queue } if !is_holder => {
+        OpKind::Granted { token } => grant_obstacle(preconditions, config, op_index, *token),
+        OpKind::Held { reason: ContentionReason::Queue } if !is_holder => {
             "no other request is waiting".to_owned()
         }
-        Kind::Held { .. } | Kind::TimedOut { .. } if is_holder => {
+        OpKind::Held { .. } | OpKind::TimedOut { .. } if is_holder => {
             format!("{lease} already holds the key, so its retry must be granted")
         }
-        Kind::Held { .. } => "no conflicting lease is live".to_owned(),
-        Kind::TimedOut { .. } => "nothing prevents a grant".to_owned(),
-        Kind::Downgraded if is_holder => format!("{lease} is not an exclusive lease"),
-        Kind::Extended { .. } | Kind::Downgraded | Kind::Released => format!("{lease} is not live"),
-        Kind::Lost | Kind::NotHeld => format!("{lease} is live"),
-        Kind::State { .. } => {
+        OpKind::Held { .. } => "no conflicting lease is live".to_owned(),
+        OpKind::TimedOut { .. } => "nothing prevents a grant".to_owned(),
+        OpKind::Downgraded if is_holder => format!("{lease} is not an exclusive lease"),
+        OpKind::Extended { .. } | OpKind::Downgraded | OpKind::Released => {
+            format!("{lease} is not live")
+        }
+        OpKind::Lost | OpKind::NotHeld => format!("{lease} is live"),
+        OpKind::State { .. } => {
             "the key's leases, remaining TTLs or waiters differ from that response".to_owned()
         }
-        Kind::Waited => format!("{lease} still holds the key"),
-        Kind::Revoked { leases } => format!("the number of live leases is not {leases}"),
+        OpKind::FailedWait => format!("{lease} still holds the key"),
+        OpKind::Revoked { leases } => format!("the number of live leases is not {leases}"),
         _ => "it cannot take effect".to_owned(),
     }
 }
 
 /// Explains what prevents a new grant with `token` in `config`.
 fn grant_obstacle<const W: usize>(
-    guards: &Guards<'_, W>,
-    config: &Config<W>,
-    number: u32,
+    preconditions: &Preconditions<'_, W>,
+    config: &Configuration<W>,
+    op_index: u32,
     token: u64,
 ) -> String {
-    let op = &guards.part.ops[number as usize];
+    let op = &preconditions.partition.ops[op_index as usize];
 
     let last = op.keys.iter().map(|key| config.tokens[*key as usize].last).max().unwrap_or(0);
     if token <= last {
         return format!("token {token} is not greater than {last}, which was granted earlier");
     }
 
-    if let Some(key) = op.keys.iter().find(|key| !compatible(config, **key, op)) {
+    if let Some(key) = op.keys.iter().find(|key| !is_compatible(config, **key, op)) {
         let holder =
             config.entries.iter().find(|entry| entry.key == *key && entry.lease != op.lease);
         return match holder {
-            Some(holder) => format!("the key is held by {}", name(guards.part, holder.lease)),
+            Some(holder) => {
+                format!("the key is held by {}", lease_name(preconditions.partition, holder.lease))
+            }
             None => "the request has more permits than its limit allows".to_owned(),
         };
     }
 
     let in_min_hold = op.keys.iter().any(|key| config.find(*key, op.lease).is_some());
-    if in_min_hold || (guards.policy.tombstones && config.is_dead(op)) {
-        return format!("{} was already released or abandoned", name(guards.part, op.lease));
+    if in_min_hold || (preconditions.policy.tombstones && config.has_tombstone(op)) {
+        return format!(
+            "{} was already released or abandoned",
+            lease_name(preconditions.partition, op.lease)
+        );
     }
 
-    if guards.policy.fifo && guards.open.is_behind(number, config) {
+    if preconditions.policy.fifo && preconditions.open.is_behind(op_index, config) {
         return "a request that was queued earlier is still waiting".to_owned();
     }
 

@@ -1,17 +1,17 @@
 //! The lock checker: a linearizability checker for leases. [`check`] describes the algorithm.
 
-mod config;
-mod ends;
+mod configuration;
+mod expiry;
 mod explain;
-mod guards;
-mod left;
-mod moves;
 mod open;
-mod part;
+mod orphans;
+mod partition;
+mod preconditions;
 mod prepare;
-mod run;
+mod search;
 mod table;
-mod unseen;
+mod transitions;
+mod unknown_outcomes;
 mod zone;
 
 pub use explain::{CandidateState, Impasse, PossibleLease};
@@ -20,9 +20,9 @@ pub use explain::{CandidateState, Impasse, PossibleLease};
 #[deprecated(note = "renamed to `CandidateState`")]
 pub type Possible = CandidateState;
 
-use self::config::Slots;
-use self::part::Part;
-use self::run::{Search, Stop};
+use self::configuration::Slots;
+use self::partition::Partition;
+use self::search::{Search, Stop};
 use super::{LimitReached, Limits};
 use crate::history::History;
 use crate::model::lock::{Policy, Slack};
@@ -139,10 +139,12 @@ pub struct Checked {
 /// checker considers this only where the search would otherwise fail.
 #[must_use]
 pub fn check(history: &History, options: &Options) -> Checked {
-    let mut parts = prepare::parts(history, options);
-    let mut checked = Checked { verdict: Verdict::Ok, explored: 0, widest: 0, parts: parts.len() };
-    for part in &mut parts {
-        let verdict = check_part(part, options, &mut checked);
+    let mut partitions = prepare::partitions(history, options);
+    let mut checked =
+        Checked { verdict: Verdict::Ok, explored: 0, widest: 0, parts: partitions.len() };
+
+    for partition in &mut partitions {
+        let verdict = check_partition(partition, options, &mut checked);
         match verdict {
             Verdict::Violation(_) => {
                 checked.verdict = verdict;
@@ -152,38 +154,59 @@ pub fn check(history: &History, options: &Options) -> Checked {
             Verdict::Ok => {}
         }
     }
+
     checked
 }
 
-/// Searches a part. If this finds a violation under uncertain time, the search is repeated with
-/// more waiting acquires that may lose a grant and queue again, until all of them may.
-fn check_part(part: &mut Part, options: &Options, checked: &mut Checked) -> Verdict {
-    let mut look_back = part.longest_lease();
+/// Checks one partition.
+///
+/// With slack, a violation may only mean that a waiter lost a grant and queued again. The search is
+/// therefore repeated with more and more waiters allowed to do so, until all of them are.
+fn check_partition(partition: &mut Partition, options: &Options, checked: &mut Checked) -> Verdict {
+    let mut look_back = partition.longest_lease();
     loop {
-        let verdict = judge(part, options, checked);
+        let verdict = search_with_enough_slots(partition, options, checked);
         let Verdict::Violation(impasse) = &verdict else { return verdict };
-        let at = i64::try_from(impasse.at_ns).unwrap_or(i64::MAX);
-        if options.slack.is_exact() || !part.let_more_requeue(at, &mut look_back) {
+
+        let failed_at = i64::try_from(impasse.at_ns).unwrap_or(i64::MAX);
+        if options.slack.is_exact() || !partition.allow_more_requeues(failed_at, &mut look_back) {
             return verdict;
         }
     }
 }
 
-/// Searches a part with room for as many operations as it has open at once.
-fn judge(part: &Part, options: &Options, checked: &mut Checked) -> Verdict {
-    match part.width {
-        width if width <= Slots::<1>::CAPACITY => search::<1>(part, options, checked),
-        width if width <= Slots::<4>::CAPACITY => search::<4>(part, options, checked),
-        width if width <= Slots::<64>::CAPACITY => search::<64>(part, options, checked),
-        width => Verdict::Unknown(LimitReached::Open(width)),
+/// Searches a partition with the smallest bit set that holds all its concurrent operations.
+fn search_with_enough_slots(
+    partition: &Partition,
+    options: &Options,
+    checked: &mut Checked,
+) -> Verdict {
+    match partition.max_concurrency {
+        max_concurrency if max_concurrency <= Slots::<1>::CAPACITY => {
+            search::<1>(partition, options, checked)
+        }
+        max_concurrency if max_concurrency <= Slots::<4>::CAPACITY => {
+            search::<4>(partition, options, checked)
+        }
+        max_concurrency if max_concurrency <= Slots::<64>::CAPACITY => {
+            search::<64>(partition, options, checked)
+        }
+        max_concurrency => Verdict::Unknown(LimitReached::Open(max_concurrency)),
     }
 }
 
-fn search<const W: usize>(part: &Part, options: &Options, checked: &mut Checked) -> Verdict {
-    let mut search = Search::<W>::new(part, options);
+/// Runs one search with `W` words of slots, and adds its statistics to `checked`.
+fn search<const W: usize>(
+    partition: &Partition,
+    options: &Options,
+    checked: &mut Checked,
+) -> Verdict {
+    let mut search = Search::<W>::new(partition, options);
     let outcome = search.run();
+
     checked.explored += search.explored;
     checked.widest = checked.widest.max(search.widest);
+
     match outcome {
         Ok(()) => Verdict::Ok,
         Err(Stop::Violation(impasse)) => Verdict::Violation(impasse),

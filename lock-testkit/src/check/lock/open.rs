@@ -1,61 +1,63 @@
-//! Which operations are open at this point of the history.
+//! The operations that are open at the current point of the search, indexed by what they can do.
+//!
+//! An operation is *open* from its invocation until it returns or can no longer take effect. This
+//! state is the same for all configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::config::{Config, NOTHING, Slots};
-use super::part::{Kind, Op, Part};
+use super::configuration::{Configuration, NO_OPERATION, NO_SLOT, Slots};
+use super::partition::{Op, OpKind, Partition};
 
-/// The open operations of a part.
+/// The open operations of a partition.
 #[derive(Debug)]
-pub(super) struct Open<const W: usize> {
+pub(super) struct OpenOps<const W: usize> {
     /// The operation in each slot.
     slots: Vec<u32>,
-    free: Vec<u32>,
-    /// The slot of each operation, by number; [`NOTHING`] if it has none.
+    free_slots: Vec<u32>,
+    /// The slot of each operation by its index, or [`NO_SLOT`].
     slot_of: Vec<u32>,
     /// Slots of pure operations.
     pub(super) pure: Slots<W>,
-    /// Slots of all other operations.
-    pub(super) acting: Slots<W>,
+    /// Slots of operations that change the state.
+    pub(super) mutating: Slots<W>,
     /// Open waiting acquires.
-    waits: BTreeSet<u32>,
+    waiters: BTreeSet<u32>,
     /// Open acquires that are going to time out.
     pub(super) timed_out: BTreeSet<u32>,
-    /// Open acquires that may give up before any answer shows it, and whose id other operations may
+    /// Open acquires that may give up before a response shows it, and whose id other operations may
     /// use.
-    pub(super) quitters: BTreeSet<u32>,
+    pub(super) may_give_up: BTreeSet<u32>,
     /// Open acquires that are going to return, and may lose a grant and queue again before that.
     pub(super) may_requeue: BTreeSet<u32>,
     /// Enqueued acquires that are going to be granted.
     enqueued: BTreeSet<u32>,
     /// For each open request: the slots of the acquires that were enqueued before it.
     ahead: BTreeMap<u32, Slots<W>>,
-    /// Acquires with an unknown outcome, by whether other operations name their lease, and by
-    /// class.
-    acquires: BTreeMap<(bool, u32), BTreeSet<u32>>,
-    /// Unknown extensions, downgrades and releases, by lease and class.
-    by_lease: BTreeMap<(u32, u32), BTreeSet<u32>>,
-    /// Unknown revocations.
-    pub(super) revokes: BTreeSet<u32>,
+    /// Acquires with an unknown outcome, grouped by [`Op::is_referenced`] and [`Op::class`].
+    unknown_acquires: BTreeMap<(bool, u32), BTreeSet<u32>>,
+    /// Renewals, downgrades and releases with an unknown outcome, grouped by lease and class.
+    unknown_by_lease: BTreeMap<(u32, u32), BTreeSet<u32>>,
+    /// Revocations with an unknown outcome.
+    pub(super) unknown_revokes: BTreeSet<u32>,
 }
 
-impl<const W: usize> Open<W> {
-    pub(super) fn new(part: &Part) -> Self {
+impl<const W: usize> OpenOps<W> {
+    pub(super) fn new(partition: &Partition) -> Self {
         Self {
             slots: Vec::new(),
-            free: Vec::new(),
-            slot_of: vec![NOTHING; part.ops.len()],
+            free_slots: Vec::new(),
+            slot_of: vec![NO_SLOT; partition.ops.len()],
             pure: Slots::EMPTY,
-            acting: Slots::EMPTY,
-            waits: BTreeSet::new(),
+            mutating: Slots::EMPTY,
+            waiters: BTreeSet::new(),
             timed_out: BTreeSet::new(),
-            quitters: BTreeSet::new(),
+            may_give_up: BTreeSet::new(),
             may_requeue: BTreeSet::new(),
             enqueued: BTreeSet::new(),
             ahead: BTreeMap::new(),
-            acquires: BTreeMap::new(),
-            by_lease: BTreeMap::new(),
-            revokes: BTreeSet::new(),
+            unknown_acquires: BTreeMap::new(),
+            unknown_by_lease: BTreeMap::new(),
+            unknown_revokes: BTreeSet::new(),
         }
     }
 
@@ -68,201 +70,229 @@ impl<const W: usize> Open<W> {
     }
 
     /// Opens an operation.
-    pub(super) fn invoke(&mut self, number: u32, part: &Part) {
-        let op = &part.ops[number as usize];
+    pub(super) fn invoke(&mut self, op_index: u32, partition: &Partition) {
+        let op = &partition.ops[op_index as usize];
         if op.waits {
-            self.waits.insert(number);
+            self.waiters.insert(op_index);
         }
-        if op.may_requeue && !matches!(op.kind, Kind::MayAcquire) {
-            self.may_requeue.insert(number);
+        if op.may_requeue && !matches!(op.kind, OpKind::MayAcquire) {
+            self.may_requeue.insert(op_index);
         }
+
         match op.kind {
-            Kind::MayAcquire => {
-                self.acquires.entry((op.named, op.class)).or_default().insert(number);
-                if op.named {
-                    self.quitters.insert(number);
+            OpKind::MayAcquire => {
+                self.unknown_acquires
+                    .entry((op.is_referenced, op.class))
+                    .or_default()
+                    .insert(op_index);
+                if op.is_referenced {
+                    self.may_give_up.insert(op_index);
                 }
             }
-            Kind::MayExtend { .. } | Kind::MayDowngrade | Kind::MayRelease => {
-                self.by_lease.entry((op.lease, op.class)).or_default().insert(number);
+            OpKind::MayExtend { .. } | OpKind::MayDowngrade | OpKind::MayRelease => {
+                self.unknown_by_lease.entry((op.lease, op.class)).or_default().insert(op_index);
             }
-            Kind::MayRevoke => {
-                self.revokes.insert(number);
+            OpKind::MayRevoke => {
+                self.unknown_revokes.insert(op_index);
             }
-            Kind::TimedOut { .. } => {
-                self.timed_out.insert(number);
-                self.quitters.insert(number);
+            OpKind::TimedOut { .. } => {
+                self.timed_out.insert(op_index);
+                self.may_give_up.insert(op_index);
             }
             _ => {}
         }
+
         if !op.is_optional() {
-            self.give_slot(number, op.is_pure());
+            self.assign_slot(op_index, op.is_pure());
         }
-        if op.spec.is_some() && !op.joins {
-            self.note_ahead(number, part);
+        if op.terms.is_some() && !op.shares_position {
+            self.record_waiters_ahead(op_index, partition);
         }
     }
 
-    fn give_slot(&mut self, number: u32, pure: bool) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(NOTHING);
-            u32::try_from(self.slots.len() - 1).unwrap_or(NOTHING)
+    fn assign_slot(&mut self, op_index: u32, pure: bool) {
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(NO_OPERATION);
+            u32::try_from(self.slots.len() - 1).unwrap_or(NO_SLOT)
         });
-        self.slots[slot as usize] = number;
-        self.slot_of[number as usize] = slot;
-        let set = if pure { &mut self.pure } else { &mut self.acting };
-        set.put(slot);
+        self.slots[slot as usize] = op_index;
+        self.slot_of[op_index as usize] = slot;
+
+        let set = if pure { &mut self.pure } else { &mut self.mutating };
+        set.insert(slot);
     }
 
-    fn note_ahead(&mut self, number: u32, part: &Part) {
+    /// Records the queued waiters that a new request must not overtake.
+    fn record_waiters_ahead(&mut self, op_index: u32, partition: &Partition) {
         let mut ahead = Slots::EMPTY;
         for &other in &self.enqueued {
-            if shares_key(&part.ops[other as usize], &part.ops[number as usize]) {
-                ahead.put(self.slot(other));
+            if shares_key(&partition.ops[other as usize], &partition.ops[op_index as usize]) {
+                ahead.insert(self.slot(other));
             }
         }
+
         if !ahead.is_empty() {
-            self.ahead.insert(number, ahead);
+            self.ahead.insert(op_index, ahead);
         }
     }
 
-    /// A waiting acquire is in the queue.
-    pub(super) fn enqueue(&mut self, number: u32, part: &Part) {
-        if matches!(part.ops[number as usize].kind, Kind::Granted { .. }) {
-            self.enqueued.insert(number);
+    /// Records that a waiter has joined the queue.
+    pub(super) fn enqueue(&mut self, op_index: u32, partition: &Partition) {
+        if matches!(partition.ops[op_index as usize].kind, OpKind::Granted { .. }) {
+            self.enqueued.insert(op_index);
         }
     }
 
-    /// A waiting acquire may have left the queue, or moved to its end.
-    pub(super) fn lose_place(&mut self, number: u32) {
-        self.enqueued.remove(&number);
-        let slot = self.slot(number);
-        if slot != NOTHING {
-            self.ahead.values_mut().for_each(|ahead| ahead.take(slot));
+    /// Records that a waiter may have left the queue, or moved to its end.
+    pub(super) fn lose_position(&mut self, op_index: u32) {
+        self.enqueued.remove(&op_index);
+        let slot = self.slot(op_index);
+        if slot != NO_SLOT {
+            self.ahead.values_mut().for_each(|ahead| ahead.remove(slot));
         }
     }
 
     /// Closes an operation and frees its slot.
-    pub(super) fn close(&mut self, number: u32, part: &Part) {
-        let op = &part.ops[number as usize];
-        self.waits.remove(&number);
-        self.timed_out.remove(&number);
-        self.quitters.remove(&number);
-        self.may_requeue.remove(&number);
-        self.enqueued.remove(&number);
-        self.ahead.remove(&number);
-        self.revokes.remove(&number);
-        remove_from(&mut self.acquires, &(op.named, op.class), number);
-        remove_from(&mut self.by_lease, &(op.lease, op.class), number);
-        let slot = self.slot(number);
-        if slot == NOTHING {
+    pub(super) fn close(&mut self, op_index: u32, partition: &Partition) {
+        let op = &partition.ops[op_index as usize];
+        self.waiters.remove(&op_index);
+        self.timed_out.remove(&op_index);
+        self.may_give_up.remove(&op_index);
+        self.may_requeue.remove(&op_index);
+        self.enqueued.remove(&op_index);
+        self.ahead.remove(&op_index);
+        self.unknown_revokes.remove(&op_index);
+        remove_from(&mut self.unknown_acquires, &(op.is_referenced, op.class), op_index);
+        remove_from(&mut self.unknown_by_lease, &(op.lease, op.class), op_index);
+
+        let slot = self.slot(op_index);
+        if slot == NO_SLOT {
             return;
         }
-        self.slot_of[number as usize] = NOTHING;
-        self.slots[slot as usize] = NOTHING;
-        self.free.push(slot);
-        self.pure.take(slot);
-        self.acting.take(slot);
+
+        self.slot_of[op_index as usize] = NO_SLOT;
+        self.slots[slot as usize] = NO_OPERATION;
+        self.free_slots.push(slot);
+        self.pure.remove(slot);
+        self.mutating.remove(slot);
         for ahead in self.ahead.values_mut() {
-            ahead.take(slot);
+            ahead.remove(slot);
         }
     }
 
-    /// Closes the unknown acquires of an id that can't be granted on their key any more: they no
-    /// longer wait either.
-    pub(super) fn bury(&mut self, key: u32, lease: u32, part: &Part) -> Vec<u32> {
-        let buried: Vec<u32> = self
-            .acquires
+    /// Closes and returns the acquires with an unknown outcome whose id now has a tombstone on
+    /// their key. They can neither be granted nor wait any longer.
+    pub(super) fn close_tombstoned(
+        &mut self,
+        key: u32,
+        lease: u32,
+        partition: &Partition,
+    ) -> Vec<u32> {
+        let closed: Vec<u32> = self
+            .unknown_acquires
             .range((true, 0)..)
             .flat_map(|(_, ops)| ops)
             .copied()
-            .filter(|op| part.ops[*op as usize].lease == lease)
-            .filter(|op| part.ops[*op as usize].keys[..] == [key])
+            .filter(|op| partition.ops[*op as usize].lease == lease)
+            .filter(|op| partition.ops[*op as usize].keys[..] == [key])
             .collect();
-        for &number in &buried {
-            self.close(number, part);
+
+        for &op_index in &closed {
+            self.close(op_index, partition);
         }
-        buried
+        closed
     }
 
-    /// The unknown acquires that may be used next: one of each class.
+    /// Returns the first unused acquire with an unknown outcome from each class.
     pub(super) fn unknown_acquires<'a>(
         &'a self,
-        config: &'a Config<W>,
+        config: &'a Configuration<W>,
     ) -> impl Iterator<Item = u32> + 'a {
-        let idle = |op: &&u32| config.used.binary_search(*op).is_err() && !config.has_unseen(**op);
-        self.acquires.values().filter_map(move |ops| ops.iter().find(idle).copied())
+        let is_unused =
+            |op: &&u32| config.used.binary_search(*op).is_err() && !config.has_unseen_grant(**op);
+        self.unknown_acquires.values().filter_map(move |ops| ops.iter().find(is_unused).copied())
     }
 
-    /// Whether any unknown acquire is open.
-    pub(super) fn any_unknown(&self) -> bool {
-        !self.acquires.is_empty() || !self.revokes.is_empty()
+    /// Whether any acquire or revocation with an unknown outcome is open.
+    pub(super) fn has_unknown_acquire_or_revoke(&self) -> bool {
+        !self.unknown_acquires.is_empty() || !self.unknown_revokes.is_empty()
     }
 
-    /// Whether any unknown extension, downgrade or release of a lease is open.
-    pub(super) fn any_unknown_of(&self, lease: u32) -> bool {
-        self.by_lease.range((lease, 0)..=(lease, u32::MAX)).next().is_some()
+    /// Whether any renewal, downgrade or release of `lease` with an unknown outcome is open.
+    pub(super) fn has_unknown_calls_on(&self, lease: u32) -> bool {
+        self.unknown_by_lease.range((lease, 0)..=(lease, u32::MAX)).next().is_some()
     }
 
-    /// The unknown extensions, downgrades and releases of a lease that may be used next: one of
-    /// each class.
-    pub(super) fn unknown_of<'a>(
+    /// Returns the first unused renewal, downgrade or release of `lease` with an unknown outcome
+    /// from each class.
+    pub(super) fn unknown_calls_on<'a>(
         &'a self,
         lease: u32,
-        config: &'a Config<W>,
+        config: &'a Configuration<W>,
     ) -> impl Iterator<Item = u32> + 'a {
-        let idle = |op: &&u32| config.used.binary_search(*op).is_err();
-        let classes = self.by_lease.range((lease, 0)..=(lease, u32::MAX));
-        classes.filter_map(move |(_, ops)| ops.iter().find(idle).copied())
+        let is_unused = |op: &&u32| config.used.binary_search(*op).is_err();
+        let classes = self.unknown_by_lease.range((lease, 0)..=(lease, u32::MAX));
+        classes.filter_map(move |(_, ops)| ops.iter().find(is_unused).copied())
     }
 
     /// Whether an acquire that was enqueued before this request still waits.
-    pub(super) fn is_behind(&self, number: u32, config: &Config<W>) -> bool {
-        let Some(ahead) = self.ahead.get(&number) else { return false };
-        let waits = |slot| config.ghosts.binary_search(&self.op_in(slot)).is_err();
-        ahead.without(&config.done).iter().any(waits)
+    pub(super) fn is_behind(&self, op_index: u32, config: &Configuration<W>) -> bool {
+        let Some(ahead) = self.ahead.get(&op_index) else { return false };
+        let is_waiting = |slot| config.requeued.binary_search(&self.op_in(slot)).is_err();
+        ahead.without(&config.linearized).iter().any(is_waiting)
     }
 
-    /// The acquires that may be waiting for a key of `number`, itself left aside.
-    pub(super) fn waiting<'a>(
+    /// Returns the other acquires that may be waiting for one of an operation's keys.
+    pub(super) fn possible_waiters<'a>(
         &'a self,
-        number: u32,
-        part: &'a Part,
-        config: &'a Config<W>,
+        op_index: u32,
+        partition: &'a Partition,
+        config: &'a Configuration<W>,
         tombstones: bool,
     ) -> impl Iterator<Item = u32> + 'a {
-        let me = &part.ops[number as usize];
-        self.waits.iter().copied().filter(move |&other| {
-            let op = &part.ops[other as usize];
-            other != number
-                && shares_key(op, me)
+        let request = &partition.ops[op_index as usize];
+        self.waiters.iter().copied().filter(move |&other| {
+            let op = &partition.ops[other as usize];
+            other != op_index
+                && shares_key(op, request)
                 && config.used.binary_search(&other).is_err()
-                && !config.has_unseen(other)
-                && !(tombstones && config.is_dead(op))
-                && !(matches!(op.kind, Kind::Granted { .. }) && config.done.has(self.slot(other)))
+                && !config.has_unseen_grant(other)
+                && !(tombstones && config.has_tombstone(op))
+                && !(matches!(op.kind, OpKind::Granted { .. })
+                    && config.linearized.contains(self.slot(other)))
         })
     }
 
-    /// How many ids certainly wait for the key of `number`. An id has one place in the queue,
-    /// however many calls wait with it, and none once it is granted.
-    pub(super) fn certainly_waiting(&self, number: u32, part: &Part, config: &Config<W>) -> usize {
-        let me = &part.ops[number as usize];
-        let waits = |number: &&u32| {
-            let op = &part.ops[**number as usize];
-            let granted = op.keys.iter().any(|key| config.held(*key, op.lease).is_some());
-            let lost = config.ghosts.binary_search(number).is_ok();
-            shares_key(op, me) && !granted && !lost && !config.done.has(self.slot(**number))
+    /// Counts the lease ids that are definitely waiting for an operation's key. An id has one queue
+    /// position however many calls use it, and none once it is granted.
+    pub(super) fn definite_waiter_count(
+        &self,
+        op_index: u32,
+        partition: &Partition,
+        config: &Configuration<W>,
+    ) -> usize {
+        let request = &partition.ops[op_index as usize];
+        let is_waiting = |op_index: &&u32| {
+            let op = &partition.ops[**op_index as usize];
+            let granted = op.keys.iter().any(|key| config.find_held(*key, op.lease).is_some());
+            let lost_position = config.requeued.binary_search(op_index).is_ok();
+            shares_key(op, request)
+                && !granted
+                && !lost_position
+                && !config.linearized.contains(self.slot(**op_index))
         };
-        let waiting = self.enqueued.iter().filter(waits);
+
+        let waiting = self.enqueued.iter().filter(is_waiting);
         let leases: BTreeSet<u32> =
-            waiting.map(|number| part.ops[*number as usize].lease).collect();
+            waiting.map(|op_index| partition.ops[*op_index as usize].lease).collect();
         leases.len()
     }
 }
 
-fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u32>>, key: &K, number: u32) {
+/// Removes an operation from its group, and the group if it is then empty.
+fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u32>>, key: &K, op_index: u32) {
     if let Some(set) = sets.get_mut(key) {
-        set.remove(&number);
+        set.remove(&op_index);
         if set.is_empty() {
             sets.remove(key);
         }

@@ -1,123 +1,141 @@
-//! A set of configurations in which none is covered by another.
+//! A set of configurations that keeps only the most general ones (an antichain).
 
 use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
-use super::config::{Config, Slots};
+use super::configuration::{Configuration, Slots};
 
-/// From this many configurations on, lookups go through a map.
-const LARGE: usize = 48;
+/// The size at which lookups switch from a linear scan to the hash index.
+const INDEX_THRESHOLD: usize = 48;
 
-/// Configurations without those that another covers. One covers another if everything that may
-/// follow the other may follow it too. Places are stable until [`drain`](Self::drain).
+/// A set of configurations in which none subsumes another.
+///
+/// One configuration *subsumes* another if it allows all of the other's continuations. Indices are
+/// stable until [`drain`](Self::drain), so the table also serves as a work list.
 #[derive(Debug)]
 pub(super) struct Table<const W: usize> {
-    configs: Vec<Option<Config<W>>>,
+    /// The configurations in order of insertion, with `None` for those that were subsumed later.
+    configs: Vec<Option<Configuration<W>>>,
     hashes: Vec<u64>,
-    places: HashMap<u64, SmallVec<[u32; 2]>, FixedState>,
-    alive: usize,
-    /// How often two configurations were compared.
-    compared: u64,
-    /// How many comparisons are allowed. After that all configurations are kept, because the search
-    /// is about to stop.
-    most: u64,
+    by_hash: HashMap<u64, SmallVec<[u32; 2]>, FixedState>,
+    len: usize,
+    /// The number of comparisons so far.
+    comparisons: u64,
+    /// Beyond this limit, configurations are inserted without comparison, because the search is
+    /// about to stop.
+    max_comparisons: u64,
 }
 
 impl<const W: usize> Table<W> {
-    pub(super) fn new(most: u64) -> Self {
+    pub(super) fn new(max_comparisons: u64) -> Self {
         Self {
             configs: Vec::new(),
             hashes: Vec::new(),
-            places: HashMap::default(),
-            alive: 0,
-            compared: 0,
-            most,
+            by_hash: HashMap::default(),
+            len: 0,
+            comparisons: 0,
+            max_comparisons,
         }
     }
 
-    /// How often two configurations were compared, if that was too often.
-    pub(super) fn overdone(&self) -> Option<u64> {
-        (self.compared > self.most).then_some(self.compared)
+    /// Returns the number of comparisons if it exceeds the limit.
+    pub(super) fn excess_comparisons(&self) -> Option<u64> {
+        (self.comparisons > self.max_comparisons).then_some(self.comparisons)
     }
 
-    pub(super) fn alive(&self) -> usize {
-        self.alive
+    pub(super) fn len(&self) -> usize {
+        self.len
     }
 
-    pub(super) fn places(&self) -> usize {
+    /// Returns the index that the next configuration will get.
+    pub(super) fn end_index(&self) -> usize {
         self.configs.len()
     }
 
-    pub(super) fn get(&self, place: usize) -> Option<&Config<W>> {
-        self.configs[place].as_ref()
+    pub(super) fn get(&self, index: usize) -> Option<&Configuration<W>> {
+        self.configs[index].as_ref()
     }
 
-    /// Adds a configuration unless one covers it; drops those that it covers.
-    pub(super) fn insert(&mut self, mut config: Config<W>, pure: &Slots<W>) {
+    /// Inserts a configuration unless it is subsumed, and removes those that it subsumes.
+    pub(super) fn insert(&mut self, mut config: Configuration<W>, pure: &Slots<W>) {
         let hash = config.hash(pure);
-        let candidates =
-            if self.compared > self.most { SmallVec::new() } else { self.candidates(hash) };
-        self.compared += candidates.len() as u64;
-        for place in candidates {
-            let Some(other) = &self.configs[place as usize] else {
+        let candidates = if self.comparisons > self.max_comparisons {
+            SmallVec::new()
+        } else {
+            self.candidates(hash)
+        };
+        self.comparisons += candidates.len() as u64;
+
+        for index in candidates {
+            let Some(other) = &self.configs[index as usize] else {
                 continue;
             };
-            if !other.same(&config, pure) {
+            if !other.has_same_state(&config, pure) {
                 continue;
             }
-            if other.freer(&config) {
+
+            if other.dominates(&config) {
                 if other.zone.includes(&config.zone) {
                     return;
                 }
-                if config.freer(other)
+
+                // If they differ only in timing, try to merge their zones.
+                if config.dominates(other)
                     && let Some(union) = other.zone.union(&config.zone)
                 {
                     config.zone = union;
-                    self.forget(place);
+                    self.remove(index);
                     continue;
                 }
             }
-            if config.freer(other) && config.zone.includes(&other.zone) {
-                self.forget(place);
+
+            if config.dominates(other) && config.zone.includes(&other.zone) {
+                self.remove(index);
             }
         }
+
         self.push(hash, config);
     }
 
+    /// Returns the indices of the configurations with this hash.
     fn candidates(&self, hash: u64) -> SmallVec<[u32; 8]> {
-        if self.configs.len() >= LARGE {
-            let places = self.places.get(&hash);
-            return places.map(|places| places.iter().copied().collect()).unwrap_or_default();
+        if self.configs.len() >= INDEX_THRESHOLD {
+            return self.by_hash.get(&hash).into_iter().flatten().copied().collect();
         }
-        let places = 0_u32..;
-        self.hashes.iter().zip(places).filter(|(its, _)| **its == hash).map(|(_, at)| at).collect()
+
+        let indexed = (0_u32..).zip(&self.hashes);
+        indexed.filter(|(_, other)| **other == hash).map(|(index, _)| index).collect()
     }
 
-    fn forget(&mut self, place: u32) {
-        self.configs[place as usize] = None;
-        self.alive -= 1;
+    fn remove(&mut self, index: u32) {
+        self.configs[index as usize] = None;
+        self.len -= 1;
     }
 
-    fn push(&mut self, hash: u64, config: Config<W>) {
+    fn push(&mut self, hash: u64, config: Configuration<W>) {
         self.configs.push(Some(config));
         self.hashes.push(hash);
-        self.alive += 1;
-        if self.configs.len() < LARGE {
+        self.len += 1;
+
+        if self.configs.len() < INDEX_THRESHOLD {
             return;
         }
-        let from = if self.configs.len() == LARGE { 0 } else { self.configs.len() - 1 };
-        for (place, hash) in (0_u32..).zip(&self.hashes).skip(from) {
-            self.places.entry(*hash).or_default().push(place);
+
+        // Build the index on reaching the threshold, and extend it from then on.
+        let first_new =
+            if self.configs.len() == INDEX_THRESHOLD { 0 } else { self.configs.len() - 1 };
+        for (index, hash) in (0_u32..).zip(&self.hashes).skip(first_new) {
+            self.by_hash.entry(*hash).or_default().push(index);
         }
     }
 
     /// Empties the table.
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = Config<W>> + use<'_, W> {
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Configuration<W>> + use<'_, W> {
         self.hashes.clear();
-        self.places.clear();
-        self.alive = 0;
+        self.by_hash.clear();
+        self.len = 0;
         self.configs.drain(..).flatten()
     }
 }

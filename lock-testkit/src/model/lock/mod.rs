@@ -1,18 +1,20 @@
-//! The sequential specification of leases, as a small pure type.
+//! The sequential specification of leases, as a pure state machine.
 //!
-//! [`LockModel::step`] answers: from this state, at this instant of the recorder's clock, can this
-//! call have this outcome, and in which states does that leave the keys? It reads no clock and
-//! shares no code with any backend. The end of a lease is kept as an interval. Under a virtual
-//! clock ([`Slack::EXACT`]) the interval is one instant. With a real server it is as wide as the
-//! declared [`Slack`], and each observation narrows it.
+//! [`LockModel::step`] decides whether a call can have an outcome in a given state and at a given
+//! time, and returns the states that can follow. It reads no clock and shares no code with any
+//! backend.
 //!
-//! On a server, a grant to a waiter may be an *offer*: a lease that ends after a second or more,
-//! unless the waiter takes it up. The waiter does so before it returns the lease.
+//! An expiry is stored as an interval. On a virtual clock ([`Slack::EXACT`]) that is a single
+//! instant. For a real server it is as wide as the [`Slack`] allows, and each observation narrows
+//! it.
+//!
+//! On a real server, a grant to a waiter may be an *offer*: a lease that can expire after as little
+//! as a second, unless the waiter accepts it. The waiter does so before its call returns.
 //!
 //! The queue is not part of the state, because a history shows only some of the waiters. What it
 //! shows is passed as a [`QueueView`].
 
-mod ends;
+mod expiry;
 mod observe;
 mod policy;
 mod slack;

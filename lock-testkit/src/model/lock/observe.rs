@@ -1,14 +1,15 @@
-//! Outcomes that change nothing: refusals, and what `inspect` shows.
+//! The outcomes that change no lease: rejected acquires, and the results of `inspect`.
 
 use std::sync::Arc;
 
-use super::ends::{after, intersection, live};
+use super::expiry::{from_now, intersection, is_live};
 use super::{LockModel, LockState, QueueView};
 use crate::history::{ContentionReason, LeaseRequest, LeaseView, Mode};
 
 impl LockModel {
-    /// Whether a request may be refused in this state (for this reason, if the answer has one).
-    pub(super) fn refuses(
+    /// Whether the backend may reject a request in this state, for `reason` if the response has
+    /// one.
+    pub(super) fn may_reject(
         &self,
         state: &LockState,
         request: &LeaseRequest,
@@ -18,26 +19,31 @@ impl LockModel {
         if reason == Some(ContentionReason::Quarantine) || state.is_dead(request) {
             return true;
         }
-        let own = |key: &Arc<str>| state.leases.get(&(Arc::clone(key), Arc::clone(&request.lease)));
-        if request.keys.iter().any(|key| own(key).is_some_and(|lease| lease.released)) {
+
+        // A retry is rejected if its lease was released, and granted if it holds all its keys.
+        let own_lease =
+            |key: &Arc<str>| state.leases.get(&(Arc::clone(key), Arc::clone(&request.lease)));
+        if request.keys.iter().any(|key| own_lease(key).is_some_and(|lease| lease.released)) {
             return true;
         }
-        if live(state, request) {
+        if is_live(state, request) {
             return false;
         }
-        let partly = request.keys.iter().any(|key| own(key).is_some());
-        let lease = partly || !request.keys.iter().all(|key| state.compatible(key, request));
-        let waiter = queue.possible > 0;
+
+        let holds_some_keys = request.keys.iter().any(|key| own_lease(key).is_some());
+        let has_conflict =
+            holds_some_keys || !request.keys.iter().all(|key| state.compatible(key, request));
+        let has_waiter = queue.possible > 0;
         match reason {
-            Some(ContentionReason::Lease) if self.policy.honest_reasons => lease,
-            Some(ContentionReason::Queue) if self.policy.honest_reasons => waiter,
-            _ => lease || waiter,
+            Some(ContentionReason::Lease) if self.policy.honest_reasons => has_conflict,
+            Some(ContentionReason::Queue) if self.policy.honest_reasons => has_waiter,
+            _ => has_conflict || has_waiter,
         }
     }
 
-    /// The state after an `inspect`, if its answer fits: it must show every usable lease, and only
-    /// live ones.
-    pub(super) fn shown(
+    /// Returns the state with its expiries narrowed by the result of an `inspect`, or `None` if the
+    /// result does not match. It must list every unreleased lease, and only live ones.
+    pub(super) fn apply_inspect(
         &self,
         state: &LockState,
         now: i64,
@@ -45,20 +51,22 @@ impl LockModel {
         views: &[LeaseView],
     ) -> Option<LockState> {
         let mut state = state.clone();
-        let mut shown = 0;
-        for ((on, _), lease) in &mut state.leases {
-            if on != key {
+        let mut matched = 0;
+
+        for ((lease_key, _), lease) in &mut state.leases {
+            if lease_key != key {
                 continue;
             }
+
             let view = views.iter().find(|view| Some(view.token) == lease.token);
             match view {
                 Some(view) => {
-                    shown += 1;
+                    matched += 1;
                     if view.mode.is_some_and(|mode: Mode| mode != lease.mode) {
                         return None;
                     }
                     if let Some(remaining) = view.remaining_ns {
-                        let ends = after(now, self.slack.remaining(remaining));
+                        let ends = from_now(now, self.slack.remaining(remaining));
                         lease.ends = intersection(lease.ends, ends)?;
                     }
                 }
@@ -66,6 +74,7 @@ impl LockModel {
                 None => return None,
             }
         }
-        (shown == views.len()).then_some(state)
+
+        (matched == views.len()).then_some(state)
     }
 }

@@ -1,4 +1,4 @@
-//! What a backend promises beyond the common specification.
+//! The guarantees that a check can switch off.
 
 /// The optional guarantees that a history is checked for. All are enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

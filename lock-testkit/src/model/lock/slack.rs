@@ -1,4 +1,4 @@
-//! How far the end of a lease may be from the time of its grant plus its ttl.
+//! Clock tolerances, and the bounds on expiries that follow from them.
 
 /// The tolerance for differences between the backend's clock and the recorder's.
 ///
@@ -27,9 +27,9 @@ pub struct Span {
     pub hi: i64,
 }
 
-/// How long an offer lasts at least, unless its ttl is shorter. Without a bound, any waiter could
-/// have missed its turn, and no history would show the order of a queue.
-const SHORTEST_OFFER_NS: u64 = 1_000_000_000;
+/// The minimum lifetime of an offer, unless the TTL is shorter. Without this bound, any waiter
+/// could have missed its turn, and FIFO order could never be checked.
+const MIN_OFFER_NS: u64 = 1_000_000_000;
 
 impl Slack {
     /// No tolerance: the backend and the recorder share one exact clock, as in virtual time.
@@ -54,20 +54,24 @@ impl Slack {
     /// `(ttl + jitter + resolution)/(1 − rate)`.
     #[must_use]
     pub fn span(&self, ttl_ns: u64) -> Span {
-        let (ttl, jitter) = (i128::from(ttl_ns), i128::from(self.jitter_ns));
+        let ttl = i128::from(ttl_ns);
+        let jitter = i128::from(self.jitter_ns);
         let resolution = i128::from(self.resolution_ns);
         let rate = i128::from(self.rate_ppm.min(999_999));
-        let lo = self.least(ttl).max(1);
-        let late = (ttl + jitter + resolution) * 1_000_000;
-        let hi = -((-late).div_euclid(1_000_000 - rate));
-        Span { lo: narrow(lo), hi: narrow(hi.max(lo)) }
+
+        // Round outwards: `lo` down and `hi` up.
+        let lo = self.min_elapsed(ttl).max(1);
+        let scaled = (ttl + jitter + resolution) * 1_000_000;
+        let hi = -((-scaled).div_euclid(1_000_000 - rate));
+        Span { lo: clamp_time(lo), hi: clamp_time(hi.max(lo)) }
     }
 
-    /// How long after its grant an *offer* may end: a grant to a waiter, which a server may end
-    /// before its ttl unless the waiter takes it up. `None` if it could not be told from a lease.
+    /// Returns how long after its grant an offer may expire, or `None` if that is the same as for a
+    /// full lease.
     pub(crate) fn offer(&self, ttl_ns: u64) -> Option<Span> {
-        let (lo, whole) = (self.span(SHORTEST_OFFER_NS).lo, self.span(ttl_ns));
-        (!self.is_exact() && lo < whole.lo).then_some(Span { lo, ..whole })
+        let lo = self.span(MIN_OFFER_NS).lo;
+        let lease = self.span(ttl_ns);
+        (!self.is_exact() && lo < lease.lo).then_some(Span { lo, ..lease })
     }
 
     /// Returns the shortest time that a wait of `wait_ns` may take on the recorder's clock.
@@ -75,13 +79,13 @@ impl Slack {
     /// Unlike the lifetime of a lease, this can be zero, because the backend's clock may step.
     #[must_use]
     pub fn shortest_wait(&self, wait_ns: u64) -> u64 {
-        let least = self.least(i128::from(wait_ns)).max(0);
-        u64::try_from(least).unwrap_or(u64::MAX).min(wait_ns)
+        let shortest = self.min_elapsed(i128::from(wait_ns)).max(0);
+        u64::try_from(shortest).unwrap_or(u64::MAX).min(wait_ns)
     }
 
-    /// The least time on the recorder's clock in which `span` may pass on the backend's. Below 0 if
-    /// `span` is shorter than the jitter.
-    fn least(&self, span: i128) -> i128 {
+    /// Returns the minimum time that passes on the recorder's clock while `span` passes on the
+    /// backend's. It is negative if `span` is shorter than the jitter.
+    fn min_elapsed(&self, span: i128) -> i128 {
         let rate = i128::from(self.rate_ppm.min(999_999));
         ((span - i128::from(self.jitter_ns)) * 1_000_000).div_euclid(1_000_000 + rate)
     }
@@ -91,13 +95,13 @@ impl Slack {
     #[must_use]
     pub fn remaining(&self, remaining_ns: u64) -> Span {
         let span = self.span(remaining_ns);
-        let resolution = narrow(i128::from(self.resolution_ns));
+        let resolution = clamp_time(i128::from(self.resolution_ns));
         Span { lo: (span.lo - resolution).max(1), hi: span.hi }
     }
 }
 
 /// Keeps times far below the limits of `i64`, so that a sum of a few times cannot overflow.
-fn narrow(value: i128) -> i64 {
+fn clamp_time(value: i128) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX).min(i64::MAX / 8)
 }
 

@@ -1,18 +1,17 @@
-//! One operation of the specification.
+//! The transition function of the lease model.
 
 use std::sync::Arc;
 
-use super::ends::{after, live, release};
+use super::expiry::{from_now, is_live, release};
 use super::{LiveLease, LockState, Policy, Slack};
 use crate::history::{Call, LeaseRequest, Mode, Outcome};
 
-/// The specification of leases, given how exact the backend's clock is and what the backend
-/// promises.
+/// The specification of leases, for a given clock tolerance and set of guarantees.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockModel {
     /// How the backend's clock may differ from the recorder's.
     pub slack: Slack,
-    /// What the backend promises.
+    /// The optional guarantees to enforce.
     pub policy: Policy,
 }
 
@@ -20,11 +19,11 @@ pub struct LockModel {
 /// counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueView {
-    /// Requests that may be waiting.
+    /// The number of requests that may be waiting.
     pub possible: usize,
-    /// Requests that certainly wait.
+    /// The number of requests that are definitely waiting.
     pub certain: usize,
-    /// Somebody certainly waits ahead of this operation.
+    /// Whether a request is definitely queued ahead of this operation.
     pub ahead: bool,
 }
 
@@ -33,85 +32,93 @@ pub struct QueueView {
 pub enum StepEffect<'a> {
     /// It had this outcome.
     Outcome(&'a Outcome),
-    /// Its outcome is unknown, and this is its effect: a grant with this token (`None`: one that no
-    /// answer ever shows), an extension, a downgrade, a release, a revocation.
+    /// Its outcome is unknown, but it took effect. For an acquire, this has the granted token, or
+    /// `None` if no response contains it.
     Effect(Option<u64>),
 }
 
 impl LockModel {
-    /// The states in which `call` can leave `state` when it takes effect at `now` (nanoseconds of
-    /// the recorder's clock) as `took` says. No states mean that it cannot.
+    /// Returns the states that can follow if `call` has `effect` at `now`, in nanoseconds on the
+    /// recorder's clock. An empty result means that this is impossible.
     ///
-    /// Of a waiting acquire that timed out, this only checks that it was refused. It may also have
-    /// been granted and then have left: see [`grant`](Self::grant) and [`leave`](Self::leave).
+    /// For a wait that timed out, this only checks that the key was contended. The waiter may also
+    /// have been granted a lease and abandoned it, see [`grant`](Self::grant) and
+    /// [`leave`](Self::leave).
     #[must_use]
     pub fn step(
         &self,
         state: &LockState,
         now: i64,
         call: &Call,
-        took: StepEffect<'_>,
+        effect: StepEffect<'_>,
         queue: QueueView,
     ) -> Vec<LockState> {
         let mut next = Vec::new();
         for state in state.at(now) {
-            self.apply(&state, now, call, took, queue, &mut next);
+            self.apply(&state, now, call, effect, queue, &mut next);
         }
+
         next.sort();
         next.dedup();
         next
     }
 
+    /// Applies a call to a state in which all leases are live, and pushes the results onto `next`.
     fn apply(
         &self,
         state: &LockState,
         now: i64,
         call: &Call,
-        took: StepEffect<'_>,
+        effect: StepEffect<'_>,
         queue: QueueView,
         next: &mut Vec<LockState>,
     ) {
-        match (call, took) {
-            (Call::TryAcquire(request) | Call::Acquire { request, .. }, took) => match took {
+        match (call, effect) {
+            (Call::TryAcquire(request) | Call::Acquire { request, .. }, effect) => match effect {
                 StepEffect::Outcome(Outcome::Granted { token, ttl_ns }) => {
-                    let (waits, token) = (call.waits(), Some(*token));
-                    self.granted(state, now, request, token, *ttl_ns, waits, queue, next);
+                    self.apply_grant(
+                        state,
+                        now,
+                        request,
+                        Some(*token),
+                        *ttl_ns,
+                        call.waits(),
+                        queue,
+                        next,
+                    );
                 }
                 StepEffect::Effect(token) => {
-                    let (waits, ttl) = (call.waits(), request.ttl_ns);
-                    self.granted(state, now, request, token, ttl, waits, queue, next);
+                    let ttl_ns = request.ttl_ns;
+                    self.apply_grant(state, now, request, token, ttl_ns, call.waits(), queue, next);
                 }
                 StepEffect::Outcome(Outcome::Held { reason }) => {
-                    if self.refuses(state, request, Some(*reason), queue) {
+                    if self.may_reject(state, request, Some(*reason), queue) {
                         next.push(state.clone());
                     }
                 }
                 StepEffect::Outcome(Outcome::TimedOut) => {
-                    if self.refuses(state, request, None, queue) {
+                    if self.may_reject(state, request, None, queue) {
                         next.push(state.clone());
                     }
                 }
                 StepEffect::Outcome(_) => {}
             },
-            (Call::Extend { lease, key, ttl_ns }, took) => {
+
+            (Call::Extend { lease, key, ttl_ns }, effect) => {
                 let held = state.held(key, lease).is_some();
-                match took {
+                match effect {
                     StepEffect::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
                     StepEffect::Outcome(Outcome::Extended) | StepEffect::Effect(_) if held => {
-                        next.push(self.refreshed(
-                            state,
-                            now,
-                            std::slice::from_ref(key),
-                            lease,
-                            *ttl_ns,
-                        ));
+                        let keys = std::slice::from_ref(key);
+                        next.push(self.renewed(state, now, keys, lease, *ttl_ns));
                     }
                     _ => {}
                 }
             }
-            (Call::Downgrade { lease, key }, took) => {
+
+            (Call::Downgrade { lease, key }, effect) => {
                 let held = state.held(key, lease).is_some();
-                match took {
+                match effect {
                     StepEffect::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
                     StepEffect::Outcome(Outcome::Downgraded) | StepEffect::Effect(_) if held => {
                         next.extend(downgraded(state, key, lease));
@@ -119,9 +126,10 @@ impl LockModel {
                     _ => {}
                 }
             }
-            (Call::Release { lease, key }, took) => {
+
+            (Call::Release { lease, key }, effect) => {
                 let held = state.held(key, lease).is_some();
-                match took {
+                match effect {
                     StepEffect::Outcome(Outcome::NotHeld) if !held => {
                         let mut state = state.clone();
                         state.dead.insert((Arc::clone(key), Arc::clone(lease)));
@@ -133,34 +141,39 @@ impl LockModel {
                     _ => {}
                 }
             }
+
             (Call::Inspect { key }, StepEffect::Outcome(Outcome::State { leases, waiters })) => {
-                let counted = waiters.is_none_or(|n| (queue.certain..=queue.possible).contains(&n));
-                if counted && let Some(state) = self.shown(state, now, key, leases) {
+                let count_matches =
+                    waiters.is_none_or(|count| (queue.certain..=queue.possible).contains(&count));
+                if count_matches && let Some(state) = self.apply_inspect(state, now, key, leases) {
                     next.push(state);
                 }
             }
-            (Call::Revoke { key }, took) => {
+
+            (Call::Revoke { key }, effect) => {
+                // A backend may or may not count leases that only have their minimum hold left.
                 let all = state.on(key).count();
-                let usable = state.on(key).filter(|(_, lease)| !lease.released).count();
-                let fits = match took {
+                let unreleased = state.on(key).filter(|(_, lease)| !lease.released).count();
+                let fits = match effect {
                     StepEffect::Outcome(Outcome::Revoked { leases }) => {
-                        (usable..=all).contains(leases)
+                        (unreleased..=all).contains(leases)
                     }
                     StepEffect::Effect(_) => true,
                     StepEffect::Outcome(_) => false,
                 };
                 if fits {
                     let mut state = state.clone();
-                    state.leases.retain(|(on, _), _| on != key);
+                    state.leases.retain(|(lease_key, _), _| lease_key != key);
                     next.push(state);
                 }
             }
+
             _ => {}
         }
     }
 
-    /// The states after a possible grant to a waiting acquire that later timed out, or to one whose
-    /// outcome is unknown.
+    /// Returns the states after a grant that no response shows, to a waiter that later timed out or
+    /// whose outcome is unknown.
     #[must_use]
     pub fn grant(
         &self,
@@ -172,16 +185,16 @@ impl LockModel {
     ) -> Vec<LockState> {
         let mut next = Vec::new();
         for state in state.at(now) {
-            if !live(&state, request) {
+            if !is_live(&state, request) {
                 let ttl_ns = request.ttl_ns;
-                self.granted(&state, now, request, token, ttl_ns, true, queue, &mut next);
+                self.apply_grant(&state, now, request, token, ttl_ns, true, queue, &mut next);
             }
         }
         next
     }
 
-    /// The states after a grant to a waiting acquire that is only an [offer](Slack::offer). The
-    /// acquire must refresh the lease before it returns it.
+    /// Returns the states after an [offer](Slack::offer) to a waiter, which must renew it before
+    /// returning.
     pub(crate) fn offer(
         &self,
         state: &LockState,
@@ -191,16 +204,18 @@ impl LockModel {
         queue: QueueView,
     ) -> Vec<LockState> {
         let Some(ends) = self.slack.offer(request.ttl_ns) else { return Vec::new() };
+
         let mut next = self.grant(state, now, request, token, queue);
         for ((key, name), lease) in next.iter_mut().flat_map(|state| &mut state.leases) {
             if *name == request.lease && request.keys.contains(key) {
-                lease.ends = after(now, ends);
+                lease.ends = from_now(now, ends);
             }
         }
         next
     }
 
-    /// The states after a caller gave up its id by releasing it, whatever became of its acquire.
+    /// Returns the states after a caller has released its id, whether or not its acquire was
+    /// granted.
     #[must_use]
     pub fn give_up(&self, state: &LockState, now: i64, request: &LeaseRequest) -> Vec<LockState> {
         let mut next = Vec::new();
@@ -210,9 +225,10 @@ impl LockModel {
         next
     }
 
-    /// The states after a waiting acquire ended without receiving a grant: a lease that it got is
-    /// gone at once, and its id is not granted again. No minimum hold delays the end, because a
-    /// minimum hold only begins when the caller receives the grant.
+    /// Returns the states after a waiter has left without receiving a grant.
+    ///
+    /// Any lease that it got ends at once, and its id gets a tombstone. No minimum hold delays
+    /// this, because the hold only begins when the caller receives the grant.
     #[must_use]
     pub fn leave(&self, state: &LockState, now: i64, request: &LeaseRequest) -> Vec<LockState> {
         let mut next = state.at(now);
@@ -228,8 +244,9 @@ impl LockModel {
         next
     }
 
+    /// Applies a successful acquire, either as a new grant or as a retry for a live lease.
     #[expect(clippy::too_many_arguments, reason = "a grant has this many parts; private")]
-    fn granted(
+    fn apply_grant(
         &self,
         state: &LockState,
         now: i64,
@@ -243,16 +260,18 @@ impl LockModel {
         let held: Vec<&LiveLease> =
             request.keys.iter().filter_map(|key| state.held(key, &request.lease)).collect();
         if held.is_empty() {
-            if !queue.ahead && self.grantable(state, request) {
-                next.extend(self.fresh(state, now, request, token, ttl_ns));
+            if !queue.ahead && self.is_grantable(state, request) {
+                next.extend(self.with_new_lease(state, now, request, token, ttl_ns));
             }
             return;
         }
-        let same = |lease: &&LiveLease| {
+
+        // A retry renews its lease. A waiter may also return it unchanged.
+        let same_grant = |lease: &&LiveLease| {
             lease.mode == request.mode && lease.permits == request.permits && lease.token == token
         };
-        if held.len() == request.keys.len() && held.iter().all(same) {
-            next.push(self.refreshed(state, now, &request.keys, &request.lease, ttl_ns));
+        if held.len() == request.keys.len() && held.iter().all(same_grant) {
+            next.push(self.renewed(state, now, &request.keys, &request.lease, ttl_ns));
             if waits {
                 next.push(state.clone());
             }
@@ -260,14 +279,18 @@ impl LockModel {
     }
 
     /// Whether nothing but the queue prevents a grant under a new token.
-    fn grantable(&self, state: &LockState, request: &LeaseRequest) -> bool {
-        let dead = self.policy.tombstones && state.is_dead(request);
-        let ended =
+    fn is_grantable(&self, state: &LockState, request: &LeaseRequest) -> bool {
+        let has_tombstone = self.policy.tombstones && state.is_dead(request);
+        let has_own_lease =
             request.keys.iter().any(|key| state.on(key).any(|(name, _)| *name == request.lease));
-        !dead && !ended && request.keys.iter().all(|key| state.compatible(key, request))
+        !has_tombstone
+            && !has_own_lease
+            && request.keys.iter().all(|key| state.compatible(key, request))
     }
 
-    fn fresh(
+    /// Returns the state with a new lease, or `None` if its token does not increase. An unknown
+    /// token takes the smallest free value.
+    fn with_new_lease(
         &self,
         state: &LockState,
         now: i64,
@@ -277,30 +300,32 @@ impl LockModel {
     ) -> Option<LockState> {
         let last = request.keys.iter().filter_map(|key| state.last_token.get(key)).max();
         let last = last.copied().unwrap_or(0);
-        let number = token.unwrap_or_else(|| last.saturating_add(1));
-        if number <= last {
+        let value = token.unwrap_or_else(|| last.saturating_add(1));
+        if value <= last {
             return None;
         }
+
         let mut state = state.clone();
         let holds =
-            (request.min_hold_ns > 0).then(|| after(now, self.slack.span(request.min_hold_ns)));
+            (request.min_hold_ns > 0).then(|| from_now(now, self.slack.span(request.min_hold_ns)));
         for key in &request.keys {
-            state.last_token.insert(Arc::clone(key), number);
+            state.last_token.insert(Arc::clone(key), value);
             let lease = LiveLease {
                 token,
                 mode: request.mode,
                 permits: request.permits,
-                ends: after(now, self.slack.span(ttl_ns)),
+                ends: from_now(now, self.slack.span(ttl_ns)),
                 holds,
                 released: false,
             };
             state.leases.insert((Arc::clone(key), Arc::clone(&request.lease)), lease);
         }
+
         Some(state)
     }
 
-    /// The state after the expiry of a lease moved to the later of its old value and now + ttl.
-    fn refreshed(
+    /// Returns the state after a renewal, which never shortens a lease.
+    fn renewed(
         &self,
         state: &LockState,
         now: i64,
@@ -309,7 +334,8 @@ impl LockModel {
         ttl_ns: u64,
     ) -> LockState {
         let mut state = state.clone();
-        let ends = after(now, self.slack.span(ttl_ns));
+        let ends = from_now(now, self.slack.span(ttl_ns));
+
         for key in keys {
             if let Some(lease) = state.leases.get_mut(&(Arc::clone(key), Arc::clone(lease))) {
                 lease.ends.lo = lease.ends.lo.max(ends.lo);
@@ -320,15 +346,17 @@ impl LockModel {
     }
 }
 
-/// The state after a downgrade: an exclusive lease becomes a read lock, and a read lock stays one.
-/// `None` for other shared leases, which can't be downgraded.
+/// Returns the state after a downgrade. An exclusive lease becomes a read lock, and a read lock
+/// stays one. Other shared leases cannot be downgraded, and yield `None`.
 fn downgraded(state: &LockState, key: &Arc<str>, lease: &Arc<str>) -> Option<LockState> {
     let mut state = state.clone();
     let live = state.leases.get_mut(&(Arc::clone(key), Arc::clone(lease)))?;
-    let reads = live.mode == Mode::Shared { limit: None } && live.permits == 1;
-    if live.mode != Mode::Exclusive && !reads {
+    let is_read_lock = live.mode == Mode::Shared { limit: None } && live.permits == 1;
+    if live.mode != Mode::Exclusive && !is_read_lock {
         return None;
     }
-    (live.mode, live.permits) = (Mode::Shared { limit: None }, 1);
+
+    live.mode = Mode::Shared { limit: None };
+    live.permits = 1;
     Some(state)
 }

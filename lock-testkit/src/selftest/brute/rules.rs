@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::check::lock::Options;
-use crate::check::places::{joined, overdue};
+use crate::check::queue::{overdue_at, shared_positions};
 use crate::history::{Call, History, LeaseRequest, Operation, Outcome};
 use crate::model::lock::{LockModel, LockState, QueueView, StepEffect};
 
@@ -107,7 +107,7 @@ impl<'a> Rules<'a> {
         let events = events.into_iter().map(|(stamp, op, what)| (time(stamp.at_ns), op, what));
         let mut events: Vec<_> = events.collect();
         for (number, op) in history.operations().iter().enumerate() {
-            let overdue = overdue(op, options.slack);
+            let overdue = overdue_at(op, options.slack);
             events.extend(overdue.map(|at_ns| (time(at_ns), number, What::Overdue)));
         }
         // The sort is stable: these events come after all others of the same instant.
@@ -120,7 +120,7 @@ impl<'a> Rules<'a> {
             events,
             tokens,
             quarantined: history.in_quarantine(),
-            joined: joined(history),
+            joined: shared_positions(history),
         }
     }
 

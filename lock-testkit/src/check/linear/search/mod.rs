@@ -1,4 +1,6 @@
-//! The search over one part, in turns.
+//! The depth-first search over one partition.
+//!
+//! It uses an explicit stack, so that it can pause when its budget runs out and resume later.
 
 mod candidates;
 
@@ -6,17 +8,17 @@ use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 
-use super::done::Done;
-use super::order::{Event, Order};
-use super::seen::Seen;
+use super::cache::Cache;
+use super::event_list::{Event, EventList};
+use super::op_set::OpSet;
 use super::{Recorded, Refuted};
 use crate::model::{Model, Window};
 
-/// How many more configurations may be visited to find where the longest explanation ends, once
-/// there is a verdict.
-const NEARER: u64 = 10_000;
+/// The number of additional configurations that may be explored to improve the explanation of a
+/// violation.
+const EXPLANATION_BUDGET: u64 = 10_000;
 
-/// How far a turn got.
+/// The result of running a search for one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Linearizable,
@@ -24,55 +26,62 @@ pub(super) enum Progress {
     Unfinished,
 }
 
-/// A node of the search: a state, and what is left to try from it.
+/// A node on the search stack: a state, and what is left to try from it.
 #[derive(Debug)]
 struct Frame<S> {
     state: S,
-    /// How many operations were done on entering (on leaving, the trail is cut back to this
-    /// length).
-    trail: usize,
-    /// The next operation can't take effect before this instant: the latest invocation of those
-    /// done.
+    /// The length of the trail on entry, to which backtracking truncates it.
+    trail_len: usize,
+    /// The earliest time at which the next operation can take effect, which is the latest
+    /// invocation among those linearized.
     from_ns: u64,
-    /// Where its candidates begin in the common stack of candidates.
-    candidates: usize,
-    /// States after the current candidate that were not tried yet.
+    /// Where this frame's candidates begin in [`Search::candidates`].
+    candidates_start: usize,
+    /// The untried states that the current candidate can lead to.
     alternatives: Vec<S>,
     candidate: usize,
-    /// The operation that closes first among those to explain: nothing invoked after that may come
-    /// before it. If there are no candidates because a later answer can't be reached: the operation
-    /// with that answer.
+    /// The pending operation that closes first. Nothing invoked after that can precede it. If the
+    /// frame was pruned, this is the operation whose response is unreachable instead.
     first_closed: Option<usize>,
 }
 
-/// The search over the operations of one part.
+/// An edge of the search: an operation to linearize, and the state that it leads to.
+struct Move<S> {
+    op: usize,
+    state: S,
+    /// The earliest time at which the operation after it can take effect.
+    from_ns: u64,
+}
+
+/// The state of the search over one partition.
 #[derive(Debug)]
 pub(super) struct Search<'a, M: Model> {
     model: &'a M,
     history: &'a [Recorded<M::Op, M::Ret>],
-    /// Indices into the history.
+    /// The partition's operations, as indices into the history. All other fields identify an
+    /// operation by its position in this list.
     ops: Vec<usize>,
-    order: Order,
+    pending: EventList,
     pure: Vec<bool>,
-    /// Operations with an outcome that have no place yet.
-    owed: usize,
-    done: Done,
-    /// The operations done, in order.
+    /// The number of operations with a known outcome that are not yet linearized.
+    remaining: usize,
+    linearized: OpSet,
+    /// The linearized operations, in order.
     trail: Vec<usize>,
     frames: Vec<Frame<M::State>>,
-    /// The candidates of all frames that were not tried yet; the last one is tried next.
+    /// The untried candidates of all frames. The last one is tried next.
     candidates: Vec<usize>,
-    /// Emptied alternatives of frames that were left, to be used again.
-    spare: Vec<Vec<M::State>>,
-    /// Operations that may come before an answer that is checked ahead; empty when none is.
+    /// Empty vectors from popped frames, kept to avoid allocations.
+    spare_buffers: Vec<Vec<M::State>>,
+    /// A scratch buffer for the lookahead: the operations that may precede a later response.
     between: Vec<&'a M::Op>,
-    /// The one operation whose answer is not checked ahead.
-    unforeseen: Option<usize>,
-    seen: Seen<M::State>,
+    /// An operation whose response the lookahead ignores.
+    lookahead_exempt: Option<usize>,
+    cache: Cache<M::State>,
     explored: u64,
-    /// The operations of the longest explanation so far, in order.
+    /// The longest valid order found so far.
     longest: Vec<usize>,
-    /// The operation at which that explanation ended, and the state there.
+    /// The operation at which that order ended, and the state there.
     stuck: Option<(usize, M::State)>,
 }
 
@@ -83,32 +92,34 @@ impl<'a, M: Model> Search<'a, M> {
         ops: Vec<usize>,
     ) -> Self {
         let mut events = Vec::with_capacity(2 * ops.len());
-        for (number, index) in ops.iter().enumerate() {
+        for (op, index) in ops.iter().enumerate() {
             let recorded = &history[*index];
-            events.push((recorded.invoked.index, Event::Invoked(number)));
-            events.extend(recorded.closed.map(|at| (at.index, Event::Closed(number))));
+            events.push((recorded.invoked.index, Event::Invoked(op)));
+            events.extend(recorded.closed.map(|at| (at.index, Event::Closed(op))));
         }
         events.sort_by_key(|(index, _)| *index);
         let events: Vec<Event> = events.into_iter().map(|(_, event)| event).collect();
+
         let is_pure = |index: &usize| {
             let recorded = &history[*index];
             recorded.ret.as_ref().is_some_and(|ret| model.is_pure(&recorded.op, ret))
         };
-        let owed = ops.iter().filter(|index| history[**index].ret.is_some()).count();
+        let remaining = ops.iter().filter(|index| history[**index].ret.is_some()).count();
+
         Self {
             model,
             history,
-            order: Order::new(&events, ops.len()),
+            pending: EventList::new(&events, ops.len()),
             pure: ops.iter().map(is_pure).collect(),
-            owed,
-            done: Done::none(ops.len()),
+            remaining,
+            linearized: OpSet::new(ops.len()),
             trail: Vec::with_capacity(ops.len()),
             frames: Vec::new(),
             candidates: Vec::new(),
-            spare: Vec::new(),
+            spare_buffers: Vec::new(),
             between: Vec::new(),
-            unforeseen: None,
-            seen: Seen::new(),
+            lookahead_exempt: None,
+            cache: Cache::new(),
             explored: 0,
             longest: Vec::new(),
             stuck: None,
@@ -124,16 +135,17 @@ impl<'a, M: Model> Search<'a, M> {
         self.explored
     }
 
-    /// Why the part is not linearizable. Call this once the search has refuted it.
+    /// Explains why the partition is not linearizable, after the search has failed.
     ///
-    /// The search may have ended early, because a later answer was out of reach. A second search
-    /// then goes up to that answer, so that the explanation ends there.
-    pub(super) fn refuted(self, part: String) -> Refuted {
-        let mut nearer = Self::new(self.model, self.history, self.ops.clone());
-        nearer.unforeseen = self.stuck.as_ref().map(|(op, _)| *op);
-        nearer.run(NEARER);
-        let further = nearer.longest.len() > self.longest.len();
-        if further { nearer.refutation(part) } else { self.refutation(part) }
+    /// The lookahead may have stopped the search long before the impossible response. A second
+    /// search then runs up to that response, so that the reported order ends there.
+    pub(super) fn explain_failure(self, part: String) -> Refuted {
+        let mut second = Self::new(self.model, self.history, self.ops.clone());
+        second.lookahead_exempt = self.stuck.as_ref().map(|(op, _)| *op);
+        second.run(EXPLANATION_BUDGET);
+
+        let got_further = second.longest.len() > self.longest.len();
+        if got_further { second.refutation(part) } else { self.refutation(part) }
     }
 
     fn refutation(&self, part: String) -> Refuted {
@@ -145,87 +157,95 @@ impl<'a, M: Model> Search<'a, M> {
         Refuted { part, op, explained, state }
     }
 
-    /// Searches until there is an answer, or `budget` more configurations were visited.
+    /// Searches until there is a verdict, or `budget` more configurations have been explored.
     pub(super) fn run(&mut self, budget: u64) -> Progress {
-        let until = self.explored.saturating_add(budget);
+        let limit = self.explored.saturating_add(budget);
         if self.explored == 0 && self.enter(self.model.init(), 0) {
             return Progress::Linearizable;
         }
-        while self.explored < until {
-            let Some((candidate, state, from_ns)) = self.next_move() else {
-                if !self.leave() {
+
+        while self.explored < limit {
+            let Some(Move { op, state, from_ns }) = self.next_move() else {
+                if !self.backtrack() {
                     return Progress::Refuted;
                 }
                 continue;
             };
-            self.take(candidate);
+
+            self.linearize(op);
             if self.enter(state, from_ns) {
                 return Progress::Linearizable;
             }
         }
+
         Progress::Unfinished
     }
 
-    /// Enters a configuration; true if everything is explained there.
+    /// Pushes a frame for a configuration. Returns `true` instead if the linearization is complete.
     fn enter(&mut self, state: M::State, from_ns: u64) -> bool {
         self.explored += 1;
-        let trail = self.trail.len();
-        let (from_ns, first_closed) = self.take_pure(&state, from_ns);
-        if self.owed == 0 {
+        let trail_len = self.trail.len();
+        let (from_ns, first_closed) = self.linearize_pure(&state, from_ns);
+        if self.remaining == 0 {
             return true;
         }
-        let candidates = self.candidates.len();
+
+        // A configuration that was visited before, or is pruned, gets no candidates.
+        let candidates_start = self.candidates.len();
         let mut stuck = first_closed;
-        if self.is_new(&state) {
-            match self.out_of_reach(&state) {
-                None => self.gather(first_closed),
-                hopeless => stuck = hopeless,
+        if self.mark_visited(&state) {
+            match self.find_unreachable(&state) {
+                None => self.push_candidates(first_closed),
+                unreachable => stuck = unreachable,
             }
         }
-        let alternatives = self.spare.pop().unwrap_or_default();
-        let candidate = usize::MAX;
+
         self.frames.push(Frame {
             state,
-            trail,
+            trail_len,
             from_ns,
-            candidates,
-            alternatives,
-            candidate,
+            candidates_start,
+            alternatives: self.spare_buffers.pop().unwrap_or_default(),
+            candidate: usize::MAX,
             first_closed: stuck,
         });
         false
     }
 
-    /// Goes back to the configuration before; false if there is none.
-    fn leave(&mut self) -> bool {
+    /// Returns to the previous configuration. Returns `false` if there is none.
+    fn backtrack(&mut self) -> bool {
         let Some(frame) = self.frames.pop() else {
             return false;
         };
-        self.spare.push(frame.alternatives);
+        self.spare_buffers.push(frame.alternatives);
+
         if self.trail.len() > self.longest.len() || self.stuck.is_none() {
             self.longest.clone_from(&self.trail);
             self.stuck = frame.first_closed.map(|op| (op, frame.state));
         }
-        while self.trail.len() > frame.trail {
-            self.untake();
+
+        // Undo the frame's pure operations, and then the move that led to it.
+        while self.trail.len() > frame.trail_len {
+            self.undo_last();
         }
         if self.frames.is_empty() {
             return false;
         }
-        self.untake();
+        self.undo_last();
         true
     }
 
-    /// The next candidate of the current configuration, with the state after it.
-    fn next_move(&mut self) -> Option<(usize, M::State, u64)> {
+    /// Returns the next untried move from the current configuration.
+    fn next_move(&mut self) -> Option<Move<M::State>> {
         loop {
             let frame = self.frames.last_mut()?;
             if let Some(state) = frame.alternatives.pop() {
                 let candidate = frame.candidate;
                 let invoked = self.history[self.ops[candidate]].invoked.at_ns;
-                return Some((candidate, state, frame.from_ns.max(invoked)));
+                return Some(Move { op: candidate, state, from_ns: frame.from_ns.max(invoked) });
             }
-            if self.candidates.len() == frame.candidates {
+
+            if self.candidates.len() == frame.candidates_start {
                 return None;
             }
             let op = self.candidates.pop()?;
@@ -233,19 +253,21 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Takes pure operations as long as one fits. Returns the first instant at which the next
-    /// operation can take effect, and the operation that closes first.
-    fn take_pure(&mut self, state: &M::State, mut from_ns: u64) -> (u64, Option<usize>) {
+    /// Linearizes pure operations for as long as any fits. Returns the earliest time at which the
+    /// next operation can take effect, and the pending operation that closes first.
+    fn linearize_pure(&mut self, state: &M::State, mut from_ns: u64) -> (u64, Option<usize>) {
         let mut next = Vec::new();
         loop {
             let closed = self.first_closed();
             let before = from_ns;
-            let mut event = self.order.first();
-            while let Some((place, Event::Invoked(op))) = event {
-                event = self.order.after(place);
+
+            let mut event = self.pending.first();
+            while let Some((position, Event::Invoked(op))) = event {
+                event = self.pending.after(position);
                 if !self.pure[op] {
                     continue;
                 }
+
                 let recorded = &self.history[self.ops[op]];
                 let window = self.window(op, from_ns, closed);
                 self.model.step(state, &recorded.op, recorded.ret.as_ref(), window, &mut next);
@@ -253,16 +275,18 @@ impl<'a, M: Model> Search<'a, M> {
                     assert!(next.is_empty() && after == *state, "{:?} is not pure", recorded.op);
                     next.clear();
                     from_ns = from_ns.max(recorded.invoked.at_ns);
-                    self.take(op);
+                    self.linearize(op);
                 }
             }
+
             // Nothing else can fit now, because state and window are the same as before.
-            if from_ns == before && !closed.is_some_and(|op| self.done.has(op)) {
+            if from_ns == before && !closed.is_some_and(|op| self.linearized.contains(op)) {
                 return (from_ns, closed);
             }
         }
     }
 
+    /// Returns the time range in which `op` can take effect if it is linearized next.
     fn window(&self, op: usize, from_ns: u64, first_closed: Option<usize>) -> Window {
         let recorded = &self.history[self.ops[op]];
         let closed = |op: usize| self.history[self.ops[op]].closed.map_or(u64::MAX, |at| at.at_ns);
@@ -270,35 +294,35 @@ impl<'a, M: Model> Search<'a, M> {
         Window { from_ns: from_ns.max(recorded.invoked.at_ns), to_ns }
     }
 
-    /// The operation of the first closing among the events to explain.
+    /// Returns the pending operation that closes first.
     fn first_closed(&self) -> Option<usize> {
-        let mut event = self.order.first();
-        while let Some((place, what)) = event {
-            if let Event::Closed(op) = what {
+        let mut event = self.pending.first();
+        while let Some((position, kind)) = event {
+            if let Event::Closed(op) = kind {
                 return Some(op);
             }
-            event = self.order.after(place);
+            event = self.pending.after(position);
         }
         None
     }
 
-    fn take(&mut self, op: usize) {
-        self.done.flip(op);
-        self.owed -= usize::from(self.history[self.ops[op]].ret.is_some());
+    fn linearize(&mut self, op: usize) {
+        self.linearized.toggle(op);
+        self.remaining -= usize::from(self.history[self.ops[op]].ret.is_some());
         self.trail.push(op);
-        self.order.lift(op);
+        self.pending.remove(op);
     }
 
-    fn untake(&mut self) {
+    fn undo_last(&mut self) {
         let Some(op) = self.trail.pop() else { return };
-        self.order.unlift(op);
-        self.owed += usize::from(self.history[self.ops[op]].ret.is_some());
-        self.done.flip(op);
+        self.pending.restore(op);
+        self.remaining += usize::from(self.history[self.ops[op]].ret.is_some());
+        self.linearized.toggle(op);
     }
 
-    /// Whether this pair of done operations and state was not visited before.
-    fn is_new(&mut self, state: &M::State) -> bool {
-        let hash = FixedState::default().hash_one((self.done.hash(), state));
-        self.seen.insert(hash, &self.done, state)
+    /// Adds the current configuration to the cache. Returns `true` if it is new.
+    fn mark_visited(&mut self, state: &M::State) -> bool {
+        let hash = FixedState::default().hash_one((self.linearized.hash(), state));
+        self.cache.insert(hash, &self.linearized, state)
     }
 }

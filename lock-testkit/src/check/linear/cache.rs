@@ -1,59 +1,65 @@
-//! The configurations that were visited: operations done, and state.
+//! The cache of visited configurations, which keeps the search from exploring any of them twice.
 
 use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 
-use super::done::Done;
+use super::op_set::OpSet;
 
-/// A set of configurations. They are stored in common vectors, so that adding one rarely allocates.
+/// A hash set of configurations, with separate chaining.
+///
+/// All entries share a few vectors, so that an insertion rarely allocates.
 #[derive(Debug)]
-pub(super) struct Seen<S> {
+pub(super) struct Cache<S> {
     /// For each hash, the configuration that was added last.
     heads: HashMap<u64, usize, FixedState>,
     visited: Vec<Visited<S>>,
-    /// For all configurations, the words of their done operations between the full and the empty
-    /// ones.
+    /// The [compressed](OpSet::compressed) operation sets of all configurations, concatenated.
     words: Vec<u64>,
 }
 
 #[derive(Debug)]
 struct Visited<S> {
     state: S,
-    /// How many words of its done operations are full.
-    full: usize,
-    /// Where the words after those end in `words`.
+    /// The number of leading full words in its operation set.
+    full_words: usize,
+    /// Where its remaining words end in [`Cache::words`].
     end: usize,
-    /// The configuration with the same hash that was added before.
-    before: Option<usize>,
+    /// The previous configuration with the same hash.
+    previous: Option<usize>,
 }
 
-impl<S: Eq + Clone> Seen<S> {
+impl<S: Eq + Clone> Cache<S> {
     pub(super) fn new() -> Self {
         Self { heads: HashMap::default(), visited: Vec::new(), words: Vec::new() }
     }
 
-    /// Adds a configuration with its hash; false if it is there already.
-    pub(super) fn insert(&mut self, hash: u64, done: &Done, state: &S) -> bool {
-        let (full, words) = done.between();
-        let before = self.heads.get(&hash).copied();
-        let mut next = before;
+    /// Inserts a configuration. Returns `false` if it was already present.
+    pub(super) fn insert(&mut self, hash: u64, linearized: &OpSet, state: &S) -> bool {
+        let (full_words, words) = linearized.compressed();
+        let previous = self.heads.get(&hash).copied();
+
+        let mut next = previous;
         while let Some(index) = next {
-            let its = &self.visited[index];
-            if its.full == full && self.words_of(index) == words && its.state == *state {
+            let candidate = &self.visited[index];
+            if candidate.full_words == full_words
+                && self.words_of(index) == words
+                && candidate.state == *state
+            {
                 return false;
             }
-            next = its.before;
+            next = candidate.previous;
         }
+
         self.heads.insert(hash, self.visited.len());
         self.words.extend_from_slice(words);
         let end = self.words.len();
-        self.visited.push(Visited { state: state.clone(), full, end, before });
+        self.visited.push(Visited { state: state.clone(), full_words, end, previous });
         true
     }
 
     fn words_of(&self, index: usize) -> &[u64] {
-        let start = index.checked_sub(1).map_or(0, |before| self.visited[before].end);
+        let start = index.checked_sub(1).map_or(0, |previous| self.visited[previous].end);
         &self.words[start..self.visited[index].end]
     }
 }
@@ -62,15 +68,15 @@ impl<S: Eq + Clone> Seen<S> {
 mod tests {
     use super::*;
 
-    fn done(operations: impl IntoIterator<Item = usize>) -> Done {
-        let mut done = Done::none(100_000);
-        operations.into_iter().for_each(|op| done.flip(op));
+    fn done(operations: impl IntoIterator<Item = usize>) -> OpSet {
+        let mut done = OpSet::new(100_000);
+        operations.into_iter().for_each(|op| done.toggle(op));
         done
     }
 
     #[test]
     fn configurations_of_one_hash_are_told_apart() {
-        let mut seen = Seen::new();
+        let mut seen = Cache::new();
         assert!(seen.insert(7, &done([0]), &'a'));
         assert!(seen.insert(7, &done([64]), &'a'));
         assert!(seen.insert(7, &done(0..64), &'a'));
@@ -85,9 +91,9 @@ mod tests {
 
     #[test]
     fn a_long_history_costs_no_more_for_each_operation_than_a_short_one() {
-        let (mut seen, mut done) = (Seen::new(), done([]));
+        let (mut seen, mut done) = (Cache::new(), done([]));
         for op in 0..100_000 {
-            done.flip(op);
+            done.toggle(op);
             assert!(seen.insert(done.hash(), &done, &()));
         }
         assert!(seen.words.len() <= 100_000, "{} words", seen.words.len());
