@@ -1,12 +1,11 @@
-//! Making a history, event by event.
+//! Builds a history event by event, and rejects inconsistent events.
 
 use std::sync::Arc;
 
 use super::{Call, History, HistoryError, OpId, Operation, Outcome, Stamp};
 
-/// The largest time that a history may carry: about 73 years of nanoseconds. A ttl can be added to
-/// it without an overflow.
-const LATEST_NS: u64 = u64::MAX / 8;
+/// The largest time in a history, about 73 years. Adding a TTL to it cannot overflow.
+const MAX_TIME_NS: u64 = u64::MAX / 8;
 
 /// Builds a [`History`] from events, in the order in which they happen.
 ///
@@ -57,8 +56,9 @@ impl HistoryBuilder {
         client: impl Into<Arc<str>>,
         call: Call,
     ) -> Result<OpId, HistoryError> {
-        well_formed(&call)?;
-        let invoked = self.stamp(at_ns)?;
+        validate(&call)?;
+
+        let invoked = self.next_stamp(at_ns)?;
         let id = OpId(self.history.operations.len());
         self.history.operations.push(Operation {
             id,
@@ -78,11 +78,12 @@ impl HistoryBuilder {
     /// [`HistoryError::Contradiction`] if time goes backwards, or if the operation is not a waiting
     /// acquire, has ended, or is already queued.
     pub fn enqueued(&mut self, at_ns: u64, op: OpId) -> Result<(), HistoryError> {
-        let open = self.open(op)?;
-        if !open.call.waits() || open.enqueued.is_some() {
+        let operation = self.in_flight(op)?;
+        if !operation.call.waits() || operation.enqueued.is_some() {
             return Err(contradiction(format!("operation {} cannot be enqueued here", op.0)));
         }
-        let stamp = self.stamp(at_ns)?;
+
+        let stamp = self.next_stamp(at_ns)?;
         self.history.operations[op.0].enqueued = Some(stamp);
         Ok(())
     }
@@ -93,15 +94,16 @@ impl HistoryBuilder {
     /// [`HistoryError::Contradiction`] if time goes backwards, the operation is not in flight, or
     /// the outcome is not valid for the call.
     pub fn returned(&mut self, at_ns: u64, op: OpId, outcome: Outcome) -> Result<(), HistoryError> {
-        let open = self.open(op)?;
-        if !outcome.answers(&open.call) {
-            let name = open.call.name();
+        let operation = self.in_flight(op)?;
+        if !outcome.answers(&operation.call) {
+            let name = operation.call.name();
             return Err(contradiction(format!("{outcome:?} cannot answer {name}")));
         }
-        if outcome.shows(0) {
+        if outcome.contains_token(0) {
             return Err(contradiction("token 0: fencing tokens begin at 1".to_owned()));
         }
-        let stamp = self.stamp(at_ns)?;
+
+        let stamp = self.next_stamp(at_ns)?;
         self.history.operations[op.0].returned = Some((stamp, outcome));
         Ok(())
     }
@@ -113,11 +115,13 @@ impl HistoryBuilder {
     /// [`HistoryError::Contradiction`] if time goes backwards, or if the operation has a known
     /// effect or is already settled.
     pub fn settled(&mut self, at_ns: u64, op: OpId) -> Result<(), HistoryError> {
-        let known = self.history.get(op).is_none_or(|op| !op.is_unknown() || op.settled.is_some());
-        if known {
+        let nothing_to_settle =
+            self.history.get(op).is_none_or(|op| !op.is_unknown() || op.settled.is_some());
+        if nothing_to_settle {
             return Err(contradiction(format!("operation {} has nothing to settle", op.0)));
         }
-        let stamp = self.stamp(at_ns)?;
+
+        let stamp = self.next_stamp(at_ns)?;
         self.history.operations[op.0].settled = Some(stamp);
         Ok(())
     }
@@ -128,21 +132,24 @@ impl HistoryBuilder {
         self.history
     }
 
-    fn open(&self, op: OpId) -> Result<&Operation, HistoryError> {
+    /// Returns an operation that has neither returned nor been settled.
+    fn in_flight(&self, op: OpId) -> Result<&Operation, HistoryError> {
         self.history
             .get(op)
             .filter(|op| op.returned.is_none() && op.settled.is_none())
             .ok_or_else(|| contradiction(format!("operation {} is not open", op.0)))
     }
 
-    fn stamp(&mut self, at_ns: u64) -> Result<Stamp, HistoryError> {
+    /// Validates the time of a new event, and assigns it the next index.
+    fn next_stamp(&mut self, at_ns: u64) -> Result<Stamp, HistoryError> {
         if at_ns < self.now_ns {
             let message = format!("time runs back from {} to {at_ns} ns", self.now_ns);
             return Err(contradiction(message));
         }
-        if at_ns > LATEST_NS {
-            return Err(contradiction(format!("time {at_ns} ns is beyond {LATEST_NS} ns")));
+        if at_ns > MAX_TIME_NS {
+            return Err(contradiction(format!("time {at_ns} ns is beyond {MAX_TIME_NS} ns")));
         }
+
         self.now_ns = at_ns;
         let stamp = Stamp { index: self.history.events, at_ns };
         self.history.events += 1;
@@ -154,15 +161,18 @@ fn contradiction(message: String) -> HistoryError {
     HistoryError::Contradiction(message)
 }
 
-fn well_formed(call: &Call) -> Result<(), HistoryError> {
+/// Rejects a call that no backend would accept.
+fn validate(call: &Call) -> Result<(), HistoryError> {
     let keys = call.keys();
     if keys.is_empty() {
         return Err(contradiction(format!("{} names no key", call.name())));
     }
-    let repeated = keys.iter().enumerate().find(|(index, key)| keys[..*index].contains(key));
-    if let Some((_, key)) = repeated {
+
+    let duplicate = keys.iter().enumerate().find(|(index, key)| keys[..*index].contains(key));
+    if let Some((_, key)) = duplicate {
         return Err(contradiction(format!("{} names key {key:?} twice", call.name())));
     }
+
     let ttl_ns = match call {
         Call::TryAcquire(request) | Call::Acquire { request, .. } => {
             if request.permits == 0 {
@@ -179,6 +189,7 @@ fn well_formed(call: &Call) -> Result<(), HistoryError> {
     if ttl_ns == 0 {
         return Err(contradiction("a ttl of 0 ns is no lease".to_owned()));
     }
+
     Ok(())
 }
 

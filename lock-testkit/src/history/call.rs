@@ -1,4 +1,4 @@
-//! The calls in a history, and what they ask for.
+//! The calls that a history can contain, and their arguments.
 
 use std::sync::Arc;
 

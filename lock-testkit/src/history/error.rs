@@ -1,4 +1,4 @@
-//! Why a history could not be made or read.
+//! The error type for histories.
 
 /// An error from building, reading or writing a history.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum HistoryError {
 }
 
 impl HistoryError {
-    /// The same error, placed at a line (a contradiction becomes a syntax error of that line).
+    /// Attaches a position in the input, which turns a contradiction into a syntax error.
     pub(super) fn at_line(self, line: usize, column: usize) -> Self {
         match self {
             Self::Contradiction(message) => Self::Syntax { line, column, message },

@@ -1,4 +1,4 @@
-//! One line of the JSON-lines format.
+//! The lines of the JSON Lines format, as serde types.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ pub(super) struct Header {
     pub(super) leasehold_history: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<String>,
-    /// Free text: who recorded what, with which seed.
+    /// Free text, such as the seed of the run. It is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) note: Option<String>,
 }
 
-/// Every other line: one event, with its time `t` in nanoseconds and the number `op` of its
-/// operation. Exactly one of `invoke`, `enqueued`, `return`, `settled` is there.
+/// A line after the header: one event of operation `op`, at `t` nanoseconds. Exactly one of
+/// `invoke`, `enqueued`, `return` and `settled` must be present.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Line {
@@ -42,7 +42,7 @@ fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// What happened on a line.
+/// The validated content of a [`Line`].
 #[derive(Debug)]
 pub(super) enum Event {
     Invoke(Arc<str>, Call),
@@ -52,8 +52,8 @@ pub(super) enum Event {
 }
 
 impl Line {
-    /// The one event of the line.
-    pub(super) fn event(self) -> Result<Event, String> {
+    /// Extracts the event, or returns an error message unless there is exactly one.
+    pub(super) fn into_event(self) -> Result<Event, String> {
         let Self { client, invoke, enqueued, returned, settled, .. } = self;
         match (invoke, enqueued, returned, settled) {
             (Some(call), false, None, false) => match client {

@@ -1,8 +1,8 @@
-//! Several processes' recordings as one history.
+//! Merges the histories of several processes into one.
 
 use std::sync::Arc;
 
-use super::event::{Event, Kind};
+use super::event::{Event, EventKind};
 use super::{Call, History, HistoryBuilder, HistoryError, OpId, Operation};
 
 impl History {
@@ -20,53 +20,64 @@ impl History {
     /// [`HistoryError::Contradiction`] if one of the histories is malformed.
     pub fn merge(parts: &[Self]) -> Result<Self, HistoryError> {
         let mut builder = HistoryBuilder::new();
-        let mut numbers: Vec<Vec<Option<OpId>>> =
+        let mut merged_ids: Vec<Vec<Option<OpId>>> =
             parts.iter().map(|part| vec![None; part.len()]).collect();
-        for (part, event) in ordered(parts) {
-            let prefix = prefix(parts, part);
-            let (op, at_ns) = (event.op, event.stamp.at_ns);
+
+        for (part, event) in interleave(parts) {
+            let prefix = process_name(parts, part);
+            let op = event.op;
+            let at_ns = event.stamp.at_ns;
+
             match event.kind {
-                Kind::Invoked => {
+                EventKind::Invoked => {
                     let client = prefixed(&prefix, &op.client);
-                    let call = rename(&prefix, op.call.clone());
-                    numbers[part][op.id.0] = Some(builder.invoke(at_ns, client, call)?);
+                    let call = prefix_lease(&prefix, op.call.clone());
+                    merged_ids[part][op.id.0] = Some(builder.invoke(at_ns, client, call)?);
                 }
-                Kind::Enqueued => builder.enqueued(at_ns, number(&numbers, part, op)?)?,
-                Kind::Returned(outcome) => {
-                    builder.returned(at_ns, number(&numbers, part, op)?, outcome.clone())?;
+                EventKind::Enqueued => {
+                    builder.enqueued(at_ns, merged_id(&merged_ids, part, op)?)?;
                 }
-                Kind::Settled => builder.settled(at_ns, number(&numbers, part, op)?)?,
+                EventKind::Returned(outcome) => {
+                    builder.returned(at_ns, merged_id(&merged_ids, part, op)?, outcome.clone())?;
+                }
+                EventKind::Settled => builder.settled(at_ns, merged_id(&merged_ids, part, op)?)?,
             }
         }
+
         Ok(builder.finish())
     }
 }
 
-fn number(
-    numbers: &[Vec<Option<OpId>>],
+/// Returns the id that an operation of `part` has in the merged history.
+fn merged_id(
+    merged_ids: &[Vec<Option<OpId>>],
     part: usize,
     op: &Operation,
 ) -> Result<OpId, HistoryError> {
-    numbers[part][op.id.0].ok_or_else(|| {
+    merged_ids[part][op.id.0].ok_or_else(|| {
         HistoryError::Contradiction(format!("operation {} was never invoked", op.id.0))
     })
 }
 
-/// All events by time. At equal times, invocations come first, and the others keep their order.
-fn ordered(parts: &[History]) -> Vec<(usize, Event<'_>)> {
+/// Returns all events by time, each with the index of its history. At equal times, invocations come
+/// first, and the other events keep their order.
+fn interleave(parts: &[History]) -> Vec<(usize, Event<'_>)> {
     let mut merged = Vec::new();
     for (part, history) in parts.iter().enumerate() {
-        merged.extend(history.in_order().into_iter().map(|event| (part, event)));
+        merged.extend(history.ordered_events().into_iter().map(|event| (part, event)));
     }
-    merged.sort_by_key(|(_, event)| (event.stamp.at_ns, !matches!(event.kind, Kind::Invoked)));
+
+    merged.sort_by_key(|(_, event)| (event.stamp.at_ns, !matches!(event.kind, EventKind::Invoked)));
     merged
 }
 
-fn prefix(parts: &[History], part: usize) -> String {
+/// Returns the name of a history's process, or a generated one if it has no unique name.
+fn process_name(parts: &[History], part: usize) -> String {
     let name = parts[part].process();
-    let clash = |name: &str| parts.iter().filter(|other| other.process() == Some(name)).count() > 1;
+    let is_ambiguous =
+        |name: &str| parts.iter().filter(|other| other.process() == Some(name)).count() > 1;
     match name {
-        Some(name) if !clash(name) => name.to_owned(),
+        Some(name) if !is_ambiguous(name) => name.to_owned(),
         _ => format!("p{}", part + 1),
     }
 }
@@ -75,7 +86,7 @@ fn prefixed(prefix: &str, name: &str) -> Arc<str> {
     format!("{prefix}:{name}").into()
 }
 
-fn rename(prefix: &str, mut call: Call) -> Call {
+fn prefix_lease(prefix: &str, mut call: Call) -> Call {
     match &mut call {
         Call::TryAcquire(request) | Call::Acquire { request, .. } => {
             request.lease = prefixed(prefix, &request.lease);

@@ -76,13 +76,13 @@ mod line;
 mod merge;
 mod outcome;
 mod read;
-mod seen;
+mod waiters;
 mod write;
 
 pub use builder::HistoryBuilder;
 pub use call::{Call, LeaseRequest, Mode};
 pub use error::HistoryError;
-pub(crate) use event::Kind;
+pub(crate) use event::EventKind;
 pub use outcome::{ContentionReason, Effect, LeaseView, Outcome};
 
 #[doc(inline)]
@@ -171,10 +171,10 @@ impl Operation {
         matches!(self.outcome(), Some(Outcome::Error { effect: Effect::None, .. }))
     }
 
-    fn stamps(&mut self) -> impl Iterator<Item = &mut Stamp> {
+    fn stamps_mut(&mut self) -> impl Iterator<Item = &mut Stamp> {
         let returned = self.returned.as_mut().map(|(stamp, _)| stamp);
-        let one = std::iter::once(&mut self.invoked);
-        one.chain(&mut self.enqueued).chain(returned).chain(&mut self.settled)
+        let invoked = std::iter::once(&mut self.invoked);
+        invoked.chain(&mut self.enqueued).chain(returned).chain(&mut self.settled)
     }
 
     /// Returns the last event at which the operation can take effect, or `None` if there is no such
@@ -236,10 +236,10 @@ impl History {
         self.operations.iter().flat_map(|op| op.call.keys()).map(|key| &**key).collect()
     }
 
-    /// Whether any answer shows a quarantine, in which the server may refuse every acquire,
-    /// whatever its key.
+    /// Whether any response reports a quarantine, during which the server may reject every acquire
+    /// on every key.
     pub(crate) fn in_quarantine(&self) -> bool {
-        self.operations.iter().filter_map(Operation::outcome).any(Outcome::tells_of_quarantine)
+        self.operations.iter().filter_map(Operation::outcome).any(Outcome::reports_quarantine)
     }
 
     /// Returns a copy with only the operations for which `keep` returns `true`.
@@ -252,26 +252,29 @@ impl History {
         for (index, op) in operations.iter_mut().enumerate() {
             op.id = OpId(index);
         }
+
         Self { process: self.process.clone(), operations, events: self.events }
     }
 
-    /// The history with its events numbered without gaps, in the same order. Checking it then takes
-    /// time only for the events that it has.
+    /// Renumbers the events without gaps, so that checking a filtered history takes no time for the
+    /// events that were removed.
     #[must_use]
     pub(crate) fn compact(mut self) -> Self {
         let mut stamps: Vec<&mut Stamp> =
-            self.operations.iter_mut().flat_map(Operation::stamps).collect();
+            self.operations.iter_mut().flat_map(Operation::stamps_mut).collect();
         stamps.sort_unstable_by_key(|stamp| stamp.index);
-        let mut last = None;
+
+        let mut previous_index = None;
         let mut events = 0;
         for stamp in stamps {
-            // One event can have two stamps: a return whose effect counts as unknown is also
-            // settled there.
-            if last.replace(stamp.index) != Some(stamp.index) {
+            // Two stamps can share an event: when a reduction makes an outcome unknown, the
+            // operation is settled at its return.
+            if previous_index.replace(stamp.index) != Some(stamp.index) {
                 events += 1;
             }
             stamp.index = events - 1;
         }
+
         self.events = events;
         self
     }

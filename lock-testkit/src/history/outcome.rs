@@ -1,4 +1,4 @@
-//! The answers in a history.
+//! The outcomes that a call can return.
 
 use std::sync::Arc;
 
@@ -114,13 +114,13 @@ impl Outcome {
         matches!(self, Self::TimedOut | Self::Quarantined)
     }
 
-    /// Whether the outcome shows that the server was in quarantine.
-    pub(crate) fn tells_of_quarantine(&self) -> bool {
+    /// Whether the outcome reports that the server was in quarantine.
+    pub(crate) fn reports_quarantine(&self) -> bool {
         matches!(self, Self::Held { reason: ContentionReason::Quarantine } | Self::Quarantined)
     }
 
-    /// Whether the outcome shows this fencing token.
-    pub(super) fn shows(&self, token: u64) -> bool {
+    /// Whether this fencing token appears in the outcome.
+    pub(super) fn contains_token(&self, token: u64) -> bool {
         match self {
             Self::Granted { token: granted, .. } => *granted == token,
             Self::State { leases, .. } => leases.iter().any(|view| view.token == token),

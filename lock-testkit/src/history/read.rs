@@ -1,4 +1,4 @@
-//! Reading JSON lines.
+//! Parses a history from JSON Lines, with size limits and error positions.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read as _};
@@ -7,9 +7,9 @@ use std::sync::Arc;
 use super::line::{Event, Header, Line};
 use super::{Call, FORMAT_VERSION, History, HistoryBuilder, HistoryError, OpId};
 
-/// The largest history that is read: millions of operations.
+/// The maximum size of a history, which is enough for millions of operations.
 const MAX_MIB: u64 = 2_048;
-/// The longest line that is read.
+/// The maximum length of a line.
 const MAX_LINE_MIB: u64 = 16;
 
 impl History {
@@ -23,21 +23,26 @@ impl History {
         Self::read_at_most(input, MAX_MIB)
     }
 
-    fn read_at_most(input: impl BufRead, mib: u64) -> Result<Self, HistoryError> {
-        let (mut reader, mut input) = (Reader::default(), input.take((mib << 20) + 1));
+    fn read_at_most(input: impl BufRead, max_mib: u64) -> Result<Self, HistoryError> {
+        // Reading one byte beyond each limit shows whether the input exceeds it.
+        let mut input = input.take((max_mib << 20) + 1);
+        let mut reader = Reader::default();
         let mut line = String::new();
-        for number in 1.. {
+
+        for line_number in 1.. {
             line.clear();
             let bytes = input.by_ref().take((MAX_LINE_MIB << 20) + 1).read_line(&mut line)?;
             if bytes as u64 > MAX_LINE_MIB << 20 {
-                return Err(too_large(number, "the line", MAX_LINE_MIB));
+                return Err(too_large(line_number, "the line", MAX_LINE_MIB));
             } else if input.limit() == 0 {
-                return Err(too_large(number, "the history", mib));
+                return Err(too_large(line_number, "the history", max_mib));
             } else if bytes == 0 {
                 break;
             }
-            reader.line(number, line.trim_end_matches(['\r', '\n']))?;
+
+            reader.read_line(line_number, line.trim_end_matches(['\r', '\n']))?;
         }
+
         match reader.builder {
             Some(builder) => Ok(builder.finish()),
             None => Err(HistoryError::Syntax {
@@ -49,54 +54,70 @@ impl History {
     }
 }
 
+/// The state of the parser between lines.
 #[derive(Default)]
 struct Reader {
+    /// `None` until the header has been read.
     builder: Option<HistoryBuilder>,
-    /// The operations read so far, by their numbers in the file.
-    numbers: BTreeMap<usize, OpId>,
+    /// Maps the operation numbers in the file to ids in the history.
+    op_ids: BTreeMap<usize, OpId>,
     /// The names of clients, leases and keys read so far.
     names: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 impl Reader {
-    fn line(&mut self, number: usize, text: &str) -> Result<(), HistoryError> {
+    fn read_line(&mut self, line_number: usize, text: &str) -> Result<(), HistoryError> {
         if text.trim().is_empty() {
             return Ok(());
         }
+
         if self.builder.is_some() {
-            self.event(number, text)
+            self.read_event(line_number, text)
         } else {
-            self.builder = Some(header(number, text)?);
+            self.builder = Some(parse_header(line_number, text)?);
             Ok(())
         }
     }
 
-    fn event(&mut self, number: usize, text: &str) -> Result<(), HistoryError> {
-        let line: Line = parse(number, text)?;
-        let (at, op) = (line.t, line.op);
+    fn read_event(&mut self, line_number: usize, text: &str) -> Result<(), HistoryError> {
+        let line: Line = parse(line_number, text)?;
+        let at_ns = line.t;
+        let op = line.op;
         let column = column_of(text, "\"op\"");
-        let event = line.event().map_err(|message| syntax(number, 1, message))?;
-        let place = |error: HistoryError| error.at_line(number, column);
+        let event = line.into_event().map_err(|message| syntax_error(line_number, 1, message))?;
+        let with_position = |error: HistoryError| error.at_line(line_number, column);
+
         if let Event::Invoke(client, call) = event {
-            if self.numbers.contains_key(&op) {
-                return Err(syntax(number, column, format!("operation {op} is invoked twice")));
+            if self.op_ids.contains_key(&op) {
+                return Err(syntax_error(
+                    line_number,
+                    column,
+                    format!("operation {op} is invoked twice"),
+                ));
             }
-            let (client, call) = (self.intern(client), self.intern_call(call));
+
+            let client = self.intern(client);
+            let call = self.intern_call(call);
             let builder = self.builder.get_or_insert_default();
-            self.numbers.insert(op, builder.invoke(at, client, call).map_err(place)?);
+            self.op_ids.insert(op, builder.invoke(at_ns, client, call).map_err(with_position)?);
             return Ok(());
         }
-        let Some(&id) = self.numbers.get(&op) else {
-            return Err(syntax(number, column, format!("operation {op} was never invoked")));
+
+        let Some(&id) = self.op_ids.get(&op) else {
+            return Err(syntax_error(
+                line_number,
+                column,
+                format!("operation {op} was never invoked"),
+            ));
         };
         let builder = self.builder.get_or_insert_default();
         match event {
-            Event::Enqueued => builder.enqueued(at, id),
-            Event::Returned(outcome) => builder.returned(at, id, outcome),
-            Event::Settled | Event::Invoke(..) => builder.settled(at, id),
+            Event::Enqueued => builder.enqueued(at_ns, id),
+            Event::Returned(outcome) => builder.returned(at_ns, id, outcome),
+            Event::Settled | Event::Invoke(..) => builder.settled(at_ns, id),
         }
         .map_err(|error| renumber(error, id, op))
-        .map_err(place)
+        .map_err(with_position)
     }
 
     /// Returns the first copy of this name that was read, so that each name is allocated only once.
@@ -124,7 +145,7 @@ impl Reader {
     }
 }
 
-/// Makes the message name the operation by its number in the file.
+/// Rewrites an error to use the operation's number in the file, instead of its id.
 fn renumber(error: HistoryError, id: OpId, op: usize) -> HistoryError {
     match error {
         HistoryError::Contradiction(message) => HistoryError::Contradiction(
@@ -134,33 +155,38 @@ fn renumber(error: HistoryError, id: OpId, op: usize) -> HistoryError {
     }
 }
 
-fn header(number: usize, text: &str) -> Result<HistoryBuilder, HistoryError> {
-    let header: Header = parse(number, text)?;
+fn parse_header(line_number: usize, text: &str) -> Result<HistoryBuilder, HistoryError> {
+    let header: Header = parse(line_number, text)?;
     if header.leasehold_history != FORMAT_VERSION {
         let version = header.leasehold_history;
         let message = format!("format version {version}, this reads {FORMAT_VERSION}");
-        return Err(syntax(number, column_of(text, "\"leasehold_history\""), message));
+        return Err(syntax_error(line_number, column_of(text, "\"leasehold_history\""), message));
     }
+
     Ok(header.process.map_or_else(HistoryBuilder::new, HistoryBuilder::for_process))
 }
 
-fn parse<'a, T: serde::Deserialize<'a>>(number: usize, text: &'a str) -> Result<T, HistoryError> {
+fn parse<'a, T: serde::Deserialize<'a>>(
+    line_number: usize,
+    text: &'a str,
+) -> Result<T, HistoryError> {
     serde_json::from_str(text).map_err(|error| {
+        // serde_json sees one line at a time, so the position in its message would be wrong.
         let message = error.to_string();
         let message = message.split(" at line ").next().unwrap_or(&message).to_owned();
-        syntax(number, error.column().max(1), message)
+        syntax_error(line_number, error.column().max(1), message)
     })
 }
 
-fn syntax(line: usize, column: usize, message: String) -> HistoryError {
+fn syntax_error(line: usize, column: usize, message: String) -> HistoryError {
     HistoryError::Syntax { line, column, message }
 }
 
-fn too_large(line: usize, what: &str, mib: u64) -> HistoryError {
-    syntax(line, 1, format!("{what} is larger than the limit of {mib} MiB"))
+fn too_large(line: usize, what: &str, max_mib: u64) -> HistoryError {
+    syntax_error(line, 1, format!("{what} is larger than the limit of {max_mib} MiB"))
 }
 
-/// The column of a field, from 1.
+/// Returns the column at which `field` starts, counting from 1.
 fn column_of(text: &str, field: &str) -> usize {
     text.find(field).map_or(1, |offset| offset + 1)
 }

@@ -1,9 +1,9 @@
-//! Writing JSON lines.
+//! Serializes a history as JSON Lines.
 
 use std::io::Write;
 use std::sync::Arc;
 
-use super::event::{Event, Kind};
+use super::event::{Event, EventKind};
 use super::line::{Header, Line};
 use super::{FORMAT_VERSION, History, HistoryError};
 
@@ -16,7 +16,8 @@ impl History {
         let process = self.process().map(str::to_owned);
         let header = Header { leasehold_history: FORMAT_VERSION, process, note: None };
         write_line(&mut output, &header)?;
-        for event in self.in_order() {
+
+        for event in self.ordered_events() {
             write_line(&mut output, &line_of(&event))?;
         }
         Ok(())
@@ -33,12 +34,12 @@ fn line_of(event: &Event<'_>) -> Line {
     let op = event.op;
     let line = Line { t: event.stamp.at_ns, op: op.id.0, ..Line::default() };
     match event.kind {
-        Kind::Invoked => {
+        EventKind::Invoked => {
             Line { client: Some(Arc::clone(&op.client)), invoke: Some(op.call.clone()), ..line }
         }
-        Kind::Enqueued => Line { enqueued: true, ..line },
-        Kind::Returned(outcome) => Line { returned: Some(outcome.clone()), ..line },
-        Kind::Settled => Line { settled: true, ..line },
+        EventKind::Enqueued => Line { enqueued: true, ..line },
+        EventKind::Returned(outcome) => Line { returned: Some(outcome.clone()), ..line },
+        EventKind::Settled => Line { settled: true, ..line },
     }
 }
 

@@ -1,11 +1,11 @@
-//! How much a run has tried. A run that could not have failed proves nothing.
+//! Counts what a run exercised, to detect runs that could not have failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-use crate::history::{Call, History, Kind, Mode, Outcome};
+use crate::history::{Call, EventKind, History, Mode, Outcome};
 
 /// Counts of what a history exercised.
 ///
@@ -65,8 +65,9 @@ impl Evidence {
                 _ => {}
             }
         }
-        evidence.expired = expired(history);
-        evidence.overlap = overlap(history);
+
+        evidence.expired = count_expired(history);
+        evidence.overlap = max_concurrency(history);
         evidence
     }
 
@@ -85,29 +86,37 @@ impl Evidence {
             (self.refused == 0, "nobody was ever refused"),
             (self.expired == 0, "nothing was seen to expire"),
         ];
-        gaps.into_iter().filter(|(gap, _)| *gap).map(|(_, words)| words).collect()
+        gaps.into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, description)| description)
+            .collect()
     }
 }
 
-/// The leases of a key, by token.
-type Granted<'a> = BTreeMap<u64, (&'a Arc<str>, Mode)>;
+/// A lease that was granted on a key.
+struct Grant<'a> {
+    lease: &'a Arc<str>,
+    mode: Mode,
+}
 
-/// Counts the leases that nobody gave back and that were found gone: an answer was "lost" or "not
-/// held", or another lease was granted that could not live beside them.
-fn expired(history: &History) -> usize {
-    let mut ended: BTreeSet<&Arc<str>> = BTreeSet::new();
+/// Counts the leases that ended without being released or revoked.
+///
+/// A lease has ended if a call on it returned `lost` or `not_held`, or if the key's next token went
+/// to a conflicting lease.
+fn count_expired(history: &History) -> usize {
+    let mut given_up: BTreeSet<&Arc<str>> = BTreeSet::new();
     let mut revoked: BTreeSet<&Arc<str>> = BTreeSet::new();
-    let mut grants: BTreeMap<&Arc<str>, Granted<'_>> = BTreeMap::new();
+    let mut grants: BTreeMap<&Arc<str>, BTreeMap<u64, Grant<'_>>> = BTreeMap::new();
     let mut gone: BTreeSet<&Arc<str>> = BTreeSet::new();
+
     for op in history.operations() {
         match (&op.call, op.outcome()) {
             (Call::Release { lease, .. }, outcome) if outcome != Some(&Outcome::NotHeld) => {
-                ended.insert(lease);
+                given_up.insert(lease);
             }
-            // After a downgrade, another reader can be granted beside the lease, which need not
-            // have expired.
+            // After a downgrade, another reader can be granted while the lease is still live.
             (Call::Downgrade { lease, .. }, outcome) if outcome != Some(&Outcome::Lost) => {
-                ended.insert(lease);
+                given_up.insert(lease);
             }
             (Call::Revoke { key }, _) => {
                 revoked.insert(key);
@@ -117,40 +126,49 @@ fn expired(history: &History) -> usize {
                     continue;
                 };
                 for key in &request.keys {
-                    grants.entry(key).or_default().insert(*token, (&request.lease, request.mode));
+                    let grant = Grant { lease: &request.lease, mode: request.mode };
+                    grants.entry(key).or_default().insert(*token, grant);
                 }
             }
             (call, Some(Outcome::Lost | Outcome::NotHeld)) => gone.extend(call.lease()),
             _ => {}
         }
     }
+
     let mut expired: BTreeSet<&Arc<str>> = BTreeSet::new();
     for (key, grants) in &grants {
         if revoked.contains(key) {
             continue;
         }
-        let followed = grants.values().zip(grants.values().skip(1));
-        let alone = |(one, next): &(&(_, Mode), &(_, Mode))| {
-            one.1 == Mode::Exclusive || next.1 == Mode::Exclusive
-        };
-        expired.extend(followed.filter(alone).map(|(one, _)| one.0));
-        expired
-            .extend(grants.values().map(|(lease, _)| *lease).filter(|lease| gone.contains(lease)));
+
+        for (grant, next) in grants.values().zip(grants.values().skip(1)) {
+            if grant.mode == Mode::Exclusive || next.mode == Mode::Exclusive {
+                expired.insert(grant.lease);
+            }
+        }
+
+        let leases = grants.values().map(|grant| grant.lease);
+        expired.extend(leases.filter(|lease| gone.contains(lease)));
     }
-    expired.difference(&ended).count()
+
+    expired.difference(&given_up).count()
 }
 
-fn overlap(history: &History) -> usize {
-    let (mut open, mut most) = (0_usize, 0);
-    for event in history.in_order() {
+/// Returns the largest number of calls in flight at once.
+fn max_concurrency(history: &History) -> usize {
+    let mut open = 0_usize;
+    let mut max_open = 0;
+
+    for event in history.ordered_events() {
         match event.kind {
-            Kind::Invoked => open += 1,
-            Kind::Returned(_) => open -= 1,
-            Kind::Enqueued | Kind::Settled => {}
+            EventKind::Invoked => open += 1,
+            EventKind::Returned(_) => open -= 1,
+            EventKind::Enqueued | EventKind::Settled => {}
         }
-        most = most.max(open);
+        max_open = max_open.max(open);
     }
-    most
+
+    max_open
 }
 
 impl fmt::Display for Evidence {

@@ -1,4 +1,4 @@
-//! The faults of a run, which a report shows as bands over the time line.
+//! The faults of a run, as the HTML report shows them.
 
 use std::sync::Arc;
 

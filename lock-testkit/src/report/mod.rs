@@ -1,16 +1,15 @@
-//! Reports: why a history is wrong, in the vocabulary of locks.
+//! Explains the verdict on a history, as text or as an HTML page.
 //!
-//! [`Report`] gathers what a person needs to understand a violation: one sentence, the few
-//! operations that contradict each other, a drawing, the states that were possible just before and
-//! why each failed, how to run it again, and how much the run has tried at all. [`html`](html())
-//! makes a page of the report, with a drawing of the whole history.
+//! A [`Report`] on a violation has a one-sentence summary, the few operations that contradict each
+//! other, their timeline, and the states that were possible just before. It also says how to replay
+//! the run, and how much the run exercised. [`html`](html()) adds a timeline of the whole history.
 
 mod core;
+mod describe;
 mod evidence;
 mod faults;
 mod html;
-mod lanes;
-mod words;
+mod timeline;
 
 use std::fmt;
 
@@ -54,17 +53,26 @@ pub struct Report {
     pub evidence: Evidence,
     /// The guarantee that `sentence` refers to, spelled out.
     guarantee: Option<String>,
-    drawing: String,
+    /// The ASCII timeline of the core.
+    timeline: String,
+    /// The operations of the core, one per line.
     listing: String,
     /// The text given to [`because`](Self::because).
     details: String,
-    /// Only for the page: how the failure came about, in plain words, and a table of the steps as
-    /// HTML.
-    story: Option<(String, String)>,
+    story: Option<Story>,
     /// The limit that ended the check without a verdict.
     limit: Option<String>,
     options: Options,
     replay: Replay,
+}
+
+/// The harness's account of a failure, which only the HTML page shows.
+#[derive(Clone, Debug)]
+struct Story {
+    /// How the failure came about, as plain text.
+    summary: String,
+    /// A table of the steps, as HTML that is already escaped.
+    steps_html: String,
 }
 
 impl Report {
@@ -80,7 +88,7 @@ impl Report {
             impasse: None,
             evidence: Evidence::of(history),
             guarantee: None,
-            drawing: String::new(),
+            timeline: String::new(),
             listing: String::new(),
             details: String::new(),
             story: None,
@@ -88,6 +96,7 @@ impl Report {
             options: *options,
             replay,
         };
+
         match &checked.verdict {
             Verdict::Ok => {}
             Verdict::Unknown(reached) => report.limit = Some(reached.to_string()),
@@ -106,9 +115,9 @@ impl Report {
         Self { word: "violation", sentence: Some(sentence.into()), details: details.into(), ..self }
     }
 
-    /// The same report, with a story for the page: plain words, and HTML that shows the steps.
-    pub(crate) fn told_by(self, words: String, steps: String) -> Self {
-        Self { story: Some((words, steps)), ..self }
+    /// Adds a [`Story`] for the HTML page.
+    pub(crate) fn told_by(self, summary: String, steps_html: String) -> Self {
+        Self { story: Some(Story { summary, steps_html }), ..self }
     }
 
     /// Writes the checker's explanation of a violation, if it found one.
@@ -123,10 +132,10 @@ impl Report {
                 count => write!(f, "these {count} operations contradict each other")?,
             }
             writeln!(f, " ({} more not shown):", core.relaxed)?;
-            write!(f, "{}\n{}", self.listing, self.drawing)?;
+            write!(f, "{}\n{}", self.listing, self.timeline)?;
         }
 
-        self.impasse.as_ref().map_or(Ok(()), |impasse| words::states(f, impasse))
+        self.impasse.as_ref().map_or(Ok(()), |impasse| describe::write_states(f, impasse))
     }
 
     /// Whether the caller has described the failure, with [`because`](Self::because). The page then
@@ -145,17 +154,17 @@ impl Report {
         match broken_invariant(history, &self.options, &core, impasse.op) {
             Some(broken) => {
                 self.sentence = Some(format!("{:?} {}", broken.guarantee, broken.sentence));
-                self.guarantee = words::guarantee(broken.guarantee);
+                self.guarantee = describe::guarantee(broken.guarantee);
             }
-            None => self.sentence = Some(words::unexplained(history, impasse)),
+            None => self.sentence = Some(describe::unexplained(history, impasse)),
         }
 
-        self.drawing = lanes::draw(history, &self.options, &core, impasse.op);
+        self.timeline = timeline::draw(history, &self.options, &core, impasse.op);
         self.listing = core
             .operations
             .iter()
             .filter_map(|id| history.get(*id))
-            .map(|op| format!("  {}\n", words::operation(op)))
+            .map(|op| format!("  {}\n", describe::operation(op)))
             .collect();
 
         self.core = Some(core);
@@ -186,6 +195,7 @@ impl fmt::Display for Report {
         if let Some(limit) = &self.limit {
             writeln!(f, "no verdict: the limit was reached ({limit})")?;
         }
+
         if let Some(sentence) = &self.sentence {
             writeln!(f, "\n{sentence}\n")?;
         }
@@ -208,6 +218,7 @@ impl fmt::Display for Report {
         if self.core.is_none() && self.evidence.is_vacuous() {
             writeln!(f, "VACUOUS: {}", self.evidence.gaps().join("; "))?;
         }
+
         if let Some(seed) = &self.replay.seed {
             writeln!(f, "seed: {seed}")?;
         }

@@ -1,27 +1,26 @@
-//! The few operations that contradict each other.
+//! Reduces a history to the few operations that contradict each other, by delta debugging.
 //!
-//! Operations are never just deleted, because that can make a sound history wrong: without the
-//! grant, the refusals beside it look invented. Each step here only [relaxes](relax) the history,
-//! which never makes a sound one wrong. So what is still wrong in the end is wrong whatever the
-//! other operations did.
+//! Simply deleting operations could create a violation: without a grant, the contention that it
+//! caused looks invented. Each step therefore only [relaxes](relax) the history, and is kept only
+//! if the original violation remains.
 //!
-//! Operations that contradict each other are mostly close in time, so the search begins with the
-//! last ones. Each of its checks reads only what is left of the history.
+//! Conflicting operations are usually close in time, so the search starts with the most recent
+//! ones. Each check only reads what is left of the history.
 
 mod relax;
 
-use self::relax::{Left, Unit};
+use self::relax::{Reduced, Unit};
 use crate::check::Limits;
 use crate::check::lock::{Impasse, Options, Verdict, check};
 use crate::history::{History, OpId, Operation, Outcome};
 
-/// How many configurations all checks of the search together may make: `SHORT`, and `OPERATION` for
-/// each operation.
-const SHORT: u64 = 16_000_000;
-const OPERATION: u64 = 200;
+/// The number of configurations that all checks of one reduction may explore together.
+const BASE_BUDGET: u64 = 16_000_000;
+/// The additional budget for each operation of the history.
+const BUDGET_PER_OPERATION: u64 = 200;
 
-/// With how many of the last [units](Unit) the search begins.
-const LAST: usize = 64;
+/// The number of most recent [units](Unit) that are tried first.
+const INITIAL_SUFFIX: usize = 64;
 
 /// A small set of operations that is enough to show a violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,106 +36,114 @@ pub struct Core {
     pub history: History,
 }
 
-/// Relaxes a wrong history as far as it stays wrong. `impasse` is where its check ended.
+/// Reduces a history for as long as it still has the violation that its check found at `impasse`.
 #[must_use]
 pub fn core(history: &History, options: &Options, impasse: &Impasse) -> Core {
-    let mut shrink = Shrink::new(history, options, impasse);
-    let units = shrink.look_back();
-    shrink.relax_chunks(units);
-    shrink.finish(history)
+    let mut shrinker = Shrinker::new(history, options, impasse);
+    let units = shrinker.trim_to_recent();
+    shrinker.relax_chunks(units);
+    shrinker.finish(history)
 }
 
-/// The search for the core.
-struct Shrink {
-    /// What is left of the history. It is still wrong.
-    left: Left,
+/// The state of a reduction.
+struct Shrinker {
+    /// The smallest history so far that still fails.
+    reduced: Reduced,
     options: Options,
     /// The operation at which the check of the whole history failed.
     culprit: OpId,
     impasse: Impasse,
-    /// Configurations that may still be made.
+    /// The number of configurations that may still be explored.
     budget: u64,
 }
 
-impl Shrink {
+impl Shrinker {
     fn new(history: &History, options: &Options, impasse: &Impasse) -> Self {
         Self {
-            left: Left::all(history, options.slack),
+            reduced: Reduced::all(history, options.slack),
             options: *options,
             culprit: impasse.op,
             impasse: impasse.clone(),
-            budget: SHORT + OPERATION * history.len() as u64,
+            budget: BASE_BUDGET + BUDGET_PER_OPERATION * history.len() as u64,
         }
     }
 
-    /// Leaves out operations on other keys or after the impasse, and then as many early units as
-    /// possible. Returns the units that may still be relaxed.
-    fn look_back(&mut self) -> Vec<Unit> {
-        let end = self.left.history().get(self.impasse.op).and_then(Operation::returned_at);
-        let matters = |op: &Operation| {
-            let here =
-                op.call.keys().iter().any(|key| self.impasse.keys.iter().any(|its| **its == **key));
-            here && end.is_none_or(|end| op.invoked.index <= end.index)
+    /// Removes the operations on other keys or after the impasse, and then as many early units as
+    /// possible. Returns the units that are left.
+    fn trim_to_recent(&mut self) -> Vec<Unit> {
+        let end = self.reduced.history().get(self.impasse.op).and_then(Operation::returned_at);
+        let is_relevant = |op: &Operation| {
+            let shares_key = op
+                .call
+                .keys()
+                .iter()
+                .any(|key| self.impasse.keys.iter().any(|failed_key| **failed_key == **key));
+            shares_key && end.is_none_or(|end| op.invoked.index <= end.index)
         };
-        let near = self.left.filter(matters);
-        let units = near.units();
-        let mut last = LAST;
-        while last < units.len() {
-            let (before, after) = units.split_at(units.len() - last);
-            if self.take(near.without(before)) {
+        let relevant = self.reduced.filter(is_relevant);
+        let units = relevant.units();
+
+        let mut suffix_len = INITIAL_SUFFIX;
+        while suffix_len < units.len() {
+            let (before, after) = units.split_at(units.len() - suffix_len);
+            if self.try_reduction(relevant.without(before)) {
                 return after.to_vec();
             }
-            last *= 8;
+            suffix_len *= 8;
         }
-        self.take(near);
-        self.left.units()
+
+        self.try_reduction(relevant);
+        self.reduced.units()
     }
 
-    /// Relaxes ever smaller runs of units, as long as the history stays wrong.
+    /// Tries to relax ever smaller chunks of units, until no single unit can be relaxed.
     fn relax_chunks(&mut self, mut units: Vec<Unit>) {
         let mut size = units.len();
         while size > 0 {
-            let mut left = Vec::new();
+            let mut needed = Vec::new();
             let mut shrunk = false;
             for chunk in units.chunks(size) {
-                if self.take(self.left.without(chunk)) {
+                if self.try_reduction(self.reduced.without(chunk)) {
                     shrunk = true;
                 } else {
-                    left.extend_from_slice(chunk);
+                    needed.extend_from_slice(chunk);
                 }
             }
-            units = left;
+
+            units = needed;
             size = if shrunk && size == 1 { 1 } else { size / 2 };
             size = size.min(units.len());
         }
     }
 
-    /// Continues with `left` if it still has the violation. Returns whether it does.
-    fn take(&mut self, left: Left) -> bool {
+    /// Continues with `reduced` if it still has the violation. Returns whether it does.
+    fn try_reduction(&mut self, reduced: Reduced) -> bool {
         let limits = Limits {
             explored: self.budget.min(self.options.limits.explored),
             ..self.options.limits
         };
-        let checked = check(left.history(), &Options { limits, ..self.options });
+        let checked = check(reduced.history(), &Options { limits, ..self.options });
         self.budget = self.budget.saturating_sub(checked.explored);
+
         let Verdict::Violation(mut impasse) = checked.verdict else { return false };
-        if !self.is_same_violation(&left, impasse.op) {
+        if !self.is_same_violation(&reduced, impasse.op) {
             return false;
         }
 
-        impasse.op = left.number(impasse.op);
+        impasse.op = reduced.original_id(impasse.op);
         self.impasse = *impasse;
-        self.left = left;
+        self.reduced = reduced;
         true
     }
 
-    /// Whether the failure of a reduced history at its operation `failed` is the original violation.
+    /// Whether a reduced history, which fails at `failed`, still shows the original violation.
     ///
     /// Any other failure may be an artifact. For example, a slow call may be explained by a grant
     /// that was cut off, or a timeout by a quarantine whose evidence was dropped.
-    fn is_same_violation(&self, left: &Left, failed: OpId) -> bool {
-        let operations = left.history().operations();
-        let Some(culprit) = operations.iter().find(|op| left.number(op.id) == self.culprit) else {
+    fn is_same_violation(&self, reduced: &Reduced, failed: OpId) -> bool {
+        let operations = reduced.history().operations();
+        let Some(culprit) = operations.iter().find(|op| reduced.original_id(op.id) == self.culprit)
+        else {
             return false;
         };
 
@@ -148,10 +155,15 @@ impl Shrink {
     }
 
     fn finish(self, whole: &History) -> Core {
-        let says = |op: &&Operation| !op.is_unknown() && !op.is_void();
-        let history = self.left.history().clone();
-        let operations: Vec<OpId> =
-            history.operations().iter().filter(says).map(|op| self.left.number(op.id)).collect();
+        let has_outcome = |op: &&Operation| !op.is_unknown() && !op.is_void();
+        let history = self.reduced.history().clone();
+        let operations: Vec<OpId> = history
+            .operations()
+            .iter()
+            .filter(has_outcome)
+            .map(|op| self.reduced.original_id(op.id))
+            .collect();
+
         let relaxed = whole.len() - operations.len();
         Core { operations, relaxed, impasse: self.impasse, history }
     }

@@ -1,9 +1,8 @@
-//! Steps that make a history say less, and never make a sound one wrong:
+//! Relaxations: steps that remove constraints from a history.
 //!
-//! - an answer that changes nothing is dropped;
-//! - a lease is dropped with all of its operations, and with every answer to others that it may
-//!   explain;
-//! - an extension, downgrade, release or revocation becomes one that may or may not have happened.
+//! - A response that changes no state is dropped.
+//! - A lease is dropped with all its operations, and with every other response that it may explain.
+//! - The outcome of a renewal, downgrade, release or revocation is made unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,176 +11,203 @@ use std::sync::Arc;
 use crate::history::{Call, History, OpId, Operation, Outcome};
 use crate::model::lock::Slack;
 
-/// When each lease may have been live: from its first request to its last possible end.
-type Spans = BTreeMap<Arc<str>, (u64, u64)>;
+/// An inclusive range of times, in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Interval {
+    from: u64,
+    until: u64,
+}
+
+/// For each lease, the interval from its first request to its latest possible end.
+type Lifetimes = BTreeMap<Arc<str>, Interval>;
 
 /// One thing that can be relaxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
     /// A lease with all of its operations, which is dropped.
     Lease(Arc<str>),
-    /// An answer that changes nothing, which is dropped.
+    /// A response that changes no state, which is dropped.
     Observation(OpId),
-    /// An extension, downgrade, release or revocation, which becomes one that may or may not have
-    /// happened.
+    /// A renewal, downgrade, release or revocation, whose outcome is made unknown.
     Optional(OpId),
 }
 
-/// What a step changes. The operations have their numbers in the whole history.
+/// The changes of one step, by the operations' ids in the whole history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relaxation {
     dropped: BTreeSet<OpId>,
     optional: BTreeSet<OpId>,
-    /// Waits that timed out, taken as if they had never returned.
+    /// Waits that timed out, and are treated as if they had never returned.
     open: BTreeSet<OpId>,
 }
 
-/// What is left of a history.
+/// A history after any number of relaxations.
 #[derive(Clone, Debug)]
-pub(super) struct Left {
+pub(super) struct Reduced {
     history: History,
-    /// The number that each operation has in the whole history.
-    numbers: Vec<OpId>,
-    spans: Rc<Spans>,
+    /// The id of each operation in the whole history.
+    original_ids: Vec<OpId>,
+    lifetimes: Rc<Lifetimes>,
 }
 
-impl Left {
+impl Reduced {
+    /// Starts with the whole history.
     pub(super) fn all(history: &History, slack: Slack) -> Self {
-        let numbers = history.operations().iter().map(|op| op.id).collect();
-        Self { history: history.clone(), numbers, spans: Rc::new(spans(history, slack)) }
+        let original_ids = history.operations().iter().map(|op| op.id).collect();
+        Self {
+            history: history.clone(),
+            original_ids,
+            lifetimes: Rc::new(lifetimes(history, slack)),
+        }
     }
 
     pub(super) const fn history(&self) -> &History {
         &self.history
     }
 
-    /// The number in the whole history.
-    pub(super) fn number(&self, op: OpId) -> OpId {
-        self.numbers.get(op.0).copied().unwrap_or(op)
+    /// Returns the id that an operation has in the whole history.
+    pub(super) fn original_id(&self, op: OpId) -> OpId {
+        self.original_ids.get(op.0).copied().unwrap_or(op)
     }
 
     fn operations(&self) -> impl Iterator<Item = (OpId, &Operation)> {
-        self.numbers.iter().copied().zip(self.history.operations())
+        self.original_ids.iter().copied().zip(self.history.operations())
     }
 
     pub(super) fn filter(&self, keep: impl Fn(&Operation) -> bool) -> Self {
-        let numbers = self.operations().filter(|(_, op)| keep(op)).map(|(id, _)| id).collect();
+        let original_ids = self.operations().filter(|(_, op)| keep(op)).map(|(id, _)| id).collect();
         let history = self.history.filter(keep).compact();
-        Self { history, numbers, spans: Rc::clone(&self.spans) }
+        Self { history, original_ids, lifetimes: Rc::clone(&self.lifetimes) }
     }
 
-    /// Everything that can be relaxed. What was over first comes first.
+    /// Returns everything that can be relaxed, ordered by when it ended.
     pub(super) fn units(&self) -> Vec<Unit> {
         let mut leases: BTreeSet<&Arc<str>> = BTreeSet::new();
-        // A release ends its id even if it is answered "not held". That may be why an acquire was
-        // refused.
-        let mut refused: BTreeSet<&Arc<str>> = BTreeSet::new();
+        let mut rejected: BTreeSet<&Arc<str>> = BTreeSet::new();
         let mut acquired: BTreeSet<&Arc<str>> = BTreeSet::new();
         for (_, op) in self.operations() {
             leases.extend(op.call.lease());
             if let Some(request) = op.call.request() {
                 let granted = matches!(op.outcome(), Some(Outcome::Granted { .. }));
                 if !acquired.insert(&request.lease) || !granted {
-                    refused.insert(&request.lease);
+                    rejected.insert(&request.lease);
                 }
             }
         }
-        let plain = |op: &Operation| {
-            let ends = matches!(op.outcome(), Some(Outcome::NotHeld));
-            !ends || op.call.lease().is_none_or(|lease| !refused.contains(lease))
+
+        // A release leaves a tombstone even if it returns `not_held`. It must stay if that may be
+        // why an acquire was rejected.
+        let is_droppable = |op: &Operation| {
+            let leaves_tombstone = matches!(op.outcome(), Some(Outcome::NotHeld));
+            !leaves_tombstone || op.call.lease().is_none_or(|lease| !rejected.contains(lease))
         };
-        let end = |lease| self.spans.get(lease).map_or(u64::MAX, |(_, until)| *until);
+
+        let end = |lease| self.lifetimes.get(lease).map_or(u64::MAX, |lifetime| lifetime.until);
         let closed = |op: &Operation| op.closed().map_or(u64::MAX, |stamp| stamp.at_ns);
         let mut units: Vec<(u64, Unit)> =
             leases.into_iter().map(|lease| (end(lease), Unit::Lease(Arc::clone(lease)))).collect();
-        let observations = self.operations().filter(|(_, op)| observes(op) && plain(op));
+        let observations =
+            self.operations().filter(|(_, op)| is_observation(op) && is_droppable(op));
         units.extend(observations.map(|(id, op)| (closed(op), Unit::Observation(id))));
-        let acts = self.operations().filter(|(_, op)| may_be_optional(op));
-        units.extend(acts.map(|(id, op)| (closed(op), Unit::Optional(id))));
+        let mutations = self.operations().filter(|(_, op)| may_be_optional(op));
+        units.extend(mutations.map(|(id, op)| (closed(op), Unit::Optional(id))));
+
         // The sort is stable: a lease comes before its operations of the same instant.
-        units.sort_by_key(|(over, _)| *over);
+        units.sort_by_key(|(ended_at, _)| *ended_at);
         units.into_iter().map(|(_, unit)| unit).collect()
     }
 
-    /// What is left after these units were relaxed.
+    /// Returns a copy in which these units are relaxed.
     pub(super) fn without(&self, units: &[Unit]) -> Self {
-        let (mut relaxed, mut leases) = (Relaxation::default(), BTreeSet::new());
+        let mut relaxation = Relaxation::default();
+        let mut leases = BTreeSet::new();
         for unit in units {
             match unit {
                 Unit::Observation(op) => {
-                    relaxed.dropped.insert(*op);
+                    relaxation.dropped.insert(*op);
                 }
                 Unit::Optional(op) => {
-                    relaxed.optional.insert(*op);
+                    relaxation.optional.insert(*op);
                 }
                 Unit::Lease(lease) => {
                     leases.insert(lease);
                 }
             }
         }
+
         if !leases.is_empty() {
-            self.drop_leases(&leases, &mut relaxed);
+            self.drop_leases(&leases, &mut relaxation);
         }
-        self.relaxed(&relaxed)
+        self.apply(&relaxation)
     }
 
     /// Drops leases, with every observation that they may explain.
-    fn drop_leases(&self, leases: &BTreeSet<&Arc<str>>, relaxed: &mut Relaxation) {
-        let one_of = |leases: &BTreeSet<&Arc<str>>, op: &Operation| {
+    fn drop_leases(&self, leases: &BTreeSet<&Arc<str>>, relaxation: &mut Relaxation) {
+        let belongs_to = |leases: &BTreeSet<&Arc<str>>, op: &Operation| {
             op.call.lease().is_some_and(|lease| leases.contains(lease))
         };
         let may_hold: BTreeSet<&Arc<str>> = self
             .operations()
             .map(|(_, op)| op)
-            .filter(|op| one_of(leases, op) && op.call.request().is_some())
+            .filter(|op| belongs_to(leases, op) && op.call.request().is_some())
             .filter(|op| !matches!(op.outcome(), Some(Outcome::Held { .. })))
             .filter_map(|op| op.call.lease())
             .collect();
-        let mut taken: BTreeMap<&Arc<str>, Vec<(u64, u64)>> = BTreeMap::new();
-        for (id, op) in self.operations().filter(|(_, op)| one_of(leases, op)) {
-            relaxed.dropped.insert(id);
-            let span = op.call.lease().filter(|_| one_of(&may_hold, op));
-            if let Some(span) = span.and_then(|lease| self.spans.get(lease)) {
-                op.call.keys().iter().for_each(|key| taken.entry(key).or_default().push(*span));
+
+        // Drop the leases' own operations, and collect when they may have occupied each key.
+        let mut occupied: BTreeMap<&Arc<str>, Vec<Interval>> = BTreeMap::new();
+        for (id, op) in self.operations().filter(|(_, op)| belongs_to(leases, op)) {
+            relaxation.dropped.insert(id);
+            let holder = op.call.lease().filter(|_| belongs_to(&may_hold, op));
+            if let Some(lifetime) = holder.and_then(|lease| self.lifetimes.get(lease)) {
+                for key in op.call.keys() {
+                    occupied.entry(key).or_default().push(*lifetime);
+                }
             }
         }
-        taken.values_mut().for_each(join);
+        occupied.values_mut().for_each(merge_overlapping);
+
+        // Relax the other operations that ran during those times.
         for (id, op) in self.operations() {
-            let span = (op.invoked.at_ns, op.closed().map_or(u64::MAX, |closed| closed.at_ns));
-            let beside = |key| taken.get(key).is_some_and(|spans| meets(spans, span));
-            if !op.call.keys().iter().any(beside) {
+            let until = op.closed().map_or(u64::MAX, |closed| closed.at_ns);
+            let call = Interval { from: op.invoked.at_ns, until };
+            let was_occupied =
+                |key| occupied.get(key).is_some_and(|intervals| overlaps_any(intervals, call));
+            if !op.call.keys().iter().any(was_occupied) {
                 continue;
             }
+
             if observes_others(op) {
-                relaxed.dropped.insert(id);
+                relaxation.dropped.insert(id);
             } else if op.outcome().is_some_and(Outcome::is_timed_out) {
-                relaxed.open.insert(id);
+                relaxation.open.insert(id);
             } else if matches!(op.outcome(), Some(Outcome::Revoked { .. })) {
-                relaxed.optional.insert(id);
+                relaxation.optional.insert(id);
             }
         }
     }
 
-    fn relaxed(&self, relaxed: &Relaxation) -> Self {
-        let mut left = self.filter(|op| !relaxed.dropped.contains(&self.number(op.id)));
-        let numbers = &left.numbers;
-        left.history = left.history.map(|op| {
-            if relaxed.open.contains(&numbers[op.id.0]) {
+    fn apply(&self, relaxation: &Relaxation) -> Self {
+        let mut reduced = self.filter(|op| !relaxation.dropped.contains(&self.original_id(op.id)));
+
+        let original_ids = &reduced.original_ids;
+        reduced.history = reduced.history.map(|op| {
+            if relaxation.open.contains(&original_ids[op.id.0]) {
                 op.returned = None;
             }
-            if relaxed.optional.contains(&numbers[op.id.0])
+            if relaxation.optional.contains(&original_ids[op.id.0])
                 && let Some((stamp, outcome)) = &mut op.returned
             {
                 *outcome = Outcome::unknown();
                 op.settled = Some(*stamp);
             }
         });
-        left
+        reduced
     }
 }
 
-fn spans(history: &History, slack: Slack) -> Spans {
-    let mut spans = Spans::new();
+fn lifetimes(history: &History, slack: Slack) -> Lifetimes {
+    let mut lifetimes = Lifetimes::new();
     for op in history.operations() {
         let Some(lease) = op.call.lease() else { continue };
         let ttl_ns = match (&op.call, op.outcome()) {
@@ -190,41 +216,45 @@ fn spans(history: &History, slack: Slack) -> Spans {
             }
             (call, _) => call.request().map_or(0, |request| request.ttl_ns),
         };
+
         let hold = op.call.request().map_or(0, |request| request.min_hold_ns);
-        let late = slack.span(ttl_ns.max(hold).max(1)).hi;
+        let max_lifetime = slack.span(ttl_ns.max(hold).max(1)).hi;
         let closed = op.closed().map_or(u64::MAX, |stamp| stamp.at_ns);
-        let until = closed.saturating_add(u64::try_from(late).unwrap_or(u64::MAX));
-        let span = spans.entry(Arc::clone(lease)).or_insert((op.invoked.at_ns, until));
-        *span = (span.0.min(op.invoked.at_ns), span.1.max(until));
+        let until = closed.saturating_add(u64::try_from(max_lifetime).unwrap_or(u64::MAX));
+
+        let from = op.invoked.at_ns;
+        let lifetime = lifetimes.entry(Arc::clone(lease)).or_insert(Interval { from, until });
+        lifetime.from = lifetime.from.min(from);
+        lifetime.until = lifetime.until.max(until);
     }
-    spans
+
+    lifetimes
 }
 
-/// Sorts stretches of time, and joins those that touch.
-fn join(spans: &mut Vec<(u64, u64)>) {
-    spans.sort_unstable();
-    spans.dedup_by(|next, before| {
-        let touch = next.0 <= before.1;
-        if touch {
-            before.1 = before.1.max(next.1);
+/// Sorts intervals, and merges those that overlap.
+fn merge_overlapping(intervals: &mut Vec<Interval>) {
+    intervals.sort_unstable();
+    intervals.dedup_by(|next, previous| {
+        let overlaps = next.from <= previous.until;
+        if overlaps {
+            previous.until = previous.until.max(next.until);
         }
-        touch
+        overlaps
     });
 }
 
-/// Whether any of these stretches, which must be sorted and apart, has an instant in common with
-/// `span`.
-fn meets(spans: &[(u64, u64)], span: (u64, u64)) -> bool {
-    let begun = spans.partition_point(|(from, _)| *from <= span.1);
-    spans[..begun].last().is_some_and(|(_, until)| *until >= span.0)
+/// Whether `target` overlaps any of `intervals`, which must be sorted and disjoint.
+fn overlaps_any(intervals: &[Interval], target: Interval) -> bool {
+    let started = intervals.partition_point(|interval| interval.from <= target.until);
+    intervals[..started].last().is_some_and(|interval| interval.until >= target.from)
 }
 
-/// Whether the answer changes nothing.
-fn observes(op: &Operation) -> bool {
+/// Whether the response changes no lease.
+fn is_observation(op: &Operation) -> bool {
     matches!(op.outcome(), Some(Outcome::Lost | Outcome::NotHeld)) || observes_others(op)
 }
 
-/// Whether the answer may depend on the leases of others.
+/// Whether the response may depend on other clients' leases.
 fn observes_others(op: &Operation) -> bool {
     matches!(op.outcome(), Some(Outcome::Held { .. } | Outcome::State { .. }))
 }

@@ -15,7 +15,7 @@ fn no_relaxation_makes_a_sound_history_wrong() {
         if !check(&case.history, &case.options).verdict.is_ok() {
             continue;
         }
-        let left = Left::all(&case.history, case.options.slack);
+        let left = Reduced::all(&case.history, case.options.slack);
         for unit in left.units() {
             tried += 1;
             let verdict =
@@ -56,10 +56,10 @@ fn the_core_of_a_long_history_costs_less_than_its_check() {
             let Verdict::Violation(impasse) = checked.verdict else {
                 panic!("{:?}", checked.verdict)
             };
-            let mut shrink = Shrink::new(&history, &options, &impasse);
-            let units = shrink.look_back();
+            let mut shrink = Shrinker::new(&history, &options, &impasse);
+            let units = shrink.trim_to_recent();
             shrink.relax_chunks(units);
-            let explored = Shrink::new(&history, &options, &impasse).budget - shrink.budget;
+            let explored = Shrinker::new(&history, &options, &impasse).budget - shrink.budget;
             assert!(explored < checked.explored, "{explored} of {}", checked.explored);
             let core = shrink.finish(&history);
             assert!(core.operations.len() <= 8, "{core:?}");

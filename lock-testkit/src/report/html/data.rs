@@ -1,15 +1,15 @@
-//! The data that the page shows.
+//! The JSON that is embedded in the page. The scripts depend on these field names.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::durations::humanize_durations;
 use super::leases::{LeaseBar, lease_bars};
-use super::words::readable;
 use crate::history::{Call, History, Operation, Outcome, Stamp};
-use crate::report::{FaultBand, Report, words};
+use crate::report::{FaultBand, Report, describe};
 
-/// When an event happened: its place in the order of events, and its time in nanoseconds.
+/// The index of an event, and its time in nanoseconds. It is a tuple to keep the JSON small.
 type Moment = (usize, u64);
 
 fn moment(stamp: Stamp) -> Moment {
@@ -46,14 +46,14 @@ impl Op {
     }
 }
 
-/// An operation of the core: its number, and the whole of it in words.
+/// An operation of the core, with its description.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Told {
+pub(super) struct CoreOp {
     pub(super) op: usize,
     pub(super) words: String,
 }
 
-/// The operation whose answer nothing explains, and when it came.
+/// The operation at which the check failed, and when it returned.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Impasse {
     pub(super) op: usize,
@@ -63,8 +63,9 @@ pub(super) struct Impasse {
 /// Everything that the scripts of the page read.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Data {
+    /// The verdict: `ok`, `violation` or `unknown`.
     pub(super) word: String,
-    pub(super) core: Vec<Told>,
+    pub(super) core: Vec<CoreOp>,
     pub(super) impasse: Option<Impasse>,
     /// Whether the report's text has its own counts of operations and faults.
     pub(super) has_details: bool,
@@ -88,7 +89,10 @@ impl Data {
         Self {
             word: report.word.to_owned(),
             core: core
-                .map(|op| Told { op: op.id.0, words: readable(&words::operation(op)) })
+                .map(|op| CoreOp {
+                    op: op.id.0,
+                    words: humanize_durations(&describe::operation(op)),
+                })
                 .collect(),
             impasse: report
                 .impasse

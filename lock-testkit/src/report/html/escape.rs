@@ -1,36 +1,39 @@
-//! Text that stays text wherever it is in the page.
+//! Escapes untrusted text for the page.
 
 use serde::Serialize;
 
-/// For element content and quoted attributes.
+/// Escapes text for use as element content, or in a quoted attribute.
 pub(crate) fn text(raw: &str) -> String {
-    let mut safe = String::with_capacity(raw.len());
-    for letter in raw.chars() {
-        match letter {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            '\'' => safe.push_str("&#39;"),
-            other => safe.push(other),
+    let mut escaped = String::with_capacity(raw.len());
+    for character in raw.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            '\'' => escaped.push_str("&#39;"),
+            other => escaped.push(other),
         }
     }
-    safe
+    escaped
 }
 
-/// JSON for a `<script>` element. Letters with which a tag, a comment or an entity could begin are
-/// escaped. JSON has them only inside strings, so its meaning stays the same.
+/// Serializes a value as JSON that is safe inside a `<script>` element.
+///
+/// Characters that could start a tag, comment or entity are escaped. They only occur inside JSON
+/// strings, so the value is unchanged.
 pub(super) fn json(value: &impl Serialize) -> String {
     // Plain data with string keys: serializing it can't fail.
-    let plain = serde_json::to_string(value).unwrap_or_default();
-    let mut safe = String::with_capacity(plain.len());
-    for letter in plain.chars() {
-        match letter {
+    let raw = serde_json::to_string(value).unwrap_or_default();
+
+    let mut escaped = String::with_capacity(raw.len());
+    for character in raw.chars() {
+        match character {
             '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                safe.push_str(&format!("\\u{:04x}", u32::from(letter)));
+                escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
             }
-            other => safe.push(other),
+            other => escaped.push(other),
         }
     }
-    safe
+    escaped
 }

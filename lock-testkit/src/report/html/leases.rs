@@ -1,4 +1,7 @@
-//! Leases as bars: from the answer that granted them to their certain and their last possible end.
+//! Computes the bars that represent leases on the page's timeline.
+//!
+//! A bar starts at the response that granted the lease. It is solid until the lease's earliest
+//! possible end, and hatched until its latest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::{Call, History, OpId, Operation, Outcome};
 use crate::model::lock::Slack;
 
-/// A lease on one key, as the answers show it.
+/// A lease on one key. The page's scripts depend on these field names.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LeaseBar {
     /// The operation that granted it.
@@ -16,15 +19,14 @@ pub(super) struct LeaseBar {
     pub(super) key: Arc<str>,
     pub(super) token: u64,
     pub(super) ttl_ns: u64,
-    /// When the grant was answered. The lease began some time before.
+    /// When the grant returned. The lease began somewhat earlier.
     pub(super) from_ns: u64,
-    /// It is certainly live until this instant.
+    /// The earliest possible end of the lease.
     pub(super) surely_ns: u64,
-    /// It has certainly ended from this instant on.
+    /// The latest possible end of the lease.
     pub(super) possibly_ns: u64,
     pub(super) end: End,
-    /// Further operations on the lease, such as extensions and its release, also those that were
-    /// refused.
+    /// The other operations on the lease, such as renewals and its release, including failed ones.
     pub(super) more: Vec<usize>,
 }
 
@@ -41,63 +43,72 @@ pub(super) enum End {
     Unknown,
 }
 
-/// The bars of a history, in order of the grants' answers.
+/// Returns the bars of a history, in the order in which their grants returned.
 pub(super) fn lease_bars(history: &History, slack: Slack) -> Vec<LeaseBar> {
-    let mut bars = Bars { history, slack, made: Vec::new(), open: BTreeMap::new() };
-    let mut order: Vec<&Operation> = history.operations().iter().collect();
-    order.sort_by_key(|op| op.returned_at().unwrap_or(op.invoked).index);
-    for op in order {
-        bars.take(op);
+    let mut by_return: Vec<&Operation> = history.operations().iter().collect();
+    by_return.sort_by_key(|op| op.returned_at().unwrap_or(op.invoked).index);
+
+    let mut builder = BarBuilder { history, slack, bars: Vec::new(), open: BTreeMap::new() };
+    for op in by_return {
+        builder.add_operation(op);
     }
-    bars.made
+    builder.bars
 }
 
-struct Bars<'a> {
+/// The earliest and latest time at which a lease or a minimum hold may end.
+#[derive(Default)]
+struct EndBounds {
+    earliest: u64,
+    latest: u64,
+}
+
+struct BarBuilder<'a> {
     history: &'a History,
     slack: Slack,
-    made: Vec<LeaseBar>,
-    /// The bars whose end is still open, by key and lease.
+    bars: Vec<LeaseBar>,
+    /// The indices of the bars that have not been released or revoked, by key and lease.
     open: BTreeMap<(&'a str, &'a str), usize>,
 }
 
-impl<'a> Bars<'a> {
-    fn take(&mut self, op: &'a Operation) {
+impl<'a> BarBuilder<'a> {
+    fn add_operation(&mut self, op: &'a Operation) {
         match &op.call {
             Call::TryAcquire(request) | Call::Acquire { request, .. } => {
                 let Some(Outcome::Granted { token, ttl_ns }) = op.outcome() else {
                     return;
                 };
                 for key in &request.keys {
-                    self.granted(op, key, &request.lease, *token, *ttl_ns);
+                    self.add_grant(op, key, &request.lease, *token, *ttl_ns);
                 }
             }
             Call::Extend { lease, key, ttl_ns } => {
-                if let Some(bar) = self.named(op, key, lease) {
-                    self.extended(op, bar, *ttl_ns);
+                if let Some(bar) = self.attach(op, key, lease) {
+                    self.add_renewal(op, bar, *ttl_ns);
                 }
             }
             Call::Downgrade { lease, key } => {
-                let _same_bar = self.named(op, key, lease);
+                let _same_bar = self.attach(op, key, lease);
             }
             Call::Release { lease, key } => {
-                if let Some(bar) = self.named(op, key, lease) {
-                    self.ended(op, key, bar, End::Released);
+                if let Some(bar) = self.attach(op, key, lease) {
+                    self.add_end(op, key, bar, End::Released);
                 }
             }
             Call::Revoke { key } => {
-                let every = (&**key, "")..;
-                let of_key = self.open.range(every).take_while(|((its, _), _)| *its == &**key);
+                let from_key = (&**key, "")..;
+                let of_key =
+                    self.open.range(from_key).take_while(|((bar_key, _), _)| *bar_key == &**key);
                 let bars: Vec<usize> = of_key.map(|(_, bar)| *bar).collect();
                 for bar in bars {
-                    self.made[bar].more.push(op.id.0);
-                    self.ended(op, key, bar, End::Revoked);
+                    self.bars[bar].more.push(op.id.0);
+                    self.add_end(op, key, bar, End::Revoked);
                 }
             }
             Call::Inspect { .. } => {}
         }
     }
 
-    fn granted(
+    fn add_grant(
         &mut self,
         op: &Operation,
         key: &'a Arc<str>,
@@ -105,102 +116,112 @@ impl<'a> Bars<'a> {
         token: u64,
         ttl_ns: u64,
     ) {
-        let again = self.open.get(&(&**key, lease)).copied();
-        if let Some(bar) = again.filter(|bar| self.made[*bar].token == token) {
-            self.made[bar].more.push(op.id.0);
-            self.refreshed(op, bar, ttl_ns);
+        // A retry that returns the same token renews the existing lease.
+        let existing = self.open.get(&(&**key, lease)).copied();
+        if let Some(bar) = existing.filter(|bar| self.bars[*bar].token == token) {
+            self.bars[bar].more.push(op.id.0);
+            self.extend_bar(op, bar, ttl_ns);
             return;
         }
-        let (from_ns, surely_ns, possibly_ns) = self.ends(op, ttl_ns);
-        self.open.insert((&**key, lease), self.made.len());
-        self.made.push(LeaseBar {
+
+        let expiry = self.end_bounds(op, ttl_ns);
+        self.open.insert((&**key, lease), self.bars.len());
+        self.bars.push(LeaseBar {
             op: op.id.0,
             key: Arc::clone(key),
             token,
             ttl_ns,
-            from_ns,
-            surely_ns,
-            possibly_ns,
+            from_ns: closed_ns(op),
+            surely_ns: expiry.earliest,
+            possibly_ns: expiry.latest,
             end: End::Expired,
             more: Vec::new(),
         });
     }
 
-    /// The bar of the lease that an operation names, if its end is still open. Notes the operation
-    /// on the bar.
-    fn named(&mut self, op: &Operation, key: &'a str, lease: &'a str) -> Option<usize> {
+    /// Adds an operation to the open bar of its lease, and returns that bar's index.
+    fn attach(&mut self, op: &Operation, key: &'a str, lease: &'a str) -> Option<usize> {
         let bar = self.open.get(&(key, lease)).copied()?;
-        self.made[bar].more.push(op.id.0);
+        self.bars[bar].more.push(op.id.0);
         Some(bar)
     }
 
-    /// When an operation returned, and the earliest and the latest end of a lease of this ttl that
-    /// it granted or refreshed.
-    fn ends(&self, op: &Operation, ttl_ns: u64) -> (u64, u64, u64) {
+    /// Returns when a period of `ttl_ns` may end, if `op` started it.
+    fn end_bounds(&self, op: &Operation, ttl_ns: u64) -> EndBounds {
         let span = self.slack.span(ttl_ns);
-        let returned = op.closed().map_or(u64::MAX, |stamp| stamp.at_ns);
         let after = |at: u64, ns: i64| at.saturating_add(u64::try_from(ns).unwrap_or(0));
-        (returned, after(op.invoked.at_ns, span.lo), after(returned, span.hi))
+        EndBounds {
+            earliest: after(op.invoked.at_ns, span.lo),
+            latest: after(closed_ns(op), span.hi),
+        }
     }
 
-    fn refreshed(&mut self, op: &Operation, bar: usize, ttl_ns: u64) {
-        let (_, surely, possibly) = self.ends(op, ttl_ns);
-        let bar = &mut self.made[bar];
-        bar.surely_ns = bar.surely_ns.max(surely);
-        bar.possibly_ns = bar.possibly_ns.max(possibly);
+    fn extend_bar(&mut self, op: &Operation, bar: usize, ttl_ns: u64) {
+        let expiry = self.end_bounds(op, ttl_ns);
+        let bar = &mut self.bars[bar];
+        bar.surely_ns = bar.surely_ns.max(expiry.earliest);
+        bar.possibly_ns = bar.possibly_ns.max(expiry.latest);
     }
 
-    fn extended(&mut self, op: &Operation, bar: usize, ttl_ns: u64) {
+    fn add_renewal(&mut self, op: &Operation, bar: usize, ttl_ns: u64) {
         if op.outcome() == Some(&Outcome::Extended) {
-            self.refreshed(op, bar, ttl_ns);
+            self.extend_bar(op, bar, ttl_ns);
         } else if op.is_unknown() {
-            // It may have moved the end, at the latest when it was closed or when the lease ended.
-            let hi = u64::try_from(self.slack.span(ttl_ns).hi).unwrap_or(0);
-            let closed = op.closed().map_or(u64::MAX, |stamp| stamp.at_ns);
-            let bar = &mut self.made[bar];
-            let latest = closed.min(bar.possibly_ns).saturating_add(hi);
+            // It may have renewed the lease, but only while the call was open and the lease was
+            // live.
+            let max_lifetime = u64::try_from(self.slack.span(ttl_ns).hi).unwrap_or(0);
+            let bar = &mut self.bars[bar];
+            let latest = closed_ns(op).min(bar.possibly_ns).saturating_add(max_lifetime);
             bar.possibly_ns = bar.possibly_ns.max(latest);
         }
     }
 
-    fn ended(&mut self, op: &Operation, key: &'a str, bar: usize, how: End) {
-        let (floor, ceiling) = if how == End::Released { self.hold(bar) } else { (0, 0) };
-        let grant = OpId(self.made[bar].op);
-        let bar = &mut self.made[bar];
-        let asked = op.invoked.at_ns.max(floor);
+    /// Applies a release or a revocation to a bar.
+    fn add_end(&mut self, op: &Operation, key: &'a str, bar: usize, cause: End) {
+        let hold =
+            if cause == End::Released { self.min_hold_end(bar) } else { EndBounds::default() };
+        let grant = OpId(self.bars[bar].op);
+        let bar = &mut self.bars[bar];
+        let earliest_end = op.invoked.at_ns.max(hold.earliest);
+
         match op.outcome() {
             _ if op.is_unknown() => {
-                bar.surely_ns = bar.surely_ns.min(asked);
+                bar.surely_ns = bar.surely_ns.min(earliest_end);
                 bar.end = End::Unknown;
                 return;
             }
             Some(Outcome::Released | Outcome::Revoked { .. }) => {}
             _ => return,
         }
-        let answered = op.returned_at().map_or(asked, |stamp| stamp.at_ns);
-        if ceiling > answered {
-            (bar.surely_ns, bar.possibly_ns, bar.end) = (asked, ceiling, End::Held);
+
+        let returned = op.returned_at().map_or(earliest_end, |stamp| stamp.at_ns);
+        if hold.latest > returned {
+            bar.surely_ns = earliest_end;
+            bar.possibly_ns = hold.latest;
+            bar.end = End::Held;
         } else {
-            bar.surely_ns = bar.surely_ns.min(asked);
-            bar.possibly_ns = bar.possibly_ns.min(answered);
-            bar.end = how;
+            bar.surely_ns = bar.surely_ns.min(earliest_end);
+            bar.possibly_ns = bar.possibly_ns.min(returned);
+            bar.end = cause;
         }
+
         if let Some(lease) = self.history.get(grant).and_then(|op| op.call.lease()) {
             self.open.remove(&(key, &**lease));
         }
     }
 
-    /// Until when the minimum hold of a lease certainly blocks the key, and until when it may; 0
-    /// without one.
-    fn hold(&self, bar: usize) -> (u64, u64) {
-        let grant = self.history.get(OpId(self.made[bar].op));
+    /// Returns when the minimum hold of a lease may end, or zero bounds if it has none.
+    fn min_hold_end(&self, bar: usize) -> EndBounds {
+        let grant = self.history.get(OpId(self.bars[bar].op));
         let hold = grant.and_then(|op| op.call.request()).map_or(0, |request| request.min_hold_ns);
         match grant {
-            Some(grant) if hold > 0 => {
-                let (_, surely, possibly) = self.ends(grant, hold);
-                (surely, possibly)
-            }
-            _ => (0, 0),
+            Some(grant) if hold > 0 => self.end_bounds(grant, hold),
+            _ => EndBounds::default(),
         }
     }
+}
+
+/// Returns the last time at which an operation can take effect.
+fn closed_ns(op: &Operation) -> u64 {
+    op.closed().map_or(u64::MAX, |stamp| stamp.at_ns)
 }

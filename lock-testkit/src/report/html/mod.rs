@@ -1,18 +1,18 @@
-//! The report as one HTML file that needs nothing else.
+//! Renders a report as a self-contained HTML page.
 //!
-//! The page is a template with style and scripts beside it; what it shows is embedded as JSON, so
-//! that labels never become markup. Everything is drawn by the page itself, on canvases.
+//! The page is a template with an inlined style sheet and scripts, which draw the timeline on
+//! canvases. Its data is embedded as JSON, so that names are never interpreted as markup.
 
 mod data;
+mod durations;
 mod escape;
 mod leases;
-mod words;
 
 use self::data::Data;
+use self::durations::humanize_durations;
 use self::escape::json;
 pub(crate) use self::escape::text as escape;
-use self::words::readable;
-use super::{FaultBand, Report};
+use super::{FaultBand, Report, Story};
 use crate::history::History;
 
 const TEMPLATE: &str = include_str!("report.html");
@@ -37,9 +37,11 @@ const SCRIPTS: [&str; 6] = [
 /// `report` must have been created from `history`.
 ///
 /// ```
-/// use leasehold_testkit::history::{FaultBand, HistoryBuilder, Options, Replay, Report, check, html};
+/// use leasehold_testkit::history::{FaultBand, HistoryBuilder, Options, Replay, Report};
+/// use leasehold_testkit::history::{check, html};
 ///
-/// let (history, options) = (HistoryBuilder::new().finish(), Options::default());
+/// let history = HistoryBuilder::new().finish();
+/// let options = Options::default();
 /// let report = Report::new(&history, &options, &check(&history, &options), Replay::default());
 /// let page = html(&history, &report, &[FaultBand::new(0, 1_000, "partition")]);
 /// assert!(page.starts_with("<!doctype html>"));
@@ -59,10 +61,12 @@ pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String 
     })
 }
 
-/// How the failure came about. The page shows it above the time line.
-fn story((words, steps): &(String, String)) -> String {
-    let words = escape(words);
-    format!("<p id=\"story\">{words}</p>\n{steps}\n<h2>Backend calls, as the clients saw them</h2>")
+/// Renders the harness's account of the failure, which goes above the timeline.
+fn story(Story { summary, steps_html }: &Story) -> String {
+    let summary = escape(summary);
+    format!(
+        "<p id=\"story\">{summary}</p>\n{steps_html}\n<h2>Backend calls, as the clients saw them</h2>"
+    )
 }
 
 /// Returns the text version of the report, which is shown below the timeline.
@@ -76,28 +80,30 @@ fn text_report(report: &Report) -> String {
     text
 }
 
-/// The heading of the page.
+/// Returns the heading of the page.
 fn headline(report: &Report) -> String {
     match (&report.sentence, &report.limit) {
         // The caller's own text is shown as it is.
         (Some(sentence), _) if report.has_details() || report.core.is_none() => sentence.clone(),
-        (Some(sentence), _) => readable(sentence),
+        (Some(sentence), _) => humanize_durations(sentence),
         (None, Some(limit)) => format!("No verdict: the limit was reached ({limit})"),
         (None, None) => "The specification of leases allows this history".to_owned(),
     }
 }
 
-/// Replaces each `{{name}}` of the template in one pass, so that text that was filled in is not
-/// searched.
+/// Replaces each `{{name}}` in the template. It takes a single pass, so placeholders in the
+/// inserted text are not expanded.
 fn fill(template: &str, value: impl Fn(&str) -> String) -> String {
     let mut page = String::with_capacity(template.len() * 16);
     let mut rest = template;
+
     while let Some((before, after)) = rest.split_once("{{") {
         let (name, after) = after.split_once("}}").unwrap_or((after, ""));
         page.push_str(before);
         page.push_str(&value(name));
         rest = after;
     }
+
     page.push_str(rest);
     page
 }

@@ -128,7 +128,7 @@ fn a_page_marks_the_operations_of_the_core_and_says_what_is_wrong() {
         assert_eq!(marked.is_empty(), !name.starts_with("violation"), "{name}");
         let headline = report.sentence.as_deref().map_or_else(
             || "<h1>The specification of leases allows this history</h1>".to_owned(),
-            |sentence| format!("<h1>{}</h1>", escape(&readable(sentence))),
+            |sentence| format!("<h1>{}</h1>", escape(&humanize_durations(sentence))),
         );
         assert!(page.contains(&headline), "{name}: {headline}");
         if let Some(impasse) = data.impasse {

@@ -1,4 +1,4 @@
-//! Operations and states in words.
+//! Formats operations, guarantees and states for reports.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,11 +7,11 @@ use crate::check::invariants::{Guarantee, TABLE};
 use crate::check::lock::{CandidateState, Impasse, PossibleLease};
 use crate::history::{Call, ContentionReason, Effect, History, Mode, Operation, Outcome};
 
-/// An operation in words, such as `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" ttl 10 ns → lost`
+/// Describes an operation, as in `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" (TTL 10 ns) → lost`.
 pub(super) fn operation(op: &Operation) -> String {
-    let closed = op.returned_at().map_or_else(|| "…".to_owned(), |at| format!("{} ns", at.at_ns));
-    let (number, client, from) = (op.id.0, &op.client, op.invoked.at_ns);
-    format!("#{number} {client} [{from} ns, {closed}] {} → {}", call(&op.call), outcome(op))
+    let returned = op.returned_at().map_or_else(|| "…".to_owned(), |at| format!("{} ns", at.at_ns));
+    let interval = format!("[{} ns, {returned}]", op.invoked.at_ns);
+    format!("#{} {} {interval} {} → {}", op.id.0, op.client, call(&op.call), outcome(op))
 }
 
 /// Describes the response at which the check failed, and why no possible state allows it.
@@ -43,6 +43,7 @@ fn call(call: &Call) -> String {
     let name = call.name();
     let keys: Vec<String> = call.keys().iter().map(|key| format!("{key:?}")).collect();
     let keys = keys.join(" + ");
+
     match call {
         Call::TryAcquire(request) | Call::Acquire { request, .. } => {
             let mode = match request.mode {
@@ -98,9 +99,9 @@ fn outcome(op: &Operation) -> String {
     }
 }
 
-/// Writes the states that were possible just before the answer that nothing explains, and why each
-/// failed.
-pub(super) fn states(f: &mut impl fmt::Write, impasse: &Impasse) -> fmt::Result {
+/// Writes the states that were possible just before the violation, and why each rules out the
+/// response.
+pub(super) fn write_states(f: &mut impl fmt::Write, impasse: &Impasse) -> fmt::Result {
     writeln!(
         f,
         "possible states when #{} returned at {} ns, and why each rules out its response:",
@@ -116,16 +117,18 @@ fn leases(state: &CandidateState) -> String {
     if state.leases.is_empty() {
         return "free".to_owned();
     }
-    let one = |lease: &PossibleLease| {
-        let token = lease.token.map_or_else(String::new, |token| format!(" (token {token})"));
-        let released = if lease.released { ", released but in its minimum hold" } else { "" };
-        let (name, key, ends) = (&lease.lease, &lease.key, lease.ends);
-        let until = if ends.lo == ends.hi {
-            format!("{} ns", ends.lo)
-        } else {
-            format!("{}..{} ns", ends.lo, ends.hi)
-        };
-        format!("{name}{token} holds {key:?} until {until}{released}")
+    state.leases.iter().map(lease).collect::<Vec<_>>().join(" and ")
+}
+
+fn lease(lease: &PossibleLease) -> String {
+    let PossibleLease { key, lease: name, token, ends, released } = lease;
+    let token = token.map_or_else(String::new, |token| format!(" (token {token})"));
+    let released = if *released { ", released but in its minimum hold" } else { "" };
+    let until = if ends.lo == ends.hi {
+        format!("{} ns", ends.lo)
+    } else {
+        format!("{}..{} ns", ends.lo, ends.hi)
     };
-    state.leases.iter().map(one).collect::<Vec<_>>().join(" and ")
+
+    format!("{name}{token} holds {key:?} until {until}{released}")
 }
