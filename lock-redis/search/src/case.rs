@@ -1,4 +1,4 @@
-//! One run: its servers, its clients and its faults, all drawn from a seed.
+//! A test case: the deployment, workload and faults that one seed generates, and how they are run.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -9,36 +9,38 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    book::Book,
-    dice::Dice,
-    habits::{SHORT_TTLS, WorkloadConfig},
-    judge::{self, Covered, Watcher},
-    request::{PLANNED, Request},
+    client_log::SharedLog,
+    deployment::Deployment,
+    faults,
+    oracle::{self, Monitor, PromiseCoverage},
+    request::{PLAN_DURATION, Request},
+    rng::SeededRng,
     setup::Setup,
-    site::Deployment,
-    storms,
     theme::Theme,
-    work,
+    workload,
+    workload_config::{QUARANTINE_MAX_TTL, WorkloadConfig},
 };
 
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
-    pub(crate) site: Deployment,
-    habits: WorkloadConfig,
+    pub(crate) deployment: Deployment,
+    workload: WorkloadConfig,
     pub(crate) plan: FaultPlan,
-    /// When the last fault of the drawn plan is over.
-    storms_end: Duration,
-    /// How long the programs go on after that. Only a long time shows what is slow to recover.
-    calm: Duration,
+    /// When the last fault of the generated plan ends.
+    faults_end: Duration,
+    /// How long the workload continues after that. Only a long cooldown exposes a slow recovery.
+    cooldown: Duration,
 }
 
 impl Case {
-    pub(crate) fn draw(seed: u64) -> Self {
-        let site = Deployment::draw(&mut Dice::new(seed, 1), Theme::draw(seed));
-        let habits = WorkloadConfig::draw(&mut Dice::new(seed, 2), &site);
-        let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
-        let calm = Duration::from_secs(match site.theme {
+    pub(crate) fn generate(seed: u64) -> Self {
+        let deployment = Deployment::generate(&mut SeededRng::new(seed, 1), Theme::generate(seed));
+        let workload = WorkloadConfig::generate(&mut SeededRng::new(seed, 2), &deployment);
+        let (plan, faults_end) =
+            faults::generate(&mut SeededRng::new(seed, 3), &deployment, &workload);
+
+        let cooldown = Duration::from_secs(match deployment.theme {
             Theme::Fleet
             | Theme::Masses
             | Theme::Contract
@@ -53,103 +55,127 @@ impl Case {
             | Theme::Jobs
             | Theme::Overload => 0,
             Theme::Rewind => 10,
-            _ => Dice::new(seed, 4).pick(&[1, 10]),
+            _ => SeededRng::new(seed, 4).pick(&[1, 10]),
         });
-        Self { seed, site, habits, plan, storms_end, calm }
+
+        Self { seed, deployment, workload, plan, faults_end, cooldown }
     }
 
     /// One run of a fixed plan.
     pub(crate) fn planned(
         seed: u64,
-        site: Deployment,
+        deployment: Deployment,
         requests: &[Request],
         plan: FaultPlan,
     ) -> Self {
-        let habits = WorkloadConfig::planned(requests, &site);
-        Self { seed, site, habits, plan, storms_end: PLANNED, calm: Duration::ZERO }
+        let workload = WorkloadConfig::planned(requests, &deployment);
+        Self {
+            seed,
+            deployment,
+            workload,
+            plan,
+            faults_end: PLAN_DURATION,
+            cooldown: Duration::ZERO,
+        }
     }
 
-    /// The same servers and programs under another plan.
-    pub(crate) fn under(self, plan: FaultPlan) -> Self {
-        Self { plan, storms_end: PLANNED, ..self }
+    /// The same deployment and workload with another fault plan.
+    pub(crate) fn with_plan(self, plan: FaultPlan) -> Self {
+        Self { plan, faults_end: PLAN_DURATION, ..self }
     }
 
-    /// Whether these words are in its description, or in a line of its plan.
-    pub(crate) fn has(&self, words: &str) -> bool {
-        self.to_string().contains(words)
-            || self.plan.faults.iter().any(|fault| fault.to_string().contains(words))
+    /// Whether the description of this case, or a line of its plan, contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.to_string().contains(text)
+            || self.plan.faults.iter().any(|fault| fault.to_string().contains(text))
     }
 
     pub(crate) fn attempt(&self) -> Attempt {
         Attempt { seed: self.seed, plan: self.plan.clone(), choices: None }
     }
 
-    /// Runs the programs of this case under the plan of `attempt`, and judges the run. `also` sees
-    /// the servers too.
-    pub(crate) fn run(&self, attempt: &Attempt, also: Option<Arc<dyn Observer>>) -> Run {
-        self.run_and_count(attempt, also).0
+    /// Runs the workload with the faults of `attempt`, and lets the oracle check the run.
+    /// `extra_observer` receives the same server events as the oracle.
+    pub(crate) fn run(&self, attempt: &Attempt, extra_observer: Option<Arc<dyn Observer>>) -> Run {
+        self.run_and_count(attempt, extra_observer).0
     }
 
-    /// The same. It also returns how many leases the promises have covered.
+    /// Like [`run`](Self::run), but also counts the leases that the promises covered.
     pub(crate) fn run_and_count(
         &self,
         attempt: &Attempt,
-        also: Option<Arc<dyn Observer>>,
-    ) -> (Run, Covered) {
-        let (site, until) = (self.site, self.storms_end + self.calm);
-        let book = Book::new(&site, &self.habits);
-        let watcher = Arc::new(Watcher::new(site, book.clone(), also));
-        let redis = match site.setup {
+        extra_observer: Option<Arc<dyn Observer>>,
+    ) -> (Run, PromiseCoverage) {
+        let log = SharedLog::new(&self.deployment, &self.workload);
+        let monitor = Arc::new(Monitor::new(self.deployment, log.clone(), extra_observer));
+
+        let until = self.faults_end + self.cooldown;
+        let mut run = self
+            .simulator(attempt, &monitor)
+            .run(|node| workload::run(node, self.seed, self.workload.clone(), log.clone(), until));
+
+        let covered = oracle::check(&mut run, &self.deployment, &self.workload, &log, &monitor);
+        (run, covered)
+    }
+
+    /// The simulated servers, and the settings of the backends that connect to them.
+    fn redis(&self) -> SimRedis {
+        let deployment = self.deployment;
+        let redis = match deployment.setup {
             Setup::One => SimRedis::one_server(),
             Setup::Address => SimRedis::replicas_behind_one_address(),
             Setup::Sentinels => SimRedis::sentinels(),
             Setup::Cluster => SimRedis::cluster(),
             Setup::Quorum => SimRedis::quorum(),
         };
-        let redis = if site.plain_keys { redis.on_plain_keys() } else { redis };
-        let redis = redis.settings(move |mut config| {
-            if site.full_quarantine {
-                config = config.full_quarantine().max_ttl(SHORT_TTLS);
+        let redis = if deployment.plain_keys { redis.on_plain_keys() } else { redis };
+
+        redis.settings(move |mut config| {
+            if deployment.full_quarantine {
+                config = config.full_quarantine().max_ttl(QUARANTINE_MAX_TTL);
             }
-            if let Some(timeout) = site.response_timeout {
+            if let Some(timeout) = deployment.response_timeout {
                 config = config.response_timeout(timeout);
             }
-            if let Some(retention) = site.retention {
+            if let Some(retention) = deployment.retention {
                 config = config.retention(retention);
             }
-            config.lanes(site.lanes)
-        });
-        let sim = Sim::new(0).clients(site.clients).latency(site.latency).attempt(attempt);
-        let sim = on_tuned_redis(
-            sim.phases(self.storms_end, Duration::from_secs(200)),
-            redis,
-            |tuning| {
-                tuning.replicas = site.replicas as usize;
-                tuning.failover_timeout = Duration::from_millis(site.failover_timeout.into());
-                tuning.sentinels_in_url = site.sentinels_in_url;
-                tuning.failover_step = site.failover_step;
-                tuning.handshake = site.handshake;
-                tuning.has_real_elections = true;
-                tuning.catches_up =
-                    matches!(site.theme, Theme::Slowness | Theme::Overload | Theme::Incidents);
-                let mut dice = Dice::new(self.seed, 5);
-                tuning.clock_leads = (0..3 * (1 + site.replicas))
-                    .map(|_| dice.number(0..site.skew + 1).into())
-                    .collect();
-                tuning.needs_replica = site.needs_replica;
-                tuning.may_evict = site.may_evict && !site.plain_keys;
-                tuning.observer = Some(Arc::<Watcher>::clone(&watcher));
-            },
-        );
-        let mut run = sim
-            .run(|node| work::program(node, self.seed, self.habits.clone(), book.clone(), until));
-        let covered = judge::judge(&mut run, &site, &self.habits, &book, &watcher);
-        (run, covered)
+            config.lanes(deployment.lanes)
+        })
+    }
+
+    fn simulator(&self, attempt: &Attempt, monitor: &Arc<Monitor>) -> Sim {
+        let deployment = self.deployment;
+        let sim = Sim::new(0)
+            .clients(deployment.clients)
+            .latency(deployment.latency)
+            .attempt(attempt)
+            .phases(self.faults_end, Duration::from_secs(200));
+
+        on_tuned_redis(sim, self.redis(), |tuning| {
+            tuning.replicas = deployment.replicas as usize;
+            tuning.failover_timeout = Duration::from_millis(deployment.failover_timeout.into());
+            tuning.sentinels_in_url = deployment.sentinels_in_url;
+            tuning.failover_step = deployment.failover_step;
+            tuning.handshake = deployment.handshake;
+            tuning.has_real_elections = true;
+            tuning.catches_up =
+                matches!(deployment.theme, Theme::Slowness | Theme::Overload | Theme::Incidents);
+
+            let mut rng = SeededRng::new(self.seed, 5);
+            tuning.clock_leads = (0..3 * (1 + deployment.replicas))
+                .map(|_| rng.in_range(0..deployment.skew + 1).into())
+                .collect();
+
+            tuning.needs_replica = deployment.needs_replica;
+            tuning.may_evict = deployment.may_evict && !deployment.plain_keys;
+            tuning.observer = Some(Arc::<Monitor>::clone(monitor));
+        })
     }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {}\n{:?}\n{:?}", self.seed, self.site, self.habits)
+        write!(f, "seed {}\n{:?}\n{:?}", self.seed, self.deployment, self.workload)
     }
 }

@@ -1,25 +1,28 @@
-//! What a program can check by itself. It does not know the faults, so the judge has the last word.
+//! Expectations that the workload checks itself.
+//!
+//! The workload does not know which faults were injected. It only records an unexpected response,
+//! and the oracle decides after the run whether a fault excuses it.
 
 use leasehold::fenced::Fence;
 
-use crate::book::Time;
+use crate::client_log::Time;
 
-/// An answer that a program has not expected.
+/// A response that violates `rule`, unless its `excuse` applies.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Surprise {
+pub(crate) struct UnexpectedResponse {
     pub(crate) rule: &'static str,
-    pub(crate) tenure: usize,
+    pub(crate) acquisition: usize,
     pub(crate) at: Time,
     pub(crate) excuse: Excuse,
 }
 
-/// What excuses a surprise, if it has happened since the request.
+/// The events that justify an unexpected response, if they happened after the request began.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Excuse {
     Nothing,
-    /// An outage, a migration, a step of the clock or a revocation.
+    /// An outage, a slot migration, a step of a server's clock or a revocation.
     Servers,
-    /// The same, but not the restart of one server that keeps all its data.
+    /// Like `Servers`, except for the restart of a standalone server that keeps all its data.
     LostData,
     /// Any fault, or a revocation.
     AnyFault,
@@ -30,12 +33,12 @@ pub(crate) enum Excuse {
 pub(crate) struct Access {
     pub(crate) key: usize,
     pub(crate) fence: Fence,
-    /// Whether the store has answered that it is done.
+    /// Whether the store has confirmed the access.
     pub(crate) is_done: bool,
 }
 
 impl Access {
-    /// Whether the store refuses that access once it has seen this one.
+    /// Whether the store must reject `other` once it has accepted this access.
     pub(crate) fn fences_off(&self, other: &Self) -> bool {
         self.key == other.key
             && self.fence.token > other.fence.token

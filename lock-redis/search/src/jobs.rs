@@ -1,17 +1,17 @@
-//! The jobs of a run, and what their hosts have done and were answered.
+//! The periodic jobs of the workload, and the records that their hosts add to the log.
 
 use std::time::Duration;
 
 use leasehold::Lease;
 
-use crate::book::{Process, Time};
+use crate::client_log::{Process, Time};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(8);
 pub(crate) const TTL: Duration = Duration::from_secs(5);
 /// How long a host may take to begin a run that is due.
-pub(crate) const PROMPTLY: Duration = Duration::from_secs(1);
+pub(crate) const START_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Each host takes part in all of these.
+/// The jobs that every host runs.
 pub(crate) const JOBS: [JobKind; 4] = [
     JobKind { name: "run", has_loop: true, until_done: false },
     JobKind { name: "run-until-done", has_loop: true, until_done: true },
@@ -22,12 +22,12 @@ pub(crate) const JOBS: [JobKind; 4] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JobKind {
     pub(crate) name: &'static str,
-    /// Whether its hosts call `run`, and not `once`.
+    /// Whether the hosts call `Job::run` rather than `Job::once`.
     pub(crate) has_loop: bool,
     pub(crate) until_done: bool,
 }
 
-/// How the loops learn their starts. Those are always a [`PERIOD`] apart.
+/// How a job's schedule is configured. Periods always start one [`PERIOD`] apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Calendar {
     Regular,
@@ -42,7 +42,7 @@ impl Calendar {
     }
 }
 
-/// One period of one job. The next period has the next number.
+/// One period of one job. Periods are numbered consecutively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) job: JobKind,
@@ -59,7 +59,7 @@ impl Period {
     }
 }
 
-/// One call of a job's work.
+/// One execution of a job's body.
 #[derive(Debug)]
 pub(crate) struct JobRun {
     pub(crate) period: Period,
@@ -67,9 +67,9 @@ pub(crate) struct JobRun {
     pub(crate) began: Time,
     /// How long it takes unless it is stopped.
     pub(crate) length: Duration,
-    /// Its lease, while it goes on.
+    /// The job's lease, until the run ends.
     pub(crate) lease: Option<Lease>,
-    /// Whether other work of its job had a valid lease when it began.
+    /// Whether another run of the same job had a valid lease when this one began.
     pub(crate) overlaps: bool,
     /// How long after the start of its period it began, on the clock of its host.
     pub(crate) delay: Duration,
@@ -81,13 +81,13 @@ pub(crate) struct JobRun {
 }
 
 impl JobRun {
-    /// From when its period needs no other run because of this one.
+    /// The time from which this run counts for its period, so that no other run is needed.
     pub(crate) const fn settled(&self) -> Option<Time> {
         if self.period.job.until_done { self.succeeded } else { Some(self.began) }
     }
 }
 
-/// A call of `once` that was answered with `DoneElsewhere`.
+/// A call of `Job::once` that returned `DoneElsewhere`.
 #[derive(Debug)]
 pub(crate) struct SkippedRun {
     pub(crate) period: Period,
@@ -96,9 +96,9 @@ pub(crate) struct SkippedRun {
     pub(crate) responded_at: Time,
 }
 
-/// A rule that the only host of a job has seen broken. Any fault in this time excuses that.
+/// A violation that the only host of a job has detected. Any fault from `since` to `at` excuses it.
 #[derive(Debug)]
-pub(crate) struct Complaint {
+pub(crate) struct JobViolation {
     pub(crate) rule: &'static str,
     pub(crate) since: Time,
     pub(crate) at: Time,

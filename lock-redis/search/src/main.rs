@@ -1,28 +1,31 @@
-//! Searches the Redis backend for faults. Each seed is one run of the real `Locker`, backend and
-//! scripts in the simulator of the testkit. `docs/internals/search.md` is its manual.
+//! Deterministic simulation testing of the Redis backend.
+//!
+//! Each seed generates a [`case`]: a [`deployment`], a [`workload`] and a plan of [`faults`]. The
+//! real `Locker`, backend and scripts run it in the testkit's simulator, and the [`oracle`] checks
+//! the result. See `docs/internals/search.md`.
 #![expect(clippy::print_stdout, reason = "this is a command")]
 
-mod book;
 mod case;
-mod cores;
-mod dice;
+mod client_log;
+mod deployment;
+mod determinism;
 mod expectation;
-mod habits;
+mod faults;
 mod incident;
 mod jobs;
-mod judge;
 mod mirror;
 mod mix;
+mod oracle;
+mod parallel;
 mod plans;
-mod repeat;
 mod request;
+mod rng;
 mod setup;
 mod share;
-mod site;
-mod storms;
 mod theme;
 mod transcript;
-mod work;
+mod workload;
+mod workload_config;
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +37,7 @@ use clap::{Parser, Subcommand};
 use leasehold::__internal::Mutex;
 use leasehold_testkit::{__internal::shrink, harness::FaultPlan};
 
-use crate::{case::Case, judge::Covered};
+use crate::{case::Case, oracle::PromiseCoverage};
 
 /// The system's allocator takes a fifth of the time of a run.
 #[global_allocator]
@@ -84,9 +87,9 @@ enum Command {
     },
     /// Sends the commands of some seeds to a real Redis as well, and compares the answers. Ends
     /// with 3 if this system or this server does not allow that.
-    Mirror(repeat::Seeds),
+    Mirror(determinism::Seeds),
     /// Runs some seeds twice, compares the runs, and prints one digest of them all.
-    Repeat(repeat::Seeds),
+    Repeat(determinism::Seeds),
 }
 
 fn main() -> ExitCode {
@@ -94,7 +97,7 @@ fn main() -> ExitCode {
         Command::Hunt { seeds, first, with, plan, failures } => {
             hunt(first..first.saturating_add(seeds), &with, plan.as_ref(), failures)
         }
-        Command::Plans(selection) => match plans::pass(&selection) {
+        Command::Plans(selection) => match plans::run(&selection) {
             Ok(passed) => passed,
             Err(error) => {
                 println!("{error}");
@@ -103,37 +106,52 @@ fn main() -> ExitCode {
         },
         Command::Replay { seed, plan, whole, commands } => replay(seed, plan, whole, commands),
         Command::Mirror(seeds) => return mirror::run(seeds.range()),
-        Command::Repeat(seeds) => repeat::run(seeds.range()),
+        Command::Repeat(seeds) => determinism::run(seeds.range()),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Runs the seeds that match all `filters`, and prints a summary. Returns whether all passed.
 fn hunt(
     seeds: std::ops::Range<u64>,
-    with: &[String],
+    filters: &[String],
     plan: Option<&FaultPlan>,
-    most_failures: u64,
+    max_failures: u64,
 ) -> bool {
-    let [ran, failed, granted, millis] = [0; 4].map(AtomicU64::new);
-    let coverage = Mutex::new(BTreeMap::<_, Covered>::new());
+    let ran = AtomicU64::new(0);
+    let failed = AtomicU64::new(0);
+    let granted = AtomicU64::new(0);
+    let millis = AtomicU64::new(0);
+    let coverage = Mutex::new(BTreeMap::<_, PromiseCoverage>::new());
 
-    let cases = seeds.take_while(|_| failed.load(Relaxed) < most_failures).map(Case::draw);
-    let cases = cases.filter(|case| with.iter().all(|words| case.has(words)));
-    cores::for_each(cases, |case| {
-        let case = plan.cloned().into_iter().fold(case, Case::under);
+    let cases = seeds.take_while(|_| failed.load(Relaxed) < max_failures).map(Case::generate);
+    let cases = cases.filter(|case| filters.iter().all(|filter| case.mentions(filter)));
+    parallel::for_each(cases, |case| {
+        let case = match plan {
+            Some(plan) => case.with_plan(plan.clone()),
+            None => case,
+        };
         let (run, covered) = case.run_and_count(&case.attempt(), None);
-        *coverage.lock().entry(case.site.setup).or_default() += covered;
+
+        *coverage.lock().entry(case.deployment.setup).or_default() += covered;
         ran.fetch_add(1, Relaxed);
         granted.fetch_add(run.coverage.granted, Relaxed);
         millis.fetch_add(run.ended_ns / 1_000_000, Relaxed);
+
         if let Some(finding) = run.finding() {
             failed.fetch_add(1, Relaxed);
-            println!("seed {} ({:?}): {finding}", case.seed, case.site.setup);
+            println!("seed {} ({:?}): {finding}", case.seed, case.deployment.setup);
         }
     });
 
-    let [ran, failed, granted, millis] = [ran, failed, granted, millis].map(AtomicU64::into_inner);
-    coverage.lock().iter().for_each(|(setup, covered)| println!("{setup:?}: {covered}"));
+    for (setup, covered) in &*coverage.lock() {
+        println!("{setup:?}: {covered}");
+    }
+
+    let ran = ran.into_inner();
+    let failed = failed.into_inner();
+    let granted = granted.into_inner();
+    let millis = millis.into_inner();
     println!(
         "{failed} of {ran} seeds failed, in {} simulated seconds with {granted} grants",
         millis / 1_000
@@ -141,13 +159,19 @@ fn hunt(
     failed == 0
 }
 
+/// Runs one seed and prints its trace. Returns whether it passed.
 fn replay(seed: u64, plan: Option<FaultPlan>, whole: bool, commands: bool) -> bool {
     let shrinks = plan.is_none() && !whole;
-    let case = plan.into_iter().fold(Case::draw(seed), Case::under);
+    let case = match plan {
+        Some(plan) => Case::generate(seed).with_plan(plan),
+        None => Case::generate(seed),
+    };
+
     let mut run = case.run(&case.attempt(), None);
     if shrinks && !run.is_ok() {
         run = shrink(run, |attempt| case.run(attempt, None));
     }
+
     transcript::print(&case, &run, commands);
     println!("\n{case}\n\nplan:");
     run.replay.plan.faults.iter().for_each(|fault| println!("  {fault}"));

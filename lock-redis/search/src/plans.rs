@@ -1,5 +1,7 @@
-//! The fixed plans. A plan names its servers, its requests and its faults, so it keeps what the
-//! search has found, or seldom finds, whatever the search draws later.
+//! Parses and runs the fixed plans, which are the simulation's regression tests.
+//!
+//! A fixed plan spells out its servers, requests and faults, so changes to the generator don't
+//! affect it.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
@@ -8,10 +10,10 @@ use leasehold_testkit::harness::{FaultPlan, Run};
 
 use crate::{
     case::Case,
-    cores,
+    deployment::Deployment,
+    parallel,
     request::{Request, Result},
     setup::Setup,
-    site::Deployment,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
@@ -32,12 +34,19 @@ pub(crate) struct Selection {
     trace: bool,
 }
 
+/// One plan on one setup, with one seed.
+struct PlanCase {
+    /// The plan's name and setup.
+    title: String,
+    case: Case,
+}
+
 /// Runs the plans, and prints those that fail. Returns whether all pass.
-pub(crate) fn pass(selection: &Selection) -> Result<bool> {
+pub(crate) fn run(selection: &Selection) -> Result<bool> {
     let cases = selection.read()?;
 
     let failed = Mutex::new(BTreeSet::new());
-    cores::for_each(cases.iter().enumerate(), |(index, (title, case))| {
+    parallel::for_each(cases.iter().enumerate(), |(index, PlanCase { title, case })| {
         if let Some(failure) = failure(&case.run(&case.attempt(), None)) {
             failed.lock().insert(index);
             println!("plan {title}, seed {}: {failure}", case.seed);
@@ -46,35 +55,42 @@ pub(crate) fn pass(selection: &Selection) -> Result<bool> {
     let failed = failed.lock();
 
     if selection.trace {
-        let (_, case) = &cases[failed.first().copied().unwrap_or(cases.len() - 1)];
+        let case = &cases[failed.first().copied().unwrap_or(cases.len() - 1)].case;
         crate::transcript::print(case, &case.run(&case.attempt(), None), true);
     }
     println!("{} of {} runs of plans failed", failed.len(), cases.len());
     Ok(failed.is_empty())
 }
 
-/// A plan whose fault never happens would pass for no good reason.
+/// Why a run has failed. A fault that never triggered counts, since the plan then tests nothing.
 fn failure(run: &Run) -> Option<String> {
     let missed = run.missed.first().map(|fault| format!("the moment of `{fault}` never came"));
     run.finding().map(ToString::to_string).or(missed)
 }
 
 impl Selection {
-    /// Each run, with the name and the setup of its plan.
-    fn read(&self) -> Result<Vec<(String, Case)>> {
-        let files = fs::read_dir(&self.from).map_err(|it| format!("{:?}: {it}", self.from))?;
+    /// Reads the selected plans, and expands them into cases.
+    fn read(&self) -> Result<Vec<PlanCase>> {
+        let files =
+            fs::read_dir(&self.from).map_err(|error| format!("{:?}: {error}", self.from))?;
         let mut files = files.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
         files.sort();
+
         let mut cases = Vec::new();
         for file in files {
             for plan in format!("\n{}", fs::read_to_string(file)?).split("\nplan ").skip(1) {
                 let (name, lines) = plan.split_once('\n').unwrap_or((plan, ""));
-                if self.name.as_ref().is_none_or(|wanted| name.split(", ").any(|it| it == wanted)) {
-                    let runs = read(name, lines, self.seeds);
+                if self
+                    .name
+                    .as_ref()
+                    .is_none_or(|wanted| name.split(", ").any(|alias| alias == wanted))
+                {
+                    let runs = parse_plan(name, lines, self.seeds);
                     cases.extend(runs.map_err(|error| format!("plan {name}: {error}"))?);
                 }
             }
         }
+
         if cases.is_empty() {
             return Err(format!("{:?} has no such plan", self.from).into());
         }
@@ -82,16 +98,19 @@ impl Selection {
     }
 }
 
-/// The runs of one plan: each of its setups under each seed.
-fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
-    let (mut setups, mut requests, mut faults) = (Vec::new(), Vec::<Request>::new(), Vec::new());
+/// Parses one plan into a case for each of its setups and seeds.
+fn parse_plan(name: &str, lines: &str, seeds: u64) -> Result<Vec<PlanCase>> {
+    let mut setups = Vec::new();
+    let mut requests = Vec::<Request>::new();
+    let mut faults = Vec::new();
     let mut first_seed = 0;
     for line in lines.lines() {
         match line.split_once(' ') {
-            Some(("on", all)) => setups.extend(all.split(", ")),
+            Some(("on", list)) => setups.extend(list.split(", ")),
             Some(("seed", number)) => first_seed = number.parse::<u32>()?.into(),
             Some(("client" | "clients", _)) => {
-                let request: Request = line.parse().map_err(|it| format!("`{line}`: {it}"))?;
+                let request: Request =
+                    line.parse().map_err(|error| format!("`{line}`: {error}"))?;
                 if requests.iter().any(|earlier| earlier.contradicts(&request)) {
                     return Err(format!("`{line}`: a client has a `Locker`, or has none").into());
                 }
@@ -100,21 +119,25 @@ fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
             _ => faults.push(line),
         }
     }
-    let clients = requests.iter().map(|it| *it.clients.end()).max();
+
+    let clients = requests.iter().map(|request| *request.clients.end()).max();
     let clients = clients.filter(|_| !setups.is_empty()).ok_or("it needs a setup and a request")?;
-    let (faults, mut cases) = (faults.join("\n").parse::<FaultPlan>()?, Vec::new());
+    let faults: FaultPlan = faults.join("\n").parse()?;
+
+    let mut cases = Vec::new();
     for setup in setups {
-        let site = site(setup, clients)?;
-        let each = (first_seed..first_seed + seeds)
-            .map(|seed| Case::planned(seed, site, &requests, faults.clone()));
-        cases.extend(each.map(|case| (format!("{name} on {setup}"), case)));
+        let deployment = parse_deployment(setup, clients)?;
+        for seed in first_seed..first_seed + seeds {
+            let case = Case::planned(seed, deployment, &requests, faults.clone());
+            cases.push(PlanCase { title: format!("{name} on {setup}"), case });
+        }
     }
     Ok(cases)
 }
 
-/// Reads words such as `sentinels with two replicas with plain keys`.
-fn site(words: &str, clients: u32) -> Result<Deployment> {
-    let mut parts = words.split(" with ");
+/// Parses a setup such as `sentinels with two replicas with plain keys`.
+fn parse_deployment(text: &str, clients: u32) -> Result<Deployment> {
+    let mut parts = text.split(" with ");
     let setup = match parts.next().unwrap_or_default() {
         "one server" => Setup::One,
         "one address" => Setup::Address,
@@ -123,33 +146,34 @@ fn site(words: &str, clients: u32) -> Result<Deployment> {
         "quorum" => Setup::Quorum,
         other => return Err(format!("`{other}` is no setup").into()),
     };
-    let mut site = Deployment::usual(setup, clients);
+
+    let mut deployment = Deployment::with_defaults(setup, clients);
     for part in parts {
         match part {
-            "plain keys" => site.plain_keys = true,
-            "a full quarantine" => site.full_quarantine = true,
-            "a failover in steps" => site.failover_step = Duration::from_millis(500),
-            "a minimum of replicas" => site.needs_replica = true,
-            "no replicas" => site.replicas = 0,
-            "two replicas" => site.replicas = 2,
-            "costly handshakes" => site.handshake = Duration::from_millis(66),
-            "a long timeout" => site.response_timeout = Some(Duration::from_secs(3)),
-            "three lanes" => site.lanes = 3,
-            "a slow failover" => site.failover_timeout = 10_000,
+            "plain keys" => deployment.plain_keys = true,
+            "a full quarantine" => deployment.full_quarantine = true,
+            "a failover in steps" => deployment.failover_step = Duration::from_millis(500),
+            "a minimum of replicas" => deployment.needs_replica = true,
+            "no replicas" => deployment.replicas = 0,
+            "two replicas" => deployment.replicas = 2,
+            "costly handshakes" => deployment.handshake = Duration::from_millis(66),
+            "a long timeout" => deployment.response_timeout = Some(Duration::from_secs(3)),
+            "three lanes" => deployment.lanes = 3,
+            "a slow failover" => deployment.failover_timeout = 10_000,
             other => return Err(format!("no setup comes with `{other}`").into()),
         }
     }
-    Ok(site)
+    Ok(deployment)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// So every run of the tests guards recovery. `./test simulation` takes more seeds.
+    /// Covers recovery in every test run. `./test simulation` uses more seeds.
     #[test]
     fn the_fixed_plans_pass_under_one_seed() {
         let all = Selection { name: None, seeds: 1, from: FOLDER.into(), trace: false };
-        assert!(pass(&all).unwrap(), "`redis-search plans NAME --trace` prints a run");
+        assert!(run(&all).unwrap(), "`redis-search plans NAME --trace` prints a run");
     }
 }

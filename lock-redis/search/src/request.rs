@@ -1,4 +1,4 @@
-//! One request of a fixed plan, such as `client 1 locks k at 5s until 20s: kept`.
+//! Parses a request of a fixed plan, such as `client 1 locks k at 5s until 20s: kept`.
 
 use std::{error::Error, ops::RangeInclusive, str::FromStr, time::Duration};
 
@@ -6,19 +6,20 @@ use humantime::parse_duration;
 
 use crate::share::Share;
 
-/// How long the requests and faults of a plan may take that was written by hand.
-pub(crate) const PLANNED: Duration = Duration::from_secs(45);
+/// The time within which all requests and faults of a fixed plan must happen.
+pub(crate) const PLAN_DURATION: Duration = Duration::from_secs(45);
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+/// A request that each of `clients` makes. `at`, `narrows` and `until` count from the run's start.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) clients: RangeInclusive<u32>,
     pub(crate) action: Action,
     pub(crate) key: String,
-    pub(crate) manner: Manner,
+    pub(crate) style: CallStyle,
     pub(crate) at: Duration,
-    /// When it downgrades its lease, or keeps one of two permits.
+    /// When the holder downgrades the lease, or returns one permit.
     pub(crate) narrows: Option<Duration>,
     pub(crate) until: Duration,
     pub(crate) ttl: Duration,
@@ -35,31 +36,33 @@ pub(crate) enum Action {
     Revoke,
 }
 
+/// How a client makes a request and ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum CallStyle {
+    /// With `keep_alive`, ending with `finish`.
     Renewing,
-    /// It ends with `detach`.
+    /// With `keep_alive`, ending with `detach`.
     Detaching,
     /// Without a `Locker`.
     Directly,
-    /// Without a `Locker`, and without reading the answer.
+    /// Without a `Locker`, and without reading the response.
     Hastily,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It was granted, and its end has succeeded.
+    /// The lease was granted, and lasted until its holder was done.
     Kept,
-    /// It was granted, and its end has reported a loss.
+    /// The lease was granted, but ending it reported a loss.
     Lost,
-    /// Its holder was notified that it is unconfirmed.
+    /// The holder was notified with `Loss::Unconfirmed`.
     GivenUp,
     Refused,
 }
 
 impl Request {
     pub(crate) const fn has_locker(&self) -> bool {
-        matches!(self.manner, Manner::Renewing | Manner::Detaching)
+        matches!(self.style, CallStyle::Renewing | CallStyle::Detaching)
     }
 
     /// Whether some client makes both requests, and has a `Locker` for only one of them.
@@ -68,15 +71,16 @@ impl Request {
             && self.clients.clone().any(|client| other.clients.contains(&client))
     }
 
-    /// Refuses what a program could only ignore.
-    fn checked(self) -> Result<Self> {
+    /// Rejects options that the workload would silently ignore.
+    fn validate(self) -> Result<Self> {
         let last = self.at.max(self.until).max(self.narrows.unwrap_or_default());
-        if last > PLANNED {
-            return Err(format!("{last:?} is after the end of a plan, at {PLANNED:?}").into());
+        if last > PLAN_DURATION {
+            return Err(format!("{last:?} is after the end of a plan, at {PLAN_DURATION:?}").into());
         }
-        let is_bare = matches!(self.action, Action::Take(_))
+
+        let is_plain_attempt = matches!(self.action, Action::Take(_))
             && (self.wait, self.min_hold, self.narrows) == (Duration::ZERO, None, None);
-        if !self.has_locker() && !is_bare {
+        if !self.has_locker() && !is_plain_attempt {
             return Err("without a `Locker`, it can only try for a key and release it".into());
         }
         Ok(self)
@@ -90,6 +94,7 @@ impl FromStr for Request {
         let words = &mut line.split([' ', ':']).filter(|word| !word.is_empty()).skip(1);
         let clients = next(words)?;
         let (first, last) = clients.split_once("..").unwrap_or((clients, clients));
+
         let action = match next(words)? {
             "locks" => Action::Take(Share::All),
             "reads" => Action::Take(Share::Read),
@@ -98,11 +103,12 @@ impl FromStr for Request {
             "revokes" => Action::Revoke,
             other => return Err(format!("`{other}` is no action").into()),
         };
+
         let mut request = Self {
             clients: first.parse()?..=last.parse()?,
             action,
             key: words.find(|word| *word != "of").ok_or("it names no key")?.to_owned(),
-            manner: Manner::Renewing,
+            style: CallStyle::Renewing,
             at: Duration::ZERO,
             narrows: None,
             until: Duration::ZERO,
@@ -111,6 +117,7 @@ impl FromStr for Request {
             min_hold: None,
             expected: None,
         };
+
         while let Some(word) = words.next() {
             match word {
                 "at" => request.at = parse_duration(next(words)?)?,
@@ -119,9 +126,9 @@ impl FromStr for Request {
                 "ttl" => request.ttl = parse_duration(next(words)?)?,
                 "wait" => request.wait = parse_duration(next(words)?)?,
                 "min-hold" => request.min_hold = Some(parse_duration(next(words)?)?),
-                "detaching" => request.manner = Manner::Detaching,
-                "directly" => request.manner = Manner::Directly,
-                "hastily" => request.manner = Manner::Hastily,
+                "detaching" => request.style = CallStyle::Detaching,
+                "directly" => request.style = CallStyle::Directly,
+                "hastily" => request.style = CallStyle::Hastily,
                 "kept" => request.expected = Some(Outcome::Kept),
                 "lost" => request.expected = Some(Outcome::Lost),
                 "given-up" => request.expected = Some(Outcome::GivenUp),
@@ -129,7 +136,8 @@ impl FromStr for Request {
                 other => return Err(format!("`{other}` is no word of a request").into()),
             }
         }
-        request.checked()
+
+        request.validate()
     }
 }
 

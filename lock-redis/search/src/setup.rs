@@ -1,11 +1,14 @@
-//! The ways in which servers can be set up.
+//! The Redis topologies that the simulation covers.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setup {
+    /// A standalone server.
     One,
+    /// A primary and its replicas behind one address, as with a managed service.
     Address,
     Sentinels,
     Cluster,
+    /// Three independent servers, of which a majority must grant each lease.
     Quorum,
 }
 

@@ -1,12 +1,12 @@
-//! What a run is about.
+//! Themes, which focus a run on one part of the protocol.
 //!
-//! Some faults do harm only under certain programs, and in a narrow order. A run that draws all its
-//! parts by themselves hardly ever has them together. So most seeds have a theme, which
-//! narrows the servers, the programs and the storm to one part of the protocol.
+//! Some bugs need a particular workload and a precise order of faults, which independent random
+//! choices hardly ever combine. Most seeds therefore have a theme that constrains the deployment,
+//! the workload and the faults together.
 
 use std::ops::Range;
 
-use crate::{dice::Dice, setup::Setup};
+use crate::{rng::SeededRng, setup::Setup};
 
 /// The seeds whose theme is always [`Theme::Slowness`].
 const SLOW_SEEDS: Range<u64> = 1_000_000..2_000_000;
@@ -15,63 +15,63 @@ const SLOW_SEEDS: Range<u64> = 1_000_000..2_000_000;
 pub(crate) enum Theme {
     /// Up to three storms of any kind.
     Anything,
-    /// A server loses its data while the holders are away, and a new process comes.
+    /// A server loses its data while the holders are absent, and a new process starts.
     Absence,
-    /// A server goes back some seconds, in which few keys have changed hands often.
+    /// A server loses its last seconds of writes, in which a few keys changed hands often.
     Rewind,
     /// Behind one address, two primaries serve for longer than the margin.
     SplitBrain,
-    /// Busy processes stay with a primary that a majority replaces, and that stalls.
+    /// Busy processes stay with a primary that stalls and is replaced by a majority.
     OldPrimary,
-    /// A replica takes over that lacks the last writes. Some programs have no `Locker`.
+    /// A lagging replica is promoted. Some clients have no `Locker`.
     Lag,
     /// So many processes run that not all of them read the registry.
     Fleet,
-    /// The servers stay well. Connections break again and again while few keys change hands often.
+    /// Connections to healthy servers break repeatedly while a few keys change hands often.
     Resets,
-    /// The servers stay well. Connections fall silent, and new ones work.
+    /// Connections to healthy servers go silent, but new ones work.
     Silence,
-    /// A server loses its data or is replaced, and tells nobody. The holders are well and quiet,
-    /// and a new process comes at once.
+    /// A server silently loses its data or is replaced. The holders are healthy but quiet, and a
+    /// new process starts immediately.
     Replacement,
-    /// One server stands still for a while. That must cost hardly any handshake.
+    /// One server stalls, which must cause hardly any handshakes.
     Stall,
-    /// Each client of a quorum loses its way to other servers, and those fail in turn.
+    /// Clients are partitioned from different servers of a quorum, which also fail in turn.
     Votes,
-    /// The servers keep their data, so nearly every answer can be judged. Leases are short, and the
-    /// programs use all options of a request, foreign ids and a fenced store.
+    /// The servers keep their data, so almost every response can be checked. Leases are short, and
+    /// the workload uses all request options, foreign ids and a fenced store.
     Contract,
-    /// The servers stay well, and most keys are free. Very many calls lose their answers, or get
-    /// them late.
+    /// Many responses are lost or delayed, which causes retries. The servers are healthy, and most
+    /// keys are free.
     Repeats,
-    /// A server loses data again and again. The processes stay well, and use all kinds of request.
+    /// A server loses data repeatedly, while healthy processes use all kinds of requests.
     Restarts,
     /// Leases are often revoked, and their holders miss the message.
     Revocations,
-    /// One process has more leases, and another more waiters, than one batch or script takes.
+    /// One process has more leases, and another more waiters, than fit into one script call.
     Masses,
-    /// The servers are only slow, or refuse for a time. That must cost nothing but time.
+    /// The servers are slow, or briefly reject everything. That may only cause delays.
     Slowness,
-    /// Under a full quarantine, the servers lose their data while the holders are away.
+    /// With a full quarantine, the servers lose their data while the holders are absent.
     FullQuarantine,
     /// A quiet holder's connections are slow, stall or break. Later they die with their server.
     WornConnections,
-    /// Single calls are refused within the rounds of an operation, and of a recovery.
+    /// Individual calls are rejected partway through an operation or a recovery.
     Refusals,
     /// All processes take part in periodic jobs.
     Jobs,
-    /// One process asks for more locks than its slow server answers.
+    /// One process requests more locks than its slow server can grant.
     Overload,
-    /// Everyday faults come one at a time, and may cost no more than the manual says.
+    /// Routine faults happen one at a time, and may cause only the documented downtime.
     Incidents,
-    /// Slots move under a quiet holder. Long afterwards, it is absent at a restart.
+    /// The slots of a quiet holder migrate. Much later, it is absent during a restart.
     Resharding,
 }
 
 impl Theme {
-    pub(crate) fn draw(seed: u64) -> Self {
-        // A theme that is added here leaves all other seeds as they are.
-        match Dice::new(seed, 6).number(0..100) {
+    pub(crate) fn generate(seed: u64) -> Self {
+        // Add new themes here, which leaves the other seeds unchanged.
+        match SeededRng::new(seed, 6).in_range(0..100) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..4 => Self::FullQuarantine,
             4..12 => Self::WornConnections,
@@ -85,12 +85,12 @@ impl Theme {
             48 => Self::Fleet,
             49..51 => Self::Lag,
             51..53 => Self::Resharding,
-            _ => Self::draw_among_the_rest(seed),
+            _ => Self::generate_fallback(seed),
         }
     }
 
-    fn draw_among_the_rest(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..340) {
+    fn generate_fallback(seed: u64) -> Self {
+        match SeededRng::new(seed, 0).in_range(0..340) {
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
             29..51 => Self::Rewind,
@@ -111,7 +111,7 @@ impl Theme {
         }
     }
 
-    /// The setups that it can have. The likelier ones stand here several times.
+    /// The setups that suit this theme. A setup is repeated to make it more likely.
     pub(crate) const fn setups(self) -> &'static [Setup] {
         use Setup::{Address, Cluster, One, Quorum, Sentinels};
         match self {

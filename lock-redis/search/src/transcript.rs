@@ -1,4 +1,4 @@
-//! Writes down all that the servers of a run do.
+//! Renders a run as text, optionally with every command that the servers executed.
 
 use std::{fmt::Write as _, mem, sync::Arc, time::Duration};
 
@@ -11,11 +11,16 @@ use leasehold_testkit::{
 
 use crate::case::Case;
 
-/// Lines, each with its time in ns.
-type Lines = Vec<(u64, String)>;
+/// One event of a run.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Line {
+    at_ns: u64,
+    pub(crate) text: String,
+}
 
+/// Collects a line for each server event.
 #[derive(Debug, Default)]
-struct Transcript(Mutex<Lines>);
+struct Transcript(Mutex<Vec<Line>>);
 
 impl Observer for Transcript {
     fn observe(&self, event: &Event<'_>, view: &View<'_>) {
@@ -24,38 +29,53 @@ impl Observer for Transcript {
             Event::Tick | Event::Closed { .. } => return,
             Event::Ran { server, connection, client, words, reply, .. } => {
                 let show = |word: &[u8]| String::from_utf8_lossy(word).replace(['\r', '\n'], " ");
+
+                // Omit the source or digest of a script.
                 let is_script = words[0].starts_with(b"EVAL");
-                let words = words.iter().enumerate().filter(|(place, _)| !is_script || *place != 1);
-                let (words, mut answer) = (words.map(|(_, word)| show(word)), Vec::new());
-                reply.write(&mut answer);
-                let (words, answer) = (words.collect::<Vec<_>>().join(" | "), show(&answer));
+                let shown =
+                    words.iter().enumerate().filter(|(position, _)| !is_script || *position != 1);
+                let command = shown.map(|(_, word)| show(word)).collect::<Vec<_>>().join(" | ");
+
+                let mut response = Vec::new();
+                reply.write(&mut response);
+                let response = show(&response);
+
                 write!(
                     line,
-                    "client {client} to server-{} on {connection}: {words} => {answer}",
+                    "client {client} to server-{} on {connection}: {command} => {response}",
                     server + 1
                 )
             }
             other => write!(line, "{other:?}"),
         };
-        self.0.lock().push((view.now().as_nanos(), line));
+
+        self.0.lock().push(Line { at_ns: view.now().as_nanos(), text: line });
     }
 }
 
-/// The trace and the findings of a run, in the order of their times. `commands` adds all that the
-/// servers do.
-pub(crate) fn lines(case: &Case, attempt: &Attempt, commands: bool) -> Lines {
+/// Runs a case, and returns its trace and findings in chronological order. `commands` adds the
+/// events of the servers.
+pub(crate) fn lines(case: &Case, attempt: &Attempt, commands: bool) -> Vec<Line> {
     let transcript = Arc::<Transcript>::default();
     let run = case.run(attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
+
     let mut lines = mem::take(&mut *transcript.0.lock());
-    lines.extend(steps(&run.trace));
-    lines.extend(run.findings.iter().map(|it| (run.ended_ns, format!("finding: {it}"))));
-    lines.sort_by_key(|(at, _)| *at);
+    lines.extend(steps(&run.trace).map(|(at_ns, text)| Line { at_ns, text }));
+    for finding in &run.findings {
+        lines.push(Line { at_ns: run.ended_ns, text: format!("finding: {finding}") });
+    }
+
+    lines.sort_by_key(|line| line.at_ns);
     lines
 }
 
-/// Repeats a run, and prints its [`lines`].
+/// Replays a run, and prints its [`lines`].
 pub(crate) fn print(case: &Case, run: &Run, commands: bool) {
     let mut attempt = case.attempt();
-    (attempt.plan, attempt.choices) = (run.replay.plan.clone(), Some(run.replay.choices.clone()));
-    lines(case, &attempt, commands).iter().for_each(|(_, line)| println!("{line}"));
+    attempt.plan = run.replay.plan.clone();
+    attempt.choices = Some(run.replay.choices.clone());
+
+    for line in lines(case, &attempt, commands) {
+        println!("{}", line.text);
+    }
 }

@@ -1,4 +1,4 @@
-//! A real server whose wall clock shows what it is set to.
+//! A real Redis server whose wall clock is controlled through `LD_PRELOAD`.
 
 use std::{
     collections::BTreeSet,
@@ -14,18 +14,19 @@ use tempfile::{NamedTempFile, TempDir};
 
 use super::{
     Result,
-    alike::field,
-    wire::{Wire, bulk, bytes, parts, text, word},
+    normalize::field,
+    resp::{RespConnection, bulk, bytes, parts, text, word},
 };
 
-/// The compiled `clock.c`.
-pub(super) struct Shim(TempDir);
+/// The shared library that overrides the server's clock, compiled from `clock.c`.
+pub(super) struct ClockShim(TempDir);
 
-impl Shim {
+impl ClockShim {
     pub(super) fn compile() -> Result<Self> {
         let shim = Self(TempDir::new()?);
         let source = shim.0.path().join("clock.c");
         fs::write(&source, include_str!("clock.c"))?;
+
         let mut compiler = Command::new("cc");
         compiler.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"]);
         let status = compiler.args([shim.library(), source]).status();
@@ -40,38 +41,42 @@ impl Shim {
     }
 }
 
-pub(super) struct Real {
+pub(super) struct RealServer {
     server: RedisServer,
-    /// For the commands that no client has sent.
-    own: Wire,
-    /// The file of `clock.c`, which of its two times counts, and that time.
+    /// The connection for commands that are not part of the recording.
+    control: RespConnection,
+    /// The file that `clock.c` reads. It is double-buffered: two times, and the index of the active
+    /// one.
     clock: NamedTempFile,
-    current: u8,
+    active_slot: u8,
+    /// The time that the clock shows, in µs.
     time: u64,
 }
 
-impl Real {
+impl RealServer {
     /// Starts a server whose clock shows `time`, in µs.
-    pub(super) fn start(shim: &Shim, time: u64, options: &[&str]) -> Result<Self> {
+    pub(super) fn start(shim: &ClockShim, time: u64, options: &[&str]) -> Result<Self> {
         let mut clock = NamedTempFile::new_in(&shim.0)?;
         clock.write_all(&[time, 0, 0].map(u64::to_ne_bytes).concat())?;
+
         let variables = [("LD_PRELOAD", shim.library()), ("LEASEHOLD_CLOCK", clock.path().into())];
         let variables = variables.map(|(name, path)| (name.into(), path.into()));
         let server = RedisServer::start_with_env(options, variables.into());
-        let own = Wire::connect(&server.socket())?;
-        Ok(Self { server, own, clock, current: 0, time })
+        let control = RespConnection::connect(&server.socket())?;
+        Ok(Self { server, control, clock, active_slot: 0, time })
     }
 
-    /// Why the installed server can't be compared with the imitation, if it can't.
-    pub(super) fn obstacle(shim: &Shim) -> Result<Option<&'static str>> {
+    /// Why the installed server can't be compared with the simulated one, if there is a reason.
+    pub(super) fn incompatibility(shim: &ClockShim) -> Result<Option<&'static str>> {
         const SECONDS: u64 = 1_800_000_000;
         let mut real = Self::start(shim, SECONDS * 1_000_000, &[])?;
         if real.info("server", "redis_version")?.starts_with("6.") {
             return Ok(Some("the imitation is of Redis 7, whose scripts Redis 6 can't run"));
         }
-        // Some servers read the wall clock only now and then, and count the time between.
+
+        // Some servers read the wall clock only occasionally, and extrapolate in between.
         for micros in 1..=100 {
-            real.show(SECONDS * 1_000_000 + micros)?;
+            real.write_clock(SECONDS * 1_000_000 + micros)?;
             let shown = [SECONDS, micros].map(|part| bulk(part.to_string()));
             if parts(&real.call(&["TIME"])?) != shown {
                 return Ok(Some("this server does not take its time from `gettimeofday` alone"));
@@ -80,13 +85,13 @@ impl Real {
         Ok(None)
     }
 
-    pub(super) fn connect(&self) -> Result<Wire> {
-        Wire::connect(&self.server.socket())
+    pub(super) fn connect(&self) -> Result<RespConnection> {
+        RespConnection::connect(&self.server.socket())
     }
 
     /// Runs a command that must not fail.
     pub(super) fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply> {
-        match self.own.ask(words)? {
+        match self.control.call(words)? {
             Reply::Error(error) => Err(format!("{}: {error}", text(words[0].as_ref())).into()),
             reply => Ok(reply),
         }
@@ -97,36 +102,40 @@ impl Real {
         Ok(field(text(bytes(&info)), name).ok_or(format!("`INFO` has no {name}"))?.to_owned())
     }
 
-    /// What its clock shows, in ms.
+    /// The server's time, in ms.
     pub(super) fn millis(&self) -> i64 {
         (self.time / 1_000).try_into().unwrap_or(i64::MAX)
     }
 
-    /// Sets its clock, to µs. The server must answer a command before this is called again: only
-    /// then is it sure not to be reading the time that is overwritten.
+    /// Sets the server's time, in µs. The server must respond to a command before the next call,
+    /// which ensures that it no longer reads the slot that will be overwritten.
     pub(super) fn set_clock(&mut self, time: u64) -> Result {
         if time < self.time {
-            // The server removes expired names at moments of real time. `SCAN` removes the rest, so
-            // that it is not left to chance which of them live again.
+            // The server deletes expired keys at unpredictable times. `SCAN` deletes the rest, so
+            // that none returns by chance when the clock goes back.
             self.names(b"*")?;
         }
-        self.show(time)
+        self.write_clock(time)
     }
 
-    fn show(&mut self, time: u64) -> Result {
+    fn write_clock(&mut self, time: u64) -> Result {
         if time != self.time {
-            (self.current, self.time) = (1 - self.current, time);
-            self.clock.seek(SeekFrom::Start(8 * u64::from(self.current)))?;
+            self.active_slot = 1 - self.active_slot;
+            self.time = time;
+
+            // Write the time first, and then switch to its slot.
+            self.clock.seek(SeekFrom::Start(8 * u64::from(self.active_slot)))?;
             self.clock.write_all(&time.to_ne_bytes())?;
             self.clock.seek(SeekFrom::Start(16))?;
-            self.clock.write_all(&[self.current])?;
+            self.clock.write_all(&[self.active_slot])?;
         }
         Ok(())
     }
 
-    /// The names that all steps of `SCAN` find together.
+    /// The keys that match `pattern`, from a complete `SCAN`.
     pub(super) fn names(&mut self, pattern: &[u8]) -> Result<BTreeSet<Bytes>> {
-        let (mut names, mut cursor) = (BTreeSet::new(), word("0"));
+        let mut names = BTreeSet::new();
+        let mut cursor = word("0");
         loop {
             let step = self.call(&[&b"SCAN"[..], &cursor, b"MATCH", pattern, b"COUNT", b"1000"])?;
             let [next, found] = parts(&step) else { return Err("`SCAN` has no cursor".into()) };
@@ -138,40 +147,46 @@ impl Real {
         }
     }
 
-    /// What `dump.lua` says of these names.
+    /// The type, expiry and content of these keys, from `dump.lua`.
     pub(super) fn dump(&mut self, names: &BTreeSet<Bytes>) -> Result<Reply> {
         let script = ["EVAL", include_str!("dump.lua"), "0"].map(word);
         self.call(&script.into_iter().chain(names.iter().cloned()).collect::<Vec<_>>())
     }
 
-    /// Stores live entries under names that are free. `translate` changes each text.
+    /// Stores entries under keys that don't exist yet, and applies `translate` to every argument.
     pub(super) fn load<'a>(
         &mut self,
         entries: impl Iterator<Item = (&'a Bytes, &'a Entry)>,
         translate: impl Fn(&[u8]) -> Bytes,
     ) -> Result {
-        // `PEXPIREAT` would remove a name that is in the last millisecond of its life.
+        // Go back 1 ms, since `PEXPIREAT` would delete a key that is in its last millisecond.
         let time = self.time;
-        self.show(time - 1_000)?;
+        self.write_clock(time - 1_000)?;
         self.call(&["PING"])?;
+
         for (name, Entry { value, expires }) in entries {
             let (command, content) = match value {
                 Value::Text(text) => ("SET", vec![word(text)]),
-                Value::Hash(all) => {
-                    ("HSET", all.iter().flat_map(|(key, it)| [word(key), word(it)]).collect())
-                }
-                Value::Sorted(all) => {
-                    let each = all.iter().map(|(it, score)| [word(score.to_string()), word(it)]);
-                    ("ZADD", each.flatten().collect())
+                Value::Hash(fields) => (
+                    "HSET",
+                    fields.iter().flat_map(|(field, value)| [word(field), word(value)]).collect(),
+                ),
+                Value::Sorted(members) => {
+                    let pairs = members
+                        .iter()
+                        .map(|(member, score)| [word(score.to_string()), word(member)]);
+                    ("ZADD", pairs.flatten().collect())
                 }
             };
+
             let words = [word(command), word(name)].into_iter().chain(content);
-            self.call(&words.map(|it| translate(&it)).collect::<Vec<_>>())?;
-            if let Some(last) = expires {
-                self.call(&[word("PEXPIREAT"), translate(name), word(last.to_string())])?;
+            self.call(&words.map(|argument| translate(&argument)).collect::<Vec<_>>())?;
+            if let Some(expiry) = expires {
+                self.call(&[word("PEXPIREAT"), translate(name), word(expiry.to_string())])?;
             }
         }
-        self.show(time)?;
+
+        self.write_clock(time)?;
         self.call(&["PING"]).map(drop)
     }
 }

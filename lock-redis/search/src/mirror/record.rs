@@ -1,4 +1,4 @@
-//! Writes down what each process of an imitated server does.
+//! Records everything that the simulated servers do, for a replay on real ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,27 +12,28 @@ use leasehold_testkit::__internal::{Bytes, Data, Effects, Event, Observer, Reply
 /// The sections of `INFO` that scripts read, in the order in which `told.lua` takes them.
 const SECTIONS: [&str; 3] = ["server", "replication", "commandstats"];
 
-/// One process of a server, from its start to its end.
+/// The recording of one server process, from its start to its end.
 #[derive(Debug)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) server: usize,
     /// Its `run_id` and `master_replid` at the start.
     pub(super) ids: [String; 2],
-    /// `INFO memory`, which shows how it is set up.
+    /// The output of `INFO memory`, which shows the eviction settings.
     pub(super) memory: String,
-    /// What it has found at its start.
+    /// The data that it loaded at its start.
     pub(super) data: Data,
-    /// Each has its true time.
+    /// Each step with its true simulated time.
     pub(super) steps: Vec<(Duration, Step)>,
 }
 
 #[derive(Debug)]
 pub(super) enum Step {
     Ran(Box<Command>),
+    /// The connection with this id was closed.
     Closed(u64),
     Flushed,
     ScriptsFlushed,
-    /// Replication or a migration has brought this data.
+    /// Replication or a slot migration has changed the server's data to this.
     Received(Data),
 }
 
@@ -47,22 +48,23 @@ pub(super) struct Command {
     pub(super) effects: Effects,
     /// The server's data afterwards.
     pub(super) data: Data,
-    /// The [`SECTIONS`], unless the server is alone.
+    /// The [`SECTIONS`] of `INFO`, unless the server is standalone.
     pub(super) info: Option<[String; 3]>,
 }
 
 #[derive(Debug)]
 pub(super) struct Recorder {
     /// Whether the servers have neither replicas nor a Cluster.
-    is_alone: bool,
-    /// The lives of each server. The last one is the present one.
-    lives: Mutex<BTreeMap<usize, Vec<Life>>>,
+    is_standalone: bool,
+    /// The incarnations of each server. The last one is the current one.
+    incarnations: Mutex<BTreeMap<usize, Vec<Incarnation>>>,
 }
 
-impl Life {
+impl Incarnation {
     /// The wall clock at its first command, if it has run any.
     pub(super) fn first_time(&self) -> Option<u64> {
-        let time = |step: &Step| if let Step::Ran(it) = step { Some(it.time) } else { None };
+        let time =
+            |step: &Step| if let Step::Ran(command) = step { Some(command.time) } else { None };
         self.steps.iter().find_map(|(_, step)| time(step))
     }
 }
@@ -74,31 +76,34 @@ impl Command {
 }
 
 impl Recorder {
-    pub(super) fn new(is_alone: bool) -> Self {
-        Self { is_alone, lives: Mutex::default() }
+    pub(super) fn new(is_standalone: bool) -> Self {
+        Self { is_standalone, incarnations: Mutex::default() }
     }
 
-    /// The lives in which a command has run.
-    pub(super) fn take(&self) -> impl Iterator<Item = Life> {
-        let all = mem::take(&mut *self.lives.lock()).into_values().flatten();
-        all.filter(|life| life.first_time().is_some())
+    /// Takes the recordings that contain at least one command.
+    pub(super) fn take(&self) -> impl Iterator<Item = Incarnation> {
+        let recorded = mem::take(&mut *self.incarnations.lock()).into_values().flatten();
+        recorded.filter(|incarnation| incarnation.first_time().is_some())
     }
 }
 
 impl Observer for Recorder {
     fn observe(&self, event: &Event<'_>, view: &View<'_>) {
-        let mut lives = self.lives.lock();
-        let servers = 0..lives.len();
+        let mut incarnations = self.incarnations.lock();
+        let servers = 0..incarnations.len();
         let mut add = |server: usize, step| {
-            if let Some(life) = lives.get_mut(&server).and_then(|all| all.last_mut()) {
-                life.steps.push((Duration::from_nanos(view.now().as_nanos()), step));
+            if let Some(incarnation) =
+                incarnations.get_mut(&server).and_then(|recorded| recorded.last_mut())
+            {
+                incarnation.steps.push((Duration::from_nanos(view.now().as_nanos()), step));
             }
         };
         let received = |server| Step::Received(view.data(server).clone());
+
         match *event {
             Event::Ran { server, connection, words, reply, written, .. } => {
-                // A replica answers this too, and no event tells what it has received.
-                if !self.is_alone && *words[0] == *b"SCAN" {
+                // A replica also serves `SCAN`, and no event reports what it has replicated.
+                if !self.is_standalone && *words[0] == *b"SCAN" {
                     add(server, received(server));
                 }
                 let command = Command {
@@ -109,7 +114,8 @@ impl Observer for Recorder {
                     written: written.clone(),
                     effects: view.effects(server).clone(),
                     data: view.data(server).clone(),
-                    info: (!self.is_alone).then(|| SECTIONS.map(|it| view.info(server, it))),
+                    info: (!self.is_standalone)
+                        .then(|| SECTIONS.map(|section| view.info(server, section))),
                 };
                 add(server, Step::Ran(Box::new(command)));
             }
@@ -118,13 +124,16 @@ impl Observer for Recorder {
             Event::ScriptsFlushed { server } => add(server, Step::ScriptsFlushed),
             Event::Promoted { new, .. } => add(new, received(new)),
             Event::Migrates => servers.for_each(|server| add(server, received(server))),
-            Event::Started { server } => lives.entry(server).or_default().push(Life {
-                server,
-                ids: view.ids(server).map(str::to_owned),
-                memory: view.info(server, "memory"),
-                data: view.data(server).clone(),
-                steps: Vec::new(),
-            }),
+            Event::Started { server } => {
+                let incarnation = Incarnation {
+                    server,
+                    ids: view.ids(server).map(str::to_owned),
+                    memory: view.info(server, "memory"),
+                    data: view.data(server).clone(),
+                    steps: Vec::new(),
+                };
+                incarnations.entry(server).or_default().push(incarnation);
+            }
             _ => {}
         }
     }

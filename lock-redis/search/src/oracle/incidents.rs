@@ -1,0 +1,310 @@
+//! Checks that an [`Incident`] stays within its limits on downtime, lost leases and connections.
+
+use std::{ops::Range, time::Duration};
+
+use leasehold::Loss;
+
+use super::{
+    absence::CONTACT_LOSS_LIMIT,
+    facts::Facts,
+    manifests::MAX_PREPUBLISHED_TTL,
+    observations::{ClientEvent, ConnectionCount},
+};
+use crate::{
+    client_log::{Acquisition, Time, millis},
+    incident::{Incident, Kind, LockAttempt, REPLICA_LAG, Replica, shard_of},
+    setup::Setup,
+};
+
+/// A rule's name, and a check that returns the evidence of a violation.
+type Rule = (&'static str, fn(&Facts<'_>, &Incident) -> Option<String>);
+
+const RULES: &[Rule] = &[
+    ("an incident has paused the locks for too long", exceeds_downtime),
+    ("a planned failover has paused the locks for over 6 s", exceeds_planned_downtime),
+    ("an incident has held a try beyond its timeout", exceeds_op_timeout),
+    ("an incident has cost a lease", loses_a_lease),
+    ("a holder has relied on a lease that a replica lacks", keeps_an_unreplicated_lease),
+    ("an incident has delayed a later handoff", delays_a_handoff),
+    ("an incident has cost too many handshakes", exceeds_handshakes),
+    ("a process has hung up on a node that is well", drops_healthy_connections),
+    ("a busy server was probed", probes_a_busy_server),
+    ("a holder has not come back to its server", fails_to_reconnect),
+    ("an incident has cost too many knocks", exceeds_knocks),
+    ("an incident has left connections behind", leaks_connections),
+];
+
+/// The clients that hold leases through the incidents.
+const HOLDERS: [u32; 2] = [1, 2];
+
+/// The default `op_timeout`, on the slowest clock.
+const OP_TIMEOUT: Duration = Duration::from_millis(1_020);
+
+/// Describes the first violation in these incidents.
+pub(super) fn finding(facts: &Facts<'_>, incidents: &[Incident]) -> Option<String> {
+    incidents.iter().find_map(|incident| {
+        RULES.iter().find_map(|(rule, evidence)| {
+            Some(format!("{rule}: {}, in {incident:?}", evidence(facts, incident)?))
+        })
+    })
+}
+
+/// The time of the fault and of the quiet period after it.
+fn window(incident: &Incident) -> Range<Time> {
+    millis(incident.from)..millis(incident.until)
+}
+
+/// How long an incident may make this key unavailable, including the round trips of recovery.
+fn allowed_downtime(facts: &Facts<'_>, incident: &Incident, key: &str) -> Duration {
+    let pause = if incident.affects(key, facts.deployment) { incident.pause } else { 0 };
+    millis(pause) + facts.deployment.latency * 40
+}
+
+/// The non-blocking attempts that returned during an incident.
+fn attempts<'a>(
+    facts: &'a Facts<'_>,
+    incident: &'a Incident,
+) -> impl Iterator<Item = &'a LockAttempt> {
+    facts.log.attempts.iter().filter(|attempt| window(incident).contains(&attempt.responded_at))
+}
+
+/// The acquisitions that were waiting or held when the incident began.
+fn spanning<'a>(
+    facts: &'a Facts<'_>,
+    incident: &Incident,
+) -> impl Iterator<Item = &'a Acquisition> {
+    let from = millis(incident.from);
+    let spans_start = move |acquisition: &&Acquisition| {
+        acquisition.requested_at < from && acquisition.end.is_some_and(|end| end.at > from)
+    };
+    facts.acquisitions().filter(spans_start)
+}
+
+/// Every attempt after the allowed downtime must succeed.
+fn exceeds_downtime(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let is_due = |attempt: &&LockAttempt| {
+        attempt.requested_at
+            > millis(incident.from) + allowed_downtime(facts, incident, &attempt.key)
+    };
+    let last = attempts(facts, incident)
+        .filter(is_due)
+        .filter(|attempt| attempt.failure.is_some())
+        .last()?;
+    Some(format!("{last:?}"))
+}
+
+/// With Sentinel, the downtime of a planned failover can begin late, so its length is limited too.
+fn exceeds_planned_downtime(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let mut failed = attempts(facts, incident).filter(|attempt| attempt.failure.is_some());
+    let pause = failed.next()?.requested_at..failed.last()?.requested_at;
+    (incident.kind == Kind::PlannedFailover && pause.end > pause.start + millis(6_000))
+        .then(|| format!("{pause:?}"))
+}
+
+/// An attempt must return within `op_timeout`, unless it also waits for the first connection.
+fn exceeds_op_timeout(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let is_late = |attempt: &&LockAttempt| {
+        !attempt.is_first && attempt.responded_at > attempt.requested_at + OP_TIMEOUT
+    };
+    Some(format!("{:?}", attempts(facts, incident).find(is_late)?))
+}
+
+/// A lease must survive, unless its TTL is too short for the downtime or it is too new to be known.
+fn loses_a_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // A majority still confirms a stalled primary, which counts as contact.
+    let is_confirmed = facts.deployment.setup.has_majority()
+        && matches!(incident.kind, Kind::Stall | Kind::PausedWrites);
+    let may_lose_contact = facts.deployment.replicas > 0
+        && millis(incident.pause + 1_000) > CONTACT_LOSS_LIMIT
+        && !is_confirmed;
+
+    spanning(facts, incident).find_map(|acquisition| {
+        let loss = acquisition.end?.loss?;
+        let lost = facts.observed.leases[acquisition.request].last_valid;
+        let key = &facts.log.keys[acquisition.key].name;
+
+        let is_new = acquisition.requested_at + millis(2_500) > millis(incident.from);
+        // A renewal beyond 60 s needs a manifest of its own, as a new lease does.
+        let may_be_unreplicated = acquisition.requested_at + millis(1_500) > millis(incident.from)
+            || acquisition.options.ttl > MAX_PREPUBLISHED_TTL
+            || is_unreplicated(facts, incident, acquisition);
+        let renewal_pause = match (incident.kind, facts.deployment.setup) {
+            // Only new locks wait for the absent holder.
+            (Kind::AbsentAtARestart, Setup::One) => millis(2_000),
+            _ => allowed_downtime(facts, incident, key),
+        };
+
+        let is_excused = renewal_pause > acquisition.options.ttl * 3 / 5
+            || (loss == Loss::Unconfirmed && may_be_unreplicated && may_lose_contact)
+            || (incident.kind == Kind::AbsentAtAFailover && is_new)
+            || (incident.kind == Kind::AbsentAtARestart
+                && is_new
+                && acquisition.process.client == 2);
+        (window(incident).contains(&lost) && !is_excused).then(|| {
+            format!("{key} with a ttl of {:?} is {loss:?} at {lost:?}", acquisition.options.ttl)
+        })
+    })
+}
+
+/// Whether this lease was granted after the faulty replica of a partition had fallen behind.
+fn is_unreplicated(facts: &Facts<'_>, incident: &Incident, acquisition: &Acquisition) -> bool {
+    let key = &facts.log.keys[acquisition.key].name;
+    matches!(incident.kind, Kind::Partition(Replica::Hangs | Replica::HasStopped))
+        && (facts.deployment.shards() == 1 || shard_of(key, facts.deployment) == incident.shard)
+        && acquisition.acquired_at().is_some_and(|at| {
+            (millis(incident.from - REPLICA_LAG)..millis(incident.from)).contains(&at)
+        })
+}
+
+/// A partitioned holder must give up a lease that a replica lacks, since it may have been promoted.
+fn keeps_an_unreplicated_lease(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let due = millis(incident.from) + CONTACT_LOSS_LIMIT * 102 / 100;
+    let kept = spanning(facts, incident).find(|acquisition| {
+        is_unreplicated(facts, incident, acquisition)
+            && facts.observed.leases[acquisition.request].last_valid > due
+    })?;
+    Some(facts.log.keys[kept.key].name.clone())
+}
+
+/// A waiter must outlast an incident, and then be notified of its turn without polling.
+fn delays_a_handoff(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // An authentication failure ends a wait, since the caller has to fix it.
+    if facts.deployment.is_simple() || matches!(incident.kind, Kind::RefusedLogins) {
+        return None;
+    }
+
+    let waiter = spanning(facts, incident)
+        .find(|acquisition| !acquisition.options.renews && !acquisition.options.wait.is_zero())?;
+    let holder = spanning(facts, incident)
+        .find(|acquisition| acquisition.options.renews && acquisition.key == waiter.key)?;
+
+    let released = holder.end.filter(|end| end.loss.is_none())?.at;
+    let acquired = waiter.acquired_at();
+    let is_late = acquired
+        .is_none_or(|acquired| acquired > released + millis(100) + facts.deployment.latency * 20);
+    is_late.then(|| format!("released at {released:?}, and granted at {acquired:?}"))
+}
+
+/// How many of these events a client has during an incident and its quiet period.
+fn count(events: &[ClientEvent], client: u32, incident: &Incident) -> u32 {
+    let during = events.iter().filter(|event| window(incident).contains(&event.at));
+    during.map(|event| u32::from(event.client == client)).sum()
+}
+
+/// How many connections a healthy process has: two to each primary, and one to each Sentinel.
+fn connections(facts: &Facts<'_>) -> u32 {
+    facts.deployment.shards() * 2 + if facts.deployment.setup == Setup::Sentinels { 3 } else { 0 }
+}
+
+/// A holder must not reconnect more often than the incident requires. The limits are empirical.
+fn exceeds_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let baseline = connections(facts);
+    let needed = match incident.kind {
+        Kind::Stall
+        | Kind::ReplicaRestart
+        | Kind::Flush
+        | Kind::LostScripts
+        | Kind::FarNewcomer
+        | Kind::StalledSentinel
+        | Kind::SlowMigration => 0,
+        Kind::OneSilentSentinel | Kind::SilentSentinels => 6,
+        // Both connections are replaced, and again when the server gets its first replica.
+        Kind::Restart
+        | Kind::RestartInADeployment
+        | Kind::LostHost
+        | Kind::PowerCut
+        | Kind::PlannedFailover
+        | Kind::StaleSentinel
+        | Kind::SlowAnnouncement
+        | Kind::HungPrimary => 4,
+        // Each connection needs a probe and a replacement.
+        Kind::HungAndReplaced => 4,
+        // One probe, and a monitor connection after 0, 3 and 9 s. A paused sweep needs its own.
+        Kind::PausedWrites => 8,
+        Kind::PausedAndReplaced | Kind::PausedAndMoved => 14,
+        // In a Cluster, discovery may also connect to each node.
+        Kind::Reset | Kind::ResetWithoutSentinels => baseline * 2,
+        Kind::ResetWhileSlow | Kind::StallWhileSlow => baseline,
+        Kind::LostMajority | Kind::DeadAndBusy => baseline + 2,
+        Kind::DeadConnections | Kind::DeadAfterAStall | Kind::Partition(_) => baseline * 3,
+        Kind::AbsentAtARestart | Kind::AbsentAtAFailover | Kind::RestartWithoutSentinels => {
+            baseline * 3 + 4
+        }
+        Kind::DeadWithoutProbes => baseline * 3 + 8,
+        // A connection attempt is abandoned after `connection_timeout`.
+        Kind::ResetInAStall => baseline * 3 / 2 + incident.lasts / 4_000,
+        // The backoff grows to at least 50 ms, and is longer for a subscription.
+        Kind::Quota | Kind::RefusedLogins => baseline * 2 + incident.pause / 40,
+    };
+
+    // A sweep may need a connection of the pool, and a probe if an earlier incident has muted that.
+    let allowed = needed + facts.deployment.shards() + 1;
+
+    // A stall can make the sweep repeat that probe, and a flush can also replace a lane.
+    let may_need_another = matches!(incident.kind, Kind::Stall | Kind::Flush);
+    HOLDERS.into_iter().find_map(|client| {
+        let extra = may_need_another && sweeps_on_a_muted_connection(facts, client, incident);
+        let allowed = allowed + u32::from(extra);
+        let made = count(&facts.observed.dials, client, incident);
+        (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+    })
+}
+
+/// Whether a client's first sweep since its connections were muted falls into this incident.
+fn sweeps_on_a_muted_connection(facts: &Facts<'_>, client: u32, incident: &Incident) -> bool {
+    facts.observed.mutes.iter().filter(|mute| mute.client == client).any(|mute| {
+        let next_sweep =
+            facts.observed.sweeps.iter().find(|sweep| sweep.client == client && sweep.at > mute.at);
+        next_sweep.is_some_and(|sweep| window(incident).contains(&sweep.at))
+    })
+}
+
+/// Connections to the surviving Cluster node must stay open, since it needs its CPU for elections.
+fn drops_healthy_connections(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let down = millis(incident.from + 1_000)..millis(incident.from + incident.lasts);
+    let closed = facts.observed.disconnects.iter().filter(|event| down.contains(&event.at)).count();
+
+    // Each process may close the connection of a sweep.
+    (incident.kind == Kind::LostMajority && closed > 3).then(|| format!("{closed} connections"))
+}
+
+/// Until the silence limit has passed, only a sweep may connect to a busy server.
+fn probes_a_busy_server(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let silence = millis(incident.from)..millis(incident.from + 3_500);
+    let dials = facts.observed.dials.iter().filter(|event| silence.contains(&event.at)).count();
+    (incident.kind == Kind::DeadAndBusy && dials > 3).then(|| format!("{dials} handshakes"))
+}
+
+/// A holder must reconnect even if its server is slow or its Sentinels are unreachable.
+fn fails_to_reconnect(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let broken = match incident.kind {
+        Kind::ResetWhileSlow => incident.from + 1_000,
+        Kind::RestartWithoutSentinels => incident.from + 4_000,
+        _ => return None,
+    };
+
+    let fault = millis(broken)..millis(incident.from + incident.lasts);
+    let is_back = facts.heartbeats().any(|beat| beat.client == 2 && fault.contains(&beat.at));
+    (!is_back).then(|| format!("no heartbeat in {fault:?}"))
+}
+
+/// A holder must not knock more often than the failure detector's interval allows.
+fn exceeds_knocks(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    // Each silent connection knocks once per second, and so does discovery.
+    let allowed = (connections(facts) + 1) * (incident.pause.max(incident.lasts) / 1_000 + 3);
+    let made =
+        HOLDERS.into_iter().map(|client| count(&facts.observed.knocks, client, incident)).max()?;
+    (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
+}
+
+/// The extra connections must be closed by the end of the quiet period.
+fn leaks_connections(facts: &Facts<'_>, incident: &Incident) -> Option<String> {
+    let mut samples = facts.observed.connections.iter();
+    let &ConnectionCount { at, open } =
+        samples.rfind(|sample| sample.at < millis(incident.until))?;
+
+    // A sweep and its probe may be running. Cluster discovery keeps its connections for 10 s.
+    let for_discovery = if facts.deployment.setup == Setup::Cluster { 3 } else { 0 };
+    let spare = facts.deployment.shards() + 1 + for_discovery;
+    (open > (connections(facts) + spare) as usize).then(|| format!("{open} are open at {at:?}"))
+}

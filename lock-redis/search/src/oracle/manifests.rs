@@ -1,0 +1,198 @@
+//! Checks that each process's manifest lists exactly the leases that it holds.
+//!
+//! Other processes reclaim for an absent holder from its manifest. A missing lease could be granted
+//! twice, and a stale one would keep its key locked.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use leasehold::Loss;
+
+use super::{
+    claims::{self, Published},
+    facts::Facts,
+    monitor::Inspection,
+};
+use crate::{
+    client_log::{Acquisition, Time},
+    setup::Setup,
+};
+
+/// How long after a grant its process may take to send the manifest.
+const MANIFEST_DEADLINE: Duration = Duration::from_millis(250);
+/// How long a release or revocation may take to be published.
+const REMOVAL_DEADLINE: Duration = Duration::from_secs(1);
+/// A lease with a longer TTL is published before its caller receives it.
+pub(super) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
+/// How long after any fault a manifest may be out of date.
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(7);
+
+impl<'a> Inspection<'a> {
+    /// The suffixes of the registries in use on a server. An abandoned registry keeps its last
+    /// manifests, but nobody reads them.
+    fn registries_in_use(&self, server: usize) -> BTreeSet<&[u8]> {
+        let of_clients = self.state.registries.range((server, 0)..=(server, u32::MAX));
+        of_clients.map(|(_, tag)| tag.as_slice()).collect()
+    }
+
+    /// The claims in a server's manifests, each after the index of its acquisition.
+    fn published(&self, server: usize) -> Vec<(usize, Published<'a>)> {
+        let tags = self.registries_in_use(server).into_iter();
+        let entries = tags.flat_map(|tag| claims::in_registry(self.view.data(server), tag));
+        entries
+            .filter_map(|published| {
+                let key = self.log.keys.iter().position(|key| key.redis_key == published.name)?;
+                Some((self.log.acquisition_of(published.claim.holder, key)?, published))
+            })
+            .collect()
+    }
+
+    pub(super) fn check_manifests(&mut self) {
+        for server in self.state.open.clone() {
+            let published = self.published(server);
+            self.record_unpublished(server, &published);
+            for (index, published) in &published {
+                self.record_outdated(server, *index, published);
+            }
+        }
+    }
+
+    /// Looks for valid guards that no manifest covers until they expire.
+    fn record_unpublished(&mut self, server: usize, published: &[(usize, Published<'_>)]) {
+        // The heartbeat may have to wait for one in flight, and for its script to be loaded.
+        let deadline = (MANIFEST_DEADLINE + self.deployment.latency * 5).min(REMOVAL_DEADLINE);
+
+        let mut ends = BTreeMap::new();
+        for (index, published) in published {
+            let end = ends.entry(*index).or_default();
+            *end = published.ends.max(*end);
+        }
+
+        for (index, guard) in &self.log.held {
+            let Acquisition { key, options, changed, .. } = self.log.acquisitions[*index];
+            let is_long = options.renews && options.ttl > MAX_PREPUBLISHED_TTL;
+            let applies = guard.is_valid() && (is_long || changed + deadline <= self.now);
+            let is_covered = ends.get(index) >= Some(&self.valid_until(server, guard));
+            if applies && !is_covered && self.granting_servers(key).any(|owner| owner == server) {
+                self.state.observed.leases[*index].unpublished.push(self.now);
+            }
+        }
+    }
+
+    /// Records a lease that other processes would reclaim although it has ended or was revoked.
+    fn record_outdated(&mut self, server: usize, index: usize, published: &Published<'_>) {
+        // An expired lease may stay until the next heartbeat.
+        let end = self.log.acquisitions[index].end.filter(|end| match end.loss {
+            Some(Loss::Expired) => false,
+            Some(Loss::Unconfirmed) => {
+                end.at < self.state.observed.leases[index].latest_guard_expiry
+            }
+            _ => true,
+        });
+        if end.is_some_and(|end| end.at + REMOVAL_DEADLINE <= self.now) {
+            self.state.observed.leases[index].published_after_end.push(self.now);
+        }
+
+        let wall_time = self.view.wall_time(server);
+        let remembers =
+            |tag| claims::is_revoked(self.view.data(server), tag, &published.claim, wall_time);
+        if self.state.observed.leases[index]
+            .revoked
+            .is_some_and(|at| at + REMOVAL_DEADLINE <= self.now)
+            && published.ends > wall_time
+            && !self.registries_in_use(server).into_iter().any(remembers)
+        {
+            self.state.observed.leases[index].revocation_forgotten.get_or_insert(self.now);
+        }
+    }
+
+    /// Checks that the manifest on this server does not list a downgraded lease as exclusive.
+    pub(super) fn check_downgrade(&mut self, server: usize, index: usize) {
+        let lease = &self.state.observed.leases[index];
+        let is_listed_as_exclusive = || {
+            self.published(server)
+                .iter()
+                .any(|(holder, published)| *holder == index && published.claim.is_exclusive)
+        };
+        if lease.grants.iter().all(|grant| grant.permits == 0) && is_listed_as_exclusive() {
+            self.state.observed.leases[index].published_as_exclusive.get_or_insert(self.now);
+        }
+    }
+}
+
+/// The first of `times` at which no recent fault kept the holder from writing its manifest.
+fn first_undisturbed(facts: &Facts<'_>, index: usize, times: &[Time]) -> Option<Time> {
+    let process = facts.log.acquisitions[index].process;
+    let has_manifest = facts.log.has_locker(process)
+        && facts.deployment.setup != Setup::Quorum
+        && !facts.deployment.full_quarantine;
+
+    times.iter().copied().filter(|_| has_manifest).find(|&at| {
+        let from = at.saturating_sub(SETTLE_TIME);
+        !facts.faults.overlaps(from, at)
+            && facts.is_in_contact(process, from, at)
+            && facts.are_servers_serving(from, at)
+            && facts.clock_steps.is_empty()
+    })
+}
+
+/// A manifest must cover each lease soon after its grant.
+pub(super) fn is_unpublished(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let at = first_undisturbed(facts, index, &facts.observed.leases[index].unpublished)?;
+    (!facts.may_be_revoked(index, at)).then_some(at)
+}
+
+/// A long lease must be published before it is used. If that heartbeat fails, so must the request.
+pub(super) fn is_published_late(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let options = facts.log.acquisitions[index].options;
+    let at = *facts.observed.leases[index].unpublished.first()?;
+
+    let applies = options.renews
+        && options.ttl > MAX_PREPUBLISHED_TTL
+        && facts.deployment.setup != Setup::Quorum;
+    let is_kept = facts.keeps_data(Time::ZERO, at) && facts.clock_steps.is_empty();
+    (applies && is_kept && !facts.may_be_revoked(index, at)).then_some(at)
+}
+
+/// An ended lease must leave the manifest, or another process would reclaim it.
+pub(super) fn is_published_after_its_end(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let at = first_undisturbed(facts, index, &facts.observed.leases[index].published_after_end)?;
+    (!may_be_left_behind(facts, index, at)).then_some(at)
+}
+
+/// Whether a slot migration may have renamed the registry, which leaves its manifests behind.
+fn may_be_left_behind(facts: &Facts<'_>, index: usize, at: Time) -> bool {
+    facts
+        .observed
+        .migrations
+        .overlaps(facts.log.acquisitions[index].requested_at.saturating_sub(SETTLE_TIME), at)
+}
+
+/// The registry must remember a revocation while a manifest lists the lease. Otherwise a witness
+/// would reclaim it, or a holder that has missed the message.
+pub(super) fn loses_its_revocation(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let at = facts.observed.leases[index]
+        .revocation_forgotten
+        .filter(|at| !may_be_left_behind(facts, index, *at))?;
+
+    // A request may be granted again after a revocation. A revocation also misses a lease that the
+    // server has just lost.
+    let revoked = facts.observed.leases[index].revoked?;
+    let is_same_grant =
+        facts.grant(index)?.at <= revoked && facts.losses(index, revoked).next().is_none();
+    (is_same_grant && facts.remembers_revocation(index, at) && facts.clock_steps.is_empty())
+        .then_some(at)
+}
+
+/// A downgrade must be published first. Otherwise the lease would be reclaimed as exclusive, and be
+/// lost to a later reader.
+pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let Acquisition { process, requested_at, .. } = facts.log.acquisitions[index];
+    let at = facts.observed.leases[index].published_as_exclusive?;
+
+    let is_healthy = facts.is_in_contact(process, requested_at, at)
+        || !facts.lasting_faults.overlaps(requested_at, at);
+    (is_healthy && facts.are_servers_stable(requested_at, at)).then_some(at)
+}

@@ -1,0 +1,205 @@
+//! Checks the cause, duration and traffic of quarantines. Here, an `index` identifies a quarantine.
+
+use std::time::Duration;
+
+use super::{
+    facts::{COPY_TIME, Facts, QUARANTINE_MARGIN},
+    observations::{Heartbeat, Outage, OutageKind, Quarantine},
+};
+use crate::{client_log::Time, setup::Setup, theme::Theme, workload_config::QUARANTINE_MAX_TTL};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The time for the calls that end a quarantine, excluding a round trip for each absent process.
+const OPENING_TIME: Duration = Duration::from_secs(2);
+/// How long a process may take to copy the manifest pieces that a heartbeat has listed.
+const PIECE_COPY_TIME: Duration = Duration::from_millis(200);
+/// No process needs this many heartbeats within a quarter of a second.
+const HEARTBEAT_BURST: usize = 30;
+
+/// The outage that a quarantine follows.
+pub(super) fn cause<'a>(facts: &'a Facts<'_>, quarantine: &Quarantine) -> Option<&'a Outage> {
+    facts
+        .outages()
+        .rfind(|outage| outage.shard == quarantine.shard && outage.back <= quarantine.begins)
+}
+
+/// The previous quarantine of the same shard.
+fn previous<'a>(facts: &'a Facts<'_>, index: usize) -> Option<&'a Quarantine> {
+    facts.observed.quarantines[..index]
+        .iter()
+        .rfind(|earlier| earlier.shard == facts.observed.quarantines[index].shard)
+}
+
+/// Whether durations can be measured: no server clock was stepped, and no registry has moved.
+pub(super) fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
+    facts.clock_steps.is_empty() && !facts.observed.migrations.overlaps(Time::ZERO, until)
+}
+
+/// A quarantine must give processes that the server does not know enough time to reconnect.
+pub(super) fn is_too_short(facts: &Facts<'_>, index: usize) -> bool {
+    let quarantine = &facts.observed.quarantines[index];
+
+    // A holder leaves an old primary within the shortest quarantine after its demotion. It has also
+    // left once an earlier quarantine of the new primary has ended.
+    let opened = facts.observed.quarantines[..index]
+        .iter()
+        .rfind(|earlier| earlier.has_opened)
+        .map(|earlier| earlier.ends);
+    let may_have_a_holder = |outage: &Outage| match outage.kind {
+        OutageKind::Failover { demoted, .. } => {
+            (opened.unwrap_or_default()..=quarantine.begins).contains(&outage.back)
+                && quarantine.ends.saturating_sub(demoted) < SECOND * 2
+        }
+        OutageKind::Restart | OutageKind::Flush => false,
+    };
+
+    // In these two cases, a process may need a whole heartbeat interval to notice the new epoch.
+    let follows_sentinel_failover =
+        facts.deployment.setup == Setup::Sentinels && facts.outages().any(may_have_a_holder);
+    let follows_known_flush = cause(facts, quarantine).is_some_and(|outage| {
+        outage.kind == OutageKind::Flush && is_noticed(facts, index, outage.down)
+    });
+
+    let min_duration = if facts.deployment.full_quarantine {
+        QUARANTINE_MAX_TTL + QUARANTINE_MARGIN
+    } else if follows_sentinel_failover || follows_known_flush {
+        SECOND * 4
+    } else {
+        SECOND * 2
+    };
+
+    quarantine.has_opened
+        && quarantine.ends + Duration::from_millis(1) < quarantine.begins + min_duration
+        && is_measurable(facts, quarantine.ends)
+}
+
+/// Whether a process that saw the epoch open before a flush sent a heartbeat in this quarantine.
+fn is_noticed(facts: &Facts<'_>, index: usize, flushed: Time) -> bool {
+    let quarantine = &facts.observed.quarantines[index];
+    let from = flushed.saturating_sub(COPY_TIME);
+    let saw_open_epoch = |heartbeat: &Heartbeat| {
+        facts.started_by(from).any(|process| {
+            process.client == heartbeat.client && facts.is_in_contact(process, from, heartbeat.at)
+        })
+    };
+
+    let mut heartbeats = facts.heartbeats().filter(|beat| beat.shard == quarantine.shard);
+    previous(facts, index).is_some_and(|earlier| earlier.has_opened && earlier.ends <= from)
+        && facts.are_servers_settled(from, flushed.saturating_sub(Duration::from_nanos(1)))
+        && heartbeats.any(|beat| {
+            (quarantine.begins..=quarantine.ends).contains(&beat.at) && saw_open_epoch(beat)
+        })
+}
+
+/// A quarantine requires an outage, except behind one address, where a process can doubt that an
+/// open epoch is the latest.
+pub(super) fn is_without_cause(facts: &Facts<'_>, index: usize) -> bool {
+    let quarantine = &facts.observed.quarantines[index];
+    let is_repeated = previous(facts, index).is_some_and(|previous| {
+        previous.has_opened
+            && cause(facts, quarantine).is_none_or(|outage| outage.back < previous.ends)
+    });
+    is_repeated
+        && facts.deployment.setup != Setup::Address
+        && is_measurable(facts, quarantine.begins)
+}
+
+/// A process must not flood a recovering server with heartbeats.
+pub(super) fn has_heartbeat_burst(facts: &Facts<'_>, index: usize) -> bool {
+    let quarantine = &facts.observed.quarantines[index];
+    let is_during = |beat: &&Heartbeat| {
+        beat.shard == quarantine.shard && (quarantine.begins..quarantine.ends).contains(&beat.at)
+    };
+    let mut times: Vec<_> =
+        facts.heartbeats().filter(is_during).map(|beat| (beat.client, beat.at)).collect();
+    times.sort_unstable();
+
+    times.windows(HEARTBEAT_BURST).any(|burst| {
+        let [(first_client, from), .., (last_client, to)] = burst else { return false };
+        first_client == last_client && *to < *from + SECOND / 4
+    })
+}
+
+/// A quarantine must end within the documented time. One process in contact is enough, since it
+/// reclaims for the absent ones once they have given up their unpublished leases.
+pub(super) fn is_too_long(facts: &Facts<'_>, index: usize) -> bool {
+    let Facts { deployment, observed, log, .. } = facts;
+    let quarantine = &observed.quarantines[index];
+    let Some((outage, previous)) = cause(facts, quarantine).zip(previous(facts, index)) else {
+        return false;
+    };
+    let read_from = outage.down.saturating_sub(COPY_TIME);
+
+    // Which processes were in contact from before the outage until a deadline?
+    let in_contact = |process, until| {
+        facts.lifetime(process).started <= read_from
+            && facts.is_in_contact(process, read_from, until)
+    };
+    let all_in_contact = |until| facts.started_by(until).all(|process| in_contact(process, until));
+    let any_in_contact = |until| facts.started_by(until).any(|process| in_contact(process, until));
+
+    // Returns the deadline for a limit, if the quarantine has missed it.
+    let outlasts = |seconds: u32| {
+        let until = quarantine.begins
+            + SECOND * seconds
+            + OPENING_TIME
+            + deployment.latency * 2 * deployment.clients;
+        (quarantine.ends > until
+            && !observed.write_rejections.overlaps(quarantine.begins, until)
+            && is_measurable(facts, until))
+        .then_some(until)
+    };
+    // The limits in seconds if all processes are in contact, and if at least one is.
+    let (with_all, with_one) = match (deployment.setup, outage.kind) {
+        (Setup::Address, _) => (4, 16),
+        (Setup::Sentinels, _) => (4, 8),
+        (_, OutageKind::Flush) => (4, 5),
+        _ => (2, 5),
+    };
+
+    // With replicas, the manifest of a process without a `Locker` lists no leases.
+    let lists_leases = deployment.setup == Setup::One
+        || log.processes.iter().all(|lifetime| log.has_locker(lifetime.process));
+    let has_manifests = lists_leases && registry_survives(facts, outage, quarantine);
+
+    // If a process leaves partway through its report, nobody gets the last pieces of its manifest.
+    // Once those are stored, another process can take over from it.
+    let can_reclaim = |until| has_manifests && any_in_contact(until);
+    let has_left_early = has_process_left(facts, quarantine, quarantine.begins + SECOND * 4);
+
+    let is_overdue = outlasts(with_all).is_some_and(all_in_contact)
+        || outlasts(with_one)
+            .is_some_and(|until| can_reclaim(until) && !has_process_left(facts, quarantine, until))
+        || outlasts(with_one + 6).is_some_and(|until| can_reclaim(until) && !has_left_early);
+    is_overdue && !deployment.full_quarantine && previous.has_opened && previous.ends <= read_from
+}
+
+/// Whether the registry is complete after an outage, on the server or in the processes' copies.
+fn registry_survives(facts: &Facts<'_>, outage: &Outage, quarantine: &Quarantine) -> bool {
+    let Facts { deployment, observed, .. } = facts;
+    let was_copying = observed.heartbeats.iter().any(|beat| {
+        beat.at <= outage.down
+            && beat.at + PIECE_COPY_TIME
+                >= outage.kept_until.max(outage.down.saturating_sub(PIECE_COPY_TIME))
+    });
+
+    // In a fleet, only some of the processes in contact have read the registry.
+    let read_from = outage.down.saturating_sub(COPY_TIME);
+    let mut readers =
+        observed.heartbeats.iter().filter(|beat| (read_from..=outage.down).contains(&beat.at));
+    let misses_a_reader = deployment.theme == Theme::Fleet
+        && readers.any(|beat| {
+            observed.disruptions[beat.client as usize].overlaps(outage.down, quarantine.ends)
+        });
+
+    !outage.has_lost_data() || !(was_copying || misses_a_reader)
+}
+
+/// Whether a process lost contact right after a heartbeat between the quarantine's start and
+/// `until`.
+fn has_process_left(facts: &Facts<'_>, quarantine: &Quarantine, until: Time) -> bool {
+    facts.heartbeats().any(|beat| {
+        (quarantine.begins..until).contains(&beat.at)
+            && !facts.stays_in_contact(beat, beat.at + SECOND)
+    })
+}

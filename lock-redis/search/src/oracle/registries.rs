@@ -1,0 +1,37 @@
+//! Checks that each server has one registry, which lists only processes that may hold leases.
+
+use super::{facts::Facts, manifests::SETTLE_TIME, observations::Heartbeat};
+use crate::{
+    client_log::Acquisition,
+    setup::Setup,
+    workload_config::{Role, WorkloadConfig},
+};
+
+/// All processes of a server must use the same registry. Otherwise each registry would open without
+/// waiting for the absent holders of the other.
+pub(super) fn split(facts: &Facts<'_>) -> Option<String> {
+    let at = facts.observed.registry_changes.iter().find(|&&at| {
+        let from = at.saturating_sub(SETTLE_TIME);
+        !facts.faults.overlaps(from, at) && facts.are_servers_serving(from, at)
+    })?;
+    Some(format!("a server has two registries: at {at:?}"))
+}
+
+/// An idle process must leave a standalone server's registry, or a restart would wait for it.
+pub(super) fn needless_entry(facts: &Facts<'_>, workload: &WorkloadConfig) -> Option<String> {
+    let is_needless = |beat: &&Heartbeat| {
+        let is_recent = |acquisition: &Acquisition| {
+            acquisition.process.client == beat.client
+                && acquisition.requested_at <= beat.at
+                && acquisition.end.is_none_or(|end| end.at + SETTLE_TIME > beat.at)
+        };
+        beat.is_registered
+            && facts.deployment.setup == Setup::One
+            && workload.role(beat.client) == Role::Idle
+            && !facts.acquisitions().any(is_recent)
+            && facts.is_fault_free(beat.at, beat.at)
+    };
+
+    let beat = facts.heartbeats().find(is_needless)?;
+    Some(format!("an idle process stays in the registry: {beat:?}"))
+}
