@@ -43,7 +43,7 @@ use crate::{case::Case, oracle::PromiseCoverage};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Searches the Redis backend for faults. Ends with 1 if it finds one.
+/// Deterministic simulation of the Redis backend. Exits with 1 if a run fails.
 #[derive(Parser)]
 struct Args {
     #[command(subcommand)]
@@ -59,33 +59,33 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Leaves out the seeds whose setup, programs and plan, as `replay` prints them, lack one
-        /// of these words.
+        /// Runs only the seeds whose deployment, workload and plan, as `replay` prints them,
+        /// contain all of these words.
         #[arg(long, value_delimiter = ',')]
         with: Vec<String>,
         /// A plan to run in place of each seed's own.
         #[arg(long)]
         plan: Option<FaultPlan>,
-        /// Stops when so many seeds have failed.
+        /// Stops when this many seeds have failed.
         #[arg(long, default_value_t = 10)]
         failures: u64,
     },
     /// Runs the fixed plans, and prints a line for each that fails.
     Plans(plans::Selection),
-    /// Runs one seed, and prints what happened. If it fails, its plan is made small first.
+    /// Runs one seed, and prints its trace. If it fails, its plan is shrunk first.
     Replay {
         seed: u64,
         /// A plan to run in place of the seed's own.
         #[arg(long)]
         plan: Option<FaultPlan>,
-        /// Leaves the plan as it is. To make it small takes minutes in a fleet.
+        /// Does not shrink the plan, which takes minutes for a fleet.
         #[arg(long)]
         whole: bool,
         /// Also prints each command that a server has run.
         #[arg(long)]
         commands: bool,
     },
-    /// Sends the commands of some seeds to a real Redis as well, and compares the answers. Ends
+    /// Replays the commands of some seeds on a real Redis, and compares the replies. Exits
     /// with 3 if this system or this server does not allow that.
     Mirror(determinism::Seeds),
     /// Runs some seeds twice, compares the runs, and prints one digest of them all.

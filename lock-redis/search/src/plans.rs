@@ -23,10 +23,10 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
 pub(crate) struct Selection {
     /// Only the plans that have this name.
     name: Option<String>,
-    /// Under how many seeds each plan runs. They differ in the times of messages and in the clocks.
+    /// How many seeds to run for each plan. Seeds vary message timing and clocks.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     seeds: u64,
-    /// The folder with the files of plans.
+    /// The directory that contains the plans.
     #[arg(long, default_value = FOLDER)]
     from: PathBuf,
     /// Prints the trace and the commands of the first run that fails, or else of the last one.
