@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use crate::sim::{Change, Kinds, Leg, Line, Point, Span, What, When, Who, lines};
+use crate::sim::{Change, Kinds, Leg, Line, LineAction, LineTrigger, Point, Span, Who, lines};
 
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients
 /// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`
@@ -31,15 +31,16 @@ pub(super) fn slow_plans(
 /// ended.
 fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Line> {
     let span = select(vec![250, 500, 1_100, 1_200, 1_500]).prop_map(Span::Ttls);
-    (span, 1..=clients, 1..=operations)
-        .prop_map(|(span, client, nth)| Line::new(What::Think(span), When::ask(nth, client)))
+    (span, 1..=clients, 1..=operations).prop_map(|(span, client, nth)| {
+        Line::new(LineAction::Think(span), LineTrigger::ask(nth, client))
+    })
 }
 
 /// A pause before an access, or a delay of one of its messages.
-fn slowly(span: u32) -> impl Strategy<Value = What> {
+fn slowly(span: u32) -> impl Strategy<Value = LineAction> {
     let span = Span::Ttls(span);
-    let message = |leg, change| What::Message { leg, change };
-    let pause = What::Pause { who: Who::Holder, span };
+    let message = |leg, change| LineAction::Message { leg, change };
+    let pause = LineAction::Pause { who: Who::Holder, span };
 
     // The pause is in here twice, because only a pause stops renewals.
     select(vec![
@@ -50,14 +51,14 @@ fn slowly(span: u32) -> impl Strategy<Value = What> {
     ])
 }
 
-fn at(name: &str, nth: u32) -> When {
-    When::Point { point: Point::of(name), nth, client: None }
+fn at(name: &str, nth: u32) -> LineTrigger {
+    LineTrigger::Point { point: Point::of(name), nth, client: None }
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
 pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
-    let lost = legs.prop_map(|leg| What::Message { leg, change: Change::Lose });
+    let lost = legs.prop_map(|leg| LineAction::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);
     let what = prop_oneof![3 => slow, 1 => lost];
     (what, select(points), 1_u32..5).prop_map(|(what, name, nth)| Line::new(what, at(name, nth)))
@@ -92,20 +93,20 @@ fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
     let who = Who::Holder;
     let span = || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls);
     let what = prop_oneof![
-        6 => span().prop_map(move |span| What::Pause { who, span }),
-        1 => option::of(span()).prop_map(move |down| What::Crash { who, down }),
-        1 => span().prop_map(move |span| What::Partition { who, span }),
+        6 => span().prop_map(move |span| LineAction::Pause { who, span }),
+        1 => option::of(span()).prop_map(move |down| LineAction::Crash { who, down }),
+        1 => span().prop_map(move |span| LineAction::Partition { who, span }),
     ];
 
     let nth = 1_u32..5;
     if points.is_empty() {
-        let fault = |(what, nth)| Line::new(what, When::Grant { nth, client: None });
+        let fault = |(what, nth)| Line::new(what, LineTrigger::Grant { nth, client: None });
         return (what, nth).prop_map(fault).boxed();
     }
 
     let leg = select(vec![Leg::Request, Leg::Reply]);
-    let late =
-        (leg, span()).prop_map(|(leg, span)| What::Message { leg, change: Change::Delay(span) });
-    let fault = |(what, nth, name): (What, u32, &str)| Line::new(what, at(name, nth));
+    let late = (leg, span())
+        .prop_map(|(leg, span)| LineAction::Message { leg, change: Change::Delay(span) });
+    let fault = |(what, nth, name): (LineAction, u32, &str)| Line::new(what, at(name, nth));
     (prop_oneof![8 => what, 2 => late], nth, select(points)).prop_map(fault).boxed()
 }

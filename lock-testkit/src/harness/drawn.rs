@@ -9,7 +9,7 @@ use super::{
     everyday::latency,
     survey::{Stop, Survey},
 };
-use crate::sim::{Change, Leg, Line, Operation, Point, Span, What, When, Who};
+use crate::sim::{Change, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who};
 
 /// Faults outlast leases and waits of up to this many ttls of the run. Longer ones would not end
 /// before the calm phase.
@@ -114,13 +114,15 @@ impl Drawing {
         let before = stop.trigger(false, stop.nth);
         let sending = stop.trigger(true, stop.nth);
         let (what, when) = match how {
-            HoldUp::Pause => (What::Pause { who, span }, before),
-            HoldUp::PauseWhileSending | HoldUp::Crossing => (What::Pause { who, span }, sending),
-            HoldUp::Delay => {
-                (What::Message { leg: Leg::Request, change: Change::Delay(span) }, before)
+            HoldUp::Pause => (LineAction::Pause { who, span }, before),
+            HoldUp::PauseWhileSending | HoldUp::Crossing => {
+                (LineAction::Pause { who, span }, sending)
             }
-            HoldUp::Partition => (What::Partition { who, span }, before),
-            HoldUp::Crash => (What::Crash { who, down: None }, sending),
+            HoldUp::Delay => {
+                (LineAction::Message { leg: Leg::Request, change: Change::Delay(span) }, before)
+            }
+            HoldUp::Partition => (LineAction::Partition { who, span }, before),
+            HoldUp::Crash => (LineAction::Crash { who, down: None }, sending),
         };
         let mut faults = vec![Line::new(what, when)];
 
@@ -131,7 +133,10 @@ impl Drawing {
             let Some((nth, ask)) = self.survey.ask_at(rival, stop.at) else { continue };
             let thinks = free.saturating_sub(ask.from);
             if self.asks && self.survey.length + thinks < self.deadline {
-                faults.push(Line::new(What::Think(self.span(thinks)), When::ask(nth, rival)));
+                faults.push(Line::new(
+                    LineAction::Think(self.span(thinks)),
+                    LineTrigger::ask(nth, rival),
+                ));
             }
 
             if std::mem::take(&mut crosses) {
@@ -141,7 +146,10 @@ impl Drawing {
                 let nth =
                     before(rival, ask.from) + stop.nth.saturating_sub(before(stop.client, own));
                 let when = Stop { client: rival, ..stop.clone() }.trigger(true, nth.max(1));
-                faults.push(Line::new(What::Pause { who, span: self.span(lease * 7 / 10) }, when));
+                faults.push(Line::new(
+                    LineAction::Pause { who, span: self.span(lease * 7 / 10) },
+                    when,
+                ));
             }
         }
         faults
@@ -157,7 +165,7 @@ impl Drawing {
 
             let acquires = self.survey.requests_of(Operation::Acquire);
             let when = among(&acquires, place).map(|when| (*when).clone());
-            plan(when.map(|when| Line::new(What::Partition { who, span }, when)))
+            plan(when.map(|when| Line::new(LineAction::Partition { who, span }, when)))
         })
     }
 
@@ -173,7 +181,7 @@ impl Drawing {
             };
 
             let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
-            plan(when.map(|when| Line::new(What::Unconfirm, when)))
+            plan(when.map(|when| Line::new(LineAction::Unconfirm, when)))
         })
     }
 
@@ -183,8 +191,9 @@ impl Drawing {
         select(vec![1, 1, 2]).prop_map(move |renewals_per_term| {
             plan((1..=terms).map(|term| {
                 let nth = term * renewals_per_term;
-                let when = When::Message { operation: Operation::Renewal, nth, client: None };
-                Line::new(What::Unconfirm, when)
+                let when =
+                    LineTrigger::Message { operation: Operation::Renewal, nth, client: None };
+                Line::new(LineAction::Unconfirm, when)
             }))
         })
     }
@@ -196,12 +205,14 @@ impl Drawing {
         let grace = self.span(longest.unwrap_or_default().clamp(self.ttl, self.ttl * LONGEST));
 
         (select(vec![Who::Holder, Who::Holder, Who::Clients]), self.moments()).prop_map(
-            move |(who, when)| plan(when.map(|when| Line::new(What::ShutDown(who, grace), when))),
+            move |(who, when)| {
+                plan(when.map(|when| Line::new(LineAction::ShutDown(who, grace), when)))
+            },
         )
     }
 
     /// An access, a grant, or a request to the lock.
-    pub(super) fn moments(self: Arc<Self>) -> impl Strategy<Value = Option<When>> {
+    pub(super) fn moments(self: Arc<Self>) -> impl Strategy<Value = Option<LineTrigger>> {
         (pick(), 0..5).prop_map(move |(pick, kind)| {
             let acquires = self.survey.requests_of(Operation::Acquire);
             let when = match kind {
@@ -222,8 +233,8 @@ impl Drawing {
             plan(self.stop(pick).and_then(|stop| {
                 let (nth, ask) = self.survey.ask_at(stop.client, stop.at)?;
                 let after = stop.at.saturating_sub(ask.from) + Duration::from_micros(micros);
-                let cancel = What::Cancel(Some(Span::Time(after.min(Span::LONGEST))));
-                Some(Line::new(cancel, When::ask(nth, stop.client)))
+                let cancel = LineAction::Cancel(Some(Span::Time(after.min(Span::LONGEST))));
+                Some(Line::new(cancel, LineTrigger::ask(nth, stop.client)))
             }))
         })
     }
@@ -240,16 +251,16 @@ impl Drawing {
         })
     }
 
-    fn moment(&self, like: &When, pick: Pick) -> Option<When> {
+    fn moment(&self, like: &LineTrigger, pick: Pick) -> Option<LineTrigger> {
         match like {
-            When::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
-            When::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
-            When::Message { operation, .. } => {
+            LineTrigger::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
+            LineTrigger::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
+            LineTrigger::Message { operation, .. } => {
                 among(&self.survey.requests_of(*operation), pick.place).map(|when| (*when).clone())
             }
-            When::At(_) => {
+            LineTrigger::At(_) => {
                 let at = self.survey.length.mul_f64(pick.place as f64 / PLACES as f64);
-                Some(When::At(Span::Time(at.min(Span::LONGEST))))
+                Some(LineTrigger::At(Span::Time(at.min(Span::LONGEST))))
             }
         }
     }
@@ -270,12 +281,12 @@ impl Drawing {
 
 impl Stop {
     /// The `nth` arrival of its client at its point, or the sending of that access.
-    fn trigger(&self, sending: bool, nth: u32) -> When {
+    fn trigger(&self, sending: bool, nth: u32) -> LineTrigger {
         let point = match sending && self.sends {
             true => Point::Sending(self.name.to_string()),
             false => Point::of(&self.name),
         };
-        When::Point { point, nth, client: Some(self.client) }
+        LineTrigger::Point { point, nth, client: Some(self.client) }
     }
 }
 

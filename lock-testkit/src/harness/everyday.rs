@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use crate::sim::{Change, Fault, FaultNote, Line, Point, Run, Span, Step, What, When};
+use crate::sim::{Change, Fault, FaultNote, Line, LineAction, LineTrigger, Point, Run, Span, Step};
 
 /// The longest time that an access takes: about as long as a handoff of the lock.
 const LATENCY: Duration = Duration::from_millis(10);
@@ -14,8 +14,9 @@ const LATENCY: Duration = Duration::from_millis(10);
 /// overlap with the next one of their client.
 pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Vec<Line>> {
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
-    let overlap = (gap, 1..=clients, 1_u32..=2)
-        .prop_map(|(gap, client, nth)| Line::new(What::Overlap(gap), When::ask(nth, client)));
+    let overlap = (gap, 1..=clients, 1_u32..=2).prop_map(|(gap, client, nth)| {
+        Line::new(LineAction::Overlap(gap), LineTrigger::ask(nth, client))
+    });
 
     vec(overlap, 0..=overlaps).prop_map(move |mut faults| {
         faults.insert(0, latency());
@@ -25,14 +26,15 @@ pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Ve
 
 /// The line of a plan by which every access takes a little time.
 pub(super) fn latency() -> Line {
-    let when = When::Point { point: Point::EveryAccess, nth: 1, client: None };
-    Line::new(What::Latency(Span::Time(LATENCY)), when)
+    let when = LineTrigger::Point { point: Point::EveryAccess, nth: 1, client: None };
+    Line::new(LineAction::Latency(Span::Time(LATENCY)), when)
 }
 
 /// Plans in which up to `most` requests are dropped.
 pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = Vec<Line>> {
-    let cancel = (1..=clients, 1_u32..=2)
-        .prop_map(|(client, nth)| Line::new(What::Cancel(None), When::ask(nth, client)));
+    let cancel = (1..=clients, 1_u32..=2).prop_map(|(client, nth)| {
+        Line::new(LineAction::Cancel(None), LineTrigger::ask(nth, client))
+    });
     vec(cancel, 1..=most.max(1))
 }
 
@@ -40,10 +42,13 @@ pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = 
 /// or accesses take time.
 pub(super) const fn is_everyday(line: &Line) -> bool {
     match line.what {
-        What::Start(_) | What::Think(_) | What::Overlap(_) | What::Latency(_) => true,
+        LineAction::Start(_)
+        | LineAction::Think(_)
+        | LineAction::Overlap(_)
+        | LineAction::Latency(_) => true,
         // The other delays at these points do nothing.
-        What::Message { change: Change::Delay(_) | Change::Reorder(_), .. } => {
-            matches!(line.when, When::Point { point: Point::Ask | Point::EveryAccess, .. })
+        LineAction::Message { change: Change::Delay(_) | Change::Reorder(_), .. } => {
+            matches!(line.when, LineTrigger::Point { point: Point::Ask | Point::EveryAccess, .. })
         }
         _ => false,
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Harness;
 use crate::{
     generate::mix,
-    sim::{FaultPlan, Line, Span, When, Who},
+    sim::{FaultPlan, Line, LineTrigger, Span, Who},
 };
 
 /// About as long as a short request takes.
@@ -39,7 +39,7 @@ impl Fleet {
             6 => SHORT_REQUEST_TIME.min(ttl),
             _ => Duration::ZERO,
         };
-        let spread = spread.min(harness.sim.phase_lengths().0 / 10);
+        let spread = spread.min(harness.sim.phase_lengths().stormy / 10);
 
         let mut late_starts = Vec::new();
         if !spread.is_zero() {
@@ -61,7 +61,7 @@ impl Fleet {
     /// The plan of this fleet with these lines, whose times count from its beginning.
     pub(super) fn plan(&self, mut lines: Vec<Line>) -> FaultPlan {
         for line in &mut lines {
-            if let When::At(span) = &mut line.when
+            if let LineTrigger::At(span) = &mut line.when
                 && !self.beginning.is_zero()
             {
                 *span = Span::Time((self.beginning + span.of(self.ttl)).min(Span::LONGEST));

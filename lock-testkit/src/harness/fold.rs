@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::everyday::describe;
-use crate::sim::{Content, Origin, Run, Said, Step};
+use crate::sim::{CallOutcome, Content, Origin, Run, Step};
 
 /// How often a line is shown after something new has happened, and how many lines before that.
 const KEPT: usize = 4;
@@ -64,7 +64,7 @@ fn shape(step: &Step, text: String) -> String {
         Step::Sends { client, about, .. } => format!("{client} sends {about}"),
         Step::GivesUp { client, about, .. } => format!("{client} gives up {about}"),
         Step::Granted { client, keys, .. } => format!("{client} gets {keys}"),
-        Step::Hears { client, about, said: Said::Granted(_), .. } => {
+        Step::Hears { client, about, said: CallOutcome::Granted(_), .. } => {
             format!("{client} has {about}")
         }
         Step::Hears { client, about, said, .. } => format!("{client} receives {about} {said}"),

@@ -2,7 +2,7 @@
 //! or a leader. A lease is leaked if the same request releases it when nothing goes wrong.
 
 use super::{Called, Case, Harness, Subject};
-use crate::sim::{FaultPlan, Finding, Kept, Step, What, Who};
+use crate::sim::{FaultPlan, Finding, LineAction, RetainedLease, Step, Who};
 
 impl<S: Subject> Harness<S> {
     /// The finding for this lease of a run of `case`, if it was leaked.
@@ -10,7 +10,7 @@ impl<S: Subject> Harness<S> {
         &self,
         case: &Case<S::Op>,
         calls: &[Called<S::Op, S::Out>],
-        kept: &Kept,
+        kept: &RetainedLease,
     ) -> Option<Finding> {
         let (control, notes) = self.simulate(&undisturbed(case, calls, kept));
 
@@ -30,12 +30,12 @@ impl<S: Subject> Harness<S> {
 fn undisturbed<Op: Clone, Out>(
     case: &Case<Op>,
     calls: &[Called<Op, Out>],
-    kept: &Kept,
+    kept: &RetainedLease,
 ) -> Case<Op> {
     let own = calls[..=kept.request].iter().filter(|call| call.client == kept.client);
     let mut programs: Vec<_> = (1..kept.client).map(|_| Vec::new()).collect();
     programs.push(own.map(|call| call.op.clone()).collect());
 
-    let warm_up = case.plan.lines().filter(|line| line.what == What::Start(Who::Clients));
+    let warm_up = case.plan.lines().filter(|line| line.what == LineAction::Start(Who::Clients));
     Case { seed: case.seed, plan: FaultPlan::of(warm_up), choices: None, programs }
 }

@@ -110,7 +110,7 @@ pub(super) fn plans<S>(
     faults.retain(|fault| {
         let lines = lines(fault, "after grant");
         lines.len() <= harness.faults
-            && lines.iter().all(|line| harness.sim.objection_to(line).is_none())
+            && lines.iter().all(|line| harness.sim.validation_error(line).is_none())
     });
 
     (select(faults), drawing.moments())

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     execute::panic_words,
-    sim::{Attempt, Choices, FaultPlan, Finding, Jobs, Kept, Kinds, Point, Run, Sim},
+    sim::{Attempt, Choices, FaultPlan, Finding, Jobs, Kinds, Point, RetainedLease, Run, Sim},
 };
 
 use leasehold::__internal::Mutex;
@@ -117,7 +117,7 @@ pub struct CaseResult<Op, Out> {
 pub(super) struct Notes {
     pub(super) jobs: Arc<Jobs>,
     /// Empty unless the harness is strict.
-    pub(super) kept: Vec<Kept>,
+    pub(super) kept: Vec<RetainedLease>,
 }
 
 /// The result of a run of this subject.

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     generate::mix,
     seeded,
-    sim::{FaultPlan, Kinds, Line, Operation, Point, Step},
+    sim::{FaultPlan, Kinds, Line, Operation, Phases, Point, Step},
 };
 
 type Plans = BoxedStrategy<Vec<Line>>;
@@ -207,7 +207,7 @@ impl<'a, S: Subject> Seed<'a, S> {
 
     fn drawing_from(&self, calm: &TriedOf<S>) -> Drawing {
         let Harness { sim, points, all_points, .. } = self.harness;
-        let (usual, rest) = sim.phase_lengths();
+        let Phases { stormy: usual, calm: rest } = sim.phase_lengths();
 
         // With a job, faults may happen for longer than usual.
         let end = calm.run.trace.steps().find(|(_, step)| matches!(step, Step::Calm));

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use leasehold::__internal::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
-use crate::sim::{Asking, Kept, Node};
+use crate::sim::{Node, RequestFaults, RetainedLease};
 
 /// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
 /// is whether the service has a point that is named as requests are in plans. If there is
@@ -23,15 +23,15 @@ pub(super) async fn serve<S: Subject>(
     store: Arc<Mutex<S::Store>>,
     ledger: Arc<Ledger<S::Op, S::Out>>,
     own_ask: bool,
-    kept: Option<Arc<Mutex<Vec<Kept>>>>,
+    kept: Option<Arc<Mutex<Vec<RetainedLease>>>>,
 ) {
     let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
     S::start(&service).await;
 
     let mut open = Open(Vec::new());
     while ledger.has_more(&node) && !node.is_closing() {
-        let asking = if own_ask { Asking::default() } else { node.next_request() };
-        open.run_for(&node, asking.thinks).await;
+        let faults = if own_ask { RequestFaults::default() } else { node.next_request() };
+        open.run_for(&node, faults.think_time).await;
         if node.is_closing() {
             break;
         }
@@ -42,7 +42,7 @@ pub(super) async fn serve<S: Subject>(
         let ledger = &ledger;
         open.0.push(Box::pin(async move {
             node.say(format!("request `{op:?}` starts"));
-            let out = node.serve(number, asking, S::call(service, op.clone())).await.flatten();
+            let out = node.serve(number, faults, S::call(service, op.clone())).await.flatten();
             node.say(match &out {
                 Some(out) => format!("request `{op:?}` returns `{out:?}`"),
                 None => format!("request `{op:?}` ends with an unknown outcome"),
@@ -50,7 +50,7 @@ pub(super) async fn serve<S: Subject>(
             ledger.end(number, out, node);
         }));
 
-        match asking.overlap {
+        match faults.overlap {
             Some(gap) => open.run_for(node, gap).await,
             None => open.finish().await,
         }
@@ -61,7 +61,7 @@ pub(super) async fn serve<S: Subject>(
 
     // This comes before the end of the service, which drops the guards that it has leaked.
     if let Some(kept) = kept.filter(|_| !node.is_closing()) {
-        let own = node.kept_by_requests().await;
+        let own = node.retained_leases().await;
         kept.lock().extend(own);
     }
     S::stop(service).await;

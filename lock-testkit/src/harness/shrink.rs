@@ -3,7 +3,7 @@
 use proptest::strategy::ValueTree;
 
 use super::{Case, CaseResult, Failure, Harness, Size, Subject, runner::TriedOf};
-use crate::sim::{FaultPlan, Parts, Smallest, What, Who, shrink as shrink_run};
+use crate::sim::{FaultPlan, LineAction, Parts, Phases, Smallest, Who, shrink as shrink_run};
 
 /// A fault plan, and the operations of each client.
 pub(super) type Generated<Op> = (FaultPlan, Vec<Vec<Op>>);
@@ -17,7 +17,7 @@ impl<Op: Clone> Parts for Generated<Op> {
 
         // Without this line a case could fail only because the servers don't grant yet.
         let warms_up =
-            plan.lines().next().is_some_and(|line| line.what == What::Start(Who::Clients));
+            plan.lines().next().is_some_and(|line| line.what == LineAction::Start(Who::Clients));
         let place = place + usize::from(warms_up);
         if let Some(less) = plan.without(place) {
             return Some((less, programs));
@@ -50,7 +50,7 @@ pub(super) fn shrink<S: Subject>(
     };
 
     // A run that was prolonged for a job costs as much as many others.
-    let (stormy, calm) = harness.sim.phase_lengths();
+    let Phases { stormy, calm } = harness.sim.phase_lengths();
     let cost = u128::from(found.run.ended_ns) / stormy.saturating_add(calm).as_nanos().max(1);
     let tries = TRIES / u32::try_from(cost).unwrap_or(u32::MAX).max(1);
 

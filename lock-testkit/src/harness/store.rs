@@ -15,7 +15,7 @@ use leasehold::{
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::sim::{NO_REAL_ANSWER, Node};
+use crate::sim::{NO_DB_RESPONSE, Node};
 
 /// How long a real database may take for an answer, in real time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -211,7 +211,7 @@ fn run_on<R: Send + 'static>(
         Err(mpsc::RecvTimeoutError::Timeout) => {
             task.abort();
             panic!(
-                "{NO_REAL_ANSWER} within {TIMEOUT:?}: does the call wait for a row or a \
+                "{NO_DB_RESPONSE} within {TIMEOUT:?}: does the call wait for a row or a \
                  connection that an earlier call has kept?"
             )
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use leasehold::LockKey;
 
 use super::CaseResult;
-use crate::sim::{Operation, Said, Step, When};
+use crate::sim::{CallOutcome, LineTrigger, Operation, Step};
 
 /// The moments of one run, as far as faults may still happen at them.
 #[derive(Debug, Default)]
@@ -15,8 +15,8 @@ pub(super) struct Survey {
     /// The requests of users to each client, in order.
     pub(super) asks: BTreeMap<u32, Vec<Ask>>,
     /// The requests to the lock server.
-    pub(super) requests: Vec<When>,
-    pub(super) grants: Vec<When>,
+    pub(super) requests: Vec<LineTrigger>,
+    pub(super) grants: Vec<LineTrigger>,
     /// The keys of each grant.
     pub(super) keys: Vec<LockKey>,
     /// For each client, from when to when it waited for each of its grants.
@@ -112,7 +112,11 @@ impl Survey {
                 Step::Sends { client, operation, about, .. } => {
                     let operation = *operation;
                     let nth = sent.next((*client, operation));
-                    survey.requests.push(When::Message { operation, nth, client: Some(*client) });
+                    survey.requests.push(LineTrigger::Message {
+                        operation,
+                        nth,
+                        client: Some(*client),
+                    });
                     if operation == Operation::Acquire {
                         asked.insert(*client, at);
                     }
@@ -122,12 +126,12 @@ impl Survey {
                     ttls.insert(*client, *ttl);
                     survey.keys.extend_from_slice(&keys.0);
                 }
-                Step::Hears { client, said: Said::Granted(_), .. } => {
+                Step::Hears { client, said: CallOutcome::Granted(_), .. } => {
                     let wait = asked.remove(client).map(|from| (from, at));
                     survey.waits.entry(*client).or_default().extend(wait);
 
                     let nth = granted.next(*client);
-                    survey.grants.push(When::Grant { nth, client: Some(*client) });
+                    survey.grants.push(LineTrigger::Grant { nth, client: Some(*client) });
                 }
                 _ => {}
             }
@@ -136,9 +140,11 @@ impl Survey {
     }
 
     /// The requests of this kind to the lock server.
-    pub(super) fn requests_of(&self, kind: Operation) -> Vec<&When> {
-        let is_of_kind =
-            |when: &&When| matches!(when, When::Message { operation, .. } if *operation == kind);
+    pub(super) fn requests_of(&self, kind: Operation) -> Vec<&LineTrigger> {
+        let is_of_kind = |when: &&LineTrigger| match when {
+            LineTrigger::Message { operation, .. } => *operation == kind,
+            _ => false,
+        };
         self.requests.iter().filter(is_of_kind).collect()
     }
 

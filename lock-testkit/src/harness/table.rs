@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::everyday::describe;
 use crate::{
     report::escape,
-    sim::{Content, FaultNote, Operation, Origin, Run, Said, Step, quote_name},
+    sim::{CallOutcome, Content, FaultNote, Operation, Origin, Run, Step, quote_name},
 };
 
 /// How many steps are shown at most. The report as text has them all.
@@ -146,7 +146,7 @@ impl Table {
             Step::Hears {
                 client,
                 about,
-                said: said @ (Said::Refused { .. } | Said::Failed { .. }),
+                said: said @ (CallOutcome::Refused { .. } | CallOutcome::Failed { .. }),
                 ..
             } => {
                 self.failure(at_ns, *client, &format!("{about}: {said}"));

@@ -8,7 +8,7 @@ use std::{
 use leasehold::LockKey;
 
 use super::{CaseResult, Harness, drawn::LONGEST, everyday::was_disrupted};
-use crate::sim::{Coverage, JobAttempts, JobNote, Jobs, Run, Said, Step, quote_name};
+use crate::sim::{CallOutcome, Coverage, JobAttempts, JobNote, Jobs, Run, Step, quote_name};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
@@ -50,9 +50,11 @@ impl Tally {
                 Step::Granted { ttl, .. } => self.longest_ttl = self.longest_ttl.max(*ttl),
                 Step::Hears { about, said, .. } if is_calm => {
                     let (kind, words) = match said {
-                        Said::Failed { kind, message } => (kind, format!("{said}: {message}")),
+                        CallOutcome::Failed { kind, message } => {
+                            (kind, format!("{said}: {message}"))
+                        }
                         // Contention is what a lock is for.
-                        Said::Refused { why, holders }
+                        CallOutcome::Refused { why, holders }
                             if holders.is_empty() && about.asks_for_a_lease() =>
                         {
                             (why, said.to_string())

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::everyday::is_everyday;
-use crate::sim::{Change, Line, Span, What, When, Who};
+use crate::sim::{Change, Line, LineAction, LineTrigger, Span, Who};
 
 /// For how many thousandths of a ttl holders are held up in one run, all together.
 const BUDGET: u32 = 300;
@@ -25,7 +25,7 @@ pub(super) fn brief(mut plan: Vec<Line>, ttl: Duration) -> Vec<Line> {
     let share = if lock_fails { 1 } else { BUDGET / u32::try_from(count.max(1)).unwrap_or(1) };
 
     for fault in &mut plan {
-        let every_access = matches!(fault.what, What::Latency(_));
+        let every_access = matches!(fault.what, LineAction::Latency(_));
         let holds_up = hold_up(fault).is_some();
         let Some(span) = span_of(&mut fault.what) else { continue };
 
@@ -50,21 +50,21 @@ pub(super) fn needs_fencing(fault: &Line) -> bool {
     let long = hold_up(fault).is_some_and(|span| !matches!(span, Span::Ttls(..=BUDGET)));
     long || matches!(
         fault.what,
-        What::Restart { data: false, .. }
-            | What::Failover { .. }
-            | What::Step { who: Who::Server, .. }
+        LineAction::Restart { data: false, .. }
+            | LineAction::Failover { .. }
+            | LineAction::Step { who: Who::Server, .. }
     )
 }
 
 /// For how long this fault holds up a client, if it is a pause or a delay of an access.
 fn hold_up(fault: &Line) -> Option<&Span> {
     match (&fault.what, &fault.when) {
-        (What::Message { change: Change::Delay(span), .. }, When::Point { .. })
+        (LineAction::Message { change: Change::Delay(span), .. }, LineTrigger::Point { .. })
             if !is_everyday(fault) =>
         {
             Some(span)
         }
-        (What::Pause { who, span }, _) if *who != Who::Server => Some(span),
+        (LineAction::Pause { who, span }, _) if *who != Who::Server => Some(span),
         _ => None,
     }
 }
@@ -72,7 +72,10 @@ fn hold_up(fault: &Line) -> Option<&Span> {
 fn is_loss_at_the_store(fault: &Line) -> bool {
     matches!(
         (&fault.what, &fault.when),
-        (What::Message { change: Change::Lose, .. } | What::Cancel(None), When::Point { .. })
+        (
+            LineAction::Message { change: Change::Lose, .. } | LineAction::Cancel(None),
+            LineTrigger::Point { .. }
+        )
     )
 }
 
@@ -81,14 +84,16 @@ fn fails_the_lock(fault: &Line) -> bool {
 }
 
 /// For how long this line keeps messages from arriving.
-const fn span_of(what: &mut What) -> Option<&mut Span> {
+const fn span_of(what: &mut LineAction) -> Option<&mut Span> {
     match what {
-        What::Pause { span, .. }
-        | What::Partition { span, .. }
-        | What::Think(span)
-        | What::Overlap(span)
-        | What::Latency(span)
-        | What::Message { change: Change::Delay(span) | Change::Reorder(span), .. } => Some(span),
+        LineAction::Pause { span, .. }
+        | LineAction::Partition { span, .. }
+        | LineAction::Think(span)
+        | LineAction::Overlap(span)
+        | LineAction::Latency(span)
+        | LineAction::Message { change: Change::Delay(span) | Change::Reorder(span), .. } => {
+            Some(span)
+        }
         _ => None,
     }
 }

@@ -1,5 +1,7 @@
-//! Requests of clients to a store: the data that the locks protect, not the lock server. The store
-//! carries out every request that reaches it, even if the client has crashed since.
+//! Accesses to a store, which holds the data that the locks protect.
+//!
+//! The store executes every request that reaches it, even if the client has crashed or lost its
+//! lease since sending it.
 
 use std::{future, sync::Arc, time::Duration};
 
@@ -7,198 +9,221 @@ use futures::channel::oneshot;
 
 use super::{
     Node,
-    armed::{Occasion, Sends},
-    plan::{Change, Leg, Point, What},
-    trace::{Code, Content, Origin, Step},
-    way::Way,
-    world::{Errand, Event},
+    armed::{Sends, TriggerEvent},
+    plan::{Change, Leg, LineAction, Point},
+    trace::{CallSite, Content, Origin, Step},
+    way::Delivery,
+    world::{DelayedAccess, Event, UnsentAccess},
 };
 
 /// How faults change the request or the reply of an access.
-fn way(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Way {
-    Way::of(changes.iter().filter(|(of, _)| *of == leg).map(|(_, change)| change), ttl)
+fn delivery_of(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Delivery {
+    Delivery::of(changes.iter().filter(|(target, _)| *target == leg).map(|(_, change)| change), ttl)
 }
 
-/// How the messages of an access travel.
-struct Ways {
-    there: Way,
-    back: Way,
-    /// Whether a fault struck while the request was sent.
-    struck: bool,
+/// How the two messages of an access are delivered.
+struct RoundTrip {
+    request: Delivery,
+    reply: Delivery,
+    /// Whether a `while sending` fault was injected.
+    has_send_fault: bool,
 }
 
 impl Node {
-    /// Stops at the [point](Self::point) of this name, then has a store do `work`, and waits for
-    /// the answer. If the future is dropped at the point, nothing is sent. If it is dropped later,
-    /// the store does `work` nevertheless. Beside the answer, `work` returns how the data looks
-    /// afterwards.
+    /// Passes the [point](Self::point) `name`, has the store run `work`, and returns its result.
+    /// `work` also returns a rendering of the data for the trace.
+    ///
+    /// If the future is dropped at the point, nothing is sent. If it is dropped later, `work` still
+    /// runs.
     pub(crate) async fn access<R: Send + 'static>(
         &self,
         name: &str,
-        code: Code,
+        code: CallSite,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> R {
-        match self.reach(name, code, Sends::Surely, work).await {
-            Some(answer) => answer,
+        match self.round_trip(name, code, Sends::ReliableAccess, work).await {
+            Some(response) => response,
             // Plans can delay the messages of this access, but not lose them.
             None => future::pending().await,
         }
     }
 
-    /// As [`access`](Self::access), but the request or the answer can get lost. The result is then
-    /// `None`, after the timeout of an operation.
+    /// Like [`access`](Self::access), but either message can be lost. It then returns `None` after
+    /// the operation timeout.
     pub(crate) async fn try_access<R: Send + 'static>(
         &self,
         name: &str,
-        code: Code,
+        code: CallSite,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
-        self.reach(name, code, Sends::Unsurely, work).await
+        self.round_trip(name, code, Sends::FallibleAccess, work).await
     }
 
-    /// As [`access`](Self::access), but returns when the store has done the work, with the time
-    /// that the answer takes.
+    /// Like [`access`](Self::access), but returns as soon as `work` has run. The caller must apply
+    /// the returned response delay.
     pub(crate) async fn request<R: Send + 'static>(
         &self,
         name: &str,
-        code: Code,
+        code: CallSite,
         content: Content,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> (R, Duration) {
-        let Ways { there, back, struck } = self.ways(name, Sends::Surely).await;
+        let RoundTrip { request, reply, has_send_fault } =
+            self.prepare(name, Sends::ReliableAccess).await;
         let origin = Origin::here(code, content);
-        (self.deliver(name, origin, there.delay, struck, work).await, back.delay)
+        (self.deliver(name, origin, request.delay, has_send_fault, work).await, reply.delay)
     }
 
-    async fn reach<R: Send + 'static>(
+    async fn round_trip<R: Send + 'static>(
         &self,
         name: &str,
-        code: Code,
+        code: CallSite,
         sends: Sends,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
-        let Ways { there, back, struck } = self.ways(name, sends).await;
+        let RoundTrip { request, reply, has_send_fault } = self.prepare(name, sends).await;
         let timeout = self.world.settings.op_timeout();
-        if there.lost {
+        if request.lost {
             self.runtime.sleep(timeout).await;
             return None;
         }
-        let mut sent = Sent { node: self, name, waits: true };
+
+        let mut guard = AbandonGuard { node: self, name, is_waiting: true };
         let origin = Origin::here(code, Content::Unknown);
-        let answer = self.deliver(name, origin, there.delay, struck, work).await;
-        if back.lost {
+        let response = self.deliver(name, origin, request.delay, has_send_fault, work).await;
+
+        if reply.lost {
             self.runtime.sleep(timeout).await;
-            self.world.step(Step::Unheard { client: self.client, name: name.into() });
-        } else if !back.delay.is_zero() {
-            self.runtime.sleep(back.delay).await;
+            self.world.trace(Step::Unheard { client: self.client, name: name.into() });
+        } else if !reply.delay.is_zero() {
+            self.runtime.sleep(reply.delay).await;
         }
-        sent.waits = false;
-        (!back.lost).then_some(answer)
+
+        guard.is_waiting = false;
+        (!reply.lost).then_some(response)
     }
 
-    /// Stops at the point. Returns how the request and the answer travel.
-    async fn ways(&self, name: &str, sends: Sends) -> Ways {
-        let (changes, ttl) = (self.arrive_at(name, sends), self.world.settings.ttl);
+    /// Passes the point, injects its faults, and decides how both messages are delivered.
+    async fn prepare(&self, name: &str, sends: Sends) -> RoundTrip {
+        let changes = self.arrive_at(name, sends);
+        let ttl = self.world.settings.ttl;
+
         let latency = {
             let mut state = self.world.state();
-            let occasion = Occasion::Point(&Point::EveryAccess, Sends::Surely);
-            for what in self.world.occur(&mut state, occasion, self.client) {
-                if let What::Latency(span) = what {
+            let event = TriggerEvent::Point(&Point::EveryAccess, Sends::ReliableAccess);
+            for what in self.world.fire_triggers(&mut state, event, self.client) {
+                if let LineAction::Latency(span) = what {
                     state.store_latency += span.of(ttl);
                 }
             }
-            let longest = state.store_latency;
-            state.latency(longest)
+            let max = state.store_latency;
+            state.random_latency(max)
         };
-        let struck = self.is_struck_while_sending(name);
-        if !struck {
-            self.let_others_run().await;
+
+        // After a `while sending` fault, the request must leave in this poll so that nothing can
+        // cancel it.
+        let has_send_fault = self.inject_send_faults(name);
+        if !has_send_fault {
+            self.yield_now().await;
         }
-        let [there, mut back] = [Leg::Request, Leg::Reply].map(|leg| way(leg, &changes, ttl));
-        back.delay += latency;
-        Ways { there, back, struck }
+
+        let [request, mut reply] =
+            [Leg::Request, Leg::Reply].map(|leg| delivery_of(leg, &changes, ttl));
+        reply.delay += latency;
+        RoundTrip { request, reply, has_send_fault }
     }
 
-    /// Carries out the faults that wait for this access to be sent. Returns whether there was one.
-    fn is_struck_while_sending(&self, name: &str) -> bool {
+    /// Injects the `while sending` faults of this access. Returns whether there were any.
+    fn inject_send_faults(&self, name: &str) -> bool {
         let mut state = self.world.state();
-        let before = state.notes.len();
-        if state.lives(self.client, self.life) {
+        let notes_before = state.fault_notes.len();
+        if state.is_alive(self.client, self.life) {
             let point = Point::Sending(name.to_owned());
-            let occasion = Occasion::Point(&point, Sends::Nothing);
-            let _no_message = self.world.occur(&mut state, occasion, self.client);
+            let event = TriggerEvent::Point(&point, Sends::Nothing);
+            let _actions = self.world.fire_triggers(&mut state, event, self.client);
         }
-        state.notes.len() > before
+        state.fault_notes.len() > notes_before
     }
 
-    /// Has the store do `work` after this delay. The trace shows when it was done, and under which
-    /// leases the client asked for it.
+    /// Has the store run `work` after `delay`, and traces it with the leases that the client held
+    /// when it sent the request.
     async fn deliver<R: Send + 'static>(
         &self,
         name: &str,
         origin: Origin,
         delay: Duration,
-        struck: bool,
+        has_send_fault: bool,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> R {
-        let (world, client, point) = (Arc::clone(&self.world), self.client, Arc::from(name));
+        let world = Arc::clone(&self.world);
+        let client = self.client;
+        let point = Arc::from(name);
         let held = world.state().leases_of(client, self.life, world.now());
-        let shared = world.state().tenures.shared_mode(&held);
-        let noted = move || {
-            let (answer, shows) = work();
-            let (now, mut state, lease) = (world.now(), world.state(), held.last().copied());
+        let shared = world.state().leases.shared_mode(&held);
+
+        let traced_work = move || {
+            let (response, shows) = work();
+
+            let now = world.now();
+            let mut state = world.state();
+            let lease = held.last().copied();
             let live = lease.is_some_and(|lease| state.is_live(lease, now));
-            let (name, shows) = (point, shows.map(Arc::from));
-            let does = Step::Does { client, name, origin, held, shared, lease, live, shows };
-            state.trace.add(now.as_nanos(), does);
-            answer
+            let shows = shows.map(Arc::from);
+            let step = Step::Does { client, name: point, origin, held, shared, lease, live, shows };
+            state.trace.add(now.as_nanos(), step);
+            response
         };
-        if delay.is_zero() && !struck {
-            noted()
+
+        if delay.is_zero() && !has_send_fault {
+            traced_work()
         } else {
-            self.send(name, delay, struck, noted).await
+            self.send(name, delay, has_send_fault, traced_work).await
         }
     }
 
-    /// Sends a request that takes this long to arrive, and waits for the answer.
+    /// Schedules `work` as an event after `delay`, and waits for its result.
     async fn send<R: Send + 'static>(
         &self,
         name: &str,
         delay: Duration,
-        struck: bool,
+        has_send_fault: bool,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
-        let (answer, answered) = oneshot::channel();
-        // A caller that dropped its call receives no answer.
-        let work = Box::new(move || drop(answer.send(work())));
-        let errand = Errand { client: self.client, name: name.into(), work };
+        let (sender, receiver) = oneshot::channel();
+        // Sending fails if the caller has dropped the access, which is fine.
+        let work = Box::new(move || drop(sender.send(work())));
+        let access = DelayedAccess { client: self.client, name: name.into(), work };
+
         {
             let mut state = self.world.state();
-            match state.link(self.client).filter(|link| struck && link.pauses > 0) {
-                Some(link) => link.unsent.push((delay, errand)),
-                None => state.events.put(self.world.now() + delay, Event::Errand(errand)),
+            match state.client_host(self.client).filter(|host| has_send_fault && host.pauses > 0) {
+                Some(host) => host.unsent.push(UnsentAccess { delay, access }),
+                None => {
+                    state.events.schedule(self.world.now() + delay, Event::DelayedAccess(access));
+                }
             }
         }
-        match answered.await {
-            Ok(answer) => answer,
+
+        match receiver.await {
+            Ok(response) => response,
             // The store panicked: the run has failed.
             Err(_) => future::pending().await,
         }
     }
 }
 
-/// An access that was sent. If its caller stops waiting for the answer, the trace notes that.
-struct Sent<'a> {
+/// Records in the trace if the caller drops an access that is in flight.
+struct AbandonGuard<'a> {
     node: &'a Node,
     name: &'a str,
-    waits: bool,
+    is_waiting: bool,
 }
 
-impl Drop for Sent<'_> {
+impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         let Node { world, client, life, .. } = self.node;
-        if self.waits && world.state().lives(*client, *life) {
-            world.step(Step::Abandons { client: *client, name: self.name.into() });
+        if self.is_waiting && world.state().is_alive(*client, *life) {
+            world.trace(Step::Abandons { client: *client, name: self.name.into() });
         }
     }
 }

@@ -1,91 +1,94 @@
-//! Decides which faults of the plan are due.
+//! Matches the events of a run against the triggers of its fault plan.
 
 use std::time::Duration;
 
-use super::plan::{Change, Fault, FaultPlan, Line, Operation, Point, What, When, Who};
+use super::plan::{Change, Fault, FaultPlan, Line, LineAction, LineTrigger, Operation, Point, Who};
 
-/// A fault plan, with the number of occasions that each fault still waits for.
+/// The faults of a plan, each with a countdown of the matching events until it fires.
 #[derive(Debug)]
-pub(super) struct Armed {
-    faults: Vec<Aimed>,
-    /// How many faults still wait for an occasion, not for a time.
+pub(super) struct Triggers {
+    faults: Vec<PlannedFault>,
+    /// How many faults are still waiting for an event.
     waiting: usize,
 }
 
-/// A fault of the plan, and whether it has happened.
 #[derive(Debug)]
-struct Aimed {
+struct PlannedFault {
     fault: Fault,
     line: Line,
-    /// From when occasions count.
+    /// Events before this time are ignored.
     from: Duration,
-    /// How many occasions are left until the fault happens.
-    left: u32,
-    /// Whether the fault has happened, and struck a client or the server.
-    struck: bool,
+    /// How many more matching events it takes to fire. Zero for a fault with a fixed time.
+    remaining: u32,
+    /// Whether the fault has fired and found a target.
+    was_injected: bool,
 }
 
-/// An event that faults can be aimed at.
+/// An event that can trigger faults.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Occasion<'a> {
+pub(super) enum TriggerEvent<'a> {
     Grant,
     Message(Operation),
     Point(&'a Point, Sends),
 }
 
-/// What a client sends from a point, and whether it can get lost.
+/// What a client sends at a point, which decides the message faults that can apply. Every variant
+/// from `ReliableAccess` onwards can be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sends {
     Nothing,
-    /// A request that is always answered, though perhaps late.
-    Surely,
-    /// A request that can get lost, or whose answer can.
-    Unsurely,
+    /// A store access that can be delayed, but not lost.
+    ReliableAccess,
+    /// A store access whose request or response can be lost.
+    FallibleAccess,
     /// A user's request to the client's service.
-    ToTheService,
+    UserRequest,
 }
 
-impl Armed {
+impl Triggers {
     pub(super) fn new(plan: &FaultPlan, ttl: Duration) -> Self {
-        let left = |line: &Line| match &line.when {
-            When::At(_) => 0,
-            When::Grant { nth, .. } | When::Message { nth, .. } | When::Point { nth, .. } => {
-                (*nth).max(1)
-            }
+        let remaining = |line: &Line| match &line.when {
+            LineTrigger::At(_) => 0,
+            LineTrigger::Grant { nth, .. }
+            | LineTrigger::Message { nth, .. }
+            | LineTrigger::Point { nth, .. } => (*nth).max(1),
         };
-        let aim = |fault: &Fault| {
+        let arm = |fault: &Fault| {
             let line = fault.line();
-            let struck = matches!(line.what, What::Only(_));
-            let left = left(&line);
+            let was_injected = matches!(line.what, LineAction::Only(_));
+            let remaining = remaining(&line);
             let from = line.from.of(ttl);
-            Aimed { fault: fault.clone(), line, from, left, struck }
+            PlannedFault { fault: fault.clone(), line, from, remaining, was_injected }
         };
-        let faults: Vec<_> = plan.faults.iter().map(aim).collect();
-        let waiting = faults.iter().filter(|aimed| aimed.left > 0).count();
+
+        let faults: Vec<_> = plan.faults.iter().map(arm).collect();
+        let waiting = faults.iter().filter(|planned| planned.remaining > 0).count();
         Self { faults, waiting }
     }
 
-    /// The faults that happen at a fixed time: the time and the index of each.
+    /// Returns the time and index of each fault that has a fixed time.
     pub(super) fn timed(&self, ttl: Duration) -> Vec<(Duration, usize)> {
-        let at = |(place, aimed): (usize, &Aimed)| match aimed.line.when {
-            When::At(span)
-                if !aimed.is_of_message()
-                    && !matches!(aimed.line.what, What::Only(_) | What::Start(_)) =>
+        let at = |(index, planned): (usize, &PlannedFault)| match planned.line.when {
+            LineTrigger::At(span)
+                if !planned.is_message_fault()
+                    && !matches!(planned.line.what, LineAction::Only(_) | LineAction::Start(_)) =>
             {
-                Some((span.of(ttl) + aimed.line.plus.of(ttl), place))
+                Some((span.of(ttl) + planned.line.plus.of(ttl), index))
             }
             _ => None,
         };
         self.faults.iter().enumerate().filter_map(at).collect()
     }
 
-    /// The latest time that a line `start WHO` has for exactly this `who`. Such lines then count as
-    /// having happened.
+    /// Returns the latest time among the `start` lines for exactly `who`, and marks them as
+    /// injected.
     pub(super) fn start_of(&mut self, who: Who, ttl: Duration) -> Duration {
         let mut latest = Duration::ZERO;
-        for aimed in self.faults.iter_mut().filter(|aimed| aimed.line.what == What::Start(who)) {
-            if let When::At(span) = aimed.line.when {
-                aimed.struck = true;
+        for planned in
+            self.faults.iter_mut().filter(|planned| planned.line.what == LineAction::Start(who))
+        {
+            if let LineTrigger::At(span) = planned.line.when {
+                planned.was_injected = true;
                 latest = latest.max(span.of(ttl));
             }
         }
@@ -93,68 +96,81 @@ impl Armed {
     }
 
     pub(super) fn has_shutdowns(&self) -> bool {
-        self.faults.iter().any(|aimed| matches!(aimed.line.what, What::ShutDown(..)))
+        self.faults.iter().any(|planned| matches!(planned.line.what, LineAction::ShutDown(..)))
     }
 
-    /// The faults that never happened, or struck nobody.
+    /// Returns the faults that never fired or found no target.
     pub(super) fn missed(&self) -> Vec<Fault> {
-        let missed = self.faults.iter().filter(|aimed| !aimed.struck);
-        missed.map(|aimed| aimed.fault.clone()).collect()
+        let missed = self.faults.iter().filter(|planned| !planned.was_injected);
+        missed.map(|planned| planned.fault.clone()).collect()
     }
 
-    pub(super) fn line(&self, place: usize) -> Option<&Line> {
-        self.faults.get(place).map(|aimed| &aimed.line)
+    pub(super) fn line(&self, index: usize) -> Option<&Line> {
+        self.faults.get(index).map(|planned| &planned.line)
     }
 
-    /// Records that the fault at index `place` struck somebody.
-    pub(super) fn struck(&mut self, place: usize) {
-        if let Some(aimed) = self.faults.get_mut(place) {
-            aimed.struck = true;
+    pub(super) fn mark_injected(&mut self, index: usize) {
+        if let Some(planned) = self.faults.get_mut(index) {
+            planned.was_injected = true;
         }
     }
 
-    /// The indices of the faults that happen on this occasion, which comes `at` this time.
-    pub(super) fn due(&mut self, occasion: Occasion<'_>, client: u32, at: Duration) -> Vec<usize> {
+    /// Counts an event of `client` at time `at`, and returns the indices of the faults that it
+    /// fires.
+    pub(super) fn fire(
+        &mut self,
+        event: TriggerEvent<'_>,
+        client: u32,
+        at: Duration,
+    ) -> Vec<usize> {
         let mut due = Vec::new();
         if self.waiting == 0 {
             return due;
         }
-        for (place, aimed) in self.faults.iter_mut().enumerate() {
-            if aimed.left > 0 && at >= aimed.from && aimed.waits_for(occasion, client) {
-                aimed.left -= 1;
-                if aimed.left == 0 {
-                    due.push(place);
+
+        for (index, planned) in self.faults.iter_mut().enumerate() {
+            if planned.remaining > 0 && at >= planned.from && planned.waits_for(event, client) {
+                planned.remaining -= 1;
+                if planned.remaining == 0 {
+                    due.push(index);
                 }
             }
         }
+
         self.waiting -= due.len();
         due
     }
 }
 
-impl Aimed {
-    fn is_of_message(&self) -> bool {
+impl PlannedFault {
+    fn is_message_fault(&self) -> bool {
         self.line.what.change().is_some()
     }
 
-    fn waits_for(&self, occasion: Occasion<'_>, client: u32) -> bool {
-        let client_fits = |of: &Option<u32>| of.is_none_or(|of| of == client);
-        let (of, same) = match (&self.line.when, occasion) {
-            (When::Grant { client, .. }, Occasion::Grant) => (client, !self.is_of_message()),
-            (When::Message { operation, client, .. }, Occasion::Message(sent)) => {
+    fn waits_for(&self, event: TriggerEvent<'_>, client: u32) -> bool {
+        let (only_client, is_match) = match (&self.line.when, event) {
+            (LineTrigger::Grant { client, .. }, TriggerEvent::Grant) => {
+                (client, !self.is_message_fault())
+            }
+            (LineTrigger::Message { operation, client, .. }, TriggerEvent::Message(sent)) => {
                 (client, operation.covers(sent))
             }
-            (When::Point { point, client, .. }, Occasion::Point(reached, sends)) => {
+            (LineTrigger::Point { point, client, .. }, TriggerEvent::Point(reached, sends)) => {
                 let fits = match (&self.line.what, self.line.what.change()) {
-                    (What::Overlap(_) | What::Cancel(_), _) if sends == Sends::ToTheService => true,
-                    (_, Some((_, Change::Delay(_)))) => sends >= Sends::Surely,
-                    (_, Some((_, Change::Lose))) => sends == Sends::Unsurely,
+                    (LineAction::Overlap(_) | LineAction::Cancel(_), _)
+                        if sends == Sends::UserRequest =>
+                    {
+                        true
+                    }
+                    (_, Some((_, Change::Delay(_)))) => sends >= Sends::ReliableAccess,
+                    (_, Some((_, Change::Lose))) => sends == Sends::FallibleAccess,
                     (_, change) => change.is_none(),
                 };
                 (client, point == reached && fits)
             }
             _ => return false,
         };
-        same && client_fits(of)
+
+        is_match && only_client.is_none_or(|only| only == client)
     }
 }

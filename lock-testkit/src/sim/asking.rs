@@ -1,73 +1,80 @@
-//! How plans change the requests of users to a client's service.
+//! Faults on user requests to a client's service: think time, overlap and cancellation. Plans call
+//! such a request `ask`.
 
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use super::{
     Node,
-    armed::{Occasion, Sends},
-    plan::{Point, What},
+    armed::{Sends, TriggerEvent},
+    plan::{LineAction, Point},
     trace::Step,
 };
 
-/// What the plan says about one request.
+/// The faults that apply to one user request.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Asking {
-    /// How long the user thinks first: `delay request of ask`.
-    pub(crate) thinks: Duration,
-    /// How long after this request the client's next one begins, even if this one has no answer
-    /// yet: `overlap ask`.
+pub(crate) struct RequestFaults {
+    /// How long the user waits before sending it: `delay request of ask`.
+    pub(crate) think_time: Duration,
+    /// How long after its start the client's next request begins, even if it has not finished:
+    /// `overlap ask`.
     pub(crate) overlap: Option<Duration>,
-    /// At which of its suspensions the request is dropped, from 0: `cancel ask`.
+    /// The suspension at which it is dropped, counted from 0: `cancel ask`.
     cancel_at: Option<u32>,
-    /// How long after its beginning the request is dropped: `cancel ask … after`.
+    /// How long after its start it is dropped: `cancel ask … after`.
     cancel_after: Option<Duration>,
 }
 
 impl Node {
-    /// Carries out the faults that wait for the client's next request.
-    pub(crate) fn next_request(&self) -> Asking {
-        let (mut asking, ttl) = (Asking::default(), self.world.settings.ttl);
+    /// Fires the triggers for the client's next request, and returns the faults that apply to it.
+    pub(crate) fn next_request(&self) -> RequestFaults {
+        let ttl = self.world.settings.ttl;
         let mut state = self.world.state();
-        let occasion = Occasion::Point(&Point::Ask, Sends::ToTheService);
-        for what in self.world.occur(&mut state, occasion, self.client) {
+        let event = TriggerEvent::Point(&Point::Ask, Sends::UserRequest);
+
+        let mut faults = RequestFaults::default();
+        for what in self.world.fire_triggers(&mut state, event, self.client) {
             match what {
-                What::Think(span) => asking.thinks += span.of(ttl),
-                What::Overlap(span) => asking.overlap = Some(span.of(ttl)),
-                What::Cancel(None) => {
+                LineAction::Think(span) => faults.think_time += span.of(ttl),
+                LineAction::Overlap(span) => faults.overlap = Some(span.of(ttl)),
+                LineAction::Cancel(None) => {
                     // Most requests are suspended only a few times.
-                    let most = if state.chooser.below(3) == 2 { 24 } else { 6 };
-                    asking.cancel_at = Some(state.chooser.below(most));
+                    let bound = if state.chooser.below(3) == 2 { 24 } else { 6 };
+                    faults.cancel_at = Some(state.chooser.below(bound));
                 }
-                What::Cancel(Some(span)) => asking.cancel_after = Some(span.of(ttl)),
+                LineAction::Cancel(Some(span)) => faults.cancel_after = Some(span.of(ttl)),
                 _ => {}
             }
         }
-        asking
+        faults
     }
 
-    /// Runs the request of this number. `None` if it was dropped, as a web server drops the
-    /// handler of a caller who hung up.
+    /// Runs request `number`. Returns `None` if a fault cancels it, as a web server drops the
+    /// handler of a caller who has disconnected.
     pub(crate) async fn serve<F: Future + Send>(
         &self,
         number: usize,
-        asking: Asking,
+        faults: RequestFaults,
         request: F,
     ) -> Option<F::Output> {
         self.world.state().last_request = self.world.now();
 
         let mut request = pin!(request);
-        let mut suspended = 0;
-        let mut timeout = asking.cancel_after.map(|after| Box::pin(self.runtime.sleep(after)));
+        let mut suspensions = 0;
+        let mut timeout = faults.cancel_after.map(|after| Box::pin(self.runtime.sleep(after)));
         poll_fn(|context| {
+            // Attribute the lock calls made during this poll to the request.
             self.world.state().waits.request = Some(number);
             let poll = request.as_mut().poll(context);
             self.world.state().waits.request = None;
-            let is_late = timeout.as_mut().is_some_and(|it| it.as_mut().poll(context).is_ready());
-            if poll.is_pending() && (is_late || asking.cancel_at == Some(suspended)) {
-                self.world.step(Step::HangsUp { client: self.client });
+
+            let has_timed_out =
+                timeout.as_mut().is_some_and(|timer| timer.as_mut().poll(context).is_ready());
+            if poll.is_pending() && (has_timed_out || faults.cancel_at == Some(suspensions)) {
+                self.world.trace(Step::HangsUp { client: self.client });
                 return Poll::Ready(None);
             }
-            suspended = suspended.saturating_add(1);
+
+            suspensions = suspensions.saturating_add(1);
             poll.map(Some)
         })
         .await

@@ -1,4 +1,4 @@
-//! The backend as a client sees it: behind the network.
+//! The backend through which a client calls the built-in lock server over the simulated network.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,99 +14,108 @@ use crate::call::{Request, Response, backend_by_call};
 
 /// A client's connection to the lock server.
 ///
-/// A call without an answer within the operation's timeout fails with an unknown effect, because
-/// its request may still arrive. Dropping a call does not take the request back either. If the call
-/// waited for a key, one more message ends the wait.
+/// A call that times out fails with an unknown effect, because its request may still arrive.
+/// Dropping a call does not recall the request either, but a further message cancels its wait for a
+/// key.
 #[derive(Debug)]
 pub(super) struct SimBackend {
     pub(super) world: Arc<World>,
     pub(super) client: u32,
-    /// How often the client had crashed when this connection began.
+    /// The life of the client process that owns this connection.
     pub(super) life: u32,
     pub(super) clock: LocalClock,
     pub(super) runtime: Runtime,
     pub(super) capabilities: Capabilities,
     /// Whether the server's backend has a `voter`, and a `handover`.
-    pub(super) votes: bool,
-    pub(super) hands_over: bool,
+    pub(super) has_voter: bool,
+    pub(super) has_handover: bool,
     pub(super) listeners: Arc<RevocationListeners>,
 }
 
-/// How far two clocks may drift apart, in parts per million. It is used to date the grants of
-/// waiters.
+/// The maximum drift between two clocks that [`to_client_clock`] allows for, in parts per million.
 const DRIFT_PPM: u32 = 10_000;
 
 impl SimBackend {
-    /// The wait of a locker outlasts every error that may pass. A direct call gets the error, so
-    /// that a test sees what its fault does.
-    async fn call(&self, ask: Request) -> Result<Response> {
+    /// Retries a locker's wait after transient errors. A direct backend call returns the error
+    /// instead, so that a test sees the effect of its fault.
+    async fn call(&self, request: Request) -> Result<Response> {
         loop {
-            let answer = self.call_once(&ask).await;
-            let (Request::Acquire { request, deadline }, Err(error)) = (&ask, &answer) else {
-                return answer;
+            let response = self.call_once(&request).await;
+            let (Request::Acquire { request: acquire, deadline }, Err(error)) =
+                (&request, &response)
+            else {
+                return response;
             };
+
             let now = self.clock.now();
             if !error.is_retryable()
-                || !request.has_single_use_id()
+                || !acquire.has_single_use_id()
                 || now >= *deadline
-                || !self.world.state().chooser.wait_goes_on()
+                || !self.world.state().chooser.decide_wait_retry()
             {
-                return answer;
+                return response;
             }
-            self.clock
-                .sleep_until((now + self.world.settings.op_timeout() / 4).min(*deadline))
-                .await;
+
+            let backoff = self.world.settings.op_timeout() / 4;
+            self.clock.sleep_until((now + backoff).min(*deadline)).await;
         }
     }
 
-    async fn call_once(&self, ask: &Request) -> Result<Response> {
-        let sent = self.clock.now();
-        let within = match ask {
-            Request::Acquire { deadline, .. } => deadline.since(sent),
+    async fn call_once(&self, request: &Request) -> Result<Response> {
+        let sent_at = self.clock.now();
+        let max_wait = match request {
+            Request::Acquire { deadline, .. } => deadline.since(sent_at),
             _ => Duration::ZERO,
         };
-        let timeout = within.saturating_add(self.world.settings.op_timeout());
-        let failed = |message| {
+        let timeout = max_wait.saturating_add(self.world.settings.op_timeout());
+
+        let unavailable = |message| {
             Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
-                .with_operation(ask.operation().word())
+                .with_operation(request.operation().word())
         };
-        let call = self.world.send(self.client, self.life, ask.clone(), within);
-        let Reply { answer, came, .. } = match timeout_at(&self.clock, sent + timeout, call).await {
-            Some(Some(reply)) => reply,
-            Some(None) => return Err(failed("the connection was lost".to_owned())),
-            None => return Err(failed(format!("no answer within {timeout:?}"))),
-        };
-        if let Some(request) = ask.acquire_request() {
-            let granted = answer.as_ref().is_ok_and(|answer| answer.grant().is_some());
-            self.world.state().wait_ends(request.id(), granted, self.world.now());
+        let call = self.world.send(self.client, self.life, request.clone(), max_wait);
+        let Reply { response, received_at, .. } =
+            match timeout_at(&self.clock, sent_at + timeout, call).await {
+                Some(Some(reply)) => reply,
+                Some(None) => return Err(unavailable("the connection was lost".to_owned())),
+                None => return Err(unavailable(format!("no answer within {timeout:?}"))),
+            };
+
+        if let Some(acquire) = request.acquire_request() {
+            let granted = response.as_ref().is_ok_and(|response| response.grant().is_some());
+            self.world.state().end_wait(acquire.id(), granted, self.world.now());
         }
-        let mut answer = answer.inspect_err(|error| {
+        let mut response = response.inspect_err(|error| {
             if error.kind() == ErrorKind::Unsupported {
-                self.world.step(Step::Unsupported { client: self.client, what: ask.verb() });
+                self.world.trace(Step::Unsupported { client: self.client, what: request.verb() });
             }
         })?;
-        if let (Some(request), Some(grant)) = (ask.acquire_request(), answer.grant_mut()) {
-            *grant = dated(*grant, sent, came);
-            self.believe(request.id(), grant.since + grant.ttl.get());
+
+        if let (Some(acquire), Some(grant)) = (request.acquire_request(), response.grant_mut()) {
+            *grant = to_client_clock(*grant, sent_at, received_at);
+            self.record_validity(acquire.id(), grant.since + grant.ttl.get());
         }
-        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) = (ask, &answer) {
-            self.believe(lease.id, sent + lease.ttl.get());
+        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) =
+            (request, &response)
+        {
+            self.record_validity(lease.id, sent_at + lease.ttl.get());
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Records that the client believes in this lease until its own clock shows `until`.
-    fn believe(&self, id: LeaseId, until: Timestamp) {
-        self.world.believe(self.client, id, self.clock.truth_of(until));
+    /// Records that the client considers this lease valid until its own clock shows `until`.
+    fn record_validity(&self, id: LeaseId, until: Timestamp) {
+        self.world.record_validity(self.client, id, self.clock.true_time_of(until));
     }
 }
 
-/// Converts the date of a grant from the server's clock to the client's. The new date is never
-/// later than the grant: the request was `sent` before it `came` to the server, and the client's
-/// clock runs at most `DRIFT_PPM` slower than the server's.
-fn dated(grant: Grant, sent: Timestamp, came: Timestamp) -> Grant {
-    let waited = grant.since.since(came);
-    let since = sent + waited.saturating_mul(1_000_000 - DRIFT_PPM) / 1_000_000;
+/// Converts a grant's start time from the server's clock to the client's.
+///
+/// The result is never later than the real start: the request was sent before it was received, and
+/// the client's clock runs at most `DRIFT_PPM` slower than the server's.
+fn to_client_clock(grant: Grant, sent_at: Timestamp, received_at: Timestamp) -> Grant {
+    let waited = grant.since.since(received_at);
+    let since = sent_at + waited.saturating_mul(1_000_000 - DRIFT_PPM) / 1_000_000;
     Grant { since, ..grant }
 }
 
@@ -135,20 +144,21 @@ backend_by_call! {
         async fn sign_off(&self) {}
 
         fn voter(&self) -> Option<&dyn VotingBackend> {
-            self.votes.then_some(self as &dyn VotingBackend)
+            self.has_voter.then_some(self as &dyn VotingBackend)
         }
 
         fn handover(&self) -> Option<&dyn HandoverBackend> {
-            if !self.hands_over {
-                self.world.step(Step::Unsupported { client: self.client, what: "handover" });
+            if !self.has_handover {
+                self.world.trace(Step::Unsupported { client: self.client, what: "handover" });
             }
-            self.hands_over.then_some(self as &dyn HandoverBackend)
+            self.has_handover.then_some(self as &dyn HandoverBackend)
         }
 
         fn inner_backend(&self) -> Option<&dyn LockBackend> {
             None
         }
     }
+
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.listeners.add(listener);
     }

@@ -1,4 +1,4 @@
-//! The wait for a reply.
+//! The future of a call to the lock server.
 
 use std::{
     future::Future,
@@ -11,14 +11,15 @@ use futures::{FutureExt as _, channel::oneshot::Receiver};
 
 use super::{message::Reply, world::World};
 
-/// A request that was sent, and the wait for its reply, which is `None` if the connection broke.
-/// Dropping the call does not take the request back. But if the call waits for a key, the drop
-/// notifies the server, which removes the call from the queue.
+/// Resolves to the reply, or to `None` if the connection broke.
+///
+/// Dropping it does not recall the request. If the call is waiting for a key, the server is
+/// notified and removes it from the queue.
 pub(super) struct Call {
     pub(super) world: Arc<World>,
     pub(super) number: u64,
     pub(super) client: u32,
-    /// How often the client had crashed when it sent the request.
+    /// The client's life when it sent the request.
     pub(super) life: u32,
     /// Whether the call waits in the queue of a key.
     pub(super) waits: bool,
@@ -35,7 +36,7 @@ impl Future for Call {
                 self.done = true;
                 Poll::Ready(reply)
             }
-            // The client has crashed, so that no reply will come.
+            // A closed channel means that the client has crashed, so no reply will come.
             Poll::Ready(Err(_)) | Poll::Pending => Poll::Pending,
         }
     }
@@ -44,7 +45,7 @@ impl Future for Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if !self.done {
-            self.world.hang_up(self.number, self.client, self.life, self.waits);
+            self.world.cancel_call(self.number, self.client, self.life, self.waits);
         }
     }
 }

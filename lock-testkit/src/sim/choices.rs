@@ -1,20 +1,22 @@
-//! The one stream of small numbers that decides everything in a run.
+//! The choice sequence: a recorded stream of small numbers that makes a run's random decisions. As
+//! in Hypothesis, a run is replayed by repeating the sequence, and shrunk by zeroing parts of it.
 
 use std::{fmt, str::FromStr};
 
 use crate::generate::split_mix;
 
-/// The choices of a run, in the order in which they were made. 0 is always the plainest choice:
-/// first come first served, no delay, no fault. After the last number, every choice is 0.
+/// The random decisions of a run, such as task order and latencies, as a sequence of numbers.
 ///
-/// A run records its choices, and [`Sim::choices`](super::Sim::choices) repeats them. Their text is
-/// short: numbers with commas, where `0x5` means five zeros.
+/// A run records its choices, and [`Sim::choices`](super::Sim::choices) replays them. 0 is always
+/// the simplest choice: FIFO order, no delay, no fault. All choices beyond the end of the sequence
+/// are 0.
 ///
-/// The text begins with `w` if a request has gone on waiting after an error. Without that, an error
-/// ends a wait, as it did in the runs whose choices were recorded before version 0.1.2.
+/// The text form separates the numbers with commas, and writes five zeros as `0x5`. It begins with
+/// `w` if a request kept waiting after an error. Without `w` an error ends the wait, as it did in
+/// runs recorded before version 0.1.2.
 ///
 /// ```
-/// use leasehold_testkit::sim::Choices;
+/// use leasehold_testkit::harness::Choices;
 ///
 /// let choices: Choices = "3,0x4,1".parse()?;
 /// assert_eq!(choices, Choices::from([3, 0, 0, 0, 0, 1, 0]));
@@ -27,23 +29,23 @@ pub struct Choices {
     waits_go_on: bool,
 }
 
-/// The word for `waits_go_on`.
+/// The prefix that stands for `waits_go_on` in the text form.
 const WAITS_GO_ON: &str = "w";
 
 impl Choices {
-    /// The numbers, without the zeros at the end.
+    /// Returns the numbers, without trailing zeros.
     #[must_use]
     pub fn numbers(&self) -> &[u32] {
         &self.numbers
     }
 
-    /// How many choices are not 0.
+    /// Returns the number of non-zero choices.
     #[must_use]
     pub fn unusual(&self) -> usize {
         self.numbers.iter().filter(|choice| **choice != 0).count()
     }
 
-    /// The first `count` choices; all later ones are 0.
+    /// Returns the first `count` choices. All later ones become 0.
     #[must_use]
     pub fn first(&self, count: usize) -> Self {
         Self {
@@ -52,20 +54,20 @@ impl Choices {
         }
     }
 
-    /// The same choices, but with 0 in the places `from..to`.
+    /// Returns a copy in which the choices at `from..to` are 0.
     #[must_use]
     pub fn plain_in(&self, from: usize, to: usize) -> Self {
-        let plain = |(place, choice): (usize, &u32)| {
-            if (from..to).contains(&place) { 0 } else { *choice }
+        let zeroed = |(index, choice): (usize, &u32)| {
+            if (from..to).contains(&index) { 0 } else { *choice }
         };
         Self {
             waits_go_on: self.waits_go_on,
-            ..self.numbers.iter().enumerate().map(plain).collect()
+            ..self.numbers.iter().enumerate().map(zeroed).collect()
         }
     }
 
-    /// The same choices, for a run in which waits outlast errors.
-    pub(super) fn with_waits_that_go_on(self) -> Self {
+    /// Returns the same choices for a run in which waits are retried after errors.
+    pub(super) fn with_wait_retries(self) -> Self {
         Self { waits_go_on: true, ..self }
     }
 }
@@ -87,26 +89,27 @@ impl FromIterator<u32> for Choices {
 
 impl fmt::Display for Choices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (first, mut between) = if self.waits_go_on { (WAITS_GO_ON, ",") } else { ("", "") };
-        f.write_str(first)?;
+        let (prefix, mut separator) = if self.waits_go_on { (WAITS_GO_ON, ",") } else { ("", "") };
+        f.write_str(prefix)?;
+
         for run in self.numbers.chunk_by(|one, other| *one == 0 && *other == 0) {
             match run {
-                [one] => write!(f, "{between}{one}")?,
-                zeros => write!(f, "{between}0x{}", zeros.len())?,
+                [one] => write!(f, "{separator}{one}")?,
+                zeros => write!(f, "{separator}0x{}", zeros.len())?,
             }
-            between = ",";
+            separator = ",";
         }
         Ok(())
     }
 }
 
-/// Why a text is not a list of choices.
+/// An error from parsing [`Choices`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no choices: a number or `0x` with a count up to 10000000 is expected, at `{0}`")]
 pub struct ParseChoicesError(String);
 
 /// More choices than any run makes.
-const MOST: usize = 10_000_000;
+const MAX_CHOICES: usize = 10_000_000;
 
 impl FromStr for Choices {
     type Err = ParseChoicesError;
@@ -115,86 +118,96 @@ impl FromStr for Choices {
         let mut numbers = Vec::new();
         let mut parts = text.split(',').map(str::trim).filter(|part| !part.is_empty()).peekable();
         let waits_go_on = parts.next_if_eq(&WAITS_GO_ON).is_some();
+
         for part in parts {
-            let bad = || ParseChoicesError(part.to_owned());
+            let invalid = || ParseChoicesError(part.to_owned());
             match part.strip_prefix("0x") {
                 Some(count) => {
-                    let count: usize = count.parse().map_err(|_| bad())?;
-                    if numbers.len().saturating_add(count) > MOST {
-                        return Err(bad());
+                    let count: usize = count.parse().map_err(|_| invalid())?;
+                    if numbers.len().saturating_add(count) > MAX_CHOICES {
+                        return Err(invalid());
                     }
                     numbers.resize(numbers.len() + count, 0);
                 }
-                None => numbers.push(part.parse().map_err(|_| bad())?),
+                None => numbers.push(part.parse().map_err(|_| invalid())?),
             }
         }
+
         Ok(Self { waits_go_on, ..Self::from(numbers) })
     }
 }
 
-/// Where the choices of a run come from, and what was chosen so far.
+/// Makes the choices of a run, from a seed or from a recording, and records them.
 #[derive(Debug)]
 pub(super) struct Chooser {
     source: Source,
-    made: Vec<u32>,
-    has_gone_on: bool,
+    recorded: Vec<u32>,
+    has_retried_wait: bool,
 }
 
 #[derive(Debug)]
 enum Source {
     /// The state of a SplitMix64 generator.
     Seed(u64),
-    Given(Choices),
+    Replay(Choices),
 }
 
 impl Chooser {
     pub(super) const fn seeded(seed: u64) -> Self {
-        Self { source: Source::Seed(seed), made: Vec::new(), has_gone_on: false }
+        Self { source: Source::Seed(seed), recorded: Vec::new(), has_retried_wait: false }
     }
 
-    pub(super) const fn given(choices: Choices) -> Self {
-        Self { source: Source::Given(choices), made: Vec::new(), has_gone_on: false }
+    pub(super) const fn replaying(choices: Choices) -> Self {
+        Self { source: Source::Replay(choices), recorded: Vec::new(), has_retried_wait: false }
     }
 
-    /// Chooses a number below `count`. If 0 is the only one, nothing is drawn or recorded.
+    /// Chooses a number below `count`. Consumes no choice if 0 is the only option.
     pub(super) fn below(&mut self, count: u32) -> u32 {
         if count < 2 {
             return 0;
         }
+
         let choice = match &mut self.source {
             Source::Seed(state) => draw(state, count),
-            Source::Given(given) => given.numbers.get(self.made.len()).map_or(0, |it| it % count),
+            Source::Replay(given) => {
+                given.numbers.get(self.recorded.len()).map_or(0, |choice| choice % count)
+            }
         };
-        self.made.push(choice);
+        self.recorded.push(choice);
         choice
     }
 
-    /// Chooses `true` in this many of a thousand cases.
-    pub(super) fn odds(&mut self, per_mille: u32) -> bool {
+    /// Returns `true` with a probability of `per_mille` / 1000.
+    pub(super) fn chance(&mut self, per_mille: u32) -> bool {
         if per_mille == 0 {
             return false;
         }
+
         let choice = match &mut self.source {
             Source::Seed(state) => u32::from(draw(state, 1_000) < per_mille),
-            Source::Given(given) => given.numbers.get(self.made.len()).map_or(0, |it| it % 2),
+            Source::Replay(given) => {
+                given.numbers.get(self.recorded.len()).map_or(0, |choice| choice % 2)
+            }
         };
-        self.made.push(choice);
+        self.recorded.push(choice);
         choice == 1
     }
 
-    /// Whether a wait goes on after an error.
-    pub(super) const fn wait_goes_on(&mut self) -> bool {
-        self.has_gone_on = !matches!(&self.source, Source::Given(given) if !given.waits_go_on);
-        self.has_gone_on
+    /// Decides whether a wait is retried after an error, and records that. Only a replay without
+    /// the `w` prefix says no.
+    pub(super) const fn decide_wait_retry(&mut self) -> bool {
+        self.has_retried_wait =
+            !matches!(&self.source, Source::Replay(given) if !given.waits_go_on);
+        self.has_retried_wait
     }
 
-    /// What was chosen.
-    pub(super) fn made(self) -> Choices {
-        Choices { waits_go_on: self.has_gone_on, ..Choices::from(self.made) }
+    /// Returns the recorded choices.
+    pub(super) fn into_choices(self) -> Choices {
+        Choices { waits_go_on: self.has_retried_wait, ..Choices::from(self.recorded) }
     }
 }
 
-/// Draws a number below `count`, and moves `state` on.
+/// Generates a number below `count`, and advances `state`.
 fn draw(state: &mut u64, count: u32) -> u32 {
     let high = split_mix(state) >> 32;
     // Lemire 2019: the high half of the product is uniform enough for a fault.

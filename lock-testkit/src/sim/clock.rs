@@ -1,4 +1,4 @@
-//! Clocks with a start and a rate of their own, which can also be set.
+//! Per-host clocks with their own offset and rate, which faults can step or skew.
 
 use std::{
     collections::BTreeMap,
@@ -13,115 +13,121 @@ use leasehold::{__internal::Mutex, Clock, Sleep, Timestamp, VirtualClock};
 
 /// A machine's view of the true time.
 ///
-/// Unlike other clocks, it can be set, also back. That happens to the server's clock and to the
-/// wall clocks of clients.
+/// Unlike other [`Clock`]s, it can be stepped, even backwards. Faults do that to the server's clock
+/// and to the wall clocks of clients.
 #[derive(Clone, Debug)]
 pub(super) struct LocalClock(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    truth: VirtualClock,
+    true_clock: VirtualClock,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    view: View,
-    /// Grows with every change of the view, so that waits compute their timers again.
-    changes: u64,
-    next: u64,
-    waiting: BTreeMap<u64, Waker>,
+    mapping: Mapping,
+    /// Incremented whenever the mapping changes, so that sleepers recompute their timers.
+    generation: u64,
+    last_sleep_id: u64,
+    sleepers: BTreeMap<u64, Waker>,
 }
 
-/// What the clock shows: `local` at the instant `truth`, and from there at a rate of
-/// `1 + ppm / 10⁶`.
+/// A linear map from true time to local time. The clock shows `local` at `true_time`, and advances
+/// at a rate of `1 + ppm / 10⁶`.
 #[derive(Clone, Copy, Debug)]
-struct View {
-    truth: u64,
+struct Mapping {
+    true_time: u64,
     local: u64,
     ppm: i32,
 }
 
 const MILLION: i128 = 1_000_000;
 
-impl View {
-    fn local(self, truth: Timestamp) -> Timestamp {
-        let passed = i128::from(truth.as_nanos()) - i128::from(self.truth);
-        let passed = passed + floor(passed * i128::from(self.ppm), MILLION);
-        Timestamp::from_nanos(narrow(i128::from(self.local) + passed))
+impl Mapping {
+    fn to_local(self, true_time: Timestamp) -> Timestamp {
+        let elapsed = i128::from(true_time.as_nanos()) - i128::from(self.true_time);
+        let elapsed = elapsed + div_floor(elapsed * i128::from(self.ppm), MILLION);
+        Timestamp::from_nanos(saturate(i128::from(self.local) + elapsed))
     }
 
     /// The first true instant at which the clock shows `local` or more.
-    fn truth(self, local: Timestamp) -> Timestamp {
+    fn to_true(self, local: Timestamp) -> Timestamp {
         if local == Timestamp::MAX {
             return local;
         }
-        let left = i128::from(local.as_nanos()) - i128::from(self.local);
-        let left = left - floor(left * i128::from(self.ppm), MILLION + i128::from(self.ppm));
-        Timestamp::from_nanos(narrow(i128::from(self.truth) + left))
+        let remaining = i128::from(local.as_nanos()) - i128::from(self.local);
+        let remaining =
+            remaining - div_floor(remaining * i128::from(self.ppm), MILLION + i128::from(self.ppm));
+        Timestamp::from_nanos(saturate(i128::from(self.true_time) + remaining))
     }
 }
 
-/// The quotient, rounded down. A run divides at every step, and 64 bits are several times faster.
-fn floor(dividend: i128, divisor: i128) -> i128 {
+/// Divides and rounds down. This is a hot path, and 64-bit division is several times faster.
+fn div_floor(dividend: i128, divisor: i128) -> i128 {
     match (i64::try_from(dividend), i64::try_from(divisor)) {
         (Ok(dividend), Ok(divisor)) => dividend.div_euclid(divisor).into(),
         _ => dividend.div_euclid(divisor),
     }
 }
 
-fn narrow(nanos: i128) -> u64 {
+fn saturate(nanos: i128) -> u64 {
     u64::try_from(nanos.max(0)).unwrap_or(u64::MAX)
 }
 
 impl LocalClock {
     /// A clock that shows `start` now and runs `ppm` parts per million fast.
-    pub(super) fn new(truth: &VirtualClock, start: Timestamp, ppm: i32) -> Self {
-        let view = View { truth: truth.now().as_nanos(), local: start.as_nanos(), ppm };
-        let state = State { view, changes: 0, next: 0, waiting: BTreeMap::new() };
-        Self(Arc::new(Shared { truth: truth.clone(), state: Mutex::new(state) }))
+    pub(super) fn new(true_clock: &VirtualClock, start: Timestamp, ppm: i32) -> Self {
+        let mapping =
+            Mapping { true_time: true_clock.now().as_nanos(), local: start.as_nanos(), ppm };
+        let state = State { mapping, generation: 0, last_sleep_id: 0, sleepers: BTreeMap::new() };
+        Self(Arc::new(Shared { true_clock: true_clock.clone(), state: Mutex::new(state) }))
     }
 
-    /// Sets the clock forward or back, at the earliest to its origin.
+    /// Steps the clock forwards or backwards, but not beyond its origin.
     pub(super) fn step(&self, nanos: i64) {
-        self.change(|view| view.local = narrow(i128::from(view.local) + i128::from(nanos)));
+        self.change(|mapping| {
+            mapping.local = saturate(i128::from(mapping.local) + i128::from(nanos));
+        });
     }
 
     /// Makes the clock run this many parts per million fast from now on.
-    pub(super) fn run_at(&self, ppm: i32) {
-        self.change(|view| view.ppm = ppm);
+    pub(super) fn set_drift(&self, ppm: i32) {
+        self.change(|mapping| mapping.ppm = ppm);
     }
 
     /// The first true instant at which the clock shows `local` or more.
-    pub(super) fn truth_of(&self, local: Timestamp) -> Timestamp {
-        self.0.state.lock().view.truth(local)
+    pub(super) fn true_time_of(&self, local: Timestamp) -> Timestamp {
+        self.0.state.lock().mapping.to_true(local)
     }
 
-    fn change(&self, change: impl FnOnce(&mut View)) {
-        let truth = self.0.truth.now();
+    /// Rebases the mapping on the current instant, applies `change`, and wakes all sleepers.
+    fn change(&self, change: impl FnOnce(&mut Mapping)) {
+        let true_time = self.0.true_clock.now();
         let mut state = self.0.state.lock();
-        let local = state.view.local(truth).as_nanos();
-        state.view = View { truth: truth.as_nanos(), local, ..state.view };
-        change(&mut state.view);
-        state.changes += 1;
-        let waiting = std::mem::take(&mut state.waiting);
+        let local = state.mapping.to_local(true_time).as_nanos();
+        state.mapping = Mapping { true_time: true_time.as_nanos(), local, ..state.mapping };
+        change(&mut state.mapping);
+        state.generation += 1;
+
+        let sleepers = std::mem::take(&mut state.sleepers);
         drop(state);
-        waiting.into_values().for_each(Waker::wake);
+        sleepers.into_values().for_each(Waker::wake);
     }
 }
 
 impl Clock for LocalClock {
     fn now(&self) -> Timestamp {
-        let truth = self.0.truth.now();
-        self.0.state.lock().view.local(truth)
+        let true_time = self.0.true_clock.now();
+        self.0.state.lock().mapping.to_local(true_time)
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
-        Box::pin(Wait { clock: self.clone(), deadline, number: None, timer: None })
+        Box::pin(LocalSleep { clock: self.clone(), deadline, id: None, timer: None })
     }
 }
 
-/// The two clocks of a client, as its runtime has them.
+/// The monotonic clock and the wall clock of a client.
 #[derive(Debug)]
 pub(super) struct ClientClock {
     pub(super) monotonic: LocalClock,
@@ -142,33 +148,37 @@ impl Clock for ClientClock {
     }
 }
 
-struct Wait {
+/// A sleep until a local instant, which follows steps and rate changes of its clock.
+struct LocalSleep {
     clock: LocalClock,
     deadline: Timestamp,
-    number: Option<u64>,
-    /// The value of `changes` when the timer was made, and the timer.
+    id: Option<u64>,
+    /// A timer in true time, and the generation for which it was computed.
     timer: Option<(u64, Sleep)>,
 }
 
-impl Future for Wait {
+impl Future for LocalSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
-        let truth = this.clock.0.truth.now();
+        let true_time = this.clock.0.true_clock.now();
         let mut state = this.clock.0.state.lock();
-        if state.view.local(truth) >= this.deadline {
+        if state.mapping.to_local(true_time) >= this.deadline {
             return Poll::Ready(());
         }
-        let number = *this.number.get_or_insert_with(|| {
-            state.next += 1;
-            state.next
+
+        let id = *this.id.get_or_insert_with(|| {
+            state.last_sleep_id += 1;
+            state.last_sleep_id
         });
-        state.waiting.insert(number, context.waker().clone());
-        let (changes, due) = (state.changes, state.view.truth(this.deadline));
+        state.sleepers.insert(id, context.waker().clone());
+        let generation = state.generation;
+        let due = state.mapping.to_true(this.deadline);
         drop(state);
-        if this.timer.as_ref().is_none_or(|(made, _)| *made != changes) {
-            this.timer = Some((changes, this.clock.0.truth.sleep_until(due)));
+
+        if this.timer.as_ref().is_none_or(|(computed_for, _)| *computed_for != generation) {
+            this.timer = Some((generation, this.clock.0.true_clock.sleep_until(due)));
         }
         match &mut this.timer {
             Some((_, timer)) => timer.as_mut().poll(context),
@@ -177,10 +187,10 @@ impl Future for Wait {
     }
 }
 
-impl Drop for Wait {
+impl Drop for LocalSleep {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
-            self.clock.0.state.lock().waiting.remove(&number);
+        if let Some(id) = self.id {
+            self.clock.0.state.lock().sleepers.remove(&id);
         }
     }
 }
@@ -217,7 +227,7 @@ mod tests {
             let clock = LocalClock::new(&truth, Timestamp::from_nanos(5), ppm);
             for nanos in [5, 6, 1_000, 1_000_003] {
                 let deadline = Timestamp::from_nanos(nanos);
-                let due = clock.truth_of(deadline);
+                let due = clock.true_time_of(deadline);
                 truth.jump_to(due);
                 assert!(clock.now() >= deadline, "{ppm} {nanos}");
             }

@@ -1,14 +1,14 @@
-//! How much a run tried. A run that tried little proves little, even if nothing is wrong.
+//! Counts what a run exercised. A passing run that exercised little proves little.
 
 use std::{collections::BTreeSet, ops::AddAssign, sync::Arc};
 
-/// What the clients did in one run, or in many.
+/// What the clients exercised in a run. Use `+=` to combine several runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     /// How many leases the server granted.
     pub granted: u64,
-    /// How many leases ran out before their client released them. Leases of clients that crashed
-    /// don't count.
+    /// How many leases expired before their client released them, excluding those of crashed
+    /// clients.
     pub outlived: u64,
     /// The names of the [points](super::Node::point) that clients reached.
     pub points: BTreeSet<Arc<str>>,

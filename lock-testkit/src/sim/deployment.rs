@@ -1,27 +1,28 @@
-//! Simulated servers that clients reach through a real backend, in place of the lock server.
+//! The interface to simulated servers that replace the built-in lock server. Clients reach them
+//! through a real backend. Redis is the only implementation.
 
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 use leasehold::{FencingToken, LockBackend, Runtime, Timestamp};
 
 use super::{
-    plan::{Keeps, Line, Place, RedisFault, What, Who},
+    plan::{Keeps, Line, LineAction, Place, RedisFault, Who},
     world::World,
 };
 
-/// Describes such servers.
+/// The configuration from which each run creates its [`Deployment`].
 pub(super) trait Deploy: Debug + Send + Sync {
-    /// Starts them for one run.
+    /// Starts the servers for one run.
     fn deploy(&self, world: &World, seed: u64) -> Box<dyn Deployment>;
 
-    /// Why this line of a plan can never happen to them, if that is so.
-    fn objection_to(&self, line: &Line) -> Option<String>;
+    /// Returns why `line` can never take effect on these servers, or `None` if it can.
+    fn validation_error(&self, line: &Line) -> Option<String>;
 }
 
-/// The servers of one run, and the network between them and the clients. The state of the world
-/// is not locked in any call.
+/// The servers of one run, and the network between them and the clients. Callers must not hold the
+/// lock on the world's state.
 pub(super) trait Deployment: Debug + Send + Sync {
-    /// The backend of a process that has just started, after `life` crashes of its client.
+    /// Creates the backend of a client process that has just started.
     fn backend(&self, client: u32, life: u32, runtime: &Runtime) -> Arc<dyn LockBackend>;
 
     /// When the next event is due.
@@ -30,7 +31,8 @@ pub(super) trait Deployment: Debug + Send + Sync {
     /// Handles the next event.
     fn advance(&self, world: &World);
 
-    fn strike(&self, world: &World, strike: &Strike);
+    /// Injects a fault.
+    fn inject(&self, world: &World, injection: &Injection);
 
     /// Ends the fault with this number.
     fn heal(&self, world: &World, number: usize);
@@ -39,31 +41,39 @@ pub(super) trait Deployment: Debug + Send + Sync {
     fn live_tokens(&self) -> BTreeSet<FencingToken>;
 }
 
-/// A fault that begins.
+/// A fault to inject into a deployment.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
-pub(super) struct Strike {
+pub(super) struct Injection {
+    /// Identifies the fault in [`Deployment::heal`].
     pub(super) number: usize,
     pub(super) fault: RedisFault,
-    pub(super) lasts: Duration,
+    pub(super) duration: Duration,
     /// The client that `holder` means.
     pub(super) holder: Option<u32>,
 }
 
-/// What a fault of the lock server, or of the way to it, is on Redis.
-pub(super) fn on_redis(what: What) -> What {
+/// Translates a fault of the built-in server or its network into the Redis equivalent.
+pub(super) fn on_redis(what: LineAction) -> LineAction {
     let place = Place::Server(None);
     match what {
-        What::Pause { who: Who::Server, span } => What::Redis(RedisFault::Freeze(place), span),
-        What::Partition { who, span } => {
+        LineAction::Pause { who: Who::Server, span } => {
+            LineAction::Redis(RedisFault::Freeze(place), span)
+        }
+        LineAction::Partition { who, span } => {
             let from = vec![Place::Clients(if who == Who::Server { Who::Clients } else { who })];
-            What::Redis(RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true }, span)
+            LineAction::Redis(
+                RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true },
+                span,
+            )
         }
-        What::Restart { data, down } => {
+        LineAction::Restart { data, down } => {
             let keeps = if data { Keeps::Everything } else { Keeps::Nothing };
-            What::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
+            LineAction::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
         }
-        What::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
+        LineAction::Failover { lost, down } => {
+            LineAction::Redis(RedisFault::FailOver { lost }, down)
+        }
         _ => what,
     }
 }

@@ -1,4 +1,4 @@
-//! What a client asked of the lock server and what it was answered, as reports show it.
+//! Summaries of lock requests and responses, as traces and reports show them.
 
 use std::{fmt, time::Duration};
 
@@ -11,12 +11,13 @@ use leasehold::{
 use super::{message::Reply, trace::KeyList};
 use crate::call::{Request, Response};
 
-/// A request to the lock server. `Display` is a phrase such as `acquire of "job" (exclusive)`.
+/// What a request to the lock server is about. It displays as a phrase such as `acquire of "job"
+/// (exclusive)`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct About {
     verb: &'static str,
     pub(crate) keys: KeyList,
-    /// The mode and the permits, if it asks for a lease.
+    /// The mode and the number of permits, if it requests a lease.
     terms: Option<(Mode, u32)>,
     /// How long the client waits for the keys.
     pub(crate) within: Duration,
@@ -27,7 +28,7 @@ pub(crate) struct About {
 impl About {
     pub(super) fn of(request: &Request, within: Duration) -> Self {
         let keys = KeyList(request.keys().into_iter().cloned().collect());
-        let terms = request.acquire_request().map(|asked| (asked.mode(), asked.permits()));
+        let terms = request.acquire_request().map(|acquire| (acquire.mode(), acquire.permits()));
         let is_for_mark = request.acquire_request().is_some_and(is_for_job_mark);
         Self { verb: request.verb(), keys, terms, within, is_for_mark }
     }
@@ -43,6 +44,7 @@ impl fmt::Display for About {
         if !self.keys.0.is_empty() {
             write!(f, " of {}", self.keys)?;
         }
+
         match self.terms {
             None => Ok(()),
             Some((Mode::Exclusive, _)) => f.write_str(" (exclusive)"),
@@ -74,40 +76,42 @@ impl Request {
     }
 }
 
-/// An answer of the lock server.
+/// The outcome of a call to the lock server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Said {
+pub(crate) enum CallOutcome {
     /// A grant with this token.
     Granted(u64),
-    /// The call did what it was for.
+    /// Any other success.
     Done,
-    /// It did not, for this reason. `holders` are the clients that had its keys.
+    /// A rejection. `holders` are the clients that held the requested keys.
     Refused { why: &'static str, holders: Vec<u32> },
     /// An error of this kind, with its whole message.
     Failed { kind: &'static str, message: String },
 }
 
-impl Said {
+impl CallOutcome {
     pub(super) fn of(reply: &Reply) -> Self {
         let failed =
             |error: &Error| Self::Failed { kind: error.kind().name(), message: error.to_string() };
-        match (&reply.answer, reply.token()) {
+
+        match (&reply.response, reply.token()) {
             (_, Some(token)) => Self::Granted(token.get()),
             (Err(error), _) => failed(error),
-            (Ok(answer), _) => match (refusal(answer), answer) {
+            (Ok(response), _) => match (rejection_reason(response), response) {
                 (Some(why), _) => Self::Refused { why, holders: reply.holders.clone() },
-                (None, Response::ExtendMany(each)) => {
-                    each.iter().find_map(|one| one.as_ref().err()).map_or(Self::Done, failed)
-                }
+                (None, Response::ExtendMany(results)) => results
+                    .iter()
+                    .find_map(|result| result.as_ref().err())
+                    .map_or(Self::Done, failed),
                 (None, _) => Self::Done,
             },
         }
     }
 }
 
-fn refusal(answer: &Response) -> Option<&'static str> {
-    const OVER: &str = "the lease had ended";
-    Some(match answer {
+fn rejection_reason(response: &Response) -> Option<&'static str> {
+    const LEASE_ENDED: &str = "the lease had ended";
+    Some(match response {
         Response::TryAcquire(TryAcquire::Held(held)) => match held.reason {
             ContentionReason::Quarantine => "rejected during the quarantine",
             ContentionReason::Queue => "rejected because others are waiting",
@@ -117,19 +121,20 @@ fn refusal(answer: &Response) -> Option<&'static str> {
             ContentionReason::Quarantine => "timed out during the quarantine",
             _ => "timed out",
         },
-        Response::ExtendMany(each) => {
-            each.iter().any(|one| matches!(one, Ok(Extension::Lost))).then_some(OVER)?
-        }
+        Response::ExtendMany(results) => results
+            .iter()
+            .any(|result| matches!(result, Ok(Extension::Lost)))
+            .then_some(LEASE_ENDED)?,
         Response::Extend(Extension::Lost)
         | Response::Downgrade(Downgrade::Lost)
         | Response::Resume(Resume::Lost)
         | Response::Raise(Raise::Lost)
-        | Response::Release(Release::NotHeld) => OVER,
+        | Response::Release(Release::NotHeld) => LEASE_ENDED,
         _ => return None,
     })
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for CallOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Granted(token) => write!(f, "granted, token {token}"),

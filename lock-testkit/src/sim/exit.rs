@@ -1,26 +1,33 @@
-//! How the process of a client ends: in a crash, or in a shutdown.
+//! The faults that end a client's process: crashes and graceful shutdowns.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{join, join_all};
 use leasehold::Clock as _;
 
-use super::world::{Event, Order, Over, State, World};
+use super::world::{ActiveFault, Command, Event, State, World};
 
 impl World {
+    /// Kills a client's process. A new one starts after `down`, or never if that is `None`.
     pub(super) fn crash(
         &self,
         state: &mut State,
         client: u32,
         down: Option<Duration>,
-        words: &Arc<str>,
+        description: &Arc<str>,
     ) {
-        let Some(link) = state.link(client).filter(|link| link.up) else { return };
-        link.returns = down.is_some();
+        let Some(host) = state.client_host(client).filter(|host| host.is_up) else { return };
+        host.will_start = down.is_some();
         self.end_process(state, client);
-        let note = self.note(state, Arc::clone(words), Some(client), down.unwrap_or(Duration::MAX));
+
+        let note = self.record_fault(
+            state,
+            Arc::clone(description),
+            Some(client),
+            down.unwrap_or(Duration::MAX),
+        );
         if let Some(down) = down {
-            state.events.put(self.now() + down, Event::Over(Over::Crash(client), note));
+            state.events.schedule(self.now() + down, Event::Heal(ActiveFault::Crash(client), note));
         }
     }
 
@@ -30,44 +37,57 @@ impl World {
         state: &mut State,
         client: u32,
         grace: Duration,
-        words: &Arc<str>,
+        description: &Arc<str>,
     ) {
-        let Some(link) = state.link(client).filter(|link| link.up && !link.is_closing) else {
+        let Some(host) = state.client_host(client).filter(|host| host.is_up && !host.is_closing)
+        else {
             return;
         };
-        link.is_closing = true;
-        link.returns = true;
-        let note = self.note(state, Arc::clone(words), Some(client), grace);
-        state.orders.push_back(Order::ShutDown { client, grace, note });
+        host.is_closing = true;
+        host.will_start = true;
+
+        let note = self.record_fault(state, Arc::clone(description), Some(client), grace);
+        state.commands.push_back(Command::ShutDown { client, grace, note });
     }
 
-    /// The task of a client that shuts its lockers down, and then has its process replaced.
+    /// The shutdown task: shuts the client's lockers down, waits out `grace`, and restarts the
+    /// process.
     pub(super) async fn close(self: Arc<Self>, client: u32, grace: Duration, note: usize) {
-        let parts = self.state().link(client).map(|it| (it.clock.clone(), it.lockers.clone()));
+        let parts =
+            self.state().client_host(client).map(|host| (host.clock.clone(), host.lockers.clone()));
         let Some((clock, lockers)) = parts else { return };
+
         let shutdowns = join_all(lockers.iter().map(|locker| locker.shutdown(grace)));
         join(shutdowns, clock.sleep_until(clock.now() + grace)).await;
+
         let mut state = self.state();
-        // A fault that was aimed at one of the releases may have crashed the client.
-        if state.link(client).is_some_and(|link| link.is_closing) {
+        // A fault triggered by one of the releases may have crashed the client meanwhile.
+        if state.client_host(client).is_some_and(|host| host.is_closing) {
             self.end_process(&mut state, client);
-            state.events.put(self.now(), Event::Over(Over::Crash(client), note));
+            state.events.schedule(self.now(), Event::Heal(ActiveFault::Crash(client), note));
         }
     }
 
     fn end_process(&self, state: &mut State, client: u32) {
-        let closed = Event::Closed { client, last_call: state.next_call, epoch: state.host.epoch };
-        let Some(link) = state.link(client) else { return };
-        link.up = false;
-        link.is_closing = false;
-        link.life += 1;
-        let reachable = link.cuts == 0;
-        let at = self.now().max(link.last_request);
-        state.calls.retain(|_, open| open.client != client);
-        state.orders.push_back(Order::Kill(client));
+        let closed = Event::ConnectionClosed {
+            client,
+            last_call: state.last_call,
+            epoch: state.server.epoch,
+        };
+        let Some(host) = state.client_host(client) else { return };
+        host.is_up = false;
+        host.is_closing = false;
+        host.life += 1;
+        let reachable = host.partitions == 0;
+        let at = self.now().max(host.last_request);
+
+        state.calls.retain(|_, pending| pending.client != client);
+        state.commands.push_back(Command::Kill(client));
+
+        // The server sees the connection close after the requests that are still in flight.
         if reachable {
-            let at = at + state.latency(self.settings.latency);
-            state.events.put(at, closed);
+            let at = at + state.random_latency(self.settings.latency);
+            state.events.schedule(at, closed);
         }
     }
 }

@@ -1,54 +1,58 @@
-//! Ends faults.
+//! Heals faults when their time is up. Faults can overlap, so a host recovers only when its last
+//! one ends.
 
 use std::sync::Arc;
 
 use super::{
     thread::thread_of,
     trace::Step,
-    world::{Order, Over, World},
+    world::{ActiveFault, Command, World},
 };
 
 impl World {
-    /// Ends a fault.
-    pub(super) fn over(&self, over: Over, number: usize) {
+    /// Ends a fault. `number` is its index in the run's fault notes.
+    pub(super) fn heal(&self, fault: ActiveFault, number: usize) {
         let now = self.now();
         let mut state = self.state();
         let state = &mut *state;
-        if let Some(note) = state.notes.get_mut(number) {
+
+        if let Some(note) = state.fault_notes.get_mut(number) {
             note.to_ns = now.as_nanos();
             state.trace.add(now.as_nanos(), Step::Over(Arc::clone(&note.words)));
         }
-        match over {
-            Over::Pause(owner) => {
-                let pauses = match state.link(owner) {
-                    Some(link) => &mut link.pauses,
-                    None => &mut state.host.pauses,
+
+        match fault {
+            ActiveFault::Pause(owner) => {
+                let pauses = match state.client_host(owner) {
+                    Some(host) => &mut host.pauses,
+                    None => &mut state.server.pauses,
                 };
                 *pauses -= 1;
+
                 if *pauses == 0 {
-                    state.orders.push_back(Order::Resume(thread_of(owner)));
-                    if state.link(owner).is_none_or(|link| link.blocks == 0) {
-                        state.orders.push_back(Order::Resume(owner));
+                    state.commands.push_back(Command::Resume(thread_of(owner)));
+                    if state.client_host(owner).is_none_or(|host| host.blocks == 0) {
+                        state.commands.push_back(Command::Resume(owner));
                     }
                 }
             }
-            Over::Block(client) => {
-                let Some(link) = state.link(client) else { return };
-                link.blocks -= 1;
-                if link.blocks == 0 && link.pauses == 0 {
-                    state.orders.push_back(Order::Resume(client));
+            ActiveFault::Block(client) => {
+                let Some(host) = state.client_host(client) else { return };
+                host.blocks -= 1;
+                if host.blocks == 0 && host.pauses == 0 {
+                    state.commands.push_back(Command::Resume(client));
                 }
             }
-            Over::Strike => state.orders.push_back(Order::Heal(number)),
-            Over::Partition(cut) => {
-                for client in cut {
-                    if let Some(link) = state.link(client) {
-                        link.cuts -= 1;
+            ActiveFault::Deployment => state.commands.push_back(Command::Heal(number)),
+            ActiveFault::Partition(clients) => {
+                for client in clients {
+                    if let Some(host) = state.client_host(client) {
+                        host.partitions -= 1;
                     }
                 }
             }
-            Over::Crash(client) => state.orders.push_back(Order::Begin(client)),
-            Over::Restart => state.host.downs -= 1,
+            ActiveFault::Crash(client) => state.commands.push_back(Command::Start(client)),
+            ActiveFault::Restart => state.server.outages -= 1,
         }
     }
 }

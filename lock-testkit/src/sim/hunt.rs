@@ -1,4 +1,4 @@
-//! Looks for a fault plan that breaks something, and shrinks it.
+//! Property-based search for a fault plan under which a run fails.
 
 use std::fmt;
 
@@ -12,15 +12,15 @@ use crate::seeded;
 pub struct PlanHunt {
     /// Which kinds of faults the plans have.
     pub kinds: Kinds,
-    /// How many clients plans may aim at.
+    /// How many clients plans may target.
     pub clients: u32,
-    /// The names of [points](super::Node::point) that plans may aim at.
+    /// The names of the [points](super::Node::point) that plans may target.
     pub points: &'static [&'static str],
-    /// How many faults a plan has at the most.
+    /// The maximum number of faults in a plan.
     pub faults: usize,
     /// The seed of the first plan. Each later plan has the next seed.
     pub first: u64,
-    /// How many plans are tried at most.
+    /// The maximum number of plans to try.
     pub plans: u64,
 }
 
@@ -32,7 +32,7 @@ impl Default for PlanHunt {
 }
 
 impl PlanHunt {
-    /// The plan of a seed.
+    /// Generates the plan of a seed.
     pub(crate) fn plan(&self, seed: u64) -> FaultPlan {
         self.tree(seed).map_or(FaultPlan::NONE, |tree| tree.current())
     }
@@ -52,12 +52,12 @@ pub struct PlanSearchResult {
     pub failure: Option<Box<PlanFailure>>,
 }
 
-/// A plan that breaks something.
+/// A failing plan, before and after shrinking.
 #[derive(Clone, Debug)]
 pub struct PlanFailure {
     /// The first run that failed, before shrinking.
     pub first: SimReplay,
-    /// What is wrong.
+    /// The check that failed.
     pub finding: Finding,
     /// The smallest run found that fails in the same way.
     pub run: Run,
@@ -72,7 +72,8 @@ impl fmt::Display for PlanFailure {
     }
 }
 
-/// Makes the plan of a seed. One version of this crate makes the same plan on every machine.
+/// Generates the plan of a seed. A given version of this crate generates the same plan on every
+/// machine.
 #[must_use]
 pub fn generate_plan(
     seed: u64,
@@ -84,9 +85,8 @@ pub fn generate_plan(
     PlanHunt { kinds, clients, points, faults, ..PlanHunt::default() }.plan(seed)
 }
 
-/// Runs plan after plan until one breaks something, then shrinks that plan: first to fewer and
-/// simpler faults, then to fewer [choices](Choices) other than 0, until nothing more can be left
-/// out.
+/// Runs generated plans until one fails, and shrinks it: first to fewer and simpler faults, then to
+/// fewer non-zero [choices](Choices).
 ///
 /// `run` gets an [`Attempt`] and must simulate it, for example with
 /// [`Sim::attempt`](super::Sim::attempt):
@@ -113,32 +113,34 @@ pub fn hunt_plans(hunt: &PlanHunt, mut run: impl FnMut(&Attempt) -> Run) -> Plan
         let seed = hunt.first.wrapping_add(number);
         let Some(tree) = hunt.tree(seed) else { continue };
         let attempt = Attempt { seed, plan: tree.current(), choices: None };
-        let found = run(&attempt);
-        if let Some(finding) = found.finding().cloned() {
-            let first = found.replay.clone();
-            let mut again = |plan: &FaultPlan, choices| {
+        let result = run(&attempt);
+
+        if let Some(finding) = result.finding().cloned() {
+            let first = result.replay.clone();
+            let mut rerun = |plan: &FaultPlan, choices| {
                 (run(&Attempt { seed, plan: plan.clone(), choices }), ())
             };
-            let run = shrink(tree, (found, ()), TRIES, &mut again).run;
+            let run = shrink(tree, (result, ()), MAX_SHRINK_RUNS, &mut rerun).run;
+
             let finding = run.finding().cloned().unwrap_or(finding);
             let failure = PlanFailure { first, finding, run };
             return PlanSearchResult { plans: number + 1, failure: Some(Box::new(failure)) };
         }
     }
+
     PlanSearchResult { plans: hunt.plans, failure: None }
 }
 
-/// One run that [`hunt_plans`] asks for: a [`SimReplay`] whose choices may be missing. If they are,
-/// the seed decides them.
+/// The inputs of one run in a search. Unlike in a [`SimReplay`], the choices are optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     /// The seed.
     pub seed: u64,
     /// The fault plan.
     pub plan: FaultPlan,
-    /// The choices to repeat; `None` to let the seed decide.
+    /// The choices to replay, or `None` to derive them from the seed.
     pub choices: Option<Choices>,
 }
 
-/// How many smaller runs are tried at most.
-const TRIES: u32 = 2_000;
+/// The maximum number of runs spent on shrinking.
+const MAX_SHRINK_RUNS: u32 = 2_000;

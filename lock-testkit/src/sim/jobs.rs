@@ -1,5 +1,5 @@
-//! The periodic jobs of a run. Their periods can be far longer than the ttls by which a run is
-//! measured, so a run with a job gets more time.
+//! Tracks the periodic jobs of a run. The length of a run is measured in TTLs, but a job's period
+//! can be far longer, so runs with jobs are extended.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,20 +12,20 @@ use leasehold::{
     Error, ErrorKind, LockKey,
 };
 
-/// For how many periods a request may be open before its client counts as hanging.
+/// How many periods a request may take before its client counts as stuck.
 const PERIODS_PER_REQUEST: u32 = 5;
 
-/// For how many periods faults go on, if the run asks for that.
+/// By how many periods the fault phase is extended, if `prolongs_faults` is set.
 const PERIODS_WITH_FAULTS: u32 = 2;
 
 /// A longer period adds no time, because a client that hangs would take minutes to simulate.
-const LONGEST_PERIOD: Duration = Duration::from_secs(86_400);
+const MAX_PERIOD: Duration = Duration::from_secs(86_400);
 
-/// What the jobs of one run have done, by their names.
+/// The jobs that a run has seen, by name.
 #[derive(Debug)]
 pub(crate) struct Jobs {
     prolongs_faults: bool,
-    all: Mutex<BTreeMap<LockKey, JobNote>>,
+    by_name: Mutex<BTreeMap<LockKey, JobNote>>,
     attempts: Mutex<JobAttempts>,
 }
 
@@ -50,6 +50,7 @@ impl JobAttempts {
     }
 }
 
+/// The schedule of a job, and how much of it the run covered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JobNote {
     pub(crate) period: Duration,
@@ -61,23 +62,23 @@ pub(crate) struct JobNote {
 
 impl Jobs {
     pub(crate) fn new(prolongs_faults: bool) -> Self {
-        Self { prolongs_faults, all: Mutex::default(), attempts: Mutex::default() }
+        Self { prolongs_faults, by_name: Mutex::default(), attempts: Mutex::default() }
     }
 
     pub(crate) fn notes(&self) -> BTreeMap<LockKey, JobNote> {
-        self.all.lock().clone()
+        self.by_name.lock().clone()
     }
 
     pub(crate) fn attempts(&self) -> JobAttempts {
         self.attempts.lock().clone()
     }
 
-    /// The listener for the runtime of a process that starts.
+    /// Creates the listener for a new client process.
     pub(super) fn listener(self: Arc<Self>) -> Arc<dyn PeriodListener> {
-        Arc::new(Process { jobs: self, first_ids: Mutex::default() })
+        Arc::new(ProcessListener { jobs: self, first_ids: Mutex::default() })
     }
 
-    /// For how much longer than usual faults may happen.
+    /// How much longer than usual the fault phase lasts.
     pub(super) fn extra_time_for_faults(&self) -> Duration {
         if self.prolongs_faults {
             self.longest_period() * PERIODS_WITH_FAULTS
@@ -92,24 +93,24 @@ impl Jobs {
     }
 
     fn longest_period(&self) -> Duration {
-        let all = self.all.lock();
-        let periods = all.values().map(|job| job.interval);
-        periods.filter(|period| *period <= LONGEST_PERIOD).max().unwrap_or_default()
+        let by_name = self.by_name.lock();
+        let periods = by_name.values().map(|job| job.interval);
+        periods.filter(|period| *period <= MAX_PERIOD).max().unwrap_or_default()
     }
 }
 
-/// One life of one client.
-struct Process {
+/// Receives the job events of one client process.
+struct ProcessListener {
     jobs: Arc<Jobs>,
     /// For each job, the id of the first period that this process took part in.
     first_ids: Mutex<BTreeMap<LockKey, String>>,
 }
 
-impl PeriodListener for Process {
+impl PeriodListener for ProcessListener {
     fn note_period(&self, job: &LockKey, period: Duration, interval: Duration, id: Option<&str>) {
-        let mut all = self.jobs.all.lock();
+        let mut by_name = self.jobs.by_name.lock();
         let note =
-            all.entry(job.clone()).or_insert(JobNote { period, interval, has_repeated: false });
+            by_name.entry(job.clone()).or_insert(JobNote { period, interval, has_repeated: false });
 
         if let Some(id) = id {
             let mut first_ids = self.first_ids.lock();

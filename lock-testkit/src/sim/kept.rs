@@ -1,4 +1,5 @@
-//! Finds the leases that outlast the requests which took them.
+//! Finds leases that outlive the user requests which acquired them. The harness decides which of
+//! them are leaks.
 
 use std::time::Duration;
 
@@ -6,54 +7,55 @@ use leasehold::LockKey;
 
 use super::{
     Node,
-    ledger::{Asked, Phase},
+    ledger::{Acquisition, Phase},
 };
 
-/// For how many ttls a release may be on its way, or a spawned task may go on with the guard. That
-/// outlasts the delays of a generated plan.
+/// How many TTLs to allow for a release in flight, or for a spawned task that still has the guard.
+/// This exceeds the delays in generated plans.
 const TTLS_TO_WAIT: u32 = 10;
 
-/// A key that is still held long after the end of the request that took it.
+/// A key that is still held long after the request that acquired it has finished.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct RetainedLease {
     pub(crate) client: u32,
-    /// The request's place among the calls of the run.
+    /// The request's index among the calls of the run.
     pub(crate) request: usize,
     pub(crate) key: LockKey,
 }
 
 impl Node {
-    /// Waits until the leases that this process's requests took are over, and returns those that
-    /// stay. All its requests must have ended.
-    pub(crate) async fn kept_by_requests(&self) -> Vec<Kept> {
+    /// Waits for the leases acquired by this process's requests to end, and returns those that
+    /// don't. All requests must have finished.
+    pub(crate) async fn retained_leases(&self) -> Vec<RetainedLease> {
         let ttl = self.world.settings.ttl;
-        let (_, calm) = self.world.settings.phases();
-        let end = self.runtime.now() + (ttl * TTLS_TO_WAIT).min(calm / 6);
+        let calm = self.world.settings.phases().calm;
+        let deadline = self.runtime.now() + (ttl * TTLS_TO_WAIT).min(calm / 6);
 
-        let mut pause = Duration::from_millis(1);
+        let mut backoff = Duration::from_millis(1);
         loop {
-            let kept = self.held_by_requests();
-            if kept.is_empty() || self.runtime.now() >= end {
-                return kept;
+            let retained = self.held_by_requests();
+            if retained.is_empty() || self.runtime.now() >= deadline {
+                return retained;
             }
 
-            self.runtime.sleep_until((self.runtime.now() + pause).min(end)).await;
-            pause *= 2;
+            self.runtime.sleep_until((self.runtime.now() + backoff).min(deadline)).await;
+            backoff *= 2;
         }
     }
 
-    fn held_by_requests(&self) -> Vec<Kept> {
+    fn held_by_requests(&self) -> Vec<RetainedLease> {
         let now = self.world.now();
         let state = self.world.state();
 
-        let kept = |asked: &Asked| {
-            let request = asked.owner.request?;
-            let tenure = state.tenures.open.get(&asked.request.id())?;
-            let is_ours = (tenure.client, tenure.life) == (self.client, self.life);
-            let is_held = asked.phase == Phase::Holding && !tenure.over && tenure.until > now;
-            let key = asked.request.key().clone();
-            (is_ours && is_held).then_some(Kept { client: self.client, request, key })
+        let retained = |acquisition: &Acquisition| {
+            let request = acquisition.owner.request?;
+            let lease = state.leases.open.get(&acquisition.request.id())?;
+            let is_ours = (lease.client, lease.life) == (self.client, self.life);
+            let is_held =
+                acquisition.phase == Phase::Holding && !lease.has_ended && lease.until > now;
+            let key = acquisition.request.key().clone();
+            (is_ours && is_held).then_some(RetainedLease { client: self.client, request, key })
         };
-        state.waits.asked.values().filter_map(kept).collect()
+        state.waits.acquisitions.values().filter_map(retained).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! What a run notes of leases: what clients claim, what the server granted, and who waits. The
-//! modules `claims`, `tenure` and `waits` keep these notes and judge by them.
+//! The bookkeeping of leases: what clients claim, what the server granted, and who is waiting. The
+//! sibling modules update and check these records.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -13,10 +13,11 @@ pub(super) struct Claims {
     pub(super) revoked: BTreeMap<LockKey, Timestamp>,
 }
 
-/// Returns until when the client believes in its lease, by its own clock; `None` if it no longer
-/// does.
+/// Returns until when, on its own clock, a client considers its lease valid, or `None` if it no
+/// longer does.
 pub(super) type Probe = Box<dyn Fn() -> Option<Timestamp> + Send>;
 
+/// A client's assertion that it holds a key.
 pub(super) struct Claim {
     pub(super) client: u32,
     pub(super) life: u32,
@@ -24,14 +25,13 @@ pub(super) struct Claim {
     pub(super) token: FencingToken,
     /// `None` while it is being called, and when the claim is not checked any more.
     pub(super) probe: Option<Probe>,
-    /// Whether the client no longer believes in the lease. The next message that it receives can
-    /// change that.
+    /// Whether the client no longer considers the lease valid. Its next reply can change that.
     pub(super) ended: bool,
 }
 
 impl Claims {
-    /// Takes the ended claims of a client that has received a message, as indices. They must be
-    /// checked again, because after the message the client may believe in these leases again.
+    /// Reactivates the ended claims of a client and returns their indices. Called when it receives
+    /// a reply, which may have made the leases valid again.
     pub(super) fn take_ended(&mut self, client: u32) -> Vec<usize> {
         let ended = |claim: &mut Claim| {
             claim.client == client && std::mem::take(&mut claim.ended) && claim.probe.is_some()
@@ -54,51 +54,56 @@ impl fmt::Debug for Claim {
 
 /// A lease that its client has not released yet, or that the server has not ended yet.
 #[derive(Clone, Debug)]
-pub(super) struct Tenure {
+pub(super) struct ServerLease {
+    /// Its number in traces and reports, from 1.
     pub(super) number: u32,
     pub(super) client: u32,
     pub(super) life: u32,
     pub(super) keys: Vec<LockKey>,
     pub(super) mode: Mode,
-    /// When it runs out, in true time, if the server's clock is not set.
+    /// When it expires in true time, unless the server's clock is changed.
     pub(super) until: Timestamp,
-    /// From when it may have run out, if `until` comes from an answer that was on its way a while.
+    /// A lower bound on the expiry, if `until` was estimated when the response reached the client.
     pub(super) earliest_end: Option<Timestamp>,
     /// Whether the client has sent a release.
-    pub(super) given_back: bool,
+    pub(super) is_release_sent: bool,
     /// Whether the server has ended the lease.
-    pub(super) over: bool,
+    pub(super) has_ended: bool,
 }
 
 /// The leases of a run.
 #[derive(Debug, Default)]
-pub(super) struct Tenures {
-    pub(super) open: BTreeMap<LeaseId, Tenure>,
+pub(super) struct ServerLeases {
+    pub(super) open: BTreeMap<LeaseId, ServerLease>,
+    /// How many leases have been granted.
     pub(super) count: u32,
 }
 
-impl Tenures {
+impl ServerLeases {
     /// The id and the number of each lease that the server and this client both still have.
     pub(super) fn held_by(&self, client: u32) -> Vec<(LeaseId, u32)> {
-        let held = |(_, it): &(_, &Tenure)| it.client == client && !it.given_back && !it.over;
-        self.open.iter().filter(held).map(|(id, tenure)| (*id, tenure.number)).collect()
+        let held = |(_, lease): &(_, &ServerLease)| {
+            lease.client == client && !lease.is_release_sent && !lease.has_ended
+        };
+        self.open.iter().filter(held).map(|(id, lease)| (*id, lease.number)).collect()
     }
 
     /// The mode of the first of these leases, if each of them admits other holders beside it.
     pub(super) fn shared_mode(&self, numbers: &[u32]) -> Option<Mode> {
-        let mode = |number: &u32| Some(self.open.values().find(|it| it.number == *number)?.mode);
+        let mode =
+            |number: &u32| Some(self.open.values().find(|lease| lease.number == *number)?.mode);
         let admits_others = |mode| matches!(mode, Mode::Shared { limit } if limit.allows(2));
-        let all = numbers.iter().all(|number| mode(number).is_some_and(admits_others));
-        mode(numbers.first().filter(|_| all)?)
+        let are_all_shared = numbers.iter().all(|number| mode(number).is_some_and(admits_others));
+        mode(numbers.first().filter(|_| are_all_shared)?)
     }
 
-    /// Whether the lease of this id had not run out at this instant.
+    /// Whether this lease expires after `instant`.
     pub(super) fn lasts_beyond(&self, id: LeaseId, instant: Timestamp) -> bool {
-        self.open.get(&id).is_some_and(|tenure| tenure.until > instant)
+        self.open.get(&id).is_some_and(|lease| lease.until > instant)
     }
 }
 
-/// The code that asked for a lease: a task of tokio, or else one request to a client's service.
+/// The code that requested a lease: a tokio task, or else one user request to a client's service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) client: u32,
@@ -108,7 +113,7 @@ pub(super) struct Owner {
 
 /// A request for a lease that its client has not released yet.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct Acquisition {
     pub(super) owner: Owner,
     pub(super) request: AcquireRequest,
     pub(super) since: Timestamp,
@@ -118,49 +123,51 @@ pub(super) struct Asked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Waiting,
-    /// Between two tries, or refused for good.
+    /// Between two attempts, or denied for good.
     Refused,
     Holding,
 }
 
-/// The requests for leases: all if the run looks for deadlocks, or else those that requests to a
-/// service have made.
+/// The tracked lease requests: all of them if deadlock detection is on, and otherwise those made by
+/// user requests.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// How long a cycle must last to be a deadlock; `None` if none is looked for. Code that gives
-    /// up sooner avoids deadlocks on purpose.
-    pub(super) least: Option<Duration>,
+    /// How long a cycle must last to count as a deadlock, or `None` if detection is off. Code that
+    /// times out sooner avoids deadlocks on purpose.
+    pub(super) min_deadlock_time: Option<Duration>,
     /// Whether a cycle may lead through a waiter that is ahead in a queue.
     pub(super) follows_queues: bool,
     /// The request to a service that is being polled.
     pub(super) request: Option<usize>,
-    pub(super) asked: BTreeMap<LeaseId, Asked>,
+    pub(super) acquisitions: BTreeMap<LeaseId, Acquisition>,
 }
 
 impl Waits {
-    pub(super) const fn new(least: Option<Duration>, follows_queues: bool) -> Self {
-        Self { least, follows_queues, request: None, asked: BTreeMap::new() }
+    pub(super) const fn new(min_deadlock_time: Option<Duration>, follows_queues: bool) -> Self {
+        Self { min_deadlock_time, follows_queues, request: None, acquisitions: BTreeMap::new() }
     }
 
     /// Records that the lease of this id is a read lock from now on.
     pub(super) fn downgraded(&mut self, id: LeaseId) {
-        if let Some(asked) = self.asked.get_mut(&id)
-            && let Ok(read) = asked.request.clone().with_mode(Mode::READ, 1)
+        if let Some(acquisition) = self.acquisitions.get_mut(&id)
+            && let Ok(read) = acquisition.request.clone().with_mode(Mode::READ, 1)
         {
-            asked.request = read;
+            acquisition.request = read;
         }
     }
 
-    /// Records that a client asks for a lease, perhaps once more.
-    pub(super) fn asks(&mut self, client: u32, request: &AcquireRequest, now: Timestamp) {
-        if self.least.is_none() && self.request.is_none() {
+    /// Records that a client requests a lease, or retries.
+    pub(super) fn record_request(&mut self, client: u32, request: &AcquireRequest, now: Timestamp) {
+        if self.min_deadlock_time.is_none() && self.request.is_none() {
             return;
         }
+
         let owner = Owner { client, task: tokio::task::try_id(), request: self.request };
-        let new = || Asked { owner, request: request.clone(), since: now, phase: Phase::Waiting };
-        let asked = self.asked.entry(request.id()).or_insert_with(new);
-        if asked.phase == Phase::Refused {
-            asked.phase = Phase::Waiting;
+        let new =
+            || Acquisition { owner, request: request.clone(), since: now, phase: Phase::Waiting };
+        let acquisition = self.acquisitions.entry(request.id()).or_insert_with(new);
+        if acquisition.phase == Phase::Refused {
+            acquisition.phase = Phase::Waiting;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What travels between a client and the server.
+//! The messages between clients and the server: how requests are classified, and what a reply
+//! carries.
 
 use leasehold::{FencingToken, LeaseId, Result, Timestamp, backend::Grant};
 
@@ -6,6 +7,7 @@ use super::plan::Operation;
 use crate::call::{Request, Response};
 
 impl Request {
+    /// The operation by which fault plans refer to this request.
     pub(super) const fn operation(&self) -> Operation {
         match self {
             Self::TryAcquire(_) | Self::Acquire { .. } | Self::Resume(_) => Operation::Acquire,
@@ -31,7 +33,7 @@ impl Request {
     }
 
     /// The lease that its client no longer holds once it has sent this.
-    pub(super) const fn gives_back(&self) -> Option<LeaseId> {
+    pub(super) const fn released_lease(&self) -> Option<LeaseId> {
         match self {
             Self::Release { id, .. } => Some(*id),
             Self::Detach(lease) => Some(lease.id),
@@ -40,20 +42,20 @@ impl Request {
     }
 }
 
-/// A reply to a client, with what the client needs to date a grant on its own clock.
+/// A response, with what the client needs to convert a grant's start time to its own clock.
 #[derive(Debug)]
 pub(super) struct Reply {
-    pub(super) answer: Result<Response>,
+    pub(super) response: Result<Response>,
     /// When the request reached the server, on the server's clock.
-    pub(super) came: Timestamp,
-    /// The clients that had the keys of a request that was refused, for reports.
+    pub(super) received_at: Timestamp,
+    /// If an acquire was denied, the clients that held its keys. Used in reports.
     pub(super) holders: Vec<u32>,
 }
 
 impl Reply {
     pub(super) const fn grant(&self) -> Option<&Grant> {
-        match &self.answer {
-            Ok(answer) => answer.grant(),
+        match &self.response {
+            Ok(response) => response.grant(),
             Err(_) => None,
         }
     }

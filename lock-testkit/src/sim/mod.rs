@@ -1,21 +1,21 @@
-//! A deterministic simulator: clients, clocks, a network and a server, and what goes wrong with
-//! them.
+//! A deterministic simulator of clients, clocks, a network and a lock server, with fault injection.
 //!
-//! A [`Sim`] runs the code of some clients (each is a [`Node`]) against a backend behind a
-//! simulated network, on virtual time and on one thread. One seed decides everything: which task
-//! runs next, how long messages take, how far clocks are apart. The same seed gives the same run,
-//! byte for byte. A [`SimReplay`] describes a run in one line of text.
+//! A [`Sim`] runs the code of several clients, each a [`Node`], in virtual time on one thread. A
+//! single seed determines task order, message latencies and clock offsets, so the same seed always
+//! gives the same run. A [`SimReplay`] describes a run in one line of text.
 //!
-//! A [`FaultPlan`] says what goes wrong and when: for example a pause of the holder of a lease, at
-//! a renewal or before a write. [`plans`] makes plans at random.
+//! A [`FaultPlan`] lists the faults and their triggers, such as pausing a lease's holder just
+//! before a write. [`plans`] generates random plans.
 //!
-//! A run has a stormy phase with faults, and then a calm one without, in which every client must
-//! finish. Four checks judge the run ([`Run::findings`]). The lock checker checks the answers of
-//! the server. What clients believed ([`Node::watch`]) must agree with the leases on the server. No
-//! unused lease may be left on the server. And clients can report failures themselves
-//! ([`Node::fail`]).
+//! A run has a *stormy* phase with faults, followed by a *calm* phase in which every client must
+//! finish. [`Run::findings`] lists the violations of these checks:
 //!
-//! The page `simulator` of [`leasehold::guide`] shows how to use it.
+//! - The server's responses must pass the lock checker.
+//! - A lease that a client considers valid ([`Node::watch`]) must exist on the server.
+//! - No abandoned lease may remain on the server.
+//! - No client may have reported a failure ([`Node::fail`]).
+//!
+//! The `simulator` page of [`leasehold::guide`] shows how to use it.
 
 mod access;
 mod armed;
@@ -57,28 +57,29 @@ mod watched;
 mod way;
 mod world;
 
-pub(crate) use asking::Asking;
+pub(crate) use asking::RequestFaults;
 pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
-pub(crate) use exchange::{About, Said};
+pub(crate) use exchange::{About, CallOutcome};
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
 pub(crate) use jobs::{JobAttempts, JobNote, Jobs};
-pub(crate) use kept::Kept;
+pub(crate) use kept::RetainedLease;
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,
 };
-pub(crate) use plan::{Line, Point, What, When, lines};
+pub(crate) use plan::{Line, LineAction, LineTrigger, Point, lines};
 #[cfg(feature = "redis")]
 pub use redis::SimRedis;
+pub(crate) use settings::Phases;
 pub use settings::Storm;
-pub(crate) use shrink::{NO_REAL_ANSWER, Parts, Smallest, shrink};
+pub(crate) use shrink::{NO_DB_RESPONSE, Parts, Smallest, shrink};
 pub use simulation::Sim;
 pub(crate) use trace::Ended;
 pub use trace::Trace;
-pub(crate) use trace::{Code, Content, KeyList, Origin, Step, quote_name};
+pub(crate) use trace::{CallSite, Content, KeyList, Origin, Step, quote_name};
 pub use waits::Wait;
 
 /// The former name of [`PlanSearchResult`].

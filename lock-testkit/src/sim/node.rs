@@ -1,4 +1,4 @@
-//! A client of the simulation, as its own code sees it.
+//! The client side of a simulation: the [`Node`] handle, its backends and its store accesses.
 
 use std::{fmt, sync::Arc};
 
@@ -8,18 +8,18 @@ use leasehold::{
 };
 
 use super::{
-    armed::{Occasion, Sends},
+    armed::{Sends, TriggerEvent},
     outcome::Finding,
-    plan::{Change, Leg, Point, What},
+    plan::{Change, Leg, LineAction, Point},
     trace::Step,
     world::World,
 };
 
-/// One client: a machine with its own clock, a process on it, and a connection to the server.
+/// A handle to one simulated client process, with its own clock and connection to the lock server.
 ///
-/// The code of the client gets its node from [`Sim::run`](super::Sim::run). Cloning is cheap, and
-/// clones are the same client. Tokio's tasks and timers are part of the simulation, and so are
-/// those of [`runtime`](Self::runtime). Sockets and threads are not.
+/// [`Sim::run`](super::Sim::run) passes a node to each client. Clones are cheap, and refer to the
+/// same client. The tasks and timers of tokio and of [`runtime`](Self::runtime) are simulated, but
+/// sockets and threads are not.
 #[derive(Clone)]
 pub struct Node {
     pub(super) world: Arc<World>,
@@ -31,40 +31,42 @@ pub struct Node {
 }
 
 impl Node {
-    /// The client's number, from 1.
+    /// Returns the client's number, starting at 1.
     #[must_use]
     pub const fn number(&self) -> u32 {
         self.client
     }
 
-    /// How often the client has crashed or was shut down before: 0 in its first life.
+    /// Returns how often the client crashed or was shut down before this process started.
     #[must_use]
     pub const fn life(&self) -> u32 {
         self.life
     }
 
-    /// The client's clock (monotonic, at its own rate), randomness and tasks.
+    /// Returns the client's runtime: its drifting monotonic clock, its randomness and its tasks.
     #[must_use]
     pub const fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
-    /// The client's wall clock, which faults can set, also back. Never compute the end of a lease
-    /// from it.
+    /// Returns the client's wall clock, which faults can step in either direction. Never compute a
+    /// lease's expiry from it.
     #[must_use]
     pub fn wall_clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.wall)
     }
 
-    /// The lock server as a backend: behind the simulated network, and on this client's runtime.
-    /// Its calls are recorded.
+    /// Returns a backend that calls the lock server over the simulated network. Its calls are
+    /// recorded in the run's history.
     #[must_use]
     pub fn backend(&self) -> Arc<dyn LockBackend> {
         Arc::clone(&self.backend)
     }
 
-    /// Settings that fit the run: its [ttl](super::Sim::ttl) is the default ttl of a lease,
-    /// an operation times out after a fifth of it, and a wait after ten times it.
+    /// Returns a locker configuration scaled to the run's [TTL](super::Sim::ttl).
+    ///
+    /// Leases default to that TTL. Operations time out after a fifth of it, and waits after ten
+    /// times it.
     pub fn config(&self) -> ConfigBuilder {
         let settings = &self.world.settings;
         Config::builder()
@@ -73,12 +75,14 @@ impl Node {
             .wait(settings.ttl * 10)
     }
 
-    /// A locker with [these settings](Self::config). It waits far longer than one in production,
-    /// so to test a service, give its own settings to [`locker_with`](Self::locker_with).
+    /// Creates a locker with [`config`](Self::config).
+    ///
+    /// It waits far longer than a production locker. To test a service, pass the service's own
+    /// configuration to [`locker_with`](Self::locker_with).
     ///
     /// # Panics
-    /// If the run's [ttl](super::Sim::ttl) is too short for the default drift allowance: below 3
-    /// ms.
+    /// If the run's [TTL](super::Sim::ttl) is below 3 ms, which is too short for the default drift
+    /// allowance.
     #[must_use]
     pub fn locker(&self) -> Locker {
         let config = self.config().build();
@@ -87,40 +91,42 @@ impl Node {
         self.locker_with(config)
     }
 
-    /// A locker with these settings. The line `shut down` of a plan shuts it down.
+    /// Creates a locker with the given configuration. A `shut down` fault shuts it down.
     #[must_use]
     pub fn locker_with(&self, config: Config) -> Locker {
         let locker = Locker::from_arc(self.backend(), config);
+
         let mut state = self.world.state();
-        if state.armed.has_shutdowns()
-            && let Some(link) = state.link(self.client)
+        if state.triggers.has_shutdowns()
+            && let Some(host) = state.client_host(self.client)
         {
-            link.lockers.push(locker.clone());
+            host.lockers.push(locker.clone());
         }
         drop(state);
+
         locker
     }
 
     /// Whether a plan has begun to shut this process down.
     pub(crate) fn is_closing(&self) -> bool {
-        self.world.state().link(self.client).is_some_and(|link| link.is_closing)
+        self.world.state().client_host(self.client).is_some_and(|host| host.is_closing)
     }
 
-    /// Marks a place that plans can name (`pause holder for 2 ttl before write`), and lets other
-    /// tasks run.
+    /// Marks a point at which plans can inject faults, as in `pause holder for 2 ttl before write`,
+    /// and yields to other tasks.
     ///
     /// Put one wherever a pause would matter, above all between the check of a lease and the work
     /// that the lease protects. Names follow the same rules as those of
     /// [accesses](crate::harness::SimStore::access).
     pub async fn point(&self, name: &str) {
-        let _no_message = self.arrive_at(name, Sends::Nothing);
-        self.let_others_run().await;
+        let _actions = self.arrive_at(name, Sends::Nothing);
+        self.yield_now().await;
     }
 
-    pub(super) async fn let_others_run(&self) {
-        let mut came = false;
+    pub(super) async fn yield_now(&self) {
+        let mut has_yielded = false;
         std::future::poll_fn(|context| {
-            if std::mem::replace(&mut came, true) {
+            if std::mem::replace(&mut has_yielded, true) {
                 return std::task::Poll::Ready(());
             }
             context.waker().wake_by_ref();
@@ -135,67 +141,77 @@ impl Node {
         let world = &self.world;
         let now = world.now().as_nanos();
         let mut state = world.state();
-        if !state.lives(self.client, self.life) {
+        if !state.is_alive(self.client, self.life) {
             return Vec::new();
         }
-        let place: Arc<str> = name.into();
-        if !state.coverage.points.contains(&place) {
-            state.coverage.points.insert(Arc::clone(&place));
+
+        let point: Arc<str> = name.into();
+        if !state.coverage.points.contains(&point) {
+            state.coverage.points.insert(Arc::clone(&point));
         }
-        state.trace.add(now, Step::Point { client: self.client, name: place });
-        let faults = world.occur(&mut state, Occasion::Point(&Point::of(name), sends), self.client);
-        world.storm(&mut state, self.client, format_args!("before {name}"));
-        faults.iter().filter_map(What::change).collect()
+        state.trace.add(now, Step::Point { client: self.client, name: point });
+
+        let faults = world.fire_triggers(
+            &mut state,
+            TriggerEvent::Point(&Point::of(name), sends),
+            self.client,
+        );
+        world.maybe_pause(&mut state, self.client, format_args!("before {name}"));
+        faults.iter().filter_map(LineAction::change).collect()
     }
 
-    /// Checks this lease from now on, up to the last instant at which it says that it is valid. The
-    /// run fails with [`Finding::NotHeld`] if the server ended the lease earlier, and with
-    /// [`Finding::TwoHolders`] if two watched leases are valid on one key at once.
+    /// Checks from now on that the server has this lease whenever the lease reports itself valid.
     ///
-    /// Only for exclusive leases. It is no failure if a lease ended early because it was revoked,
-    /// the server lost its data, or the server's clock was set.
+    /// The run fails with [`Finding::NotHeld`] if the server ends the lease earlier, and with
+    /// [`Finding::TwoHolders`] if two watched leases on one key are valid at once. A lease may end
+    /// early if it is revoked, the server loses its data, or the server's clock is changed.
+    ///
+    /// Use this only for exclusive leases.
     pub fn watch<B: LockBackend + ?Sized>(&self, lease: &Lease<B>) {
-        let (key, token) = (lease.key().clone(), lease.token());
+        let key = lease.key().clone();
+        let token = lease.token();
         let lease = lease.clone();
         self.claim(key, token, move || lease.is_valid().then(|| lease.valid_until()));
     }
 
-    /// As [`watch`](Self::watch), for code that holds a lease without a [`Lease`]. `until` returns
-    /// until when the code believes that it has the lease, on this client's clock, or `None` if it
-    /// no longer does.
+    /// Like [`watch`](Self::watch), for code that holds a lease without a [`Lease`].
+    ///
+    /// `until` returns the expiry that the code assumes, on this client's clock, or `None` once the
+    /// code no longer relies on the lease.
     pub fn claim(
         &self,
         key: LockKey,
         token: FencingToken,
         until: impl Fn() -> Option<Timestamp> + Send + 'static,
     ) {
-        self.world.claim((self.client, self.life), key, token, Box::new(until));
+        self.world.claim(self.client, self.life, key, token, Box::new(until));
     }
 
-    /// Notes that the simulation can't do `what` for this client.
+    /// Records that the client used a feature that the simulator does not support.
     pub(crate) fn unsupported(&self, what: &'static str) {
-        self.world.step(Step::Unsupported { client: self.client, what });
+        self.world.trace(Step::Unsupported { client: self.client, what });
     }
 
-    /// Makes the run fail with this sentence.
-    pub fn fail(&self, sentence: impl Into<String>) {
-        self.world.state().findings.push(Finding::Failed(sentence.into()));
+    /// Fails the run with [`Finding::Failed`] and this message. The client keeps running.
+    pub fn fail(&self, message: impl Into<String>) {
+        self.world.state().findings.push(Finding::Failed(message.into()));
     }
 
-    /// Writes these words into the trace.
+    /// Writes a message to the trace.
     #[doc(alias = "log")]
-    pub fn say(&self, words: impl Into<Arc<str>>) {
-        self.world.step(Step::Words { client: self.client, words: words.into() });
+    pub fn say(&self, message: impl Into<Arc<str>>) {
+        self.world.trace(Step::Words { client: self.client, words: message.into() });
     }
 
-    /// The true time since the run began, for histories and final checks. A real client could not
-    /// know it.
+    /// Returns the true time since the run began, for histories and final checks. A real client
+    /// could not know it.
     #[must_use]
     pub fn true_time(&self) -> Timestamp {
         self.world.now()
     }
 
-    /// Whether faults may still happen. Use it in code that works until the faults are over.
+    /// Returns whether faults may still be injected. Use it to keep a workload running until they
+    /// end.
     #[must_use]
     pub fn is_stormy(&self) -> bool {
         self.world.state().stormy

@@ -1,51 +1,50 @@
-//! The result of a run.
+//! The result of a run: its findings, trace, coverage and replay line.
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use super::{Choices, Coverage, Fault, FaultPlan, Trace, Wait};
 use crate::{check::lock::Options, generate, history::History};
 
-/// A run, and what is wrong with it.
+/// The result of a simulation: what happened, and which checks failed.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Run {
-    /// The requests of the clients and the answers that they received, in true time, for people and
-    /// reports.
+    /// The lock requests and responses as the clients saw them, in true time.
     pub history: History,
-    /// The requests that reached the server and its answers, which the lock checker judges. It ends
-    /// where the specification can't judge the rest, for example at a failover or when the server's
-    /// clock is set back: both can make ended leases live again.
+    /// The lock requests and responses as the server saw them, which the lock checker verifies.
+    ///
+    /// It ends where the specification no longer applies, for example at a failover or a backward
+    /// step of the server's clock. Both can bring expired leases back.
     pub server: History,
-    /// The options with which the lock checker judged `server`, such as how far the server's clock
-    /// was from true time.
+    /// The options with which `server` was checked, including the slack for the server's clock.
     pub options: Options,
-    /// The faults that happened, in order.
+    /// The faults that were injected, in order.
     pub faults: Vec<FaultNote>,
-    /// The faults of the plan that did not happen, because their moment never came or there was no
-    /// client to strike.
+    /// The faults of the plan that were not injected, because their trigger never fired or they had
+    /// no target.
     pub missed: Vec<Fault>,
-    /// What the clients did. If they did little, a run without findings proves little.
+    /// What the clients exercised. A passing run with little coverage proves little.
     pub coverage: Coverage,
-    /// Everything that happened.
+    /// The log of every step.
     pub trace: Trace,
-    /// Everything that is wrong. The first finding is the one that reports explain.
+    /// The failed checks. Reports explain the first.
     pub findings: Vec<Finding>,
     /// The limit at which a check gave up without a verdict, if one did.
     pub undecided: Option<String>,
-    /// The replay that repeats this run.
+    /// What is needed to replay this run.
     pub replay: SimReplay,
     /// When the run ended, in nanoseconds.
     pub ended_ns: u64,
 }
 
 impl Run {
-    /// The first of the [`findings`](Self::findings).
+    /// Returns the first of the [`findings`](Self::findings).
     #[must_use]
     pub fn finding(&self) -> Option<&Finding> {
         self.findings.first()
     }
 
-    /// Whether nothing is wrong.
+    /// Returns whether the run has no findings.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.findings.is_empty()
@@ -58,22 +57,24 @@ impl Run {
             || self.trace.steps().any(|(_, step)| matches!(step, super::Step::Lost { .. }))
     }
 
-    /// Says, as the first finding, that this failure did not come again.
-    pub(super) fn note_unrepeatable(&mut self) {
-        let sentence = self.finding().map(ToString::to_string).unwrap_or_default();
-        self.findings.insert(0, Finding::Unrepeatable(sentence));
+    /// Prepends a finding that says that the failure could not be reproduced.
+    pub(super) fn mark_unrepeatable(&mut self) {
+        let message = self.finding().map(ToString::to_string).unwrap_or_default();
+        self.findings.insert(0, Finding::Unrepeatable(message));
     }
 
-    /// The first finding that says what went wrong, and not only that the run can't be repeated.
+    /// Returns the first finding that describes a failure rather than nondeterminism.
     pub(crate) fn cause(&self) -> Option<&Finding> {
-        self.findings.iter().find(|it| !matches!(it, Finding::Unrepeatable(_) | Finding::Thread))
+        self.findings
+            .iter()
+            .find(|finding| !matches!(finding, Finding::Unrepeatable(_) | Finding::Thread))
     }
 }
 
-/// Everything that decides a run of a [`Sim`](super::Sim) with given settings: the seed, the fault
-/// plan, and the choices.
+/// The seed, fault plan and choices that reproduce a run.
 ///
-/// Reports print it as text. [`Sim::again`](super::Sim::again) repeats the run.
+/// Reports print it as `seed NUMBER / PLAN / CHOICES`. Parse that text and pass it to
+/// [`Sim::again`](super::Sim::again), on a simulation with the same settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SimReplay {
     /// The seed of the lease ids and of the jitter.
@@ -105,25 +106,25 @@ impl std::str::FromStr for SimReplay {
     }
 }
 
-/// Why a text is not a [`SimReplay`].
+/// An error from parsing a [`SimReplay`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseReplayError {
-    /// The text does not have three parts with `/` between them.
+    /// The text does not consist of three parts separated by `/`.
     #[error("no replay: `seed NUMBER / PLAN / CHOICES` is expected")]
     Parts,
     /// The seed is missing, or is not a number.
     #[error("no replay: `seed` and a number are expected first")]
     Seed,
-    /// The plan is wrong.
+    /// The plan is invalid.
     #[error(transparent)]
     Plan(#[from] super::ParsePlanError),
-    /// The choices are wrong.
+    /// The choices are invalid.
     #[error(transparent)]
     Choices(#[from] super::ParseChoicesError),
 }
 
-/// A fault that happened, as reports show it.
+/// A record of an injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FaultNote {
     /// When it began, in nanoseconds of true time.
@@ -131,20 +132,20 @@ pub struct FaultNote {
     /// When it ended, in nanoseconds of true time: equal to `from_ns` for a fault that takes no
     /// time, `u64::MAX` for one that never ended.
     pub to_ns: u64,
-    /// The number of the client that the fault struck, from 1. `None` for the server and for
-    /// several clients, and also if the plan sets or skews the clock of `client N`.
+    /// The number of the affected client, from 1. `None` for the server, for several clients, and
+    /// for a clock fault on `client N`.
     pub client: Option<u32>,
-    /// What it was, in the words of the plan.
+    /// The fault, in the syntax of plans.
     pub words: Arc<str>,
 }
 
-/// Something that is wrong with a run. `G1` to `G9` are the guarantees in [`leasehold::guide`].
+/// A failed check of a run. `G1` to `G9` refer to the guarantees in [`leasehold::guide`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
-    /// The server's answers contradict the specification.
+    /// The server's responses violate the specification.
     Backend(generate::Finding),
-    /// G3: a client believed in a lease that the server had ended.
+    /// G3: a client considered a lease valid after the server had ended it.
     NotHeld {
         /// The number of the client, from 1.
         client: u32,
@@ -198,10 +199,9 @@ pub enum Finding {
         /// When, in nanoseconds.
         at_ns: u64,
     },
-    /// Another thread woke a task, or blocking work did not end. Such a run can't be repeated.
+    /// Another thread woke a task, or blocking work did not finish. Such a run can't be replayed.
     Thread,
-    /// A run that failed did not fail the same check when it was repeated. The text says what was
-    /// wrong the first time.
+    /// A failure did not reproduce when its run was replayed. Contains the original message.
     Unrepeatable(String),
     /// The code of a client or the server panicked.
     Panicked {
@@ -210,14 +210,14 @@ pub enum Finding {
         /// The message of the panic.
         message: String,
     },
-    /// Your own code reported this sentence: a client by [`Node::fail`](super::Node::fail), or
+    /// Your own code reported this message, through [`Node::fail`](super::Node::fail) or
     /// [`Subject::holds`](crate::harness::Subject::holds).
     Failed(String),
     /// [`Subject::holds`](crate::harness::Subject::holds) panicked with this message, so it is
-    /// unknown whether the service is right.
+    /// unknown whether the service is correct.
     Unjudged(String),
     /// Without any fault, requests to a [harness](crate::harness)'s service waited for each other's
-    /// keys, for a sixth of a ttl or more. Only a timeout or the end of a lease could end that.
+    /// keys for at least a sixth of a TTL. Only a timeout or an expiry could end the wait.
     Deadlock {
         /// The waits. Each is for the key that the next one holds.
         cycle: Vec<Wait>,
@@ -235,9 +235,10 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// Names the check that made this finding, in a few words. Two runs with the same words
-    /// probably have the same flaw. For [`Failed`](Self::Failed), the words are those before the
-    /// first digit or colon of the user's sentence.
+    /// Returns a short name for the check that failed.
+    ///
+    /// Two runs with the same name probably show the same bug. For [`Failed`](Self::Failed), the
+    /// name includes your message up to its first digit or colon.
     #[must_use]
     pub fn check(&self) -> String {
         match self {
@@ -250,10 +251,10 @@ impl Finding {
             Self::Foreign { .. } | Self::Thread => "foreign".to_owned(),
             Self::Unrepeatable(_) => "unrepeatable".to_owned(),
             Self::Panicked { .. } => "panic".to_owned(),
-            Self::Failed(sentence) => {
-                let end = |letter: char| letter == ':' || letter.is_ascii_digit();
-                let (words, _) = sentence.split_once(end).unwrap_or((sentence, ""));
-                format!("failed {}", words.trim()).trim_end().to_owned()
+            Self::Failed(message) => {
+                let ends_prefix = |letter: char| letter == ':' || letter.is_ascii_digit();
+                let (prefix, _) = message.split_once(ends_prefix).unwrap_or((message, ""));
+                format!("failed {}", prefix.trim()).trim_end().to_owned()
             }
             Self::Deadlock { .. } => "deadlock".to_owned(),
             Self::Leak { .. } => "leak".to_owned(),
@@ -286,27 +287,27 @@ impl fmt::Display for Finding {
                 f,
                 "{} hangs: it was still running at the time limit of {:?}, after all faults had ended. If it only \
                  needs more time, shorten its sleeps and periods, or set `Sim::phases`",
-                names(clients), Duration::from_nanos(*at_ns)
+                describe_clients(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Spinning { clients, at_ns } => write!(
                 f,
                 "{} is in a busy loop at {:?}, so simulated time cannot advance: back off between retries with \
                  `tokio::time::sleep`",
-                names(clients), Duration::from_nanos(*at_ns)
+                describe_clients(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Foreign { clients, at_ns } => write!(
                 f,
                 "{} hangs: since {:?}, it has been waiting for something that the simulation never delivers, such as a message \
                  that nobody sends, a thread, a connection made outside the run, or a timer beyond `Sim::phases`",
-                names(clients), Duration::from_nanos(*at_ns)
+                describe_clients(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Thread => f.write_str(
                 "threads can't be simulated: another thread woke a task, or `spawn_blocking` took over 10 s. Use `tokio::spawn`, and \
                  `spawn_blocking` only for work that waits for no task",
             ),
-            Self::Unrepeatable(sentence) => write!(
+            Self::Unrepeatable(message) => write!(
                 f,
-                "{sentence} (not reproducible: a replay of this run had a different result. Look for a `select!` without \
+                "{message} (not reproducible: a replay of this run had a different result. Look for a `select!` without \
                  `biased;`, or a decision based on `HashMap` order or `SystemTime`)"
             ),
             Self::Panicked { client, message } => {
@@ -322,7 +323,7 @@ impl fmt::Display for Finding {
                 }
                 Ok(())
             }
-            Self::Failed(sentence) => f.write_str(sentence),
+            Self::Failed(message) => f.write_str(message),
             Self::Deadlock { cycle, .. } => {
                 let links: Vec<_> = cycle.iter().map(Wait::to_string).collect();
                 write!(f, "deadlock: {}", links.join("; "))
@@ -337,7 +338,7 @@ impl fmt::Display for Finding {
     }
 }
 
-fn names(clients: &[u32]) -> String {
+fn describe_clients(clients: &[u32]) -> String {
     let numbers: Vec<_> = clients.iter().map(u32::to_string).collect();
     match &numbers[..] {
         [one] => format!("client {one}"),

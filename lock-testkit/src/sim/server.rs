@@ -1,4 +1,6 @@
-//! The lock server: its backend, its restarts, and its quarantine after a loss of data.
+//! The built-in lock server: a backend with restarts, failovers, and a quarantine after data loss.
+//!
+//! A [`deployment`] such as the simulated Redis can take its place.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -22,71 +24,73 @@ use crate::{
     record::{QueueProbe, Recorder, Recording},
 };
 
-/// Makes the backend of a server that starts without data.
-pub(super) type Start = Arc<dyn Fn(Runtime) -> Made + Send + Sync>;
+/// Creates the backend of a server that starts without data.
+pub(super) type BackendFactory = Arc<dyn Fn(Runtime) -> Instance + Send + Sync>;
 
-/// A backend, and how to copy it with its leases.
+/// A backend, and a function that forks it with its leases if it supports that.
 #[derive(Clone)]
-pub(super) struct Made {
+pub(super) struct Instance {
     backend: Arc<dyn LockBackend>,
-    copy: Option<Arc<dyn Fn() -> Self + Send + Sync>>,
+    fork: Option<Arc<dyn Fn() -> Self + Send + Sync>>,
 }
 
-impl Made {
+impl Instance {
     pub(super) fn plain(backend: Arc<dyn LockBackend>) -> Self {
-        Self { backend, copy: None }
+        Self { backend, fork: None }
     }
 
-    pub(super) fn copied<B: LockBackend>(
+    pub(super) fn forkable<B: LockBackend>(
         backend: Arc<B>,
-        copy: Arc<dyn Fn(&B) -> B + Send + Sync>,
+        fork: Arc<dyn Fn(&B) -> B + Send + Sync>,
     ) -> Self {
         let erased: Arc<dyn LockBackend> = Arc::<B>::clone(&backend);
-        let again = move || Self::copied(Arc::new(copy(&backend)), Arc::clone(&copy));
-        Self { backend: erased, copy: Some(Arc::new(again)) }
+        let fork_instance = move || Self::forkable(Arc::new(fork(&backend)), Arc::clone(&fork));
+        Self { backend: erased, fork: Some(Arc::new(fork_instance)) }
     }
 }
 
-/// The memory backend, which remembers given-up ids for longer than a run takes.
-pub(super) fn memory() -> Start {
+/// The default backend: in memory, and remembering abandoned lease ids for longer than a run takes.
+pub(super) fn memory() -> BackendFactory {
     use leasehold_memory::state::Retention;
 
     let retention = Retention { time: Duration::from_secs(24 * 3600), ids: 65_536 };
-    let copy: Arc<dyn Fn(&MemoryBackend) -> MemoryBackend + Send + Sync> =
+    let fork: Arc<dyn Fn(&MemoryBackend) -> MemoryBackend + Send + Sync> =
         Arc::new(MemoryBackend::fork);
     Arc::new(move |runtime| {
         let backend = MemoryBackend::with_retention(runtime, retention);
-        Made::copied(Arc::new(backend), Arc::clone(&copy))
+        Instance::forkable(Arc::new(backend), Arc::clone(&fork))
     })
 }
 
 /// The server of a run.
 pub(super) struct Server {
-    start: Start,
+    start: BackendFactory,
     runtime: Runtime,
     recording: Recording,
     clients: usize,
     quarantine: Duration,
-    /// How many copies of earlier states are kept for a failover at most.
-    copies: usize,
+    /// How many snapshots to keep for failovers.
+    max_snapshots: usize,
     state: Mutex<State>,
 }
 
 struct State {
-    made: Made,
+    instance: Instance,
+    /// A recording wrapper of the backend for each client.
     backends: Vec<Arc<dyn LockBackend>>,
     /// Until when the server grants nothing, because it lost data.
-    closed_until: Timestamp,
+    quarantined_until: Timestamp,
+    /// Every key that a request has named.
     keys: BTreeSet<LockKey>,
-    /// Copies of earlier states, the newest last.
-    copies: VecDeque<Made>,
-    /// The history for the lock checker, if judging stopped before the end of the run.
-    judged: Option<History>,
-    /// Receives the revocations of the present backend.
+    /// The state before each recent write, oldest first.
+    snapshots: VecDeque<Instance>,
+    /// The history for the lock checker, if checking stopped before the end of the run.
+    checked_history: Option<History>,
+    /// Receives the revocations of the current backend.
     forwarder: Option<Arc<Forwarder>>,
 }
 
-/// Passes the revocations of one backend on, until it is dropped.
+/// Forwards the revocations of one backend until it is dropped.
 #[derive(Debug)]
 struct Forwarder(Arc<dyn RevocationListener>);
 
@@ -103,8 +107,8 @@ impl RevocationListener for Forwarder {
         self.0.unconfirmed(id);
     }
 
-    fn clock_stepped(&self, by: Duration, seen: Timestamp) {
-        self.0.clock_stepped(by, seen);
+    fn clock_stepped(&self, by: Duration, inspection: Timestamp) {
+        self.0.clock_stepped(by, inspection);
     }
 
     fn may_have_missed(&self) {
@@ -114,52 +118,59 @@ impl RevocationListener for Forwarder {
 
 impl Server {
     pub(super) fn new(
-        start: Start,
+        start: BackendFactory,
         runtime: Runtime,
         recording: Recording,
         clients: usize,
         quarantine: Duration,
-        copies: usize,
+        max_snapshots: usize,
     ) -> Self {
-        let made = start(runtime.clone());
+        let instance = start(runtime.clone());
         let state = State {
-            backends: backends(&made, &recording, clients),
-            made,
-            closed_until: Timestamp::ORIGIN,
+            backends: recording_backends(&instance, &recording, clients),
+            instance,
+            quarantined_until: Timestamp::ORIGIN,
             keys: BTreeSet::new(),
-            copies: VecDeque::new(),
-            judged: None,
+            snapshots: VecDeque::new(),
+            checked_history: None,
             forwarder: None,
         };
-        Self { start, runtime, recording, clients, quarantine, copies, state: Mutex::new(state) }
+        Self {
+            start,
+            runtime,
+            recording,
+            clients,
+            quarantine,
+            max_snapshots,
+            state: Mutex::new(state),
+        }
     }
 
     /// Notifies `listener` of revocations from now on, until the backend is replaced.
     pub(super) fn send_revocations_to(&self, listener: Arc<dyn RevocationListener>) {
         let mut state = self.state.lock();
         let forwarder = Arc::new(Forwarder(listener));
-        if let Some(admin) = state.made.backend.admin() {
+        if let Some(admin) = state.instance.backend.admin() {
             let forwarder: Arc<dyn RevocationListener> = Arc::<Forwarder>::clone(&forwarder);
             admin.watch_revocations(Arc::downgrade(&forwarder));
         }
         state.forwarder = Some(forwarder);
     }
 
-    /// The present backend, without recording.
+    /// Returns the current backend. Calls to it are not recorded.
     pub(super) fn backend(&self) -> Arc<dyn LockBackend> {
-        Arc::clone(&self.state.lock().made.backend)
+        Arc::clone(&self.state.lock().instance.backend)
     }
 
-    /// Ends the history that is judged, because the specification does not cover what follows. For
-    /// example, ended leases live again after the clock was set back or a replica took over.
-    pub(super) fn stop_judging(&self) {
-        self.state.lock().stop_judging(&self.recording);
+    /// Ends the checked history, because the specification does not cover what follows. For
+    /// example, expired leases come back after a backward clock step or a failover.
+    pub(super) fn stop_checking(&self) {
+        self.state.lock().stop_checking(&self.recording);
     }
 
-    /// The requests that reached the server and its answers, as far as the specification can judge
-    /// them.
+    /// Returns the server's requests and responses, up to where checking stopped.
     pub(super) fn history(&self) -> History {
-        self.state.lock().judged.clone().unwrap_or_else(|| self.recording.history())
+        self.state.lock().checked_history.clone().unwrap_or_else(|| self.recording.history())
     }
 
     /// Handles a request of this client (from 1). The first poll hands the request to the backend.
@@ -167,70 +178,76 @@ impl Server {
     pub(super) fn handle(
         &self,
         client: usize,
-        ask: Request,
-        within: Duration,
+        request: Request,
+        max_wait: Duration,
     ) -> BoxFuture<'static, Result<Response>> {
         let mut state = self.state.lock();
-        for key in ask.keys() {
+        for key in request.keys() {
             if !state.keys.contains(key) {
                 state.keys.insert(key.clone());
             }
         }
-        if !ask.fits_a_history() {
-            state.stop_judging(&self.recording);
+
+        if !request.fits_a_history() {
+            state.stop_checking(&self.recording);
         }
-        if self.copies > 0 && ask.writes() {
-            state.remember(self.copies);
+        if self.max_snapshots > 0 && request.writes() {
+            state.take_snapshot(self.max_snapshots);
         }
+
         let backend = Arc::clone(&state.backends[client - 1]);
-        let closed = state.closed_until;
+        let quarantined_until = state.quarantined_until;
         drop(state);
-        answer(backend, ask, within, closed).boxed()
+        execute(backend, request, max_wait, quarantined_until).boxed()
     }
 
     /// Restarts the server without its data. No call may be in progress.
     pub(super) fn lose_data(&self) {
         let mut state = self.state.lock();
         state.forwarder = None;
-        // The specification knows no loss of data, so the loss is recorded as a revocation of every
-        // key.
-        let loss = Recorder::over(Arc::clone(&state.made.backend), self.recording.clone(), "loss");
+
+        // The specification has no data loss, so record it as a revocation of every key.
+        let loss =
+            Recorder::over(Arc::clone(&state.instance.backend), self.recording.clone(), "loss");
         match loss.admin() {
-            Some(admin) if state.judged.is_none() => {
+            Some(admin) if state.checked_history.is_none() => {
                 for key in &state.keys {
                     let _recorded = admin.revoke(key).now_or_never();
                 }
             }
-            _ => state.stop_judging(&self.recording),
+            _ => state.stop_checking(&self.recording),
         }
-        let made = (self.start)(self.runtime.clone());
-        self.begin(&mut state, made);
+
+        let instance = (self.start)(self.runtime.clone());
+        self.replace_backend(&mut state, instance);
     }
 
     /// Replaces the server by a replica that lacks the last `lost` writes. No call may be in
     /// progress.
     pub(super) fn fail_over(&self, lost: u32) {
         let mut state = self.state.lock();
-        state.stop_judging(&self.recording);
+        state.stop_checking(&self.recording);
+
         let lost = usize::try_from(lost).unwrap_or(usize::MAX);
-        let place = state.copies.len().saturating_sub(lost);
-        let old = state.copies.get(place).cloned();
-        let copy = old.unwrap_or_else(|| state.made.clone()).copy;
-        let made = copy.map_or_else(|| (self.start)(self.runtime.clone()), |copy| copy());
-        self.begin(&mut state, made);
+        let index = state.snapshots.len().saturating_sub(lost);
+        let old = state.snapshots.get(index).cloned();
+        let fork = old.unwrap_or_else(|| state.instance.clone()).fork;
+        let instance = fork.map_or_else(|| (self.start)(self.runtime.clone()), |fork| fork());
+        self.replace_backend(&mut state, instance);
     }
 
-    fn begin(&self, state: &mut State, made: Made) {
-        state.backends = backends(&made, &self.recording, self.clients);
-        state.made = made;
-        state.copies.clear();
-        state.closed_until = self.runtime.now() + self.quarantine;
+    /// Switches to a new backend, and starts the quarantine.
+    fn replace_backend(&self, state: &mut State, instance: Instance) {
+        state.backends = recording_backends(&instance, &self.recording, self.clients);
+        state.instance = instance;
+        state.snapshots.clear();
+        state.quarantined_until = self.runtime.now() + self.quarantine;
     }
 
     /// Whether the lease with this token is live now.
-    pub(super) fn has(&self, key: &LockKey, token: FencingToken) -> bool {
-        let seen = self.backend().inspect(key).now_or_never();
-        let leases = seen.and_then(Result::ok).unwrap_or_default().leases;
+    pub(super) fn has_lease(&self, key: &LockKey, token: FencingToken) -> bool {
+        let inspection = self.backend().inspect(key).now_or_never();
+        let leases = inspection.and_then(Result::ok).unwrap_or_default().leases;
         leases.iter().any(|lease| lease.token == token && !lease.released)
     }
 
@@ -238,10 +255,11 @@ impl Server {
     pub(super) fn leases(&self) -> Vec<(LockKey, FencingToken)> {
         let keys: Vec<_> = self.state.lock().keys.iter().cloned().collect();
         let backend = self.backend();
+
         let mut live = Vec::new();
         for key in keys {
-            let seen = backend.inspect(&key).now_or_never();
-            let leases = seen.and_then(Result::ok).unwrap_or_default().leases;
+            let inspection = backend.inspect(&key).now_or_never();
+            let leases = inspection.and_then(Result::ok).unwrap_or_default().leases;
             let held = leases.iter().filter(|lease| !lease.released);
             live.extend(held.map(|lease| (key.clone(), lease.token)));
         }
@@ -250,58 +268,64 @@ impl Server {
 }
 
 impl State {
-    /// Keeps a copy of the present state for a failover, and only the newest `most` copies.
-    fn remember(&mut self, most: usize) {
-        if let Some(copy) = &self.made.copy {
-            self.copies.push_back(copy());
-            while self.copies.len() > most {
-                self.copies.pop_front();
+    /// Saves the current state for a failover, and keeps only the newest `max` snapshots.
+    fn take_snapshot(&mut self, max: usize) {
+        if let Some(fork) = &self.instance.fork {
+            self.snapshots.push_back(fork());
+            while self.snapshots.len() > max {
+                self.snapshots.pop_front();
             }
         }
     }
 
-    fn stop_judging(&mut self, recording: &Recording) {
-        self.judged.get_or_insert_with(|| recording.history());
+    fn stop_checking(&mut self, recording: &Recording) {
+        self.checked_history.get_or_insert_with(|| recording.history());
     }
 }
 
 /// A backend for each client, which records the client's calls.
-fn backends(made: &Made, recording: &Recording, clients: usize) -> Vec<Arc<dyn LockBackend>> {
-    let probe = QueueProbe::new(Arc::clone(&made.backend), recording.clone());
+fn recording_backends(
+    instance: &Instance,
+    recording: &Recording,
+    clients: usize,
+) -> Vec<Arc<dyn LockBackend>> {
+    let probe = QueueProbe::new(Arc::clone(&instance.backend), recording.clone());
     let first = Recorder::over(probe, recording.clone(), "c1").forwarding_all();
     let backend = |client| Arc::new(first.client(format!("c{client}"))) as Arc<dyn LockBackend>;
     (1..=clients).map(backend).collect()
 }
 
-async fn answer(
+/// Applies the quarantine, converts deadlines to the server's clock, and calls the backend.
+async fn execute(
     backend: Arc<dyn LockBackend>,
-    mut ask: Request,
-    within: Duration,
-    closed_until: Timestamp,
+    mut request: Request,
+    max_wait: Duration,
+    quarantined_until: Timestamp,
 ) -> Result<Response> {
     let now = backend.runtime().now();
-    match &mut ask {
-        Request::TryAcquire(_) if now < closed_until => {
-            return Ok(TryAcquire::Held(quarantined(now, closed_until)).into());
+    match &mut request {
+        Request::TryAcquire(_) if now < quarantined_until => {
+            return Ok(TryAcquire::Held(quarantined(now, quarantined_until)).into());
         }
         Request::Acquire { deadline, .. } => {
-            *deadline = now + within;
-            if now < closed_until {
-                backend.runtime().sleep_until(closed_until.min(*deadline)).await;
+            *deadline = now + max_wait;
+            if now < quarantined_until {
+                backend.runtime().sleep_until(quarantined_until.min(*deadline)).await;
             }
             let now = backend.runtime().now();
-            if now < closed_until {
-                return Ok(Acquire::TimedOut(quarantined(now, closed_until)).into());
+            if now < quarantined_until {
+                return Ok(Acquire::TimedOut(quarantined(now, quarantined_until)).into());
             }
         }
-        Request::Resume(_) if now < closed_until => {
+        Request::Resume(_) if now < quarantined_until => {
             let message = "the server is in quarantine";
             return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
         }
         Request::ExtendMany { deadline, .. } => *deadline = Timestamp::MAX,
         _ => {}
     }
-    ask.send_to(&*backend).await
+
+    request.send_to(&*backend).await
 }
 
 fn quarantined(now: Timestamp, until: Timestamp) -> Held {

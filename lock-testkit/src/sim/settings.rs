@@ -18,40 +18,48 @@ pub(super) struct Settings {
     pub(super) quarantine: Option<Duration>,
     pub(super) clock_offset: Option<Duration>,
     pub(super) storm: Storm,
-    /// How often the timers of tokio are looked at, at most.
+    /// The minimum interval between two checks of tokio's timers.
     pub(super) timer_resolution: Duration,
     /// The servers that the clients use in place of the lock server.
     pub(super) deploy: Option<Arc<dyn Deploy>>,
-    /// How long faults may happen, and how long the clients have afterwards to finish.
-    pub(super) phases: Option<(Duration, Duration)>,
-    /// Where the jobs of the clients are noted, in a run of a harness.
+    pub(super) phases: Option<Phases>,
+    /// Tracks the periodic jobs of the clients. Only a harness sets it.
     pub(super) jobs: Option<Arc<Jobs>>,
 }
 
+/// The lengths of the two phases of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Phases {
+    /// How long faults may be injected.
+    pub(crate) stormy: Duration,
+    /// How long the clients have afterwards to finish.
+    pub(crate) calm: Duration,
+}
+
 impl Settings {
-    /// How long faults may happen, and how long the clients have afterwards to finish.
-    pub(super) fn phases(&self) -> (Duration, Duration) {
+    pub(super) fn phases(&self) -> Phases {
         // Real servers take seconds to recover, however short the leases are.
-        let least = if self.deploy.is_some() { Duration::from_secs(1) } else { Duration::ZERO };
-        self.phases.unwrap_or((self.ttl.max(least) * 30, self.ttl.max(least) * 60))
+        let min_unit = if self.deploy.is_some() { Duration::from_secs(1) } else { Duration::ZERO };
+        let unit = self.ttl.max(min_unit);
+        self.phases.unwrap_or(Phases { stormy: unit * 30, calm: unit * 60 })
     }
 
-    /// The time that the jobs of the run ask for. Phases that the user has set stay as they are.
+    /// The extra time that the run's jobs need, or zero if the user has set the phases.
     pub(super) fn time_for_jobs(&self, time: fn(&Jobs) -> Duration) -> Duration {
         self.jobs.as_deref().filter(|_| self.phases.is_none()).map_or(Duration::ZERO, time)
     }
 
-    /// How long a client waits for the answer to an operation.
+    /// How long a client waits for a response.
     pub(super) fn op_timeout(&self) -> Duration {
         self.ttl / 5
     }
 
-    /// How far the clock of a client is ahead of the server's at the start, at most.
+    /// The maximum initial lead of a client's clock over the server's.
     pub(super) fn clock_offset(&self) -> Duration {
         self.clock_offset.unwrap_or(self.ttl * 3)
     }
 
-    /// For how long the server grants nothing after it lost data.
+    /// How long the server grants nothing after it has lost data.
     pub(super) fn quarantine(&self) -> Duration {
         self.quarantine.unwrap_or(self.ttl * 2)
     }
@@ -73,50 +81,50 @@ impl Default for Settings {
     }
 }
 
-/// Random faults, in addition to those of the [fault plan](super::FaultPlan). Each number says how
-/// often a fault happens, in a thousand cases.
+/// Rates of random faults, which are injected in addition to the [fault plan](super::FaultPlan).
 ///
-/// Plans find more mistakes than storms, because random pauses rarely hit the moment that matters.
-/// A storm adds faults at moments that plans leave out.
+/// All rates are per thousand, and default to zero. Plans find more bugs than storms, because a
+/// random pause rarely hits the critical moment. A storm covers the moments that plans leave out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storm {
-    /// Of a thousand messages, how many are lost.
+    /// The rate of lost messages.
     pub lose: u32,
-    /// Of a thousand messages, how many are delayed, by up to a ttl.
+    /// The rate of messages that are delayed, by up to one TTL.
     pub delay: u32,
-    /// Of a thousand messages, how many can be overtaken by later ones.
+    /// The rate of messages that later ones can overtake.
     pub reorder: u32,
-    /// Of a thousand messages, how many are delivered twice.
+    /// The rate of messages that are delivered twice.
     pub duplicate: u32,
-    /// Of a thousand grants and arrivals at a [point](super::Node::point), how many pause the
-    /// client, for up to two ttls.
+    /// The rate of grants and [points](super::Node::point) at which the client is paused, for up to
+    /// two TTLs.
     pub pause: u32,
 }
 
 impl Storm {
-    /// A bit of everything.
+    /// Every kind of fault, each at a rate of 2%.
     pub const MIXED: Self = Self { lose: 20, delay: 20, reorder: 20, duplicate: 20, pause: 20 };
 
-    /// Draws the fault of a message, if it gets one.
+    /// Chooses a fault for the next message, if it gets one.
     pub(super) fn change(self, chooser: &mut Chooser) -> Option<Change> {
-        if chooser.odds(self.lose) {
+        if chooser.chance(self.lose) {
             return Some(Change::Lose);
         }
+
         let kinds = [
             (self.delay, Change::Delay as fn(Span) -> Change),
             (self.reorder, Change::Reorder),
             (self.duplicate, Change::Duplicate),
         ];
-        for (odds, change) in kinds {
-            if chooser.odds(odds) {
+        for (rate, change) in kinds {
+            if chooser.chance(rate) {
                 return Some(change(Span::Ttls(100 * (1 + chooser.below(10)))));
             }
         }
         None
     }
 
-    /// Draws how long a client is paused, if it is.
+    /// Chooses whether to pause a client, and for how long.
     pub(super) fn pause(self, chooser: &mut Chooser) -> Option<Span> {
-        chooser.odds(self.pause).then(|| Span::Ttls(250 * (1 + chooser.below(8))))
+        chooser.chance(self.pause).then(|| Span::Ttls(250 * (1 + chooser.below(8))))
     }
 }

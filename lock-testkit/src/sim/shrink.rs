@@ -1,196 +1,212 @@
-//! Shrinks a run that fails.
+//! Shrinks a failing run to a minimal one that fails the same check.
+//!
+//! Proptest's value tree simplifies the input first. Two greedy passes then alternate until neither
+//! makes progress: one removes single parts, and the other zeroes ranges of choices, as in delta
+//! debugging.
 
 use proptest::strategy::ValueTree;
 
 use super::{Choices, FaultPlan, Finding, Run};
 use crate::seeded;
 
-/// How the panic of a client begins that has waited for a real database in vain.
-pub(crate) const NO_REAL_ANSWER: &str = "the simulation can't get the database's answer";
+/// The prefix of the panic message of a client that got no response from a real database.
+pub(crate) const NO_DB_RESPONSE: &str = "the simulation can't get the database's answer";
 
-/// How often a run is repeated to see whether chance decides its failure.
-const REPETITIONS: usize = 4;
+/// How often a run is replayed to tell whether its failure is reproducible.
+const REPLAYS: usize = 4;
 
-/// What a run is made from, besides its seed and its choices. It has parts that can be left out.
+/// The input of a run, apart from its seed and choices, as a list of removable parts.
 pub(crate) trait Parts: Clone {
-    /// A copy without the part at index `place`; `None` if there is no such part.
-    fn without(&self, place: usize) -> Option<Self>;
+    /// Returns a copy without the part at `index`, or `None` if there is no such part.
+    fn without(&self, index: usize) -> Option<Self>;
 }
 
 impl Parts for FaultPlan {
-    fn without(&self, place: usize) -> Option<Self> {
-        let mut less = self.clone();
-        (place < less.faults.len()).then(|| less.faults.remove(place))?;
-        Some(less)
+    fn without(&self, index: usize) -> Option<Self> {
+        let mut smaller = self.clone();
+        (index < smaller.faults.len()).then(|| smaller.faults.remove(index))?;
+        Some(smaller)
     }
 }
 
-/// Runs these parts again, with these choices or, for `None`, with those of the seed.
+/// Runs an input with the given choices, or with those of the seed for `None`.
 type Rerun<'a, T, X> = &'a mut dyn FnMut(&T, Option<Choices>) -> (Run, X);
 
 /// The smallest run found so far that fails in the same way as the first.
 pub(crate) struct Smallest<'a, T, X> {
     pub(crate) parts: T,
     pub(crate) run: Run,
-    /// What `attempt` returned beside the run.
+    /// What `rerun` returned along with the run.
     pub(crate) extra: X,
-    /// How many smaller runs were tried. At most `most` are.
+    /// How many candidates have been run.
     pub(crate) tried: u32,
-    most: u32,
-    /// What is wrong. Only a failure of the same check counts.
-    flaw: Option<Finding>,
-    /// Whether repeated runs were the same in every detail. A hash map or a random id ends that.
-    is_exact: bool,
-    /// How many words at the start of the check's error were the same in all repeated runs.
+    max_runs: u32,
+    /// The failure to preserve. A candidate must fail the same check.
+    target: Option<Finding>,
+    /// Whether all replays were identical. Hash map order or a random id can make them differ.
+    is_deterministic: bool,
+    /// How many leading words of the failure message were the same in all replays.
     stable_words: usize,
-    attempt: Rerun<'a, T, X>,
+    rerun: Rerun<'a, T, X>,
 }
 
-/// Shrinks the current value of this tree, in at most `most` tries: first to fewer and simpler
-/// parts, then to fewer choices other than 0, until nothing can be left out. `run` and `extra` are
-/// what `attempt` returned for that value.
+/// Shrinks the current value of `tree`, trying at most `max_runs` candidates. `run` and `extra` are
+/// the result of running that value.
 pub(crate) fn shrink<'a, T: Parts, X>(
     tree: impl ValueTree<Value = T>,
     (run, extra): (Run, X),
-    most: u32,
-    attempt: Rerun<'a, T, X>,
+    max_runs: u32,
+    rerun: Rerun<'a, T, X>,
 ) -> Smallest<'a, T, X> {
     let parts = tree.current();
-    let flaw = run.finding().cloned();
+    let target = run.finding().cloned();
     let mut smallest = Smallest {
         parts,
         run,
         extra,
         tried: 0,
-        most,
-        flaw,
-        is_exact: true,
+        max_runs,
+        target,
+        is_deterministic: true,
         stable_words: usize::MAX,
-        attempt,
+        rerun,
     };
-    if smallest.flaw.as_ref().is_some_and(takes_real_time) {
+    if smallest.target.as_ref().is_some_and(takes_real_time) {
         return smallest;
     }
-    let mut repeats = (0..REPETITIONS).any(|_| smallest.fails_again());
-    if repeats {
+
+    let mut reproduces = (0..REPLAYS).any(|_| smallest.replay());
+    if reproduces {
         smallest.simplify(tree);
-        repeats = smallest.is_exact || (0..REPETITIONS).all(|_| smallest.fails_again());
+        reproduces = smallest.is_deterministic || (0..REPLAYS).all(|_| smallest.replay());
     }
-    if !repeats {
-        smallest.run.note_unrepeatable();
+    if !reproduces {
+        smallest.run.mark_unrepeatable();
     }
     smallest
 }
 
 impl<T: Parts, X> Smallest<'_, T, X> {
-    /// Whether the smallest run fails in the same way when it is repeated.
-    fn fails_again(&mut self) -> bool {
-        let (again, _) = (self.attempt)(&self.parts, Some(self.run.replay.choices.clone()));
-        self.is_exact &= again.trace == self.run.trace && again.findings == self.run.findings;
-        if let Some((Finding::Failed(first), Finding::Failed(this))) =
-            self.flaw.as_ref().zip(again.finding())
-            && plain_words(first).ne(plain_words(this))
+    /// Replays the smallest run, records any nondeterminism, and returns whether it fails in the
+    /// same way.
+    fn replay(&mut self) -> bool {
+        let (replayed, _) = (self.rerun)(&self.parts, Some(self.run.replay.choices.clone()));
+        self.is_deterministic &=
+            replayed.trace == self.run.trace && replayed.findings == self.run.findings;
+
+        if let Some((Finding::Failed(first), Finding::Failed(current))) =
+            self.target.as_ref().zip(replayed.finding())
+            && leading_words(first).ne(leading_words(current))
         {
-            let same = plain_words(first).zip(plain_words(this)).take_while(|(a, b)| a == b);
+            let same = leading_words(first).zip(leading_words(current)).take_while(|(a, b)| a == b);
             self.stable_words = self.stable_words.min(same.count());
         }
-        self.has_the_flaw(&again)
+
+        self.matches_target(&replayed)
     }
 
     /// Whether this run fails the same check as the first.
-    fn has_the_flaw(&self, run: &Run) -> bool {
-        match self.flaw.as_ref().zip(run.finding()) {
-            Some((Finding::Failed(first), Finding::Failed(this))) if !self.is_exact => {
-                let stable = |sentence| plain_words(sentence).take(self.stable_words);
-                stable(first).eq(stable(this))
+    fn matches_target(&self, run: &Run) -> bool {
+        match self.target.as_ref().zip(run.finding()) {
+            Some((Finding::Failed(first), Finding::Failed(current))) if !self.is_deterministic => {
+                let stable = |message| leading_words(message).take(self.stable_words);
+                stable(first).eq(stable(current))
             }
-            both => both.is_some_and(|(first, this)| first.check() == this.check()),
+            both => both.is_some_and(|(first, current)| first.check() == current.check()),
         }
     }
 
     fn simplify(&mut self, tree: impl ValueTree<Value = T>) {
         // First with every choice 0: if the run still fails, its parts alone explain the failure.
-        self.fails(self.parts.clone(), Some(Choices::default()));
+        self.try_candidate(self.parts.clone(), Some(Choices::default()));
         seeded::simplify(tree, |parts| {
-            (self.tried < self.most).then(|| self.fails_somehow(&parts))
+            (self.tried < self.max_runs).then(|| self.try_parts(&parts))
         });
-        // Once one thing is left out, another may no longer be needed.
-        while self.leave_out() || self.choose_plainly() {}
+
+        // Each removal can make another one possible.
+        while self.remove_parts() || self.zero_choices() {}
     }
 
-    /// Runs these parts with these choices, and returns whether the run fails in the same way as
-    /// the first. If so, it becomes the smallest so far.
-    fn fails(&mut self, parts: T, choices: Option<Choices>) -> bool {
-        if self.tried >= self.most {
+    /// Runs a candidate, and keeps it if it fails in the same way. Returns whether it did.
+    fn try_candidate(&mut self, parts: T, choices: Option<Choices>) -> bool {
+        if self.tried >= self.max_runs {
             return false;
         }
+
         self.tried += 1;
-        let (run, extra) = (self.attempt)(&parts, choices.map(Choices::with_waits_that_go_on));
-        // No deadlock is looked for under a plan with heavy faults, even if none of them happens.
+        let (run, extra) = (self.rerun)(&parts, choices.map(Choices::with_wait_retries));
+
+        // A plan with heavy faults disables deadlock detection, even if none of them is injected. A
+        // deadlock that appears once they are removed is the real failure.
         if let Some(deadlock @ Finding::Deadlock { .. }) = run.finding()
             && self.run.missed.len() == self.run.replay.plan.faults.len()
         {
-            self.flaw = Some(deadlock.clone());
+            self.target = Some(deadlock.clone());
         }
-        let fails = self.has_the_flaw(&run);
+
+        let fails = self.matches_target(&run);
         if fails {
-            (self.parts, self.run, self.extra) = (parts, run, extra);
+            self.parts = parts;
+            self.run = run;
+            self.extra = extra;
         }
         fails
     }
 
-    /// Whether these parts fail in the same way with every choice 0, with the choices of the
-    /// smallest run so far, or with those of the seed.
-    fn fails_somehow(&mut self, parts: &T) -> bool {
+    /// Tries `parts` with all-zero choices, with the best choices so far, and with those of the
+    /// seed. Returns whether any of these runs was kept.
+    fn try_parts(&mut self, parts: &T) -> bool {
         let smallest = self.run.replay.choices.clone();
-        self.fails(parts.clone(), Some(Choices::default()))
-            || smallest.unusual() > 0 && self.fails(parts.clone(), Some(smallest))
-            || self.fails(parts.clone(), None)
+        self.try_candidate(parts.clone(), Some(Choices::default()))
+            || smallest.unusual() > 0 && self.try_candidate(parts.clone(), Some(smallest))
+            || self.try_candidate(parts.clone(), None)
     }
 
-    /// Leaves out every part that the failure does not need. Returns whether there was one.
-    fn leave_out(&mut self) -> bool {
-        let (mut any, mut place) = (false, 0);
-        while let Some(less) = self.parts.without(place) {
-            if self.fails_somehow(&less) {
-                any = true;
+    /// Removes every part that the failure does not need. Returns whether any was removed.
+    fn remove_parts(&mut self) -> bool {
+        let mut has_shrunk = false;
+        let mut index = 0;
+        while let Some(smaller) = self.parts.without(index) {
+            if self.try_parts(&smaller) {
+                has_shrunk = true;
             } else {
-                place += 1;
+                index += 1;
             }
         }
-        any
+        has_shrunk
     }
 
-    /// Sets ever shorter ranges of the choices to 0. Returns whether fewer choices other than 0 are
-    /// left.
-    fn choose_plainly(&mut self) -> bool {
+    /// Zeroes ever shorter ranges of the choices. Returns whether fewer non-zero choices remain.
+    fn zero_choices(&mut self) -> bool {
         let before = self.run.replay.choices.unusual();
-        let mut stretch = self.run.replay.choices.numbers().len();
-        while stretch > 0 && self.tried < self.most {
+
+        let mut width = self.run.replay.choices.numbers().len();
+        while width > 0 && self.tried < self.max_runs {
             let mut from = 0;
-            while from < self.run.replay.choices.numbers().len() && self.tried < self.most {
-                let plainer = self.run.replay.choices.plain_in(from, from + stretch);
-                if plainer != self.run.replay.choices {
-                    self.fails(self.parts.clone(), Some(plainer));
+            while from < self.run.replay.choices.numbers().len() && self.tried < self.max_runs {
+                let zeroed = self.run.replay.choices.plain_in(from, from + width);
+                if zeroed != self.run.replay.choices {
+                    self.try_candidate(self.parts.clone(), Some(zeroed));
                 }
-                from += stretch;
+                from += width;
             }
-            stretch /= 2;
+            width /= 2;
         }
+
         self.run.replay.choices.unusual() < before
     }
 }
 
-/// The words of a sentence before its first colon, and before anything that may be a random value.
-fn plain_words(sentence: &str) -> impl Iterator<Item = &str> {
-    let head = sentence.split(':').next().unwrap_or_default();
+/// The words of a message before its first colon, and before anything that may be a random value.
+fn leading_words(message: &str) -> impl Iterator<Item = &str> {
+    let head = message.split(':').next().unwrap_or_default();
     head.split_whitespace().take_while(|word| word.chars().all(char::is_alphabetic))
 }
 
 /// Whether each run with this finding may take so long that hundreds of them would seem to hang.
 fn takes_real_time(finding: &Finding) -> bool {
     match finding {
-        Finding::Panicked { message, .. } => message.starts_with(NO_REAL_ANSWER),
+        Finding::Panicked { message, .. } => message.starts_with(NO_DB_RESPONSE),
         _ => *finding == Finding::Thread,
     }
 }

@@ -1,4 +1,5 @@
-//! The leases on the server, each with a number. Reports show them beside what the clients believe.
+//! Tracks the leases on the server by observing its responses. Reports show them next to what the
+//! clients believed.
 
 use std::collections::BTreeSet;
 
@@ -8,89 +9,93 @@ use leasehold::{
 };
 
 use super::{
-    ledger::Tenure,
+    ledger::ServerLease,
     message::Reply,
     trace::{Ended, KeyList, Step},
-    world::{Letter, State, World},
+    world::{Envelope, State, World},
 };
 use crate::call::{Request, Response};
 
 impl State {
-    /// Updates the leases after the server's answer to a request.
-    pub(super) fn record_answer(&mut self, letter: &Letter, reply: &Reply, now: Timestamp) {
-        if let (Request::Resume(request), Some(_)) = (&letter.ask, reply.grant()) {
-            self.end_leases(now, Ended::HandedOver, |its, _| its == request.from());
+    /// Updates the leases from the server's response to a request.
+    pub(super) fn update_leases(&mut self, envelope: &Envelope, reply: &Reply, now: Timestamp) {
+        if let (Request::Resume(resume), Some(_)) = (&envelope.request, reply.grant()) {
+            self.end_leases(now, Ended::HandedOver, |lease_id, _| lease_id == resume.from());
         }
-        if let (Some(request), Some(grant)) = (letter.ask.acquire_request(), reply.grant()) {
-            self.granted(letter, request, grant, now);
+        if let (Some(acquire), Some(grant)) = (envelope.request.acquire_request(), reply.grant()) {
+            self.record_grant(envelope, acquire, grant, now);
         }
-        match (&letter.ask, &reply.answer) {
-            (Request::Extend(lease), _) => self.extended(lease.id, lease.ttl, now),
-            (Request::Detach(lease), answer) => {
-                self.extended(lease.id, lease.ttl, now);
-                // It waits for its receiver, so it is no orphan.
-                self.lost_releases.extend(answer.is_ok().then_some(lease.id));
+
+        match (&envelope.request, &reply.response) {
+            (Request::Extend(lease), _) => self.record_extension(lease.id, lease.ttl, now),
+            (Request::Detach(lease), response) => {
+                self.record_extension(lease.id, lease.ttl, now);
+                // A detached lease waits for its receiver, so it is not an orphan.
+                self.lost_releases.extend(response.is_ok().then_some(lease.id));
             }
             (Request::Downgrade { id, .. }, Ok(Response::Downgrade(Downgrade::Downgraded))) => {
-                self.tenures.open.entry(*id).and_modify(|tenure| tenure.mode = Mode::READ);
+                self.leases.open.entry(*id).and_modify(|lease| lease.mode = Mode::READ);
                 self.waits.downgraded(*id);
             }
             (Request::ExtendMany { leases, .. }, _) => {
-                leases.iter().for_each(|lease| self.extended(lease.id, lease.ttl, now));
+                leases.iter().for_each(|lease| self.record_extension(lease.id, lease.ttl, now));
             }
             (Request::Release { id, .. }, Ok(Response::Release(Release::Released))) => {
-                self.end_leases(now, Ended::Released, |its, _| its == *id);
+                self.end_leases(now, Ended::Released, |lease_id, _| lease_id == *id);
             }
             (Request::Revoke(key), Ok(Response::Revoke(_))) => {
-                self.end_leases(now, Ended::Revoked, |_, tenure| tenure.keys.contains(key));
+                self.end_leases(now, Ended::Revoked, |_, lease| lease.keys.contains(key));
             }
             _ => {}
         }
     }
 
-    fn granted(
+    fn record_grant(
         &mut self,
-        letter: &Letter,
-        request: &AcquireRequest,
+        envelope: &Envelope,
+        acquire: &AcquireRequest,
         grant: &Grant,
         now: Timestamp,
     ) {
         let until = now + grant.ttl.get();
-        if let Some(known) = self.tenures.open.get_mut(&request.id()) {
+        if let Some(known) = self.leases.open.get_mut(&acquire.id()) {
             known.until = until;
             return;
         }
-        let keys = request.keys().to_vec();
-        let mode = request.mode();
-        let excludes = |other: &Tenure| {
+
+        let keys = acquire.keys().to_vec();
+        let mode = acquire.mode();
+        let excludes = |other: &ServerLease| {
             (mode.is_exclusive() || other.mode.is_exclusive())
                 && other.keys.iter().any(|key| keys.contains(key))
         };
-        for other in self.tenures.open.values_mut() {
+
+        // A conflicting lease whose expiry was uncertain has evidently expired by now.
+        for other in self.leases.open.values_mut() {
             if other.earliest_end.is_some_and(|end| end <= now) && excludes(other) {
                 other.until = other.until.min(now);
             }
         }
-        self.record_run_out(now);
-        // The server has granted this lease, so every lease that excludes it has ended, even if its
-        // time is not up.
+        self.expire_leases(now);
+
+        // Any conflicting lease that remains has ended early, so the server must have lost it.
         self.end_leases(now, Ended::Forgotten, |_, other| excludes(other));
+
         self.coverage.granted += 1;
-        self.tenures.count += 1;
-        let (number, client) = (self.tenures.count, letter.client);
-        let token = grant.token.get();
-        let (shown, ttl) = (KeyList(keys.clone()), grant.ttl.get());
-        let begun = Step::Granted {
+        self.leases.count += 1;
+        let number = self.leases.count;
+        let Envelope { client, life, in_task, .. } = *envelope;
+        let step = Step::Granted {
             lease: number,
             client,
-            keys: shown,
-            token,
-            ttl,
-            in_task: letter.in_task,
+            keys: KeyList(keys.clone()),
+            token: grant.token.get(),
+            ttl: grant.ttl.get(),
+            in_task,
         };
-        self.trace.add(now.as_nanos(), begun);
-        let life = letter.life;
-        let tenure = Tenure {
+        self.trace.add(now.as_nanos(), step);
+
+        let lease = ServerLease {
             number,
             client,
             life,
@@ -98,36 +103,39 @@ impl State {
             mode,
             until,
             earliest_end: None,
-            given_back: false,
-            over: false,
+            is_release_sent: false,
+            has_ended: false,
         };
-        self.tenures.open.insert(request.id(), tenure);
+        self.leases.open.insert(acquire.id(), lease);
     }
 
-    fn extended(&mut self, id: LeaseId, ttl: Ttl, now: Timestamp) {
-        let live = self.tenures.open.get_mut(&id).filter(|tenure| tenure.until > now);
-        if let Some(tenure) = live {
-            tenure.until = tenure.until.max(now + ttl.get());
+    fn record_extension(&mut self, id: LeaseId, ttl: Ttl, now: Timestamp) {
+        let live = self.leases.open.get_mut(&id).filter(|lease| lease.until > now);
+        if let Some(lease) = live {
+            lease.until = lease.until.max(now + ttl.get());
         }
     }
 
-    /// Records that the server ends these leases now, unless they have ended already.
+    /// Records the end of every live lease that matches `predicate`.
     pub(super) fn end_leases(
         &mut self,
         now: Timestamp,
         how: Ended,
-        which: impl Fn(LeaseId, &Tenure) -> bool,
+        predicate: impl Fn(LeaseId, &ServerLease) -> bool,
     ) {
         let mut ended = Vec::new();
-        for (id, tenure) in &mut self.tenures.open {
-            if !tenure.over && which(*id, tenure) {
-                tenure.over = true;
-                ended.push((if how == Ended::RanOut { tenure.until } else { now }, tenure.number));
+        for (id, lease) in &mut self.leases.open {
+            if !lease.has_ended && predicate(*id, lease) {
+                lease.has_ended = true;
+                let at = if how == Ended::RanOut { lease.until } else { now };
+                ended.push((at, lease.number));
             }
         }
         if ended.is_empty() {
             return;
         }
+
+        // Expiries are noticed late, so they are inserted into the trace at their real time.
         ended.sort_unstable();
         for (at, lease) in ended {
             let step = Step::Ended { lease, how };
@@ -137,75 +145,81 @@ impl State {
                 self.trace.add(at.as_nanos(), step);
             }
         }
-        self.tenures.open.retain(|_, tenure| !(tenure.over && tenure.given_back));
+
+        self.leases.open.retain(|_, lease| !(lease.has_ended && lease.is_release_sent));
     }
 
-    /// Records which leases have run out by now.
-    fn record_run_out(&mut self, now: Timestamp) {
-        self.end_leases(now, Ended::RanOut, |_, tenure| tenure.until <= now);
+    /// Records the end of the leases that have expired by now.
+    fn expire_leases(&mut self, now: Timestamp) {
+        self.end_leases(now, Ended::RanOut, |_, lease| lease.until <= now);
     }
 
     /// Records that a client sends the release of a lease now.
-    pub(super) fn give_back(&mut self, id: LeaseId, now: Timestamp) {
-        let Some(tenure) = self.tenures.open.get_mut(&id).filter(|tenure| !tenure.given_back)
+    pub(super) fn record_release(&mut self, id: LeaseId, now: Timestamp) {
+        let Some(lease) = self.leases.open.get_mut(&id).filter(|lease| !lease.is_release_sent)
         else {
             return;
         };
-        tenure.given_back = true;
-        self.coverage.outlived += u64::from(tenure.until <= now);
-        self.record_run_out(now);
-        if self.tenures.open.get(&id).is_some_and(|tenure| tenure.over) {
-            self.tenures.open.remove(&id);
+        lease.is_release_sent = true;
+        self.coverage.outlived += u64::from(lease.until <= now);
+
+        self.expire_leases(now);
+        if self.leases.open.get(&id).is_some_and(|lease| lease.has_ended) {
+            self.leases.open.remove(&id);
         }
     }
 
-    /// Counts the leases that ran out and were never released. Called when the clients have
+    /// Counts the leases that expired and were never released. Called when the clients have
     /// finished.
     pub(super) fn count_unreleased(&mut self, now: Timestamp) {
-        self.record_run_out(now);
+        self.expire_leases(now);
+
         let open: Vec<_> = self
-            .tenures
+            .leases
             .open
             .values()
-            .filter(|tenure| !tenure.given_back && tenure.until <= now)
+            .filter(|lease| !lease.is_release_sent && lease.until <= now)
             .cloned()
             .collect();
-        for Tenure { client, life, .. } in open {
-            self.coverage.outlived += u64::from(self.lives(client, life));
+        for ServerLease { client, life, .. } in open {
+            self.coverage.outlived += u64::from(self.is_alive(client, life));
         }
     }
 
-    /// The numbers of the leases that a client has not released. Ended ones come last, because
-    /// work under an ended lease is the danger.
+    /// Returns the numbers of the leases that a process has not released. Ended leases come last,
+    /// because reports focus on the last one.
     pub(super) fn leases_of(&mut self, client: u32, life: u32, now: Timestamp) -> Vec<u32> {
-        self.record_run_out(now);
-        let own = |it: &&Tenure| (it.client, it.life) == (client, life) && !it.given_back;
-        let mut own: Vec<_> = self.tenures.open.values().filter(own).collect();
-        own.sort_by_key(|tenure| (tenure.over, tenure.number));
-        own.into_iter().map(|tenure| tenure.number).collect()
+        self.expire_leases(now);
+
+        let is_own = |lease: &&ServerLease| {
+            lease.client == client && lease.life == life && !lease.is_release_sent
+        };
+        let mut own: Vec<_> = self.leases.open.values().filter(is_own).collect();
+        own.sort_by_key(|lease| (lease.has_ended, lease.number));
+        own.into_iter().map(|lease| lease.number).collect()
     }
 
     /// The clients that have a live lease on one of these keys.
     pub(super) fn holders_of(&self, keys: &[LockKey], now: Timestamp) -> Vec<u32> {
-        let live = self.tenures.open.values().filter(|it| !it.over && it.until > now);
-        let holders = live.filter(|it| it.keys.iter().any(|key| keys.contains(key)));
-        holders.map(|it| it.client).collect::<BTreeSet<_>>().into_iter().collect()
+        let live = self.leases.open.values().filter(|lease| !lease.has_ended && lease.until > now);
+        let holders = live.filter(|lease| lease.keys.iter().any(|key| keys.contains(key)));
+        holders.map(|lease| lease.client).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Whether the server still has the lease of this number.
-    pub(super) fn is_live(&mut self, lease: u32, now: Timestamp) -> bool {
-        self.record_run_out(now);
-        self.tenures.open.values().any(|tenure| tenure.number == lease && !tenure.over)
+    pub(super) fn is_live(&mut self, number: u32, now: Timestamp) -> bool {
+        self.expire_leases(now);
+        self.leases.open.values().any(|lease| lease.number == number && !lease.has_ended)
     }
 }
 
 impl World {
-    /// Records that a client received a grant or an extension, and believes in the lease until this
-    /// true instant.
-    pub(super) fn believe(&self, client: u32, id: LeaseId, until: Timestamp) {
+    /// Records that a client received a grant or an extension, and considers the lease valid until
+    /// the true instant `until`.
+    pub(super) fn record_validity(&self, client: u32, id: LeaseId, until: Timestamp) {
         let now = self.now().as_nanos();
         let mut state = self.state();
-        if let Some(lease) = state.tenures.open.get(&id).map(|tenure| tenure.number) {
+        if let Some(lease) = state.leases.open.get(&id).map(|lease| lease.number) {
             state.trace.add(now, Step::Believes { client, lease, until_ns: until.as_nanos() });
         }
     }

@@ -1,5 +1,5 @@
-//! The background thread of a client's backend. Its tasks have an owner of their own, so they go
-//! on while the client's own code is blocked.
+//! Simulates the background thread of a client's backend. Its tasks have their own owner id in the
+//! executor, so they keep running while the client's code is blocked.
 
 use std::{
     future::poll_fn,
@@ -16,63 +16,69 @@ use leasehold::{
     runtime::Spawn,
 };
 
-use super::world::Tasks;
+use super::world::Spawner;
 
-/// Set in the owner of a thread's tasks, beside the number of its client.
-const THREAD: u32 = 1 << 31;
+/// The bit that distinguishes a thread's owner id from its client's number.
+const THREAD_BIT: u32 = 1 << 31;
 
-/// The owner of the tasks on this client's thread.
+/// Returns the owner id of a client's background thread.
 pub(super) const fn thread_of(client: u32) -> u32 {
-    client | THREAD
+    client | THREAD_BIT
 }
 
-/// The client whose tasks this owner has.
+/// Returns the client to which an owner id belongs.
 pub(super) const fn client_of(owner: u32) -> u32 {
-    owner & !THREAD
+    owner & !THREAD_BIT
 }
 
 #[derive(Debug)]
 pub(super) struct Thread {
-    tasks: Tasks,
+    spawner: Spawner,
     /// Whether one of its tasks is being polled.
-    is_here: Arc<AtomicBool>,
+    is_polling: Arc<AtomicBool>,
 }
 
 impl Thread {
-    pub(super) fn new(tasks: Tasks) -> Self {
-        Self { tasks, is_here: Arc::default() }
+    pub(super) fn new(spawner: Spawner) -> Self {
+        Self { spawner, is_polling: Arc::default() }
     }
 }
 
 impl Spawn for Thread {
     fn spawn(&self, mut task: BoxFuture<'static, ()>) {
-        let is_here = Arc::clone(&self.is_here);
+        let is_polling = Arc::clone(&self.is_polling);
         let task = poll_fn(move |context| {
-            is_here.store(true, Relaxed);
+            is_polling.store(true, Relaxed);
             let polled = task.poll_unpin(context);
-            is_here.store(false, Relaxed);
+            is_polling.store(false, Relaxed);
             polled
         });
-        self.tasks.spawn_for(thread_of(self.tasks.client), task.boxed());
+        self.spawner.spawn_for(thread_of(self.spawner.client), task.boxed());
     }
 }
 
 impl SimulatedThread for Thread {
+    /// Runs `task` on this thread. Dropping the returned future drops the task immediately.
     fn call(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        if self.is_here.load(Relaxed) {
+        if self.is_polling.load(Relaxed) {
             return task;
         }
-        let (task, (mut running, ended)) = (Arc::new(Mutex::new(task)), oneshot::channel::<()>());
-        let lent = Arc::downgrade(&task);
-        self.spawn(Box::pin(poll_fn(move |context| match lent.upgrade() {
+
+        // The caller owns the task, and the thread polls it through a weak reference. The channel
+        // carries no value: each side notices when the other drops its end.
+        let task = Arc::new(Mutex::new(task));
+        let (mut running, ended) = oneshot::channel::<()>();
+        let weak_task = Arc::downgrade(&task);
+        self.spawn(Box::pin(poll_fn(move |context| match weak_task.upgrade() {
             Some(task) if running.poll_canceled(context).is_pending() => {
                 task.lock().poll_unpin(context)
             }
             _ => Poll::Ready(()),
         })));
+
         Box::pin(async move {
-            let _owned_by_the_caller = task;
-            let _dropped_at_its_end = ended.await;
+            let _task = task;
+            let _closed = ended.await;
         })
     }
 }

@@ -1,16 +1,18 @@
-//! What happened in a run, step by step.
+//! The trace: a log of every step of a run, from which reports are built.
 
 use std::{fmt, panic::Location, sync::Arc, time::Duration};
 
 use leasehold::{LockKey, Mode};
 
 use super::{
-    exchange::{About, Said},
+    exchange::{About, CallOutcome},
     plan::{Change, Leg, Operation},
 };
 
-/// Everything that a run decided and did, in order. Two runs with one seed have the same trace,
-/// byte for byte.
+/// The log of everything that happened in a run, in order.
+///
+/// `Display` prints one line per step, with its time. Runs with the same seed and settings have
+/// identical traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Trace(Vec<Line>);
 
@@ -27,7 +29,7 @@ pub(crate) enum Ended {
     Released,
     Revoked,
     HandedOver,
-    /// The server lost its data, or its clock was set.
+    /// The server lost its data, or its clock was stepped.
     Forgotten,
 }
 
@@ -46,153 +48,109 @@ impl fmt::Display for Ended {
 /// One step of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
+    /// A client process starts.
     Begins {
         client: u32,
         life: u32,
         /// How far its clocks were ahead of the server's at the start of the run.
         ahead: Duration,
     },
-    Ends {
-        client: u32,
-    },
-    Sends {
-        client: u32,
-        call: u64,
-        operation: Operation,
-        about: Arc<About>,
-    },
-    Arrives {
-        call: u64,
-    },
-    Answers {
-        call: u64,
-    },
-    Hears {
-        client: u32,
-        call: u64,
-        about: Arc<About>,
-        said: Said,
-    },
-    /// A client stops waiting for the answer: its time is up, or the call was dropped.
-    GivesUp {
-        client: u32,
-        call: u64,
-        about: Arc<About>,
-    },
-    /// The simulation can't do what a client asked for.
-    Unsupported {
-        client: u32,
-        what: &'static str,
-    },
-    Lost {
-        call: u64,
-    },
-    Broken {
-        call: u64,
-    },
-    Point {
-        client: u32,
-        name: Arc<str>,
-    },
+    /// A client's main task finishes.
+    Ends { client: u32 },
+    /// A client sends a request to the lock server.
+    Sends { client: u32, call: u64, operation: Operation, about: Arc<About> },
+    /// The server receives a request.
+    Arrives { call: u64 },
+    /// The server sends a response.
+    Answers { call: u64 },
+    /// A client receives a response.
+    Hears { client: u32, call: u64, about: Arc<About>, said: CallOutcome },
+    /// A client stops waiting for a response, because the call timed out or was dropped.
+    GivesUp { client: u32, call: u64, about: Arc<About> },
+    /// A client uses a feature that the simulator does not support.
+    Unsupported { client: u32, what: &'static str },
+    /// A request or a response is lost.
+    Lost { call: u64 },
+    /// A call fails because its connection broke.
+    Broken { call: u64 },
+    /// A client reaches a named point or access.
+    Point { client: u32, name: Arc<str> },
     /// A delayed request of a client reaches a store.
-    Errand {
-        client: u32,
-        name: Arc<str>,
-    },
-    /// The server grants a lease. Later steps call it by this number.
+    Errand { client: u32, name: Arc<str> },
+    /// The server grants a lease. Later steps refer to it by the number `lease`.
     Granted {
         lease: u32,
         client: u32,
         keys: KeyList,
         token: u64,
         ttl: Duration,
-        /// Whether a task of tokio asked for it.
+        /// Whether a spawned tokio task requested it.
         in_task: bool,
     },
     /// The server ends a lease.
-    Ended {
-        lease: u32,
-        how: Ended,
-    },
+    Ended { lease: u32, how: Ended },
     /// A client has received a grant or an extension of a lease.
-    Believes {
-        client: u32,
-        lease: u32,
-        until_ns: u64,
-    },
+    Believes { client: u32, lease: u32, until_ns: u64 },
     /// A client is told that it can't rely on a lease, which the server still has.
-    Unconfirmed {
-        client: u32,
-        lease: u32,
-    },
-    /// A store does what a client asked for under the leases `held`. `lease` is the one of them
-    /// that matters most, `live` is whether the server still has it, and `shows` is how the data
-    /// looks afterwards.
+    Unconfirmed { client: u32, lease: u32 },
+    /// A store executes an access.
     Does {
         client: u32,
         name: Arc<str>,
         origin: Origin,
+        /// The leases that the client had not released when it sent the access.
         held: Vec<u32>,
         /// Their mode, if all of them are read locks or permits.
         shared: Option<Mode>,
+        /// The most relevant of them: one that had ended, or else the newest.
         lease: Option<u32>,
+        /// Whether the server still has `lease`.
         live: bool,
+        /// A rendering of the store's data after the access.
         shows: Option<Arc<str>>,
     },
-    /// The store's answer to a client is lost.
-    Unheard {
-        client: u32,
-        name: Arc<str>,
-    },
+    /// A store's response is lost.
+    Unheard { client: u32, name: Arc<str> },
     /// A client drops an access that it has sent.
-    Abandons {
-        client: u32,
-        name: Arc<str>,
-    },
+    Abandons { client: u32, name: Arc<str> },
     /// A request to the service of a client is dropped.
-    HangsUp {
-        client: u32,
-    },
+    HangsUp { client: u32 },
+    /// The fault with this description is injected.
     Fault(Arc<str>),
+    /// The fault with this description ends.
     Over(Arc<str>),
     /// A storm changes a message of the call that this client has just sent.
-    Storm {
-        client: u32,
-        leg: Leg,
-        change: Change,
-    },
+    Storm { client: u32, leg: Leg, change: Change },
+    /// The fault phase ends.
     Calm,
     /// Something happens to the servers of a deployment.
     #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
     Servers(Arc<str>),
-    /// A client wrote these words into the trace.
-    Words {
-        client: u32,
-        words: Arc<str>,
-    },
+    /// A client logs a message.
+    Words { client: u32, words: Arc<str> },
 }
 
 /// The line of the user's code that makes an access, or that has opened its connection.
-pub(crate) type Code = &'static Location<'static>;
+pub(crate) type CallSite = &'static Location<'static>;
 
 /// Where an access comes from. Reports show it, but the text of a trace does not: that stays the
 /// same when code is moved.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
-    pub(super) code: Code,
-    /// Whether a task of tokio made it.
+    pub(super) code: CallSite,
+    /// Whether a spawned tokio task made it.
     pub(crate) in_task: bool,
     pub(crate) content: Content,
 }
 
-/// What an access asks of its store.
+/// What is known about the purpose of an access.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Content {
-    /// Only its name and its line of code say that.
+    /// Nothing beyond its name and call site.
     Unknown,
     /// The start of its SQL.
     Statement(Arc<str>),
-    /// Work of a driver that touches no data, and so needs no lease. The words say what it does.
+    /// Work of a database driver that touches no data and so needs no lease, with a description.
     Overhead(&'static str),
 }
 
@@ -201,7 +159,7 @@ impl Content {
 }
 
 impl Origin {
-    pub(super) fn here(code: Code, content: Content) -> Self {
+    pub(super) fn here(code: CallSite, content: Content) -> Self {
         Self { code, in_task: tokio::task::try_id().is_some(), content }
     }
 
@@ -226,7 +184,7 @@ pub(crate) struct KeyList(pub(crate) Vec<LockKey>);
 
 impl KeyList {
     /// Whether the two have a key in common.
-    pub(crate) fn meets(&self, other: &Self) -> bool {
+    pub(crate) fn intersects(&self, other: &Self) -> bool {
         self.0.iter().any(|key| other.0.contains(key))
     }
 }
@@ -261,10 +219,10 @@ impl Trace {
         self.0.push(Line { at_ns, step });
     }
 
-    /// Adds a step that comes before all others of its instant.
+    /// Inserts a step at a past instant, before all other steps of that instant.
     pub(super) fn add_first(&mut self, at_ns: u64, step: Step) {
-        let place = self.0.partition_point(|line| line.at_ns < at_ns);
-        self.0.insert(place, Line { at_ns, step });
+        let index = self.0.partition_point(|line| line.at_ns < at_ns);
+        self.0.insert(index, Line { at_ns, step });
     }
 
     /// Every step, with its instant.
@@ -272,13 +230,13 @@ impl Trace {
         self.0.iter().map(|line| (line.at_ns, &line.step))
     }
 
-    /// How many steps there are.
+    /// Returns the number of steps.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nothing happened.
+    /// Returns whether the trace has no steps.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -312,7 +270,7 @@ impl fmt::Display for Step {
             }
             Self::Arrives { call } => write!(f, "server receives #{call}"),
             Self::Answers { call } => write!(f, "server responds to #{call}"),
-            Self::Hears { client, call, about, said: Said::Granted(token) } => {
+            Self::Hears { client, call, about, said: CallOutcome::Granted(token) } => {
                 write!(f, "client {client} is granted token {token} by #{call}: {about}")
             }
             Self::Hears { client, call, about, said } => {

@@ -1,29 +1,30 @@
-//! Who waits for which key, and cycles of such waits.
+//! Deadlock detection, by a depth-first search for a cycle in the wait-for graph.
 
 use std::fmt;
 
 use leasehold::{LeaseId, LockKey, Mode, Timestamp};
 
 use super::{
-    ledger::{Asked, Owner, Phase},
+    ledger::{Acquisition, Owner, Phase},
     outcome::Finding,
     world::State,
 };
 
-/// One link of a [deadlock](Finding::Deadlock).
+/// One client's wait in the cycle of a [deadlock](Finding::Deadlock).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Wait {
     /// The number of the client, from 1.
     pub client: u32,
-    /// The key for which the link before waits. The client holds it, or is ahead in its queue.
+    /// The key that the previous client in the cycle waits for. This client holds it, or is ahead
+    /// in its queue.
     pub holds: String,
-    /// The key for which it waits.
+    /// The key that this client waits for.
     pub wants: String,
     obstacle: Obstacle,
 }
 
-/// How a client keeps the link before it waiting.
+/// How a client blocks the previous one in the cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Lease,
@@ -42,7 +43,7 @@ impl fmt::Display for Wait {
     }
 }
 
-/// One step of the search for a cycle: `owner` waits for `key`, behind an obstacle of the next.
+/// An edge of the wait-for graph: `owner` waits for `key`, which the next edge's owner blocks.
 struct Edge<'a> {
     owner: Owner,
     key: &'a LockKey,
@@ -50,78 +51,84 @@ struct Edge<'a> {
 }
 
 impl State {
-    /// Records the answer to a request for a lease.
-    pub(super) fn wait_ends(&mut self, id: LeaseId, granted: bool, now: Timestamp) {
-        self.look_for_deadlock(id, granted, now);
-        if let Some(asked) = self.waits.asked.get_mut(&id) {
-            asked.phase = if granted { Phase::Holding } else { Phase::Refused };
+    /// Records the response to a lease request.
+    pub(super) fn end_wait(&mut self, id: LeaseId, granted: bool, now: Timestamp) {
+        self.detect_deadlock(id, granted, now);
+        if let Some(acquisition) = self.waits.acquisitions.get_mut(&id) {
+            acquisition.phase = if granted { Phase::Holding } else { Phase::Refused };
         }
     }
 
     /// Records that a client releases a lease, or gives up its wait.
     pub(super) fn forget_wait(&mut self, id: LeaseId, now: Timestamp) {
-        self.look_for_deadlock(id, false, now);
-        self.waits.asked.remove(&id);
+        self.detect_deadlock(id, false, now);
+        self.waits.acquisitions.remove(&id);
     }
 
-    /// Called when the clients have not finished in time.
-    pub(super) fn look_for_deadlocks(&mut self, now: Timestamp) {
-        for id in self.waits.asked.keys().copied().collect::<Vec<_>>() {
-            self.look_for_deadlock(id, false, now);
+    /// Checks every wait for a deadlock. Called when the clients have not finished in time.
+    pub(super) fn detect_deadlocks(&mut self, now: Timestamp) {
+        for id in self.waits.acquisitions.keys().copied().collect::<Vec<_>>() {
+            self.detect_deadlock(id, false, now);
         }
     }
 
-    /// Reports a deadlock if this wait is in a cycle as it ends. No holder in the cycle has then
-    /// released its lease, so only a timeout or the end of a lease can have ended the wait.
-    fn look_for_deadlock(&mut self, id: LeaseId, granted: bool, now: Timestamp) {
-        let Some(least) = self.waits.least else { return };
-        let Some(wait) = self.waits.asked.get(&id) else { return };
+    /// Reports a deadlock if this wait is part of a cycle when it ends. No holder in the cycle has
+    /// released its lease, so only a timeout or an expiry can have ended the wait.
+    fn detect_deadlock(&mut self, id: LeaseId, granted: bool, now: Timestamp) {
+        let Some(min_deadlock_time) = self.waits.min_deadlock_time else { return };
+        let Some(wait) = self.waits.acquisitions.get(&id) else { return };
         // A permit may be granted because a holder outside the cycle made room.
         if granted && !wait.request.mode().is_exclusive() {
             return;
         }
+
         let mut cycle = Vec::new();
-        let lasts = |wait: &Asked| wait.phase == Phase::Waiting && now.since(wait.since) >= least;
-        if lasts(wait) && self.leads_back(wait, wait.owner, &lasts, &mut cycle) {
-            let before = cycle.iter().cycle().skip(cycle.len() - 1);
-            let link = |(edge, before): (&Edge<'_>, &Edge<'_>)| Wait {
+        let is_long_wait = |wait: &Acquisition| {
+            wait.phase == Phase::Waiting && now.since(wait.since) >= min_deadlock_time
+        };
+        if is_long_wait(wait) && self.find_cycle(wait, wait.owner, &is_long_wait, &mut cycle) {
+            let previous = cycle.iter().cycle().skip(cycle.len() - 1);
+            let to_wait = |(edge, previous): (&Edge<'_>, &Edge<'_>)| Wait {
                 client: edge.owner.client,
-                holds: before.key.to_string(),
+                holds: previous.key.to_string(),
                 wants: edge.key.to_string(),
-                obstacle: before.behind,
+                obstacle: previous.behind,
             };
-            let cycle = cycle.iter().zip(before).map(link).collect();
+            let cycle = cycle.iter().zip(previous).map(to_wait).collect();
 
             self.findings.insert(0, Finding::Deadlock { cycle, at_ns: now.as_nanos() });
-            self.waits.least = None;
+            self.waits.min_deadlock_time = None;
         }
     }
 
-    /// Whether `wait` is behind `first`, perhaps through more waits. If so, `path` has the way.
-    fn leads_back<'a>(
+    /// Searches for a chain of waits from `wait` to `start`. On success, `path` holds its edges.
+    fn find_cycle<'a>(
         &'a self,
-        wait: &'a Asked,
-        first: Owner,
-        lasts: &dyn Fn(&Asked) -> bool,
+        wait: &'a Acquisition,
+        start: Owner,
+        is_long_wait: &dyn Fn(&Acquisition) -> bool,
         path: &mut Vec<Edge<'a>>,
     ) -> bool {
         if path.iter().any(|edge| edge.owner == wait.owner) {
             return false;
         }
 
-        for other in self.waits.asked.values() {
+        for other in self.waits.acquisitions.values() {
             let shared = wait.request.keys().iter().find(|key| other.request.keys().contains(key));
             let Some(key) = shared else { continue };
-            let Some(behind) = self.obstacle(wait, other, lasts) else { continue };
+            let Some(behind) = self.obstacle(wait, other, is_long_wait) else { continue };
             path.push(Edge { owner: wait.owner, key, behind });
 
-            // A lease stays while its owner waits for anything, and a place while it is not served.
-            let keeps_it = |next: &&Asked| match behind {
-                Obstacle::Lease => next.owner == other.owner && lasts(next),
+            // A lease blocks while its owner waits for anything. A place in a queue blocks until
+            // that same request is served.
+            let prolongs_obstacle = |next: &&Acquisition| match behind {
+                Obstacle::Lease => next.owner == other.owner && is_long_wait(next),
                 Obstacle::PlaceInQueue => next.request.id() == other.request.id(),
             };
-            let mut next = self.waits.asked.values().filter(keeps_it);
-            if other.owner == first || next.any(|next| self.leads_back(next, first, lasts, path)) {
+            let mut next = self.waits.acquisitions.values().filter(prolongs_obstacle);
+            if other.owner == start
+                || next.any(|next| self.find_cycle(next, start, is_long_wait, path))
+            {
                 return true;
             }
             path.pop();
@@ -132,22 +139,22 @@ impl State {
     /// How `other`, a request for the same key, keeps `wait` waiting.
     fn obstacle(
         &self,
-        wait: &Asked,
-        other: &Asked,
-        lasts: &dyn Fn(&Asked) -> bool,
+        wait: &Acquisition,
+        other: &Acquisition,
+        is_long_wait: &dyn Fn(&Acquisition) -> bool,
     ) -> Option<Obstacle> {
-        let reads = |asked: &Asked| asked.request.mode() == Mode::READ;
+        let reads = |acquisition: &Acquisition| acquisition.request.mode() == Mode::READ;
         if reads(wait) && reads(other) {
             return None;
         }
         if other.phase == Phase::Holding {
-            let is_live = self.tenures.lasts_beyond(other.request.id(), wait.since);
+            let is_live = self.leases.lasts_beyond(other.request.id(), wait.since);
             return is_live.then_some(Obstacle::Lease);
         }
 
         // Only a reader can wait for a key whose holders would admit it, and then a writer is ahead
         // of it. All writers of that key wait for the same holders, so their order does not matter.
-        let is_queued = lasts(other) && other.request.keys().len() == 1;
+        let is_queued = is_long_wait(other) && other.request.keys().len() == 1;
         (self.waits.follows_queues && reads(wait) && is_queued && other.owner != wait.owner)
             .then_some(Obstacle::PlaceInQueue)
     }

@@ -1,10 +1,10 @@
-//! A client's real backend, whose calls show in the trace and can be aimed at.
+//! Wraps a client's real backend, so that its calls appear in the trace and can trigger faults.
 
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     __internal::yield_now,
-    Extension, Holder, LockBackend, Result,
+    Extension, Holder, LockBackend, Result, Timestamp,
     backend::{AcquireRequest, ResumeRequest, RevocationListeners},
 };
 
@@ -12,14 +12,16 @@ use super::{
     exchange::About,
     message::Reply,
     trace::{Ended, Step},
-    world::{Letter, World},
+    world::{Envelope, World},
 };
 use crate::call::{Request, Response, backend_by_call};
 
-/// The run knows of a lease only from the answers that reach its client. So the trace dates a
-/// grant or a release a little later than the server does.
+/// A backend of a deployment, observed from the client's side.
+///
+/// Leases are known only from the responses that reach the client, so the trace shows a grant or a
+/// release slightly later than it happened on the server.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct TracedBackend {
     pub(super) world: Arc<World>,
     pub(super) client: u32,
     pub(super) life: u32,
@@ -28,145 +30,184 @@ pub(super) struct Watched {
     pub(super) listeners: Arc<RevocationListeners>,
 }
 
-/// A call without an answer. If its caller drops it, the trace says so.
-struct Unanswered<'a> {
+/// A call in flight. Dropping it before the response records that the caller gave up.
+struct InFlight<'a> {
     world: &'a World,
-    letter: Letter,
+    envelope: Envelope,
+    /// `None` once the response is recorded, or if the process had already ended.
     about: Option<Arc<About>>,
 }
 
-impl Watched {
-    async fn call(&self, ask: Request) -> Result<Response> {
-        let (asked_at, sent) = (self.world.now(), self.runtime().now());
-        let within = match &ask {
-            Request::Acquire { deadline, .. } => deadline.since(sent),
+impl TracedBackend {
+    async fn call(&self, request: Request) -> Result<Response> {
+        let requested_at = self.world.now();
+        let sent_at = self.runtime().now();
+        let max_wait = match &request {
+            Request::Acquire { deadline, .. } => deadline.since(sent_at),
             _ => Duration::ZERO,
         };
-        let known = self.world.state().tenures.count;
-        let mut call = self.begin(without_real_process(ask), within);
-        let answer = call.letter.ask.send_to(&*self.inner).await;
-        let mut reply = Reply { answer, came: sent, holders: Vec::new() };
-        let was_struck = {
-            let (world, mut state) = (&self.world, self.world.state());
-            let (letter, now) = (&mut call.letter, world.now());
-            if let Some(request) = letter.ask.acquire_request() {
-                state.wait_ends(request.id(), reply.grant().is_some(), now);
-                // The answer to the release before this grant may still be on its way.
-                state.end_leases(now, Ended::Released, |_, it| it.given_back && it.until > now);
-            }
-            if let Ok(answer) = &reply.answer {
-                if let Request::Release { id, .. } = &letter.ask {
-                    state.lost_releases.remove(id);
-                }
-                keep_what_was_extended(&mut letter.ask, answer);
-                match &letter.ask {
-                    // The grant that follows a revocation may have been heard of first.
-                    Request::Revoke(key) => state.end_leases(now, Ended::Revoked, |_, it| {
-                        it.number <= known && it.keys.contains(key)
-                    }),
-                    _ => state.note_answer(letter, asked_at, &mut reply, now),
-                }
-            }
-            if let Some(about) = call.about.take() {
-                world.note_heard(&mut state, self.client, letter.call, about, &reply);
-            }
-            !state.orders.is_empty()
-        };
-        self.believe(&call.letter.ask, &reply);
-        if was_struck {
+        let leases_before = self.world.state().leases.count;
+
+        let mut call = self.begin(without_real_process(request), max_wait);
+        let response = call.envelope.request.send_to(&*self.inner).await;
+
+        // The real arrival time is unknown, so use the send time as a lower bound.
+        let mut reply = Reply { response, received_at: sent_at, holders: Vec::new() };
+        let has_pending_faults = self.finish(&mut call, &mut reply, requested_at, leases_before);
+        self.record_validity(&call.envelope.request, &reply);
+
+        // Let the driver apply a pause or crash before the caller sees the response.
+        if has_pending_faults {
             yield_now().await;
         }
-        reply.answer
+        reply.response
     }
 
-    fn begin(&self, ask: Request, within: Duration) -> Unanswered<'_> {
-        let (world, client, life) = (&*self.world, self.client, self.life);
+    /// Records a request, and injects the faults that it triggers.
+    fn begin(&self, request: Request, max_wait: Duration) -> InFlight<'_> {
+        let Self { client, life, .. } = *self;
+        let world = &*self.world;
         let mut state = world.state();
-        state.next_call += 1;
-        let call = state.next_call;
-        let about = state.lives(client, life).then(|| {
-            let about = world.note_request(&mut state, client, call, &ask, within);
-            state.lost_releases.extend(ask.gives_back());
-            world.strike_connection(&mut state, client, &ask);
+        state.last_call += 1;
+        let call = state.last_call;
+
+        let about = state.is_alive(client, life).then(|| {
+            let about = world.record_request(&mut state, client, call, &request, max_wait);
+            state.lost_releases.extend(request.released_lease());
+            world.inject_into_connection(&mut state, client, &request);
             about
         });
-        let (reply, in_task) = (Vec::new(), tokio::task::try_id().is_some());
-        let letter =
-            Letter { call, client, life, ask, within, reply, epoch: 0, copy: false, in_task };
-        Unanswered { world, letter, about }
+
+        let envelope = Envelope {
+            call,
+            client,
+            life,
+            request,
+            max_wait,
+            reply_faults: Vec::new(),
+            epoch: 0,
+            is_duplicate: false,
+            in_task: tokio::task::try_id().is_some(),
+        };
+        InFlight { world, envelope, about }
     }
 
-    /// Records until when the client believes in the leases of this answer.
-    fn believe(&self, ask: &Request, reply: &Reply) {
-        let left = |until: leasehold::Timestamp| until.since(self.runtime().now());
-        let believe = |id, until| {
-            let until = self.world.now() + left(until);
+    /// Records a response, and returns whether the driver has commands to run. `leases_before` is
+    /// the number of leases that had been granted when the call began.
+    fn finish(
+        &self,
+        call: &mut InFlight<'_>,
+        reply: &mut Reply,
+        requested_at: Timestamp,
+        leases_before: u32,
+    ) -> bool {
+        let mut state = self.world.state();
+        let now = self.world.now();
+        let envelope = &mut call.envelope;
+
+        if let Some(acquire) = envelope.request.acquire_request() {
+            state.end_wait(acquire.id(), reply.grant().is_some(), now);
+            // The response to the release that preceded this grant may still be in flight.
+            state.end_leases(now, Ended::Released, |_, lease| {
+                lease.is_release_sent && lease.until > now
+            });
+        }
+
+        if let Ok(response) = &reply.response {
+            if let Request::Release { id, .. } = &envelope.request {
+                state.lost_releases.remove(id);
+            }
+            retain_extended(&mut envelope.request, response);
+            match &envelope.request {
+                // A grant that followed the revocation may have been recorded first.
+                Request::Revoke(key) => state.end_leases(now, Ended::Revoked, |_, lease| {
+                    lease.number <= leases_before && lease.keys.contains(key)
+                }),
+                _ => state.record_response(envelope, requested_at, reply, now),
+            }
+        }
+
+        if let Some(about) = call.about.take() {
+            self.world.record_reply(&mut state, self.client, envelope.call, about, reply);
+        }
+        !state.commands.is_empty()
+    }
+
+    /// Records until when the client considers the leases of this reply valid.
+    fn record_validity(&self, request: &Request, reply: &Reply) {
+        let remaining = |until: Timestamp| until.since(self.runtime().now());
+        let record = |id, until| {
+            let until = self.world.now() + remaining(until);
             let mut state = self.world.state();
-            let Some(tenure) = state.tenures.open.get_mut(&id) else { return };
-            // A check of a lease is a renewal for an instant, and shortens nothing.
-            if tenure.earliest_end < Some(until) {
-                tenure.earliest_end = Some(until);
+            let Some(lease) = state.leases.open.get_mut(&id) else { return };
+            // Verifying a lease is a renewal with a tiny TTL, which must not shorten it.
+            if lease.earliest_end < Some(until) {
+                lease.earliest_end = Some(until);
                 drop(state);
-                self.world.believe(self.client, id, until);
+                self.world.record_validity(self.client, id, until);
             }
         };
-        if let Some((request, grant)) = ask.acquire_request().zip(reply.grant()) {
-            believe(request.id(), grant.since + grant.ttl.get());
+
+        if let Some((acquire, grant)) = request.acquire_request().zip(reply.grant()) {
+            record(acquire.id(), grant.since + grant.ttl.get());
         }
-        if let (Request::ExtendMany { leases, .. }, Ok(_)) = (ask, &reply.answer) {
-            leases.iter().for_each(|lease| believe(lease.id, reply.came + lease.ttl.get()));
+        if let (Request::ExtendMany { leases, .. }, Ok(_)) = (request, &reply.response) {
+            for lease in leases {
+                record(lease.id, reply.received_at + lease.ttl.get());
+            }
         }
     }
 }
 
-/// The same request with a holder that has only its label. The real host and process would make
-/// messages longer or shorter, and so a run differ from one machine to the next.
-fn without_real_process(ask: Request) -> Request {
-    let labelled = |request: AcquireRequest| {
-        let holder = request.holder().label().and_then(|label| Holder::new(label).ok());
-        request.with_holder(holder.unwrap_or_default())
+/// Strips the real host name and process id from a request's holder. They affect message lengths,
+/// so a run would differ between machines.
+fn without_real_process(request: Request) -> Request {
+    let labelled = |acquire: AcquireRequest| {
+        let holder = acquire.holder().label().and_then(|label| Holder::new(label).ok());
+        acquire.with_holder(holder.unwrap_or_default())
     };
-    match ask {
-        Request::TryAcquire(request) => Request::TryAcquire(labelled(request)),
-        Request::Acquire { request, deadline } => {
-            Request::Acquire { request: labelled(request), deadline }
+
+    match request {
+        Request::TryAcquire(acquire) => Request::TryAcquire(labelled(acquire)),
+        Request::Acquire { request: acquire, deadline } => {
+            Request::Acquire { request: labelled(acquire), deadline }
         }
-        Request::Resume(request) => {
-            let new = ResumeRequest::new(request.from(), labelled(request.to().clone()));
-            Request::Resume(new.unwrap_or(request))
+        Request::Resume(resume) => {
+            let new = ResumeRequest::new(resume.from(), labelled(resume.to().clone()));
+            Request::Resume(new.unwrap_or(resume))
         }
         other => other,
     }
 }
 
-/// Makes a renewal one of exactly those leases that it has extended.
-fn keep_what_was_extended(ask: &mut Request, answer: &Response) {
-    let is_extended = |it: &Result<Extension>| matches!(it, Ok(Extension::Extended));
-    let leases = match (&*ask, answer) {
+/// Rewrites a renewal as an `ExtendMany` of only the leases that were extended.
+fn retain_extended(request: &mut Request, response: &Response) {
+    let is_extended = |result: &Result<Extension>| matches!(result, Ok(Extension::Extended));
+    let leases = match (&*request, response) {
         (Request::Extend(lease), Response::Extend(Extension::Extended)) => vec![lease.clone()],
         (Request::Extend(_), _) => Vec::new(),
-        (Request::ExtendMany { leases, .. }, Response::ExtendMany(each)) => {
-            let extended = leases.iter().zip(each).filter(|(_, it)| is_extended(it));
+        (Request::ExtendMany { leases, .. }, Response::ExtendMany(results)) => {
+            let extended = leases.iter().zip(results).filter(|(_, result)| is_extended(result));
             extended.map(|(lease, _)| lease.clone()).collect()
         }
         _ => return,
     };
-    *ask = Request::ExtendMany { leases, deadline: leasehold::Timestamp::MAX };
+    *request = Request::ExtendMany { leases, deadline: Timestamp::MAX };
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let Letter { client, life, call, .. } = self.letter;
+        let Envelope { client, life, call, .. } = self.envelope;
         if let Some(about) = self.about.take()
-            && self.world.state().lives(client, life)
+            && self.world.state().is_alive(client, life)
         {
-            self.world.step(Step::GivesUp { client, call, about });
+            self.world.trace(Step::GivesUp { client, call, about });
         }
     }
 }
 
 backend_by_call! {
-    impl LockBackend for Watched {
+    impl LockBackend for TracedBackend {
         fn capabilities(&self) -> Capabilities {
             self.inner.capabilities()
         }

@@ -1,4 +1,4 @@
-//! How faults change a message between sender and receiver.
+//! Applies message faults: loss, delay, reordering and duplication.
 
 use std::time::Duration;
 
@@ -6,44 +6,46 @@ use leasehold::Timestamp;
 
 use super::plan::Change;
 
-/// How one message travels: all changes that faults make to it, taken together.
+/// The combined effect of all faults on one message.
 #[derive(Debug)]
-pub(super) struct Way {
+pub(super) struct Delivery {
     pub(super) delay: Duration,
     pub(super) lost: bool,
     /// Whether later messages can overtake this one.
-    overtaken: bool,
-    /// How long after the message its copy arrives, if there is a copy.
-    pub(super) again: Option<Duration>,
+    is_reordered: bool,
+    /// How long after the message its duplicate arrives, if it has one.
+    pub(super) duplicate_after: Option<Duration>,
 }
 
-impl Way {
+impl Delivery {
     pub(super) fn of<'a>(changes: impl IntoIterator<Item = &'a Change>, ttl: Duration) -> Self {
-        let mut way = Self { delay: Duration::ZERO, lost: false, overtaken: false, again: None };
+        let mut delivery =
+            Self { delay: Duration::ZERO, lost: false, is_reordered: false, duplicate_after: None };
         for change in changes {
             match change {
-                Change::Lose => way.lost = true,
-                Change::Delay(span) => way.delay += span.of(ttl),
+                Change::Lose => delivery.lost = true,
+                Change::Delay(span) => delivery.delay += span.of(ttl),
                 Change::Reorder(span) => {
-                    way.delay += span.of(ttl);
-                    way.overtaken = true;
+                    delivery.delay += span.of(ttl);
+                    delivery.is_reordered = true;
                 }
-                Change::Duplicate(span) => way.again = Some(span.of(ttl)),
+                Change::Duplicate(span) => delivery.duplicate_after = Some(span.of(ttl)),
             }
         }
-        way
+        delivery
     }
 
-    /// Returns when the message arrives; without faults it would arrive at `at`. `last` is the
-    /// latest arrival on the same connection, and is updated.
-    pub(super) fn arrival(&self, at: Timestamp, last: &mut Timestamp) -> Timestamp {
+    /// Returns the arrival time of a message that would arrive at `at` without faults. Unless it is
+    /// reordered, it queues behind the connection's `last_arrival`, which is updated.
+    pub(super) fn arrival(&self, at: Timestamp, last_arrival: &mut Timestamp) -> Timestamp {
         let at = at + self.delay;
-        if self.overtaken {
+        if self.is_reordered {
             return at;
         }
-        let at = at.max(*last);
+
+        let at = at.max(*last_arrival);
         if !self.lost {
-            *last = at;
+            *last_arrival = at;
         }
         at
     }

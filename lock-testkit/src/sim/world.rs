@@ -1,4 +1,8 @@
-//! The state that the parts of a run share: time, future events, machines, connections and faults.
+//! The shared state of a run: virtual time, the event queue, hosts, pending calls and faults.
+//!
+//! Two counters tell stale messages from current ones. A client's *life* is its incarnation number,
+//! which grows with every crash or shutdown. The server's *epoch* grows with every restart or
+//! failover.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -13,13 +17,13 @@ use leasehold::{
 };
 
 use super::{
-    armed::Armed,
+    armed::Triggers,
     choices::Chooser,
     clock::LocalClock,
     coverage::Coverage,
-    deployment::{Deployment, Strike},
+    deployment::{Deployment, Injection},
     exchange::About,
-    ledger::{Claims, Tenures, Waits},
+    ledger::{Claims, ServerLeases, Waits},
     machine,
     message::Reply,
     outcome::{FaultNote, Finding},
@@ -29,144 +33,149 @@ use super::{
 };
 use crate::{call::Request, execute::Incoming};
 
-/// What the driver, the nodes and the network share. The mutex of the state is never locked while
-/// the user's code runs.
+/// What the driver, the nodes and the network share. The state is never locked while user code
+/// runs.
 #[derive(Debug)]
 pub(super) struct World {
-    /// The true time. The clocks of the machines differ from it.
-    pub(super) truth: VirtualClock,
+    /// The reference time, from which the clocks of the hosts deviate.
+    pub(super) true_clock: VirtualClock,
     pub(super) settings: Settings,
     pub(super) server_clock: LocalClock,
-    /// What the clients use in place of the lock server, if anything.
+    /// The simulated servers that replace the built-in lock server, if any.
     pub(super) deployment: OnceLock<Box<dyn Deployment>>,
     state: Mutex<State>,
 }
 
+/// The mutable part of the [`World`].
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) chooser: Chooser,
     /// Chooses the next task in place of `chooser`, by the seed alone. A real backend makes far too
     /// many such choices for a replay line.
     pub(super) scheduler: Option<Chooser>,
-    pub(super) armed: Armed,
-    /// Whether faults may still happen.
+    pub(super) triggers: Triggers,
+    /// Whether the run is still in its fault phase.
     pub(super) stormy: bool,
-    pub(super) events: Events,
-    pub(super) orders: VecDeque<Order>,
-    pub(super) links: Vec<Link>,
-    pub(super) host: Host,
-    pub(super) calls: BTreeMap<u64, Open>,
-    pub(super) next_call: u64,
-    pub(super) grants: BTreeMap<(LockKey, FencingToken), GrantNote>,
-    /// The client that received a grant last.
+    pub(super) events: EventQueue,
+    pub(super) commands: VecDeque<Command>,
+
+    pub(super) client_hosts: Vec<ClientHost>,
+    pub(super) server: ServerHost,
+    /// The calls that await a reply, by call number.
+    pub(super) calls: BTreeMap<u64, PendingCall>,
+    pub(super) last_call: u64,
+
+    pub(super) grants: BTreeMap<(LockKey, FencingToken), GrantRecord>,
+    /// The client that most recently received a grant.
     pub(super) last_granted: Option<u32>,
     /// The leases whose release may not have reached the server.
     pub(super) lost_releases: BTreeSet<LeaseId>,
     pub(super) claims: Claims,
-    pub(super) tenures: Tenures,
+    pub(super) leases: ServerLeases,
     pub(super) waits: Waits,
+
     /// When the latest request to a service began.
     pub(super) last_request: Timestamp,
-    /// The longest time that the answer to an access takes without faults.
+    /// The maximum latency of a store's responses, before any fault on an individual message.
     pub(super) store_latency: Duration,
+
     pub(super) coverage: Coverage,
     pub(super) trace: Trace,
-    pub(super) notes: Vec<FaultNote>,
+    pub(super) fault_notes: Vec<FaultNote>,
     pub(super) findings: Vec<Finding>,
 }
 
-/// Future events, in the order of their times.
+/// Future events, ordered by due time and then by insertion.
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct EventQueue {
     queue: BTreeMap<(Timestamp, u64), Event>,
-    next: u64,
+    sequence: u64,
 }
 
+/// Something that the driver handles at a scheduled time.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A client starts that the plan starts late.
+    /// A client with a delayed start begins to run.
     Start(u32),
     /// A request reaches the server.
-    Arrive(Letter),
+    RequestArrives(Envelope),
     /// A reply reaches the client.
-    Hear { client: u32, call: u64, reply: Reply },
+    ReplyArrives { client: u32, call: u64, reply: Reply },
     /// The server notices that a caller dropped its call.
-    Gone { client: u32, call: u64, epoch: u32 },
-    /// The server notices that a client's machine crashed, and drops its calls up to this one.
-    Closed { client: u32, last_call: u64, epoch: u32 },
+    CallCancelled { client: u32, call: u64, epoch: u32 },
+    /// The server notices that a client crashed, and drops its calls up to `last_call`.
+    ConnectionClosed { client: u32, last_call: u64, epoch: u32 },
     /// A client notices that a message of this call was lost.
-    Missed { call: u64 },
+    LossDetected { call: u64 },
     /// A client is notified of a revocation.
     Revoked { client: u32, id: LeaseId },
-    /// A client is notified that it can't rely on the lease of this id and number.
+    /// A client is notified that it can't rely on a lease. `lease` is its number in the trace.
     Unconfirmed { client: u32, id: LeaseId, lease: u32 },
-    /// A fault of the plan is due. The client is that of its occasion, if it had one.
-    Fault(usize, Option<u32>),
-    /// A fault ends. The number is its index in [`State::notes`].
-    Over(Over, usize),
-    /// A client's claim to hold a lease is checked.
-    Claim(usize),
+    /// The plan's fault at `index` is due. `subject` is the client that triggered it, if any.
+    Fault { index: usize, subject: Option<u32> },
+    /// A fault ends. The number is its index in [`State::fault_notes`].
+    Heal(ActiveFault, usize),
+    /// The claim with this index is due to be checked.
+    CheckClaim(usize),
     /// A delayed request reaches a store, which is not the lock server.
-    Errand(Errand),
+    DelayedAccess(DelayedAccess),
 }
 
 /// A delayed request to a store.
-pub(super) struct Errand {
+pub(super) struct DelayedAccess {
     pub(super) client: u32,
     pub(super) name: Arc<str>,
     /// What the store does when the request arrives.
     pub(super) work: Box<dyn FnOnce() + Send>,
 }
 
-impl std::fmt::Debug for Errand {
+impl std::fmt::Debug for DelayedAccess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} of client {}", self.name, self.client)
     }
 }
 
-/// A request from a client to the server.
+/// A request in flight from a client to the server, with its metadata.
 #[derive(Clone, Debug)]
-pub(super) struct Letter {
+pub(super) struct Envelope {
     pub(super) call: u64,
     pub(super) client: u32,
-    /// How often the client had crashed when it sent the request.
     pub(super) life: u32,
-    pub(super) ask: Request,
+    pub(super) request: Request,
     /// How long the caller waits for a key. The server computes the deadline on its own clock.
-    pub(super) within: Duration,
+    pub(super) max_wait: Duration,
     /// How faults will change the reply.
-    pub(super) reply: Vec<Change>,
-    /// The server's epoch when the request was sent. Every restart of the server begins a new
-    /// epoch.
+    pub(super) reply_faults: Vec<Change>,
+    /// The server's epoch when the request was sent.
     pub(super) epoch: u32,
     /// Whether this is the second copy of a duplicated request.
-    pub(super) copy: bool,
-    /// Whether a task of tokio sent it.
+    pub(super) is_duplicate: bool,
+    /// Whether a spawned tokio task sent it.
     pub(super) in_task: bool,
 }
 
-/// Which fault ends, and for whom.
+/// A fault in progress, with what is needed to heal it.
 #[derive(Clone, Debug)]
-pub(super) enum Over {
+pub(super) enum ActiveFault {
     Pause(u32),
     Partition(Vec<u32>),
     Crash(u32),
     Restart,
     Block(u32),
     /// A fault of the deployment.
-    Strike,
+    Deployment,
 }
 
-/// What the driver must do, because only the driver has the tasks.
+/// An action that is queued for the driver, which alone owns the tasks and the server.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Command {
     Pause(u32),
     Resume(u32),
     /// Drop the tasks of a client.
     Kill(u32),
     /// Start the code of a client again.
-    Begin(u32),
-    /// Start the task that shuts a client down. `note` is an index in [`State::notes`].
+    Start(u32),
+    /// Start the task that shuts a client down. `note` is an index in [`State::fault_notes`].
     ShutDown {
         client: u32,
         grace: Duration,
@@ -176,109 +185,122 @@ pub(super) enum Order {
     StopServer,
     LoseData,
     FailOver(u32),
-    /// Stop judging the server: the specification does not cover what it does from now on.
-    StopJudging,
-    /// Begin a fault of the deployment.
-    Strike(Strike),
-    /// End the fault of the deployment that has this number.
+    /// Stop checking the server's history: the specification does not cover what follows.
+    StopChecking,
+    /// Inject a fault into the deployment.
+    Inject(Injection),
+    /// Heal the deployment's fault with this number.
     Heal(usize),
 }
 
 /// A client's machine and its connection.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct ClientHost {
     pub(super) clock: LocalClock,
     pub(super) wall: LocalClock,
     /// How far its clocks were ahead of the server's at the start.
     pub(super) ahead: Duration,
-    /// The requests to a store that it was sending when it was paused, each with its delay. They
-    /// leave when the pause ends, before any task runs.
-    pub(super) unsent: Vec<(Duration, Errand)>,
-    pub(super) up: bool,
+    /// The store accesses that it was sending when it was paused. They leave when the pause ends,
+    /// before any task runs.
+    pub(super) unsent: Vec<UnsentAccess>,
+
+    pub(super) is_up: bool,
     /// Whether a process is still to start: the first, or one after a crash or a shutdown.
-    pub(super) returns: bool,
+    pub(super) will_start: bool,
     /// Whether its process is being shut down.
     pub(super) is_closing: bool,
     /// The lockers of its process, if the plan has a shutdown.
     pub(super) lockers: Vec<Locker>,
-    /// How often the machine has crashed.
+    /// How many of its processes have ended.
     pub(super) life: u32,
-    /// How many pauses of the client are not over yet.
+
+    /// The number of active `pause` faults.
     pub(super) pauses: u32,
-    /// How many blocks of its own code are not over yet.
+    /// The number of active `block` faults.
     pub(super) blocks: u32,
-    /// How many partitions now cut the client off from the server.
-    pub(super) cuts: u32,
+    /// The number of active `partition` faults.
+    pub(super) partitions: u32,
+
+    /// The latest scheduled arrival in each direction, which keeps the connection FIFO.
     pub(super) last_request: Timestamp,
     pub(super) last_reply: Timestamp,
     pub(super) listeners: Arc<RevocationListeners>,
 }
 
+/// A store access that waits for its client to resume.
+#[derive(Debug)]
+pub(super) struct UnsentAccess {
+    /// How long it takes to reach the store once it is sent.
+    pub(super) delay: Duration,
+    pub(super) access: DelayedAccess,
+}
+
 /// The server's machine.
 #[derive(Debug, Default)]
-pub(super) struct Host {
-    /// How many restarts and failovers are not over yet.
-    pub(super) downs: u32,
+pub(super) struct ServerHost {
+    /// The number of restarts and failovers in progress.
+    pub(super) outages: u32,
     pub(super) pauses: u32,
     pub(super) epoch: u32,
     /// The requests that arrived while the server was paused.
     pub(super) held: Vec<Event>,
-    /// When its clock was last set, or last changed its rate.
-    pub(super) last_step: Option<Timestamp>,
+    /// When its clock was last stepped or skewed.
+    pub(super) last_clock_change: Option<Timestamp>,
     /// When the server last lost its data, or may have lost a part of it in a failover.
     pub(super) last_data_loss: Option<Timestamp>,
-    /// By how much its clock was set: the sum of all steps, forward and back.
+    /// The total size of its clock steps, in either direction.
     pub(super) stepped_ns: u64,
-    /// The shortest ttl that a client asked for.
+    /// The shortest TTL that a client has requested.
     pub(super) shortest_ttl: Option<Duration>,
-    /// The longest one.
+    /// The longest TTL that a client has requested.
     pub(super) longest_ttl: Duration,
     /// The largest error of its clock's rate so far, in parts per million.
     pub(super) ppm: u32,
 }
 
-/// A call that was not answered yet.
+/// A call that awaits its reply.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct PendingCall {
     pub(super) client: u32,
     pub(super) about: Arc<About>,
-    pub(super) answer: Sender<Option<Reply>>,
+    /// Completes the call. `None` means that the connection broke.
+    pub(super) reply_to: Sender<Option<Reply>>,
     /// Whether one of its messages was lost.
     pub(super) lost: bool,
     /// The lease that the call releases, if it is a release.
-    pub(super) ends: Option<LeaseId>,
-    /// How long after the loss of a message the client notices it. Only for a wait that no deadline
-    /// ends within the run.
-    pub(super) notices_after: Option<Duration>,
+    pub(super) released_lease: Option<LeaseId>,
+    /// How long the client takes to detect a lost message. Only set for a wait whose deadline lies
+    /// beyond the end of the run.
+    pub(super) loss_timeout: Option<Duration>,
 }
 
-/// What the simulation knows of a grant.
+/// Who received a grant, and under which circumstances.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct GrantNote {
+pub(super) struct GrantRecord {
     /// When the request reached the server. Any later change of the server's clock can affect the
     /// lease.
-    pub(super) asked: Timestamp,
+    pub(super) requested_at: Timestamp,
     pub(super) client: u32,
     pub(super) life: u32,
     pub(super) id: LeaseId,
     /// Whether the second copy of a duplicated request was granted, after the first copy was not.
-    pub(super) copy: bool,
-    /// Whether a task of tokio asked for it.
+    pub(super) is_duplicate: bool,
+    /// Whether a spawned tokio task requested it.
     pub(super) in_task: bool,
 }
 
-/// The number that the server has as an owner of tasks. Clients have the numbers from 1.
+/// The owner id of the server's tasks. Clients are numbered from 1.
 pub(super) const SERVER: u32 = 0;
 
 impl World {
     pub(super) fn new(
-        truth: VirtualClock,
+        true_clock: VirtualClock,
         settings: Settings,
         server_clock: LocalClock,
         state: State,
     ) -> Self {
         Self {
-            truth,
+            true_clock,
             settings,
             server_clock,
             deployment: OnceLock::new(),
@@ -291,10 +313,10 @@ impl World {
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        self.truth.now()
+        self.true_clock.now()
     }
 
-    /// Chooses an index below `count`.
+    /// Chooses which of `count` ready tasks runs next.
     pub(super) fn choose(&self, count: usize) -> usize {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let state = &mut *self.state();
@@ -303,86 +325,90 @@ impl World {
     }
 
     /// Adds a step to the trace.
-    pub(super) fn step(&self, step: Step) {
+    pub(super) fn trace(&self, step: Step) {
         let now = self.now().as_nanos();
         self.state().trace.add(now, step);
     }
 }
 
 impl State {
-    pub(super) fn link(&mut self, client: u32) -> Option<&mut Link> {
-        let place = usize::try_from(client).ok()?.checked_sub(1)?;
-        self.links.get_mut(place)
+    /// Returns `None` if `client` is not a client's number, as for [`SERVER`].
+    pub(super) fn client_host(&mut self, client: u32) -> Option<&mut ClientHost> {
+        let index = usize::try_from(client).ok()?.checked_sub(1)?;
+        self.client_hosts.get_mut(index)
     }
 
-    /// How long the next message takes.
-    pub(super) fn latency(&mut self, longest: Duration) -> Duration {
-        const CLASSES: u32 = 8;
-        if longest.is_zero() {
+    /// Chooses the latency of the next message, from evenly spaced values in `0..=max`.
+    pub(super) fn random_latency(&mut self, max: Duration) -> Duration {
+        const LEVELS: u32 = 8;
+        if max.is_zero() {
             return Duration::ZERO;
         }
-        longest.saturating_mul(self.chooser.below(CLASSES)) / (CLASSES - 1)
+        max.saturating_mul(self.chooser.below(LEVELS)) / (LEVELS - 1)
     }
 }
 
-impl Events {
+impl EventQueue {
     /// Adds an event. If its time has passed, it happens now.
-    pub(super) fn put(&mut self, at: Timestamp, event: Event) {
-        self.next += 1;
-        self.queue.insert((at, self.next), event);
+    pub(super) fn schedule(&mut self, at: Timestamp, event: Event) {
+        self.sequence += 1;
+        self.queue.insert((at, self.sequence), event);
     }
 
     /// When the first event is due.
-    pub(super) fn next(&self) -> Option<Timestamp> {
+    pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.queue.keys().next().map(|(at, _)| *at)
     }
 
     /// Takes the first event that is due.
-    pub(super) fn due(&mut self, now: Timestamp) -> Option<Event> {
-        self.next().filter(|at| *at <= now)?;
+    pub(super) fn pop_due(&mut self, now: Timestamp) -> Option<Event> {
+        self.next_due().filter(|at| *at <= now)?;
         self.queue.pop_first().map(|(_, event)| event)
     }
 
-    /// When the last of the requests to stores will arrive.
-    pub(super) fn last_errand(&self) -> Option<Timestamp> {
-        let errands = self.queue.iter().filter(|(_, event)| matches!(event, Event::Errand(_)));
-        errands.map(|((at, _), _)| *at).next_back()
+    /// When the last delayed store access will arrive.
+    pub(super) fn last_access(&self) -> Option<Timestamp> {
+        let accesses =
+            self.queue.iter().filter(|(_, event)| matches!(event, Event::DelayedAccess(_)));
+        accesses.map(|((at, _), _)| *at).next_back()
     }
 
-    /// Removes and returns the events of faults: the beginnings and the ends that are still to
-    /// come.
-    pub(super) fn take_ends(&mut self) -> Vec<Event> {
-        let ends = |event: &Event| matches!(event, Event::Over(..) | Event::Fault(..));
-        let places = self.queue.iter().filter(|(_, event)| ends(event));
-        let places: Vec<_> = places.map(|(place, _)| *place).collect();
-        places.into_iter().filter_map(|place| self.queue.remove(&place)).collect()
+    /// Removes and returns all events that inject or heal a fault.
+    pub(super) fn take_faults(&mut self) -> Vec<Event> {
+        let is_fault = |event: &Event| matches!(event, Event::Heal(..) | Event::Fault { .. });
+        let faults = self.queue.iter().filter(|(_, event)| is_fault(event));
+        let keys: Vec<_> = faults.map(|(key, _)| *key).collect();
+        keys.into_iter().filter_map(|key| self.queue.remove(&key)).collect()
     }
 }
 
-/// Starts tasks of the server, or of a client that has not crashed.
-pub(super) struct Tasks {
+/// Spawns tasks for the server or for one client process. After that process has ended, new tasks
+/// are dropped.
+pub(super) struct Spawner {
     pub(super) incoming: Incoming,
     pub(super) world: Arc<World>,
     pub(super) client: u32,
     pub(super) life: u32,
     /// The client's tokio runtime. The server has none.
-    pub(super) host: Option<Arc<machine::Host>>,
+    pub(super) tokio_context: Option<Arc<machine::TokioContext>>,
 }
 
-impl leasehold::runtime::Spawn for Tasks {
+impl leasehold::runtime::Spawn for Spawner {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.spawn_for(self.client, task);
     }
 }
 
-impl Tasks {
+impl Spawner {
     pub(super) fn spawn_for(&self, owner: u32, task: BoxFuture<'static, ()>) {
         let mut state = self.world.state();
-        let lives = state.link(self.client).is_none_or(|link| link.up && link.life == self.life);
+        let is_alive =
+            state.client_host(self.client).is_none_or(|host| host.is_up && host.life == self.life);
         drop(state);
-        if lives {
-            let task = match self.host.clone() {
-                Some(host) => host.of(task),
+
+        if is_alive {
+            let task = match self.tokio_context.clone() {
+                Some(tokio_context) => tokio_context.wrap(task),
                 None => task,
             };
             self.incoming.push(owner, task);
@@ -390,8 +416,8 @@ impl Tasks {
     }
 }
 
-impl std::fmt::Debug for Tasks {
+impl std::fmt::Debug for Spawner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tasks").field("client", &self.client).finish_non_exhaustive()
+        f.debug_struct("Spawner").field("client", &self.client).finish_non_exhaustive()
     }
 }

@@ -12,7 +12,7 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
         let lease = facts.held(access).find(|lease| !lease.in_task)?;
         let own = facts.before(access).filter(|other| other.client == access.client);
         let mut earlier =
-            own.filter(|other| other.number < lease.number && other.keys.meets(lease.keys));
+            own.filter(|other| other.number < lease.number && other.keys.intersects(lease.keys));
         earlier.next().map(|_| (access, lease))
     });
 

@@ -130,7 +130,8 @@ impl<'a> Facts<'a> {
 
     /// The first lease on a key of `lease` that was granted after it, and before the access.
     pub(super) fn successor(&self, lease: &Lease<'_>, access: &Access<'_>) -> Option<&Lease<'a>> {
-        self.before(access).find(|next| next.number > lease.number && next.keys.meets(lease.keys))
+        self.before(access)
+            .find(|next| next.number > lease.number && next.keys.intersects(lease.keys))
     }
 }
 

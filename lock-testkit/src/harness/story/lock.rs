@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     harness::{Called, everyday::real_faults},
-    sim::{About, Operation, Run, Said, Step, What},
+    sim::{About, CallOutcome, LineAction, Operation, Run, Step},
 };
 
 /// How many answers a story lists. The trace has all.
@@ -21,14 +21,14 @@ struct Exchange<'a> {
     about: &'a About,
     sent: Duration,
     /// When the client stopped waiting, and the answer if one came.
-    end: Option<(Duration, Option<&'a Said>)>,
+    end: Option<(Duration, Option<&'a CallOutcome>)>,
     /// The place of its latest step in the trace. Many steps can have the same instant.
     place: usize,
 }
 
 impl Exchange<'_> {
     fn went_well(&self) -> bool {
-        matches!(self.end, Some((_, Some(Said::Granted(_) | Said::Done))))
+        matches!(self.end, Some((_, Some(CallOutcome::Granted(_) | CallOutcome::Done))))
     }
 
     fn answer(&self) -> String {
@@ -142,7 +142,7 @@ impl<'a> Exchanges<'a> {
                 }
                 words += ".";
 
-                for lease in live().filter(|lease| lease.keys.meets(keys)) {
+                for lease in live().filter(|lease| lease.keys.intersects(keys)) {
                     let from = Duration::from_nanos(lease.from_ns);
                     words += &format!(
                         " Client {} has held {} since {from:?}.",
@@ -162,7 +162,7 @@ impl<'a> Exchanges<'a> {
         }
 
         let awaited = |lease: &Lease<'_>| {
-            refused.first().is_some_and(|call| lease.keys.meets(&call.about.keys))
+            refused.first().is_some_and(|call| lease.keys.intersects(&call.about.keys))
         };
         for lease in live().filter(|lease| lease.client == client && !awaited(lease)) {
             words += &format!(" It holds {}.", lease.keys);
@@ -198,7 +198,7 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
 /// What a shutdown does to the calls of a locker, if there was one.
 pub(super) fn shutdown(run: &Run) -> Option<String> {
     let words =
-        real_faults(run).find(|fault| matches!(fault.what, What::ShutDown(..)))?.to_string();
+        real_faults(run).find(|fault| matches!(fault.what, LineAction::ShutDown(..)))?.to_string();
     let note = run.faults.iter().find(|note| *note.words == words)?;
     Some(format!(
         "Client {} was shut down at {:?}, as in a deployment. From then on its acquires failed \

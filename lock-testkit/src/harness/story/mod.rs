@@ -192,8 +192,9 @@ impl Story<'_> {
             let between = &rest[..rest.iter().rposition(same)?];
 
             let apart = |other: &&&Access<'_>| {
-                let meets =
-                    |own: &Lease<'_>| facts.held(other).any(|lease| lease.keys.meets(own.keys));
+                let meets = |own: &Lease<'_>| {
+                    facts.held(other).any(|lease| lease.keys.intersects(own.keys))
+                };
                 other.client != one.client && !facts.held(one).any(meets)
             };
             between.iter().find(apart).map(|other| (*one, *other))

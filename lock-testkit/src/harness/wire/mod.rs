@@ -18,7 +18,7 @@ use leasehold::{__internal::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
 use super::{SimStore, store::TIMEOUT};
-use crate::sim::{Code, Content, NO_REAL_ANSWER, Node};
+use crate::sim::{CallSite, Content, NO_DB_RESPONSE, Node};
 
 /// The name of the point at which each round trip to a real database stops.
 const POINT: &str = "db";
@@ -88,7 +88,7 @@ impl<P: Protocol> Server<P> {
         let sent = self.socket.get_mut().write_all(requests);
         match sent.and_then(|()| self.protocol.read_answers(&mut self.socket, &mut answers)) {
             Ok(all) => self.blocked = !all,
-            Err(error) => panic!("{NO_REAL_ANSWER}: {error}"),
+            Err(error) => panic!("{NO_DB_RESPONSE}: {error}"),
         }
         answers
     }
@@ -135,7 +135,7 @@ fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
 /// due.
 async fn send<P: Protocol>(
     node: Node,
-    code: Code,
+    code: CallSite,
     server: Server<P>,
     mut driver: ReadHalf<DuplexStream>,
     answers: mpsc::UnboundedSender<(Vec<u8>, Timestamp)>,

@@ -1,7 +1,7 @@
-//! The main loop: runs tasks as long as one is ready, then handles the next event, then moves time
-//! forward.
+//! The main loop of the discrete-event simulation. It polls tasks while any is ready, then handles
+//! the events that are due, and only then advances time.
 
-mod happen;
+mod events;
 mod machines;
 mod orphans;
 
@@ -14,50 +14,56 @@ use futures::future::BoxFuture;
 use leasehold::Timestamp;
 
 use super::{
-    first_use::FIRST_USER,
+    first_use::WARM_UP_CLIENT,
     jobs::Jobs,
-    machine::{Host, Machine},
-    network::Push,
+    machine::{Machine, TokioContext},
+    network::RevocationBroadcast,
     node::Node,
     outcome::Finding,
     server::Server,
     thread::client_of,
     trace::Step,
-    world::{Event, Order, SERVER, World},
+    world::{Command, Event, SERVER, UnsentAccess, World},
 };
 use crate::execute::{Executor, Polled, TaskId, panic_words};
 
 /// Starts the code of a client, at the beginning or after a crash.
 pub(super) type Body<'a> = dyn Fn(Node) -> BoxFuture<'static, ()> + Send + Sync + 'a;
 
-/// Makes a client's node from its number, the count of its crashes, and its tokio runtime.
-pub(super) type MakeNode<'a> = dyn Fn(u32, u32, Arc<Host>) -> Node + Send + Sync + 'a;
+/// Creates a client's node from its number, its life and its tokio runtime.
+pub(super) type MakeNode<'a> = dyn Fn(u32, u32, Arc<TokioContext>) -> Node + Send + Sync + 'a;
 
+/// Owns all tasks of a run, and decides what runs next.
 pub(super) struct Driver<'a> {
     pub(super) world: Arc<World>,
     pub(super) server: Arc<Server>,
     pub(super) executor: Executor<'static>,
     pub(super) body: &'a Body<'a>,
-    pub(super) make: &'a MakeNode<'a>,
-    /// For each client, its code that has not ended.
-    pub(super) bodies: BTreeMap<u32, TaskId>,
+    pub(super) make_node: &'a MakeNode<'a>,
+    /// The main task of each client that has not finished.
+    pub(super) main_tasks: BTreeMap<u32, TaskId>,
     /// The tokio runtime of each client that is up.
     pub(super) machines: BTreeMap<u32, Arc<Machine>>,
     /// When a task was last polled.
     pub(super) last_poll: Timestamp,
-    /// The requests that the server is working on, by client and call. A request that arrived twice
-    /// is handled twice.
-    pub(super) handlers: BTreeSet<(u32, u64, TaskId)>,
-    /// How many polls and events there were since time last moved forward.
-    pub(super) busy: u32,
-    /// With a deployment, when the timers of tokio are next worth a look. It has many steps between
-    /// two looks.
-    pub(super) next_look: Timestamp,
+    /// The requests that the server is working on. A duplicated request has two handlers.
+    pub(super) handlers: BTreeSet<Handler>,
+    /// The number of polls and events since time last advanced.
+    pub(super) steps_at_instant: u32,
+    /// When to check tokio's timers again. A deployment has too many events to check after each.
+    pub(super) next_timer_check: Timestamp,
 }
 
-/// With more polls and events per client than this while no time passes, a client is in an endless
-/// loop.
-const BUSY: u32 = 20_000;
+/// A server task that handles one request.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Handler {
+    client: u32,
+    call: u64,
+    task: TaskId,
+}
+
+/// More polls and events per client than this at a single instant count as a livelock.
+const MAX_STEPS_PER_INSTANT: u32 = 20_000;
 
 /// Why the main loop stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,53 +71,54 @@ enum Stop {
     /// The code of every client has ended, and no client will restart.
     Done,
     /// The time was up.
-    Late,
+    TimedOut,
     /// No task is ready, and there is no event or timer to wait for.
     Idle,
     /// A client loops without letting time pass.
-    Busy,
+    Livelock,
 }
 
 impl Driver<'_> {
     /// Runs the code of the clients until it ends: first with faults, then without.
     pub(super) fn run(&mut self) {
-        self.server.send_revocations_to(Arc::new(Push(Arc::downgrade(&self.world))));
+        self.broadcast_revocations();
         let mut stop = self.drive_with_faults();
-        self.heal();
-        if stop == Stop::Late {
+        self.heal_all();
+        if stop == Stop::TimedOut {
             stop = self.drive_to_the_end();
         }
 
         self.world.state().count_unreleased(self.world.now());
         let at_ns = self.world.now().as_nanos();
-        let clients: Vec<_> = self.bodies.keys().copied().collect();
+        let clients: Vec<_> = self.main_tasks.keys().copied().collect();
         match stop {
             Stop::Done => {
-                self.tidy_up();
-                self.deliver();
+                self.report_orphans();
+                self.flush_accesses();
             }
-            Stop::Idle | Stop::Late => {
-                self.world.state().look_for_deadlocks(self.world.now());
+            Stop::Idle | Stop::TimedOut => {
+                self.world.state().detect_deadlocks(self.world.now());
                 self.report(match self.idle_since() {
                     Some(since) => Finding::Foreign { clients, at_ns: since.as_nanos() },
                     None => Finding::Stuck { clients, at_ns },
                 });
             }
-            Stop::Busy => self.report(Finding::Spinning { clients, at_ns }),
+            Stop::Livelock => self.report(Finding::Spinning { clients, at_ns }),
         }
+
         if self.executor.was_woken_from_elsewhere() {
             self.world.state().findings.insert(0, Finding::Thread);
         }
     }
 
     fn drive_with_faults(&mut self) -> Stop {
-        let (horizon, _) = self.world.settings.phases();
+        let horizon = self.world.settings.phases().stormy;
         let end = self.start_clients(horizon) + horizon;
         let stop = self.drive_until(end, true);
 
         // The jobs are known only now that the clients have started them.
         let extra = self.world.settings.time_for_jobs(Jobs::extra_time_for_faults);
-        if stop == Stop::Late && !extra.is_zero() {
+        if stop == Stop::TimedOut && !extra.is_zero() {
             return self.drive_until(end + extra, true);
         }
         stop
@@ -119,17 +126,22 @@ impl Driver<'_> {
 
     /// Runs for the calm phase, and beyond it while a request may be waiting for a job's periods.
     fn drive_to_the_end(&mut self) -> Stop {
-        let (_, calm) = self.world.settings.phases();
+        let calm = self.world.settings.phases().calm;
         let mut end = self.world.now() + calm;
         loop {
             let stop = self.drive_until(end, true);
 
             let allowed = self.world.settings.time_for_jobs(Jobs::time_for_a_request);
             end = self.world.state().last_request + allowed;
-            if stop != Stop::Late || end <= self.world.now() {
+            if stop != Stop::TimedOut || end <= self.world.now() {
                 return stop;
             }
         }
+    }
+
+    /// Forwards the revocations of the server's current backend to all clients.
+    fn broadcast_revocations(&self) {
+        self.server.send_revocations_to(Arc::new(RevocationBroadcast(Arc::downgrade(&self.world))));
     }
 
     fn report(&self, finding: Finding) {
@@ -137,59 +149,62 @@ impl Driver<'_> {
     }
 
     /// Ends every fault, and lets no new one begin.
-    fn heal(&mut self) {
-        self.world.step(Step::Calm);
+    fn heal_all(&mut self) {
+        self.world.trace(Step::Calm);
         let mut state = self.world.state();
         state.stormy = false;
-        let ends = state.events.take_ends();
+        let events = state.events.take_faults();
         drop(state);
-        for end in ends {
-            if let Event::Over(over, note) = end {
-                self.over(over, note);
+
+        for event in events {
+            if let Event::Heal(fault, note) = event {
+                self.heal(fault, note);
             }
         }
-        self.obey();
+        self.run_commands();
     }
 
-    /// Waits for the requests that have not reached a store yet, because they change its final
-    /// data.
-    fn deliver(&mut self) {
-        let last = self.world.state().events.last_errand();
+    /// Waits for the store accesses in flight, because they affect the store's final state.
+    fn flush_accesses(&mut self) {
+        let last = self.world.state().events.last_access();
         if let Some(last) = last {
             self.drive_until(last, false);
         }
     }
 
-    /// Runs until the true instant `end`. With `bodies`, it stops earlier if the code of every
-    /// client has ended.
-    fn drive_until(&mut self, end: Timestamp, bodies: bool) -> Stop {
-        let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
+    /// Runs until the true instant `end`, or with `stop_when_done` until all clients have finished,
+    /// if that is sooner.
+    fn drive_until(&mut self, end: Timestamp, stop_when_done: bool) -> Stop {
+        let clients = u32::try_from(self.world.state().client_hosts.len()).unwrap_or(u32::MAX);
         loop {
-            self.obey();
-            if bodies && self.is_done() {
+            self.run_commands();
+            if stop_when_done && self.is_done() {
                 return Stop::Done;
             }
-            self.busy += 1;
-            if self.busy > BUSY.saturating_mul(clients) {
-                return Stop::Busy;
+
+            self.steps_at_instant += 1;
+            if self.steps_at_instant > MAX_STEPS_PER_INSTANT.saturating_mul(clients) {
+                return Stop::Livelock;
             }
+
             self.serve_machines();
             let world = &self.world;
             let polled = self.executor.poll_one(|ready| world.choose(ready));
             if polled != Polled::Nobody {
                 self.last_poll = world.now();
             }
+
             match polled {
                 Polled::Nobody => {
-                    if let Some(stop) = self.move_on(end) {
+                    if let Some(stop) = self.advance(end) {
                         return stop;
                     }
                 }
                 Polled::Ran => {}
-                Polled::Ended(task) => self.ended(task),
+                Polled::Ended(task) => self.forget_task(task),
                 Polled::Panicked(task, owner) => {
                     let client = client_of(owner);
-                    self.ended(task);
+                    self.forget_task(task);
                     let message = panic_words(&*self.executor.take_panic());
                     self.report(Finding::Panicked { client, message });
                 }
@@ -198,128 +213,146 @@ impl Driver<'_> {
     }
 
     fn is_done(&self) -> bool {
-        self.bodies.is_empty() && self.world.state().links.iter().all(|link| !link.returns)
+        self.main_tasks.is_empty()
+            && self.world.state().client_hosts.iter().all(|host| !host.will_start)
     }
 
-    /// Removes a task that has ended from the lists of the driver.
-    fn ended(&mut self, task: TaskId) {
-        let client = self.bodies.iter().find(|(_, body)| **body == task).map(|(client, _)| *client);
+    /// Removes a finished task from the driver's bookkeeping.
+    fn forget_task(&mut self, task: TaskId) {
+        let client =
+            self.main_tasks.iter().find(|(_, body)| **body == task).map(|(client, _)| *client);
         if let Some(client) = client {
-            self.bodies.remove(&client);
-            self.world.step(Step::Ends { client });
+            self.main_tasks.remove(&client);
+            self.world.trace(Step::Ends { client });
         } else {
-            self.handlers.retain(|(_, _, handler)| *handler != task);
+            self.handlers.retain(|handler| handler.task != task);
         }
     }
 
     /// Called when no task is ready. Handles the next event or moves time forward, or returns why
     /// it can do neither.
-    fn move_on(&mut self, end: Timestamp) -> Option<Stop> {
+    fn advance(&mut self, end: Timestamp) -> Option<Stop> {
         let now = self.world.now();
-        let event = self.world.state().events.due(now);
+        let event = self.world.state().events.pop_due(now);
         if let Some(event) = event {
-            self.happen(event);
+            self.handle_event(event);
             return None;
         }
-        if let Some(deployment) = self.world.deployment.get().filter(|it| it.next_event() <= now) {
+        if let Some(deployment) = self.world.deployment.get()
+            && deployment.next_event() <= now
+        {
             deployment.advance(&self.world);
             return None;
         }
+
+        // A tokio timer may be due before the next event.
         let next = self.next_event();
-        if next.is_none_or(|next| next >= self.next_look) {
+        if next.is_none_or(|next| next >= self.next_timer_check) {
             if self.tick_while(|at| at == now || at <= end && next.is_none_or(|next| at < next)) {
                 return None;
             }
             if self.world.deployment.get().is_some() {
-                self.next_look = now + self.world.settings.timer_resolution / 4;
+                self.next_timer_check = now + self.world.settings.timer_resolution / 4;
             }
         }
+
         match next {
             Some(next) if next <= end => {
-                self.pass_time_until(next);
+                self.advance_time_to(next);
                 None
             }
             None if self.ticking().next().is_none() => Some(Stop::Idle),
             _ => {
-                self.pass_time_until(end);
-                Some(Stop::Late)
+                self.advance_time_to(end);
+                Some(Stop::TimedOut)
             }
         }
     }
 
     /// When the next timer of the simulation or the next event is due.
     fn next_event(&self) -> Option<Timestamp> {
-        let timer = self.world.truth.next_deadline().filter(|at| *at < Timestamp::MAX);
-        let deployment = self.world.deployment.get().map(|it| it.next_event());
-        timer.into_iter().chain(deployment).chain(self.world.state().events.next()).min()
+        let timer = self.world.true_clock.next_deadline().filter(|at| *at < Timestamp::MAX);
+        let deployment = self.world.deployment.get().map(|deployment| deployment.next_event());
+        timer.into_iter().chain(deployment).chain(self.world.state().events.next_due()).min()
     }
 
-    fn pass_time_until(&mut self, at: Timestamp) {
+    fn advance_time_to(&mut self, at: Timestamp) {
         if at > self.world.now() {
-            self.busy = 0;
+            self.steps_at_instant = 0;
         }
-        self.world.truth.jump_to(at);
+        self.world.true_clock.jump_to(at);
     }
 
-    /// Carries out the orders in the queue.
-    fn obey(&mut self) {
+    /// Executes all queued commands.
+    fn run_commands(&mut self) {
         loop {
-            let order = self.world.state().orders.pop_front();
-            let Some(order) = order else { return };
-            match order {
-                Order::Pause(owner) => self.executor.pause(owner),
-                Order::Resume(owner) => self.resume(owner),
-                Order::Kill(client) => {
+            let command = self.world.state().commands.pop_front();
+            let Some(command) = command else { return };
+
+            match command {
+                Command::Pause(owner) => self.executor.pause(owner),
+                Command::Resume(owner) => self.resume(owner),
+                Command::Kill(client) => {
                     self.kill(client);
-                    self.bodies.remove(&client);
+                    self.main_tasks.remove(&client);
                 }
-                Order::Begin(client) => self.begin(client),
-                Order::ShutDown { client, grace, note } => {
+                Command::Start(client) => self.start_client(client),
+                Command::ShutDown { client, grace, note } => {
                     if let Some(machine) = self.machines.get(&client) {
                         let closing = Box::pin(Arc::clone(&self.world).close(client, grace, note));
-                        self.executor.spawn(client, Arc::clone(machine.host()).of(closing));
+                        let task = Arc::clone(machine.tokio_context()).wrap(closing);
+                        self.executor.spawn(client, task);
                     }
                 }
-                Order::StopServer => {
+                Command::StopServer => {
                     self.executor.drop_all_of(SERVER);
                     self.handlers.clear();
-                    self.world.state().host.held.clear();
+                    self.world.state().server.held.clear();
                     self.world.break_calls(|_, _| true);
                 }
-                Order::Strike(strike) => {
-                    self.world.deployment.get().inspect(|it| it.strike(&self.world, &strike));
+                Command::Inject(injection) => {
+                    if let Some(deployment) = self.world.deployment.get() {
+                        deployment.inject(&self.world, &injection);
+                    }
                 }
-                Order::Heal(number) => {
-                    self.world.deployment.get().inspect(|it| it.heal(&self.world, number));
+                Command::Heal(number) => {
+                    if let Some(deployment) = self.world.deployment.get() {
+                        deployment.heal(&self.world, number);
+                    }
                 }
-                Order::StopJudging => self.server.stop_judging(),
-                Order::LoseData => {
+                Command::StopChecking => self.server.stop_checking(),
+                Command::LoseData => {
                     self.server.lose_data();
-                    self.server.send_revocations_to(Arc::new(Push(Arc::downgrade(&self.world))));
+                    self.broadcast_revocations();
                 }
-                Order::FailOver(lost) => {
+                Command::FailOver(lost) => {
                     self.server.fail_over(lost);
-                    self.server.send_revocations_to(Arc::new(Push(Arc::downgrade(&self.world))));
+                    self.broadcast_revocations();
                 }
             }
         }
     }
 
+    /// Resumes the tasks of `owner`, and releases the messages that its pause held back.
     fn resume(&mut self, owner: u32) {
-        let unsent = self.world.state().link(owner).map(|link| std::mem::take(&mut link.unsent));
-        for (delay, errand) in unsent.unwrap_or_default() {
+        let unsent =
+            self.world.state().client_host(owner).map(|host| std::mem::take(&mut host.unsent));
+        for UnsentAccess { delay, access } in unsent.unwrap_or_default() {
             if delay.is_zero() {
-                self.run_errand(errand);
+                self.run_access(access);
             } else {
-                self.world.state().events.put(self.world.now() + delay, Event::Errand(errand));
+                let arrival = self.world.now() + delay;
+                self.world.state().events.schedule(arrival, Event::DelayedAccess(access));
             }
         }
+
         self.executor.resume(owner);
+
         if owner == SERVER {
             let mut state = self.world.state();
             let now = self.world.now();
-            for event in std::mem::take(&mut state.host.held) {
-                state.events.put(now, event);
+            for event in std::mem::take(&mut state.server.held) {
+                state.events.schedule(now, event);
             }
         }
     }
@@ -327,18 +360,20 @@ impl Driver<'_> {
     /// Drops all tasks, calls and claims, even if the code of a client is still running.
     pub(super) fn end(&mut self) {
         let mut state = self.world.state();
-        for link in &mut state.links {
-            link.up = false;
+        for host in &mut state.client_hosts {
+            host.is_up = false;
         }
+
         let calls = std::mem::take(&mut state.calls);
-        // Requests to a store may own connections, and the world owns them in a cycle.
+        // Store accesses may own connections, which refer back to the world. Break that cycle.
         let events = std::mem::take(&mut state.events);
         let unsent: Vec<_> =
-            state.links.iter_mut().map(|link| std::mem::take(&mut link.unsent)).collect();
+            state.client_hosts.iter_mut().map(|host| std::mem::take(&mut host.unsent)).collect();
         drop(state);
         drop((calls, events, unsent));
-        let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
-        for owner in (0..=clients).chain([FIRST_USER]) {
+
+        let clients = u32::try_from(self.world.state().client_hosts.len()).unwrap_or(u32::MAX);
+        for owner in (0..=clients).chain([WARM_UP_CLIENT]) {
             self.kill(owner);
         }
         self.world.forget_claims();

@@ -1,54 +1,70 @@
-//! Looks for leases that nobody released, when all clients have finished.
+//! Detects orphans: leases that are still on the server after all clients have finished.
 
 use std::sync::Arc;
 
 use super::Driver;
-use crate::sim::{outcome::Finding, world::GrantNote};
+use crate::sim::outcome::Finding;
+
+struct Orphan {
+    finding: Finding,
+    /// Whether a spawned task acquired the lease.
+    in_task: bool,
+}
 
 impl Driver<'_> {
-    /// Lets clean-ups in the background finish, then reports the leases that are left.
+    /// Lets background releases finish, and then reports the remaining leases.
     ///
     /// A task that took a lease itself, as a leader does, may hold it for as long as its process
     /// lives. Such tasks are ended first, as at the end of `main`. That does not excuse a lease
     /// which the client's own code took, and left to a task.
-    pub(super) fn tidy_up(&mut self) {
-        let mut orphans = self.orphans();
-        if !orphans.is_empty() && orphans.iter().all(|(note, _)| note.in_task) {
+    pub(super) fn report_orphans(&mut self) {
+        let mut orphans = self.settle_and_find_orphans();
+        if !orphans.is_empty() && orphans.iter().all(|orphan| orphan.in_task) {
             for (_, machine) in std::mem::take(&mut self.machines) {
-                let host = Arc::clone(machine.host());
-                let _current = host.enter();
+                let tokio_context = Arc::clone(machine.tokio_context());
+                let _current = tokio_context.enter();
                 drop(machine);
             }
-            orphans = self.orphans();
+            orphans = self.settle_and_find_orphans();
         }
-        orphans.sort_by_key(|(note, _)| note.in_task);
-        orphans.into_iter().for_each(|(_, orphan)| self.report(orphan));
+
+        orphans.sort_by_key(|orphan| orphan.in_task);
+        for orphan in orphans {
+            self.report(orphan.finding);
+        }
     }
 
-    fn orphans(&mut self) -> Vec<(GrantNote, Finding)> {
+    fn settle_and_find_orphans(&mut self) -> Vec<Orphan> {
         let settings = &self.world.settings;
-        let time = (settings.op_timeout() + settings.latency) * 2;
-        self.drive_until(self.world.now() + time, false);
-        let leases = match self.world.deployment.get().map(|it| it.live_tokens()) {
+        let settle_time = (settings.op_timeout() + settings.latency) * 2;
+        self.drive_until(self.world.now() + settle_time, false);
+
+        let leases = match self.world.deployment.get().map(|deployment| deployment.live_tokens()) {
             Some(live) => {
                 let state = self.world.state();
                 state.grants.keys().filter(|(_, token)| live.contains(token)).cloned().collect()
             }
             None => self.server.leases(),
         };
+
         let mut state = self.world.state();
         let mut orphans = Vec::new();
-        if state.host.last_data_loss.is_some() {
+        if state.server.last_data_loss.is_some() {
             return orphans;
         }
+
         for (key, token) in leases {
-            let Some(note) = state.grants.get(&(key.clone(), token)).copied() else { continue };
-            // A client does not release a lease that it was refused. But if its request was
-            // duplicated, the server may still grant the copy, for one ttl.
-            let explained = note.copy || state.lost_releases.contains(&note.id);
-            if state.lives(note.client, note.life) && !explained {
-                let (key, token) = (key.to_string(), token.get());
-                orphans.push((note, Finding::Orphan { client: note.client, key, token }));
+            let Some(grant) = state.grants.get(&(key.clone(), token)).copied() else { continue };
+            // A client does not release a lease that it was denied. But if its request was
+            // duplicated, the server may still grant the copy, for one TTL.
+            let explained = grant.is_duplicate || state.lost_releases.contains(&grant.id);
+            if state.is_alive(grant.client, grant.life) && !explained {
+                let finding = Finding::Orphan {
+                    client: grant.client,
+                    key: key.to_string(),
+                    token: token.get(),
+                };
+                orphans.push(Orphan { finding, in_task: grant.in_task });
             }
         }
         orphans

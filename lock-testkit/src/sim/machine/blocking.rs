@@ -1,5 +1,7 @@
-//! `spawn_blocking` within a simulation. Its thread waits until the driver lets it run, and then
-//! the driver waits for it. So the work takes no simulated time, and a run can be repeated.
+//! Deterministic `spawn_blocking`.
+//!
+//! The blocking thread waits at a gate until the driver opens it, and the driver then waits for the
+//! thread. The two never run concurrently, so the work takes no simulated time and can be replayed.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
@@ -11,8 +13,9 @@ use tokio::runtime::Builder;
 use super::panics;
 
 /// How long blocking work may take in real time.
-const LONGEST: Duration = Duration::from_secs(10);
+const REAL_TIME_LIMIT: Duration = Duration::from_secs(10);
 
+/// Hands control back and forth between the driver and a runtime's blocking thread.
 #[derive(Default)]
 pub(super) struct Gate {
     state: Mutex<State>,
@@ -22,8 +25,8 @@ pub(super) struct Gate {
 #[derive(Default)]
 struct State {
     /// Whether the thread was started, and has not ended.
-    busy: bool,
-    open: bool,
+    is_busy: bool,
+    is_open: bool,
     panics: Vec<String>,
 }
 
@@ -33,40 +36,46 @@ impl Gate {
         let gate = Arc::<Self>::default();
         let [spawned, started, stopped] = [(); 3].map(|()| Arc::clone(&gate));
         builder.max_blocking_threads(1).thread_keep_alive(Duration::ZERO);
+
         // The only hook that runs within the call of `spawn_blocking`.
         builder.thread_name_fn(move || {
-            spawned.state().busy = true;
+            spawned.state().is_busy = true;
             "simulated-blocking".to_owned()
         });
         builder.on_thread_start(move || {
-            drop(started.changed.wait_while(started.state(), |state| !state.open));
+            drop(started.changed.wait_while(started.state(), |state| !state.is_open));
             panics::watch();
         });
         builder.on_thread_stop(move || {
             let mut state = stopped.state();
-            (state.busy, state.panics) = (false, panics::take());
+            state.is_busy = false;
+            state.panics = panics::take();
             stopped.changed.notify_all();
         });
+
         gate
     }
 
-    /// Whether the thread waits to be let run. One that did not end in time is left alone.
+    /// Whether the thread is waiting at the gate. One that exceeded the time limit does not count.
     pub(super) fn has_work(&self) -> bool {
         let state = self.state();
-        state.busy && !state.open
+        state.is_busy && !state.is_open
     }
 
-    /// Lets the thread do its work. Returns whether it has ended.
+    /// Opens the gate and waits for the thread. Returns whether it finished within the time limit.
     pub(super) fn run(&self) -> bool {
-        self.open_for_good();
-        let waited = self.changed.wait_timeout_while(self.state(), LONGEST, |state| state.busy);
+        self.open();
+        let waited =
+            self.changed.wait_timeout_while(self.state(), REAL_TIME_LIMIT, |state| state.is_busy);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.open = state.busy;
-        !state.busy
+
+        // Close the gate for the next thread, unless this one is still running.
+        state.is_open = state.is_busy;
+        !state.is_busy
     }
 
-    pub(super) fn open_for_good(&self) {
-        self.state().open = true;
+    pub(super) fn open(&self) {
+        self.state().is_open = true;
         self.changed.notify_all();
     }
 

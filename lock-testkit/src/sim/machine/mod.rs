@@ -1,5 +1,7 @@
-//! A client's own tokio runtime. Its time is paused and follows the client's clock, and its tasks
-//! run only when the driver gives it a turn. So a pause stops them, and a crash drops them.
+//! A client's machine: its tokio runtime, its clocks and its threads.
+//!
+//! The runtime's time is paused and follows the client's clock. Its tasks run only when the driver
+//! gives it a turn, so a pause stops them and a crash drops them.
 
 mod blocking;
 mod panics;
@@ -21,12 +23,12 @@ use tokio::{
 use self::blocking::Gate;
 use super::{clock::LocalClock, settings::Settings};
 
-/// The runtime of one life of a client. Dropping it drops its tasks.
+/// The tokio runtime of one client process. Dropping it drops its tasks.
 pub(super) struct Machine {
     /// `None` only while it is dropped.
     tokio: Option<Runtime>,
     metrics: RuntimeMetrics,
-    host: Arc<Host>,
+    tokio_context: Arc<TokioContext>,
     gate: Arc<Gate>,
     ttl: Duration,
     state: Mutex<State>,
@@ -34,7 +36,7 @@ pub(super) struct Machine {
 
 struct State {
     /// What the client's clock showed when timers last fired.
-    fired: Timestamp,
+    timers_fired_at: Timestamp,
     /// An empty task at the end of tokio's queue. Tokio does not say whether a task is ready, but
     /// if this one runs, none was.
     probe: Option<JoinHandle<()>>,
@@ -44,7 +46,7 @@ struct State {
     panics: Vec<String>,
 }
 
-/// What came of [`Machine::turn`].
+/// The result of [`Machine::turn`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     /// A task of the runtime may have run.
@@ -55,48 +57,52 @@ pub(super) enum Turn {
 
 /// Makes the runtime the current one for code that the simulator's executor polls.
 #[derive(Debug)]
-pub(super) struct Host {
+pub(super) struct TokioContext {
     handle: Handle,
     clock: LocalClock,
-    times: Mutex<Times>,
+    ticks: Mutex<Ticks>,
 }
 
-/// Instants of the client's clock.
+/// The state of timer polling. All instants are on the client's clock.
 #[derive(Debug)]
-struct Times {
-    /// The one to which tokio's clock was last set.
-    set: Timestamp,
+struct Ticks {
+    /// The instant to which tokio's clock was last advanced.
+    synced_to: Timestamp,
     /// When code of the client last ran.
-    ran: Timestamp,
-    /// When the runtime must next look at its timers.
-    tick: Timestamp,
-    /// The least time between two looks.
+    last_run: Timestamp,
+    /// When the runtime must next check its timers.
+    next_tick: Timestamp,
+    /// The minimum interval between two ticks.
     resolution: Duration,
 }
 
-impl Times {
-    /// Notes that code of the client runs, which may set a timer.
-    fn runs(&mut self, now: Timestamp) {
-        (self.ran, self.tick) = (now, self.tick.min(now + self.resolution));
+impl Ticks {
+    /// Records that client code is running. It may set a timer, so the next tick must come soon.
+    fn record_run(&mut self, now: Timestamp) {
+        self.last_run = now;
+        self.next_tick = self.next_tick.min(now + self.resolution);
     }
 
-    /// Notes a look at the timers, and sets the next.
-    fn looks(&mut self, now: Timestamp, ttl: Duration) {
-        let idle = now.since(self.ran);
-        self.tick = now + (idle / 16).min(idle.max(ttl) / 100).max(self.resolution);
+    /// Schedules the next tick, backing off while the client is idle. See [`Machine::next_tick`].
+    fn schedule_tick(&mut self, now: Timestamp, ttl: Duration) {
+        let idle = now.since(self.last_run);
+        self.next_tick = now + (idle / 16).min(idle.max(ttl) / 100).max(self.resolution);
     }
 }
 
-impl Host {
+impl TokioContext {
     /// Makes this runtime the current one whenever `task` is polled.
-    pub(super) fn of(self: Arc<Self>, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let hosted = poll_fn(move |context| {
+    pub(super) fn wrap(
+        self: Arc<Self>,
+        mut task: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        let wrapped = poll_fn(move |context| {
             let now = self.clock.now();
             let _current = self.enter_at(now);
-            self.times().runs(now);
+            self.ticks().record_run(now);
             task.as_mut().poll(context)
         });
-        tokio::task::unconstrained(hosted).boxed()
+        tokio::task::unconstrained(wrapped).boxed()
     }
 
     /// Makes this runtime the current one, with its clock set to the client's.
@@ -106,16 +112,16 @@ impl Host {
 
     fn enter_at(&self, now: Timestamp) -> EnterGuard<'_> {
         let current = self.handle.enter();
-        let passed = now.since(std::mem::replace(&mut self.times().set, now));
-        if !passed.is_zero() {
+        let elapsed = now.since(std::mem::replace(&mut self.ticks().synced_to, now));
+        if !elapsed.is_zero() {
             // The first poll moves the clock.
-            tokio::time::advance(passed).now_or_never();
+            tokio::time::advance(elapsed).now_or_never();
         }
         current
     }
 
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock()
+    fn ticks(&self) -> MutexGuard<'_, Ticks> {
+        self.ticks.lock()
     }
 }
 
@@ -123,36 +129,44 @@ impl Machine {
     pub(super) fn new(clock: LocalClock, settings: &Settings) -> Self {
         let Settings { ttl, timer_resolution: resolution, .. } = *settings;
         let mut builder = Builder::new_current_thread();
-        // One task for each `block_on`, and tasks that were woken within the runtime first.
+        // Poll one task per `block_on`, and prefer tasks that were woken within the runtime.
         builder.enable_time().start_paused(true).event_interval(1).global_queue_interval(u32::MAX);
         let gate = Gate::install(&mut builder);
         #[expect(clippy::expect_used, reason = "only I/O and threads can fail to start")]
         let tokio = builder.build().expect("a runtime without I/O starts");
-        let (handle, now) = (tokio.handle().clone(), clock.now());
-        let host = Arc::new(Host {
+
+        let handle = tokio.handle().clone();
+        let now = clock.now();
+        let tokio_context = Arc::new(TokioContext {
             handle,
             clock,
-            times: Mutex::new(Times { set: now, ran: now, tick: now + resolution, resolution }),
+            ticks: Mutex::new(Ticks {
+                synced_to: now,
+                last_run: now,
+                next_tick: now + resolution,
+                resolution,
+            }),
         });
         let state = State {
-            fired: now,
+            timers_fired_at: now,
             probe: None,
             last_turn: Turn::Ran,
             turn_is_queued: false,
             panics: Vec::new(),
         };
+
         Self {
             metrics: tokio.metrics(),
             tokio: Some(tokio),
-            host,
+            tokio_context,
             gate,
             ttl,
             state: Mutex::new(state),
         }
     }
 
-    pub(super) const fn host(&self) -> &Arc<Host> {
-        &self.host
+    pub(super) const fn tokio_context(&self) -> &Arc<TokioContext> {
+        &self.tokio_context
     }
 
     pub(super) fn has_tasks(&self) -> bool {
@@ -164,9 +178,9 @@ impl Machine {
         self.metrics.global_queue_depth() > 0
     }
 
-    /// For how long no code of the client has run.
+    /// The time since client code last ran.
     pub(super) fn idle(&self) -> Duration {
-        self.host.clock.now().since(self.host.times().ran)
+        self.tokio_context.clock.now().since(self.tokio_context.ticks().last_run)
     }
 
     /// Whether `spawn_blocking` was called since the last [`run_blocking`](Self::run_blocking).
@@ -174,7 +188,7 @@ impl Machine {
         self.gate.has_work()
     }
 
-    /// Runs what was given to `spawn_blocking`. Returns `false` if that does not end.
+    /// Runs the work passed to `spawn_blocking`. Returns `false` if it does not finish in time.
     pub(super) fn run_blocking(&self) -> bool {
         let ended = self.gate.run();
         self.state().panics.extend(self.gate.take_panics());
@@ -185,36 +199,37 @@ impl Machine {
         std::mem::take(&mut self.state().panics)
     }
 
-    /// A task for the simulator's executor, if a task of tokio may be ready.
-    pub(super) fn wanted_turn(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        (self.has_woken() && !std::mem::replace(&mut self.state().turn_is_queued, true)).then(
-            || {
-                let machine = Arc::clone(self);
-                async move {
-                    machine.state().turn_is_queued = false;
-                    machine.turn();
-                }
-                .boxed()
-            },
-        )
+    /// Returns an executor task that takes one turn, if a tokio task was woken and no turn is
+    /// queued yet.
+    pub(super) fn queue_turn(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
+        if !self.has_woken() || std::mem::replace(&mut self.state().turn_is_queued, true) {
+            return None;
+        }
+
+        let machine = Arc::clone(self);
+        Some(Box::pin(async move {
+            machine.state().turn_is_queued = false;
+            machine.turn();
+        }))
     }
 
-    /// The true instant of the next look at the timers, for which the driver calls
-    /// [`turn`](Self::turn).
+    /// The true instant at which the driver must next call [`turn`](Self::turn) to check the
+    /// timers.
     ///
-    /// Tokio does not say when its next timer is due, so the looks come in steps that grow while
-    /// the client is idle. A timer is never early. It is late by a sixteenth of its length at most,
-    /// and by at most a hundredth of the ttl or of its length, whichever is longer.
+    /// Tokio does not expose its next deadline, so timers are polled at intervals that grow while
+    /// the client is idle. A timer never fires early. It is late by at most a sixteenth of its
+    /// duration, and by at most a hundredth of the TTL or of its duration, whichever is longer.
     pub(super) fn next_tick(&self) -> Timestamp {
-        let tick = self.host.times().tick;
-        self.host.clock.truth_of(tick)
+        let next_tick = self.tokio_context.ticks().next_tick;
+        self.tokio_context.clock.true_time_of(next_tick)
     }
 
     /// Fires the timers that are due, and polls one task of the client at most.
     pub(super) fn turn(&self) -> Turn {
-        let now = self.host.clock.now();
-        let _current = self.host.enter_at(now);
-        self.host.times().looks(now, self.ttl);
+        let now = self.tokio_context.clock.now();
+        let _current = self.tokio_context.enter_at(now);
+        self.tokio_context.ticks().schedule_tick(now, self.ttl);
+
         let mut state = self.state();
         state.last_turn = self.poll_tasks(&mut state, now);
         state.last_turn
@@ -222,7 +237,8 @@ impl Machine {
 
     fn poll_tasks(&self, state: &mut State, now: Timestamp) -> Turn {
         // Timers fire after the poll, so the tasks that they wake need another one.
-        let mut polls = if std::mem::replace(&mut state.fired, now) < now { 2 } else { 1 };
+        let mut polls =
+            if std::mem::replace(&mut state.timers_fired_at, now) < now { 2 } else { 1 };
         if !self.has_tasks() {
             self.poll_one();
             return Turn::Quiet;
@@ -232,20 +248,23 @@ impl Machine {
             self.poll_one();
             polls -= 1;
         }
+
         // A probe of an earlier turn counts as a task.
         let turn = if state.probe.is_some() { Turn::Ran } else { Turn::Quiet };
         for _ in 0..polls {
-            let probe = state.probe.take().unwrap_or_else(|| self.host.handle.spawn(async {}));
+            let probe =
+                state.probe.take().unwrap_or_else(|| self.tokio_context.handle.spawn(async {}));
             state.panics.extend(panics::during(|| self.poll_one()));
             if !probe.is_finished() {
                 state.probe = Some(probe);
-                self.host.times().runs(now);
+                self.tokio_context.ticks().record_run(now);
                 return Turn::Ran;
             }
         }
         turn
     }
 
+    /// Yields once inside `block_on`, which lets tokio poll one task and fire its timers.
     fn poll_one(&self) {
         let mut polled = false;
         let once = poll_fn(|context| {
@@ -268,6 +287,6 @@ impl Drop for Machine {
             // A blocking task that never ends must not keep the run from ending.
             tokio.shutdown_background();
         }
-        self.gate.open_for_good();
+        self.gate.open();
     }
 }

@@ -1,5 +1,5 @@
-//! Notices the panics of tokio's tasks. Tokio keeps them for whoever awaits the task, so that of a
-//! detached task would go unnoticed, and the run would pass without it.
+//! Captures panics in tokio tasks. Tokio reports a panic only to whoever awaits the task, so a run
+//! would otherwise pass although a detached task panicked.
 
 use std::{cell::RefCell, panic, sync::Once};
 
@@ -7,31 +7,33 @@ use crate::execute::panic_words;
 
 thread_local! {
     /// The messages of this thread's panics, while it is watched.
-    static SEEN: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static CAPTURED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Notes the panics of this thread from now on. The panic hook that was set before still runs.
+/// Starts capturing this thread's panics. The previous panic hook still runs.
 pub(super) fn watch() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let before = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            let _thread_is_ending = SEEN.try_with(|seen| {
-                seen.borrow_mut()
-                    .iter_mut()
-                    .for_each(|seen| seen.push(panic_words(panic.payload())));
+            let _thread_is_ending = CAPTURED.try_with(|captured| {
+                if let Some(messages) = captured.borrow_mut().as_mut() {
+                    messages.push(panic_words(panic.payload()));
+                }
             });
-            before(panic);
+            previous_hook(panic);
         }));
     });
-    SEEN.set(Some(Vec::new()));
+
+    CAPTURED.set(Some(Vec::new()));
 }
 
-/// The panics since [`watch`]. Later ones are not noted.
+/// Stops capturing, and returns the panic messages since [`watch`].
 pub(super) fn take() -> Vec<String> {
-    SEEN.take().unwrap_or_default()
+    CAPTURED.take().unwrap_or_default()
 }
 
+/// Runs `work`, and returns the messages of the panics that were caught inside it.
 pub(super) fn during(work: impl FnOnce()) -> Vec<String> {
     watch();
     work();

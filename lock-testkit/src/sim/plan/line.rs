@@ -1,25 +1,26 @@
-//! A line of a plan, as the simulator and the harness know it. `released` converts it to and from
-//! the public [`Fault`](super::Fault).
+//! The internal representation of a plan's line. The `convert` module maps it to and from the
+//! public [`Fault`](super::Fault).
 
 use std::time::Duration;
 
 use super::{Change, Leg, Operation, Place, RedisFault, Span, Who};
 
+/// One fault and its trigger.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
-    pub(crate) what: What,
-    pub(crate) when: When,
-    /// `from SPAN`: earlier occasions don't count.
+    pub(crate) what: LineAction,
+    pub(crate) when: LineTrigger,
+    /// `from SPAN`: events before this time are ignored.
     pub(crate) from: Span,
-    /// `plus SPAN`: the fault happens this long after its occasion.
+    /// `plus SPAN`: the fault is injected this long after its trigger.
     pub(crate) plus: Span,
-    /// The words that it was read from, if it is written back in exactly those.
+    /// The source text, for lines that are displayed verbatim.
     pub(super) text: Option<String>,
 }
 
-/// What a line does. [`Action`](super::Action) explains the variants that it has too.
+/// What a line does. The undocumented variants mirror those of [`Action`](super::Action).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum LineAction {
     Pause {
         who: Who,
         span: Span,
@@ -61,9 +62,9 @@ pub(crate) enum What {
     Start(Who),
     /// `shut down WHO within SPAN`.
     ShutDown(Who, Span),
-    /// `delay request of ask by SPAN`: a user waits before asking.
+    /// `delay request of ask by SPAN`: a user waits before sending a request.
     Think(Span),
-    /// `overlap ask after SPAN`: the client's next request begins before this one is answered.
+    /// `overlap ask after SPAN`: the client's next request begins before this one has finished.
     Overlap(Span),
     /// `cancel ask [after SPAN]`: the request is dropped.
     Cancel(Option<Span>),
@@ -77,14 +78,14 @@ pub(crate) enum What {
 
 /// When a line takes effect. [`Trigger`](super::Trigger) explains the fields.
 #[derive(Clone, Debug)]
-pub(crate) enum When {
+pub(crate) enum LineTrigger {
     At(Span),
     Grant { nth: u32, client: Option<u32> },
     Message { operation: Operation, nth: u32, client: Option<u32> },
     Point { point: Point, nth: u32, client: Option<u32> },
 }
 
-/// What a client comes to, apart from its calls of the lock.
+/// A trigger other than a time, a grant or a lock request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Point {
     /// An access or a [`Node::point`](crate::sim::Node::point) of this name.
@@ -99,8 +100,8 @@ pub(crate) enum Point {
     Event(&'static str),
 }
 
-impl What {
-    /// Whom it strikes, if it names one [`Who`].
+impl LineAction {
+    /// Returns the target, if the action names a single [`Who`].
     pub(crate) const fn who(&self) -> Option<Who> {
         match self {
             Self::Unconfirm => Some(Who::Holder),
@@ -117,7 +118,7 @@ impl What {
     }
 
     /// Whether it names `holder`.
-    pub(super) fn is_of_holder(&self) -> bool {
+    pub(super) fn targets_holder(&self) -> bool {
         match self {
             Self::Redis(fault, _) => fault.groups().concat().contains(&Place::Clients(Who::Holder)),
             _ => self.who() == Some(Who::Holder),
@@ -129,7 +130,7 @@ impl What {
     }
 }
 
-impl When {
+impl LineTrigger {
     /// The `nth` request of a user to this client.
     pub(crate) const fn ask(nth: u32, client: u32) -> Self {
         Self::Point { point: Point::Ask, nth, client: Some(client) }
@@ -137,28 +138,28 @@ impl When {
 }
 
 impl Line {
-    pub(crate) const fn new(what: What, when: When) -> Self {
+    pub(crate) const fn new(what: LineAction, when: LineTrigger) -> Self {
         Self { what, when, from: Span::ZERO, plus: Span::ZERO, text: None }
     }
 
     pub(crate) const fn only(clients: u32) -> Self {
-        Self::new(What::Only(clients), When::At(Span::ZERO))
+        Self::new(LineAction::Only(clients), LineTrigger::At(Span::ZERO))
     }
 
     pub(crate) fn start(who: Who, at: Duration) -> Self {
-        Self::new(What::Start(who), When::At(Span::Time(at.min(Span::LONGEST))))
+        Self::new(LineAction::Start(who), LineTrigger::At(Span::Time(at.min(Span::LONGEST))))
     }
 
-    /// The event of Redis that it happens `on`.
+    /// Returns the Redis event of an `on EVENT` trigger.
     pub(crate) const fn event(&self) -> Option<&str> {
         match self.when {
-            When::Point { point: Point::Event(event), .. } => Some(event),
+            LineTrigger::Point { point: Point::Event(event), .. } => Some(event),
             _ => None,
         }
     }
 
     /// Whether it can happen only on a simulated Redis.
     pub(crate) const fn needs_redis(&self) -> bool {
-        matches!(self.what, What::Block(..) | What::Redis(..)) || self.event().is_some()
+        matches!(self.what, LineAction::Block(..) | LineAction::Redis(..)) || self.event().is_some()
     }
 }

@@ -1,29 +1,29 @@
-//! Fault plans: what goes wrong in a run, and when, as a value.
+//! Fault plans: their types, text syntax and random generation.
 
+mod convert;
+mod display;
+mod lexer;
 mod line;
 mod name;
-mod read;
+mod parse;
 mod redis;
-mod released;
 mod span;
 mod strategy;
-mod words;
-mod write;
 
-pub(crate) use line::{Line, Point, What, When};
-pub use read::ParsePlanError;
+pub(crate) use line::{Line, LineAction, LineTrigger, Point};
+pub use parse::ParsePlanError;
 pub(crate) use redis::{EVENTS, Keeps, Place, RedisFault};
 pub use span::Span;
 pub(crate) use strategy::lines;
 pub use strategy::{Kinds, plans};
 
-/// What goes wrong in a run: an ordered list of faults, each of which happens once.
+/// An ordered list of faults to inject into a run, each at most once.
 ///
-/// A plan is data. The harness generates and shrinks plans, or you can write one by hand: one
-/// fault on each line or between semicolons, with comments after `#`:
+/// The harness generates and shrinks plans. You can also parse one from text, with one fault per
+/// line or between semicolons, and comments after `#`:
 ///
 /// ```
-/// use leasehold_testkit::sim::FaultPlan;
+/// use leasehold_testkit::harness::FaultPlan;
 ///
 /// let plan: FaultPlan = "
 ///     pause holder for 2 ttl before write      # between its check and its write
@@ -46,15 +46,15 @@ pub use strategy::{Kinds, plans};
 #[doc = include_str!("grammar.md")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FaultPlan {
-    /// The faults. Faults of the same instant happen in this order.
+    /// The faults. Simultaneous faults are injected in this order.
     pub faults: Vec<Fault>,
 }
 
 impl FaultPlan {
-    /// Nothing goes wrong.
+    /// The plan without faults.
     pub const NONE: Self = Self { faults: Vec::new() };
 
-    /// Whether nothing goes wrong.
+    /// Returns whether the plan has no faults.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.faults.is_empty()
@@ -63,26 +63,26 @@ impl FaultPlan {
     /// How many of a run's `clients` start under this plan.
     pub(super) fn clients_of(&self, clients: u32) -> u32 {
         self.lines().fold(clients, |clients, line| match line.what {
-            What::Only(limit) => clients.min(limit),
+            LineAction::Only(limit) => clients.min(limit),
             _ => clients,
         })
     }
 }
 
-/// One thing that goes wrong, once.
+/// One fault of a plan: an action and its trigger.
 ///
-/// Plans have more words than [`Action`] and [`Trigger`] have variants. Make the other lines by
-/// parsing their text, and tell them by `to_string`. The trigger of a line with `from` or `plus` is
-/// a [`Trigger::Point`] with the line's text as its name.
+/// The plan syntax can express more than the variants of [`Action`] and [`Trigger`]. Create such
+/// faults by parsing, and identify them with `to_string`. The trigger of a line with `from` or
+/// `plus` is a [`Trigger::Point`] whose name is the line's text.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
-    /// What goes wrong.
+    /// What the fault does.
     pub action: Action,
-    /// When it happens.
+    /// When it is injected.
     pub when: Trigger,
 }
 
-/// What goes wrong.
+/// What a fault does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     /// `pause WHO for SPAN`: the tasks of `WHO` do not run, its timers fire late, and messages to
@@ -102,13 +102,13 @@ pub enum Action {
     Crash {
         /// Which client. For the server, use [`Restart`](Self::Restart).
         who: Who,
-        /// How long it is down; `None` for ever.
+        /// How long it is down, or `None` if it never restarts.
         down: Option<Span>,
     },
     /// `partition WHO for SPAN`: no messages pass between `WHO` and the server. When the partition
     /// ends, the calls that lost a message in it fail, as on a broken connection.
     Partition {
-        /// Who is cut off. [`Who::Server`] cuts off every client.
+        /// Who is partitioned. [`Who::Server`] partitions every client.
         who: Who,
         /// For how long.
         span: Span,
@@ -142,15 +142,15 @@ pub enum Action {
         /// How many of the last writes are lost. Every operation that may have changed something
         /// counts.
         lost: u32,
-        /// How long no server answers.
+        /// How long no server is available.
         down: Span,
     },
-    /// `step clock of WHO by [+|-]SPAN`: sets the wall clock of `WHO`. The server computes the ends
-    /// of leases from this clock. Clients must not.
+    /// `step clock of WHO by [+|-]SPAN`: steps the wall clock of `WHO`. The server computes lease
+    /// expiries from this clock, but clients must not.
     Step {
         /// Whose clock.
         who: Who,
-        /// Whether it is set back, not forward.
+        /// Whether the step is backwards.
         back: bool,
         /// By how much.
         by: Span,
@@ -164,11 +164,11 @@ pub enum Action {
     },
 }
 
-/// Whom a fault strikes.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Who {
-    /// `holder`: the client that the trigger is about. With [`Trigger::At`], the client that was
-    /// granted a lease last.
+    /// `holder`: the client that fired the trigger. With [`Trigger::At`], the client that was most
+    /// recently granted a lease.
     Holder,
     /// `client N`, from 1.
     Client(u32),
@@ -200,7 +200,7 @@ pub enum Change {
     Duplicate(Span),
 }
 
-/// When a fault happens.
+/// When a fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Trigger {
     /// `at SPAN`: this long after the start.
@@ -223,7 +223,7 @@ pub enum Trigger {
         client: Option<u32>,
     },
     /// `before NAME [N] [of client C]`: a client has reached the named [point](super::Node::point),
-    /// and not gone on yet.
+    /// and has not passed it yet.
     ///
     /// With the name `sending NAME` it is `while sending NAME`: the client is within the poll that
     /// sends this access to a store, so nothing can stop the access any more. After a pause, the
@@ -256,7 +256,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Every kind, with the word for it.
+    /// Every operation, with its keyword in plans.
     pub(super) const WORDS: [(Self, &'static str); 6] = [
         (Self::Acquire, "acquire"),
         (Self::Renewal, "renewal"),
@@ -266,9 +266,12 @@ impl Operation {
         (Self::Any, "request"),
     ];
 
-    /// The word for this kind.
+    /// Returns the operation's keyword in plans.
     pub(crate) fn word(self) -> &'static str {
-        Self::WORDS.iter().find(|(it, _)| *it == self).map_or("request", |(_, word)| word)
+        Self::WORDS
+            .iter()
+            .find(|(operation, _)| *operation == self)
+            .map_or("request", |(_, word)| word)
     }
 
     /// Whether this kind includes `other`.

@@ -1,29 +1,30 @@
-//! The faults that only a simulated Redis has, and their words.
+//! The faults that exist only on simulated Redis, and their parser.
 
 use super::{
     Change, Leg, ParsePlanError, Span, Who,
-    words::{Part, Words},
+    lexer::{Targets, Tokens},
 };
 
-/// What goes wrong with a simulated Redis, or on the way to it.
+/// A fault of the simulated Redis servers or their network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RedisFault {
-    /// The process ends, and starts again when the fault is over. `silently`: its host loses its
-    /// power, so that no connection is closed.
+    /// The process stops, and restarts when the fault ends. `silently` simulates a power loss,
+    /// which closes no connections.
     Stop {
         place: Place,
         keeps: Keeps,
         silently: bool,
     },
+    /// The process is suspended, and its connections stay open.
     Freeze(Place),
     /// Each command takes this long.
     Starve(Place, Span),
-    /// Each command is refused, in the words of a provider.
+    /// Each command is rejected with a hosting provider's quota error.
     Throttle(Place),
     /// Commands that may write wait, as after `CLIENT PAUSE WRITE`.
     HoldWrites(Place),
     RefuseLogins(Place),
-    /// Of the next scripts of these clients, the one with this number is refused.
+    /// The Nth script that each of these clients sends from now on is rejected.
     RefuseScript(u32, Who),
     Flush(Place),
     FlushScripts(Place),
@@ -52,9 +53,9 @@ pub(crate) enum RedisFault {
         who: Who,
         subscriptions: bool,
     },
-    /// The open connections of these clients acknowledge all bytes, and pass none on.
+    /// The open connections of these clients acknowledge all data, but deliver none.
     Mute(Who),
-    /// What a fault of one message comes to on TCP. It strikes the holder.
+    /// A message fault, applied to the TCP connections of the client that triggered it.
     Message(Leg, Change),
 }
 
@@ -63,11 +64,11 @@ pub(crate) enum RedisFault {
 pub(crate) enum Keeps {
     Everything,
     Nothing,
-    /// All but the writes of this last time.
+    /// Everything except the writes made within this time before it stopped.
     AllBut(Span),
 }
 
-/// Which machines a fault strikes. Numbers count from 1.
+/// The hosts that a fault targets. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     Clients(Who),
@@ -75,19 +76,19 @@ pub(crate) enum Place {
     Server(Option<u32>),
     /// The server that was last replaced as a primary.
     OldServer,
-    /// One of the servers that are no primaries.
+    /// One of the servers that are not currently primaries.
     Replica(u32),
     Sentinel(u32),
     /// All servers and Sentinels.
     Servers,
 }
 
-/// What a plan can aim at by `on`.
+/// The events that an `on EVENT` trigger can name.
 pub(crate) const EVENTS: [&str; 7] =
     ["connection", "command", "heartbeat", "reclaim", "handoff", "opening", "promotion"];
 
 impl RedisFault {
-    /// The machines that it names. It strikes nobody unless each of these groups has a member.
+    /// Returns the groups of hosts that the fault names. It has no effect if any group is empty.
     pub(crate) fn groups(&self) -> Vec<Vec<Place>> {
         match *self {
             Self::Stop { place, .. }
@@ -112,110 +113,122 @@ impl RedisFault {
         }
     }
 
-    /// Reads one with its length, if the next word begins one.
-    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<(Self, Span)>, ParsePlanError> {
-        let fault = match words.next("a fault")?.text {
+    /// Parses a Redis fault and its duration. Returns `None` and consumes nothing if the next token
+    /// does not begin one.
+    pub(super) fn parse(tokens: &mut Tokens<'_>) -> Result<Option<(Self, Span)>, ParsePlanError> {
+        let fault = match tokens.next("a fault")?.text {
             "stop" => {
-                let (place, silently) = (server(words)?, words.take("silently"));
-                let span = words.down()?;
-                return Ok(Some((Self::Stop { place, keeps: keeps(words)?, silently }, span)));
+                let place = parse_server(tokens)?;
+                let silently = tokens.accept("silently");
+                let span = tokens.optional_duration()?;
+                return Ok(Some((
+                    Self::Stop { place, keeps: parse_keeps(tokens)?, silently },
+                    span,
+                )));
             }
-            "freeze" => Self::Freeze(server(words)?),
-            "starve" => Self::Starve(server(words)?, words.after("by")?),
-            "throttle" => Self::Throttle(server(words)?),
+            "freeze" => Self::Freeze(parse_server(tokens)?),
+            "starve" => Self::Starve(parse_server(tokens)?, tokens.span_after("by")?),
+            "throttle" => Self::Throttle(parse_server(tokens)?),
             "hold" => {
-                words.word("writes")?;
-                words.word("of")?;
-                Self::HoldWrites(server(words)?)
+                tokens.require("writes")?;
+                tokens.require("of")?;
+                Self::HoldWrites(parse_server(tokens)?)
             }
-            "refuse" if words.take("script") => {
-                let number = words.number("a number", 1, 999)?;
-                words.word("of")?;
-                let who = words.who(&[Part::Clients])?;
+            "refuse" if tokens.accept("script") => {
+                let number = tokens.number("a number", 1, 999)?;
+                tokens.require("of")?;
+                let who = tokens.who(Targets::Clients)?;
                 return Ok(Some((Self::RefuseScript(number, who), Span::ZERO)));
             }
             "refuse" => {
-                words.word("logins")?;
-                words.word("of")?;
-                Self::RefuseLogins(server(words)?)
+                tokens.require("logins")?;
+                tokens.require("of")?;
+                Self::RefuseLogins(parse_server(tokens)?)
             }
-            "flush" if words.take("scripts") => {
-                words.word("of")?;
-                return Ok(Some((Self::FlushScripts(server(words)?), Span::ZERO)));
+            "flush" if tokens.accept("scripts") => {
+                tokens.require("of")?;
+                return Ok(Some((Self::FlushScripts(parse_server(tokens)?), Span::ZERO)));
             }
-            "flush" => return Ok(Some((Self::Flush(server(words)?), Span::ZERO))),
+            "flush" => return Ok(Some((Self::Flush(parse_server(tokens)?), Span::ZERO))),
             "promote" => {
-                words.word("replica")?;
-                words.word("of")?;
-                return Ok(Some((Self::Promote(server(words)?), words.down()?)));
+                tokens.require("replica")?;
+                tokens.require("of")?;
+                return Ok(Some((
+                    Self::Promote(parse_server(tokens)?),
+                    tokens.optional_duration()?,
+                )));
             }
             "move" => {
-                words.word("slot")?;
-                let slot = u16::try_from(words.number("a slot", 0, 16_383)?).unwrap_or(0);
-                words.word("to")?;
-                Self::Move { slot, to: server(words)? }
+                tokens.require("slot")?;
+                let slot = u16::try_from(tokens.number("a slot", 0, 16_383)?).unwrap_or(0);
+                tokens.require("to")?;
+                Self::Move { slot, to: parse_server(tokens)? }
             }
-            "isolate" => Self::Isolate(places(words)?),
+            "isolate" => Self::Isolate(parse_places(tokens)?),
             "cut" => {
-                let both_ways = words.take("between");
+                let both_ways = tokens.accept("between");
                 if !both_ways {
-                    words.word("from")?;
+                    tokens.require("from")?;
                 }
-                let from = places(words)?;
-                words.word(if both_ways { "and" } else { "to" })?;
-                Self::Cut { from, to: places(words)?, both_ways }
+                let from = parse_places(tokens)?;
+                tokens.require(if both_ways { "and" } else { "to" })?;
+                Self::Cut { from, to: parse_places(tokens)?, both_ways }
             }
-            "slow" => Self::Slow(words.who(&[Part::Clients])?, words.after("by")?),
-            "mute" => return Ok(Some((Self::Mute(words.who(&[Part::Clients])?), Span::ZERO))),
+            "slow" => Self::Slow(tokens.who(Targets::Clients)?, tokens.span_after("by")?),
+            "mute" => return Ok(Some((Self::Mute(tokens.who(Targets::Clients)?), Span::ZERO))),
             verb @ ("disconnect" | "unsubscribe") => {
-                let who = words.who(&[Part::Clients])?;
+                let who = tokens.who(Targets::Clients)?;
                 let reset = Self::Reset { who, subscriptions: verb == "unsubscribe" };
                 return Ok(Some((reset, Span::ZERO)));
             }
             _ => {
-                words.back();
+                tokens.back();
                 return Ok(None);
             }
         };
-        Ok(Some((fault, words.after("for")?)))
+
+        // The faults that did not return above require a duration.
+        Ok(Some((fault, tokens.span_after("for")?)))
     }
 }
 
-fn keeps(words: &mut Words<'_>) -> Result<Keeps, ParsePlanError> {
+fn parse_keeps(tokens: &mut Tokens<'_>) -> Result<Keeps, ParsePlanError> {
     const KEEPS: &str = "`nothing` or `all but`";
-    if !words.take("keeping") {
+    if !tokens.accept("keeping") {
         return Ok(Keeps::Everything);
     }
-    let word = words.next(KEEPS)?;
-    match word.text {
+
+    let token = tokens.next(KEEPS)?;
+    match token.text {
         "nothing" => Ok(Keeps::Nothing),
-        "all" => words.after("but").map(Keeps::AllBut),
-        _ => Err(word.not(KEEPS)),
+        "all" => tokens.span_after("but").map(Keeps::AllBut),
+        _ => Err(token.unexpected(KEEPS)),
     }
 }
 
-fn server(words: &mut Words<'_>) -> Result<Place, ParsePlanError> {
+fn parse_server(tokens: &mut Tokens<'_>) -> Result<Place, ParsePlanError> {
     const SERVER: &str = "`server`, `old server`, `replica` or `sentinel`";
-    let word = words.next(SERVER)?;
-    let numbered = words.peek().is_some_and(|it| it.text.starts_with(char::is_numeric));
-    let mut number = || words.number("a number", 1, 9);
-    match word.text {
+    let token = tokens.next(SERVER)?;
+    let numbered = tokens.peek().is_some_and(|next| next.text.starts_with(char::is_numeric));
+    let mut number = || tokens.number("a number", 1, 9);
+
+    match token.text {
         "server" => numbered.then(number).transpose().map(Place::Server),
         "replica" => number().map(Place::Replica),
         "sentinel" => number().map(Place::Sentinel),
-        "old" => words.word("server").map(|()| Place::OldServer),
-        _ => Err(word.not(SERVER)),
+        "old" => tokens.require("server").map(|()| Place::OldServer),
+        _ => Err(token.unexpected(SERVER)),
     }
 }
 
-/// Reads machines with `+` between them.
-fn places(words: &mut Words<'_>) -> Result<Vec<Place>, ParsePlanError> {
+/// Parses a list of hosts joined by `+`.
+fn parse_places(tokens: &mut Tokens<'_>) -> Result<Vec<Place>, ParsePlanError> {
     let mut places = Vec::new();
-    while places.is_empty() || words.take("+") {
-        places.push(match words.peek().map(|word| word.text) {
-            Some("holder" | "client" | "all") => Place::Clients(words.who(&[Part::Clients])?),
-            _ if words.take("servers") => Place::Servers,
-            _ => server(words)?,
+    while places.is_empty() || tokens.accept("+") {
+        places.push(match tokens.peek().map(|token| token.text) {
+            Some("holder" | "client" | "all") => Place::Clients(tokens.who(Targets::Clients)?),
+            _ if tokens.accept("servers") => Place::Servers,
+            _ => parse_server(tokens)?,
         });
     }
     Ok(places)

@@ -1,45 +1,46 @@
-//! Makes fault plans at random.
+//! Proptest strategies that generate fault plans. Changing a weight or the order of alternatives
+//! changes the plan of every seed.
 
 use std::time::Duration;
 
 use proptest::{option, prelude::*};
 
-use super::{Change, FaultPlan, Leg, Line, Operation, Point, Span, What, When, Who};
+use super::{Change, FaultPlan, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who};
 
-/// Which faults [`plans`] makes.
+/// The kinds of faults that generated plans contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kinds {
-    /// Faults under which every guarantee must hold: those of the network, pauses, crashes of
-    /// clients, restarts with the data, pauses of the server, set wall clocks of clients, and
-    /// clocks of clients whose rates are off by less than the default drift allowance.
+    /// Faults under which every guarantee must hold: network faults, client and server pauses,
+    /// client crashes, restarts that keep the data, steps of clients' wall clocks, and client clock
+    /// drift within the default allowance.
     Survivable,
-    /// Also faults that can take a lease from its holder: loss of the server's data, failover, and
-    /// a server whose clock is set. Only fencing protects a resource then.
+    /// Also faults that can take a lease from its holder: data loss, failover, and steps of the
+    /// server's clock. Only fencing protects a resource from these.
     All,
 }
 
-/// Plans of up to `most` faults for `clients` clients. More faults are triggered by an event, such
-/// as a grant, than by time. `points` are the names of the [points](super::super::Node::point) that
-/// the clients have.
+/// Returns a strategy for plans of up to `max_faults` faults on `clients` clients.
 ///
-/// They shrink to fewer, simpler and shorter faults.
+/// `points` names the [points](crate::sim::Node::point) in the clients' code. Most faults are
+/// triggered by an event, such as a grant, rather than by time. Plans shrink to fewer, simpler and
+/// shorter faults.
 pub fn plans(
     kinds: Kinds,
     clients: u32,
-    most: usize,
+    max_faults: usize,
     points: &'static [&'static str],
 ) -> impl Strategy<Value = FaultPlan> {
-    lines(kinds, clients, most, points).prop_map(FaultPlan::of)
+    lines(kinds, clients, max_faults, points).prop_map(FaultPlan::of)
 }
 
-/// The lines of such [`plans`].
+/// Like [`plans`], but generates the lines.
 pub(crate) fn lines(
     kinds: Kinds,
     clients: u32,
-    most: usize,
+    max_faults: usize,
     points: &'static [&'static str],
 ) -> impl Strategy<Value = Vec<Line>> {
-    prop::collection::vec(faults(kinds, clients.max(1), points), 0..=most)
+    prop::collection::vec(faults(kinds, clients.max(1), points), 0..=max_faults)
 }
 
 fn faults(
@@ -47,12 +48,12 @@ fn faults(
     clients: u32,
     points: &'static [&'static str],
 ) -> impl Strategy<Value = Line> {
-    let of_client = (what(kinds, clients), trigger(clients, points));
-    let of_client = of_client.prop_map(|(what, when)| Line::new(what, when));
-    prop_oneof![2 => messages(clients), 3 => of_client]
+    let host_faults = (host_actions(kinds, clients), trigger(clients, points));
+    let host_faults = host_faults.prop_map(|(what, when)| Line::new(what, when));
+    prop_oneof![2 => message_faults(clients), 3 => host_faults]
 }
 
-fn messages(clients: u32) -> impl Strategy<Value = Line> {
+fn message_faults(clients: u32) -> impl Strategy<Value = Line> {
     let leg = prop_oneof![Just(Leg::Request), Just(Leg::Reply)];
     let change = prop_oneof![
         Just(Change::Lose),
@@ -60,36 +61,39 @@ fn messages(clients: u32) -> impl Strategy<Value = Line> {
         spans().prop_map(Change::Reorder),
         spans().prop_map(Change::Duplicate),
     ];
+
     (leg, change, message_trigger(clients))
-        .prop_map(|(leg, change, when)| Line::new(What::Message { leg, change }, when))
+        .prop_map(|(leg, change, when)| Line::new(LineAction::Message { leg, change }, when))
 }
 
-fn what(kinds: Kinds, clients: u32) -> BoxedStrategy<What> {
-    let who = who(clients);
-    let anybody = prop_oneof![4 => who.clone(), 1 => Just(Who::Server)];
+fn host_actions(kinds: Kinds, clients: u32) -> BoxedStrategy<LineAction> {
+    let who = client_targets(clients);
+    let any_host = prop_oneof![4 => who.clone(), 1 => Just(Who::Server)];
     let survivable = prop_oneof![
-        4 => (anybody, spans()).prop_map(|(who, span)| What::Pause { who, span }),
-        2 => (who.clone(), option::of(spans())).prop_map(|(who, down)| What::Crash { who, down }),
-        2 => (who.clone(), spans()).prop_map(|(who, span)| What::Partition { who, span }),
-        1 => spans().prop_map(|down| What::Restart { data: true, down }),
+        4 => (any_host, spans()).prop_map(|(who, span)| LineAction::Pause { who, span }),
+        2 => (who.clone(), option::of(spans()))
+            .prop_map(|(who, down)| LineAction::Crash { who, down }),
+        2 => (who.clone(), spans()).prop_map(|(who, span)| LineAction::Partition { who, span }),
+        1 => spans().prop_map(|down| LineAction::Restart { data: true, down }),
         1 => (who.clone(), any::<bool>(), spans())
-            .prop_map(|(who, back, by)| What::Step { who, back, by }),
-        1 => (who, -9_000..=9_000).prop_map(|(who, ppm)| What::Skew { who, ppm }),
+            .prop_map(|(who, back, by)| LineAction::Step { who, back, by }),
+        1 => (who, -9_000..=9_000).prop_map(|(who, ppm)| LineAction::Skew { who, ppm }),
     ];
     if kinds == Kinds::Survivable {
         return survivable.boxed();
     }
+
     prop_oneof![
         4 => survivable,
-        1 => spans().prop_map(|down| What::Restart { data: false, down }),
-        1 => (1_u32..4, spans()).prop_map(|(lost, down)| What::Failover { lost, down }),
+        1 => spans().prop_map(|down| LineAction::Restart { data: false, down }),
+        1 => (1_u32..4, spans()).prop_map(|(lost, down)| LineAction::Failover { lost, down }),
         1 => (any::<bool>(), spans())
-            .prop_map(|(back, by)| What::Step { who: Who::Server, back, by }),
+            .prop_map(|(back, by)| LineAction::Step { who: Who::Server, back, by }),
     ]
     .boxed()
 }
 
-fn who(clients: u32) -> impl Strategy<Value = Who> + Clone {
+fn client_targets(clients: u32) -> impl Strategy<Value = Who> + Clone {
     prop_oneof![
         3 => Just(Who::Holder),
         2 => (1..=clients).prop_map(Who::Client),
@@ -97,39 +101,41 @@ fn who(clients: u32) -> impl Strategy<Value = Who> + Clone {
     ]
 }
 
-/// Mostly parts and small multiples of a ttl, because mistakes show around the end of a lease.
+/// Mostly fractions and small multiples of the TTL, because bugs show up around a lease's expiry.
 fn spans() -> impl Strategy<Value = Span> {
     prop_oneof![
-        4 => prop::sample::select(vec![100, 250, 500, 750, 1_000, 1_250, 2_000]).prop_map(Span::Ttls),
+        4 => prop::sample::select(vec![100, 250, 500, 750, 1_000, 1_250, 2_000])
+            .prop_map(Span::Ttls),
         1 => (0_u64..2_000).prop_map(|millis| Span::Time(Duration::from_millis(millis))),
     ]
 }
 
-fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<When> {
+fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<LineTrigger> {
     let client = move || option::of(1..=clients);
-    let aimed = prop_oneof![
-        2 => (1_u32..6, client()).prop_map(|(nth, client)| When::Grant { nth, client }),
+    let general = prop_oneof![
+        2 => (1_u32..6, client()).prop_map(|(nth, client)| LineTrigger::Grant { nth, client }),
         2 => message_trigger(clients),
-        1 => (0_u32..6_000).prop_map(|millis| When::At(Span::Ttls(millis))),
+        1 => (0_u32..6_000).prop_map(|millis| LineTrigger::At(Span::Ttls(millis))),
     ];
     if points.is_empty() {
-        return aimed.boxed();
+        return general.boxed();
     }
+
     let name = prop::sample::select(points);
-    let point = (name, 1_u32..6, client()).prop_map(|(name, nth, client)| When::Point {
+    let point = (name, 1_u32..6, client()).prop_map(|(name, nth, client)| LineTrigger::Point {
         point: Point::of(name),
         nth,
         client,
     });
-    prop_oneof![1 => point, 1 => aimed].boxed()
+    prop_oneof![1 => point, 1 => general].boxed()
 }
 
-fn message_trigger(clients: u32) -> impl Strategy<Value = When> {
+fn message_trigger(clients: u32) -> impl Strategy<Value = LineTrigger> {
     let operation = prop_oneof![
         3 => Just(Operation::Acquire),
         3 => Just(Operation::Renewal),
         2 => Just(Operation::Release),
     ];
     (operation, 1_u32..6, option::of(1..=clients))
-        .prop_map(|(operation, nth, client)| When::Message { operation, nth, client })
+        .prop_map(|(operation, nth, client)| LineTrigger::Message { operation, nth, client })
 }

@@ -1,91 +1,107 @@
-//! A Cluster: its nodes learn of changes from each other, replace silent primaries, and move slots.
+//! Redis Cluster: gossip, failure detection, elections and slot migration.
 
 use std::time::Duration;
 
 use super::{
     Event,
+    datacenter::{Datacenter, TICK, Timer},
     network::Host,
     process::{Bytes, Layout, slot},
-    site::{Due, Site, TICK},
 };
 
-/// How often a node asks the others what they know.
-const GOSSIP: Duration = Duration::from_secs(1);
-/// How long a primary refuses keys after its start.
-const AFTER_START: Duration = Duration::from_secs(2);
+/// How often a node fetches the layouts of its peers.
+const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a primary rejects commands after it starts.
+const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// How long a replica waits after the failure of its primary is agreed.
-const ELECTION: Duration = Duration::from_millis(500);
+const ELECTION_DELAY: Duration = Duration::from_millis(500);
 
-impl Site {
-    pub(super) fn keep_cluster(&mut self) {
-        let (now, count) = (self.now(), self.servers.len());
+impl Datacenter {
+    /// Does the periodic work of all Cluster nodes.
+    pub(super) fn tick_cluster(&mut self) {
+        let now = self.now();
+        let count = self.servers.len();
+
+        // Every pair of nodes exchanges pings.
         for (one, other) in (0..count).flat_map(|one| (0..one).map(move |other| (one, other))) {
-            if self.talk(Host::Server(one), Host::Server(other)) {
-                self.network.note_ping(Host::Server(one), Host::Server(other), now);
+            if self.can_communicate(Host::Server(one), Host::Server(other)) {
+                self.network.record_ping(Host::Server(one), Host::Server(other), now);
             }
         }
+
+        // One node on the majority side learns which nodes have failed, and gossip spreads that.
         let timeout = self.setup.tuning.failover_timeout;
-        let failed = (0..count).filter(|node| self.is_missed_by_most(*node, timeout)).collect();
+        let failed =
+            (0..count).filter(|node| self.is_suspected_by_majority(*node, timeout)).collect();
         if failed != self.layout.failed {
-            (self.layout.failed, self.layout.version) = (failed, self.layout.version + 1);
+            self.layout.failed = failed;
+            self.layout.version += 1;
+
             let witness =
-                |node: &usize| !self.layout.failed.contains(node) && self.reaches_most(*node);
+                |node: &usize| !self.layout.failed.contains(node) && self.reaches_majority(*node);
             if let Some(witness) = (0..count).find(witness) {
-                self.learn(witness, self.layout.clone());
+                self.adopt_layout(witness, self.layout.clone());
             }
         }
+
         for shard in 0..self.layout.shards.len() {
-            if self.is_missed_by_most(self.primary(shard), timeout + ELECTION) {
+            if self.is_suspected_by_majority(self.primary(shard), timeout + ELECTION_DELAY) {
                 self.elect(shard);
             }
         }
+
         for node in 0..count {
-            if self.is_due(node, GOSSIP) {
+            if self.is_due(node, GOSSIP_INTERVAL) {
                 self.gossip(node);
             }
-            self.judge_state(node);
+            self.update_cluster_state(node);
         }
     }
 
-    fn most_primaries(&self, are_so: impl Fn(usize) -> bool) -> bool {
+    fn majority_of_primaries(&self, predicate: impl Fn(usize) -> bool) -> bool {
         let shards = &self.layout.shards;
-        shards.iter().filter(|members| are_so(members[0])).count() * 2 > shards.len()
+        shards.iter().filter(|members| predicate(members[0])).count() * 2 > shards.len()
     }
 
-    fn reaches_most(&self, node: usize) -> bool {
-        self.most_primaries(|primary| self.talk(Host::Server(node), Host::Server(primary)))
-    }
-
-    /// For how long one running node has not heard from another.
-    fn silence(&self, listener: usize, node: usize) -> Duration {
-        let heard = self.network.last_ping(Host::Server(listener), Host::Server(node));
-        let silence = self.now().since(heard.max(self.servers[listener].unit.started));
-        if listener == node { Duration::ZERO } else { silence }
-    }
-
-    fn is_missed_by_most(&self, node: usize, for_longer_than: Duration) -> bool {
-        self.most_primaries(|primary| {
-            self.servers[primary].unit.runs() && self.silence(primary, node) > for_longer_than
+    fn reaches_majority(&self, node: usize) -> bool {
+        self.majority_of_primaries(|primary| {
+            self.can_communicate(Host::Server(node), Host::Server(primary))
         })
     }
 
-    /// Replaces the primary of a shard, if one of its replicas reaches most primaries.
+    /// How long `listener` has been running without hearing from `node`.
+    fn silence(&self, listener: usize, node: usize) -> Duration {
+        let heard = self.network.last_ping(Host::Server(listener), Host::Server(node));
+        let silence = self.now().since(heard.max(self.servers[listener].state.started));
+        if listener == node { Duration::ZERO } else { silence }
+    }
+
+    fn is_suspected_by_majority(&self, node: usize, timeout: Duration) -> bool {
+        self.majority_of_primaries(|primary| {
+            self.servers[primary].state.is_running() && self.silence(primary, node) > timeout
+        })
+    }
+
+    /// Promotes the most up-to-date replica of a shard that reaches a majority of the primaries.
     pub(super) fn elect(&mut self, shard: usize) {
-        let has_copy = |it: usize| {
-            self.servers[it].synced.as_nanos() > 0 || !self.setup.tuning.has_real_elections
+        let has_synchronized = |replica: usize| {
+            self.servers[replica].synced_at.as_nanos() > 0 || !self.setup.tuning.has_real_elections
         };
-        let replicas = self.replicas_of(shard).filter(|it| self.reaches_most(*it) && has_copy(*it));
-        if let Some(new) = replicas.max_by_key(|it| self.servers[*it].offset) {
+        let replicas = self
+            .replicas_of(shard)
+            .filter(|replica| self.reaches_majority(*replica) && has_synchronized(*replica));
+
+        if let Some(new) = replicas.max_by_key(|replica| self.servers[*replica].offset) {
             self.promote(new);
             self.broadcast(new);
         }
     }
 
-    /// Gives the latest configuration to this node, and to those that it reaches.
+    /// Sends the authoritative layout to `from` and every node that it reaches.
     pub(super) fn broadcast(&mut self, from: usize) {
         for node in 0..self.servers.len() {
-            if self.talk(Host::Server(from), Host::Server(node)) {
-                self.learn(node, self.layout.clone());
+            if self.can_communicate(Host::Server(from), Host::Server(node)) {
+                self.adopt_layout(node, self.layout.clone());
             }
         }
     }
@@ -94,86 +110,107 @@ impl Site {
         self.servers[node].process.cluster.as_ref().map_or(&self.layout, |view| &view.layout)
     }
 
+    /// Makes a node adopt the newest layout among its reachable peers.
     fn gossip(&mut self, node: usize) {
-        let peers =
-            (0..self.servers.len()).filter(|it| self.talk(Host::Server(node), Host::Server(*it)));
+        let peers = (0..self.servers.len())
+            .filter(|peer| self.can_communicate(Host::Server(node), Host::Server(*peer)));
         let latest = peers.map(|peer| self.layout_of(peer)).max_by_key(|layout| layout.version);
-        if let Some(latest) = latest.filter(|it| it.version > self.layout_of(node).version) {
-            self.learn(node, latest.clone());
+        if let Some(latest) = latest.filter(|layout| layout.version > self.layout_of(node).version)
+        {
+            self.adopt_layout(node, latest.clone());
         }
     }
 
-    fn learn(&mut self, node: usize, layout: Layout) {
+    fn adopt_layout(&mut self, node: usize, layout: Layout) {
         let server = &mut self.servers[node];
         let primary = layout.shards[server.shard][0];
         let Some(view) = &mut server.process.cluster else { return };
         view.layout = layout;
-        if primary != node && server.follows != Some(primary) {
+
+        if primary != node && server.replica_of != Some(primary) {
             self.follow(node, primary);
         }
     }
 
-    /// Decides whether a node serves keys.
-    pub(super) fn judge_state(&mut self, node: usize) {
-        let (timeout, shards) = (self.setup.tuning.failover_timeout, &self.layout_of(node).shards);
+    /// Updates a node's `cluster_state`, which decides whether it serves keys.
+    pub(super) fn update_cluster_state(&mut self, node: usize) {
+        let timeout = self.setup.tuning.failover_timeout;
+        let shards = &self.layout_of(node).shards;
         let heard = shards.iter().filter(|members| self.silence(node, members[0]) <= timeout);
-        let started = self.servers[node].unit.started;
-        let is_starting = started.as_nanos() > 0 && self.now().since(started) < AFTER_START;
+        let started = self.servers[node].state.started;
+        let is_starting = started.as_nanos() > 0 && self.now().since(started) < STARTUP_DELAY;
         let is_ok = heard.count() * 2 > shards.len() && !is_starting;
+
         let server = &mut self.servers[node];
-        if let Some(view) = server.process.cluster.as_mut().filter(|_| server.unit.runs()) {
+        if let Some(view) = server.process.cluster.as_mut().filter(|_| server.state.is_running()) {
             view.is_ok = is_ok;
         }
     }
 
-    /// The primaries between which a slot can migrate now, if they can work together.
-    fn ends_of_migration(&self, slot: u16, to: usize) -> Option<[usize; 2]> {
-        let ends = [self.layout.shard_of(slot), to].map(|shard| self.primary(shard));
-        let are_current = ends.iter().all(|it| self.layout_of(*it).epoch == self.layout.epoch);
-        let talk = self.talk(Host::Server(ends[0]), Host::Server(ends[1]));
-        (ends[0] != ends[1] && are_current && talk).then_some(ends)
+    /// Returns the source and target primaries of a migration, if both are up to date and
+    /// connected.
+    fn migration_endpoints(&self, slot: u16, to: usize) -> Option<[usize; 2]> {
+        let source = self.primary(self.layout.shard_of(slot));
+        let target = self.primary(to);
+
+        let is_current = |node| self.layout_of(node).epoch == self.layout.epoch;
+        let are_connected = self.can_communicate(Host::Server(source), Host::Server(target));
+        (source != target && is_current(source) && is_current(target) && are_connected)
+            .then_some([source, target])
     }
 
-    pub(super) fn begin_migration(&mut self, slot: u16, to: usize, lasts: Duration) {
+    pub(super) fn begin_migration(&mut self, slot: u16, to: usize, duration: Duration) {
         let is_free = !self.layout.migrating.contains_key(&slot);
-        let Some([source, _]) = self.ends_of_migration(slot, to).filter(|_| is_free) else {
+        let Some([source, _]) = self.migration_endpoints(slot, to).filter(|_| is_free) else {
             return;
         };
+
         self.layout.migrating.insert(slot, to);
         self.layout.version += 1;
         self.broadcast(source);
-        self.schedule(self.now() + lasts / 2, Due::Migration { slot, to, is_last: false });
-        self.schedule(self.now() + lasts, Due::Migration { slot, to, is_last: true });
+
+        self.schedule(self.now() + duration / 2, Timer::Migration { slot, to, is_last: false });
+        self.schedule(self.now() + duration, Timer::Migration { slot, to, is_last: true });
         self.report(&Event::Migrates);
     }
 
-    pub(super) fn migrate(&mut self, at: u16, to: usize, is_last: bool) {
-        let Some([source, target]) = self.ends_of_migration(at, to) else {
+    /// Moves every second key of a slot, or in the last step all remaining keys and the slot
+    /// itself. The last step is retried until it succeeds.
+    pub(super) fn migrate(&mut self, moving_slot: u16, to: usize, is_last: bool) {
+        let Some([source, target]) = self.migration_endpoints(moving_slot, to) else {
             if is_last {
-                self.schedule(self.now() + TICK, Due::Migration { slot: at, to, is_last });
+                self.schedule(
+                    self.now() + TICK,
+                    Timer::Migration { slot: moving_slot, to, is_last },
+                );
             }
             return;
         };
+
         self.set_context(source);
         let now = self.servers[source].process.millis();
-        let names = self.servers[source].process.data.iter(now).map(|(name, _)| name);
-        let names: Vec<Bytes> = names.filter(|name| slot(name) == at).cloned().collect();
-        for name in names.iter().step_by(if is_last { 1 } else { 2 }) {
-            if let Some(entry) = self.servers[source].process.data.take(name, now) {
-                self.servers[target].process.data.put(name, entry);
+        let keys = self.servers[source].process.data.iter(now).map(|(key, _)| key);
+        let keys: Vec<Bytes> = keys.filter(|key| slot(key) == moving_slot).cloned().collect();
+
+        for key in keys.iter().step_by(if is_last { 1 } else { 2 }) {
+            if let Some(entry) = self.servers[source].process.data.take(key, now) {
+                self.servers[target].process.data.put(key, entry);
             }
         }
         self.commit(target, 0);
         self.commit(source, 0);
+
         if is_last {
-            self.layout.migrating.remove(&at);
-            self.layout.moved.insert(at, to);
-            (self.layout.version, self.layout.epoch) =
-                (self.layout.version + 1, self.layout.epoch + 1);
+            self.layout.migrating.remove(&moving_slot);
+            self.layout.moved.insert(moving_slot, to);
+            self.layout.version += 1;
+            self.layout.epoch += 1;
+
             // The other nodes learn of it by gossip.
-            self.learn(target, self.layout.clone());
-            self.learn(source, self.layout.clone());
-            self.news.push(format!("slot {at} is on {} now", Host::Server(target).name()));
+            self.adopt_layout(target, self.layout.clone());
+            self.adopt_layout(source, self.layout.clone());
+            self.trace_lines
+                .push(format!("slot {moving_slot} is on {} now", Host::Server(target).name()));
         }
         self.report(&Event::Migrates);
     }

@@ -1,21 +1,28 @@
-//! Carries out the faults of a plan, and ends them.
+//! Injects a plan's faults into the simulated Redis, and heals them.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 
-use super::{Event, network::Host, process::Data, setup::Topology, site::Site, tcp::Direction};
+use super::{
+    Event,
+    datacenter::Datacenter,
+    network::{Delay, Host, Partition},
+    process::Data,
+    setup::Topology,
+    tcp::Direction,
+};
 use crate::sim::{
-    deployment::Strike,
+    deployment::Injection,
     plan::{Change, Keeps, Leg, Place, RedisFault, Who},
 };
 
-/// What the end of a fault does, besides the end of its cuts and delays.
+/// What to do when a fault ends, besides removing its partitions and delays.
 #[derive(Debug)]
 pub(super) enum Undo {
     Start(Host),
     Thaw(Host),
-    Feed(Host, Duration),
+    Unstarve(Host, Duration),
     Unthrottle(Host),
     ResumeWrites(Host),
     AcceptLogins(Host),
@@ -25,74 +32,91 @@ pub(super) enum Undo {
     Replace(usize),
 }
 
-/// What the words of a fault refer to.
+/// The parameters of a run that are needed to resolve a fault's durations and targets.
 #[derive(Clone, Copy)]
 pub(super) struct Scope {
     pub(super) ttl: Duration,
     pub(super) clients: u32,
 }
 
-impl Site {
-    pub(super) fn strike(&mut self, strike: &Strike, Scope { ttl, clients }: Scope) {
-        let Strike { number, lasts, holder, .. } = *strike;
-        let who = |who| match who {
+impl Datacenter {
+    /// Injects a fault. [`Self::heal`] ends it.
+    pub(super) fn inject(&mut self, injection: &Injection, Scope { ttl, clients }: Scope) {
+        let Injection { number, duration, holder, .. } = *injection;
+        let clients_of = |who| match who {
             Who::Holder => holder.into_iter().collect(),
             Who::Client(client) => vec![client],
             Who::Clients | Who::Server => (1..=clients).collect::<Vec<_>>(),
         };
-        let all = |site: &Self, places: &[Place]| -> Vec<Host> {
-            let each = places.iter().flat_map(|place| match place {
-                Place::Clients(clients) => who(*clients).into_iter().map(Host::Client).collect(),
-                Place::Servers => site.hosts().collect(),
-                place => Vec::from_iter(site.host_at(*place)),
+        let hosts_of = |datacenter: &Self, places: &[Place]| -> Vec<Host> {
+            let hosts = places.iter().flat_map(|place| match place {
+                Place::Clients(clients) => {
+                    clients_of(*clients).into_iter().map(Host::Client).collect()
+                }
+                Place::Servers => datacenter.hosts().collect(),
+                place => Vec::from_iter(datacenter.host_at(*place)),
             });
-            each.collect()
+            hosts.collect()
         };
-        match &strike.fault {
+
+        match &injection.fault {
             RedisFault::Isolate(places) => {
-                let inside = all(self, places);
-                let mut outside = all(self, &[Place::Clients(Who::Clients), Place::Servers]);
+                let inside = hosts_of(self, places);
+                let mut outside = hosts_of(self, &[Place::Clients(Who::Clients), Place::Servers]);
                 outside.retain(|host| !inside.contains(host));
-                self.cut(number, inside, outside, true);
+                self.partition(number, inside, outside, true);
             }
             RedisFault::Cut { from, to, both_ways } => {
-                self.cut(number, all(self, from), all(self, to), *both_ways);
+                self.partition(number, hosts_of(self, from), hosts_of(self, to), *both_ways);
             }
             RedisFault::Slow(clients, by) => {
-                self.network
-                    .delays
-                    .extend(who(*clients).into_iter().map(|it| (number, it, by.of(ttl))));
+                for client in clients_of(*clients) {
+                    self.network.delays.push(Delay { fault: number, client, max: by.of(ttl) });
+                }
             }
             RedisFault::Reset { who: clients, subscriptions } => {
-                who(*clients).into_iter().for_each(|it| self.reset_client(it, *subscriptions));
+                for client in clients_of(*clients) {
+                    self.reset_client(client, *subscriptions);
+                }
             }
-            RedisFault::Mute(clients) => who(*clients).into_iter().for_each(|it| self.mute(it)),
-            RedisFault::RefuseScript(number, clients) => {
-                self.refused_scripts
-                    .extend(who(*clients).into_iter().map(|client| (client, *number)));
+            RedisFault::Mute(clients) => {
+                for client in clients_of(*clients) {
+                    self.mute(client);
+                }
+            }
+            RedisFault::RefuseScript(nth, clients) => {
+                for client in clients_of(*clients) {
+                    self.script_countdowns.insert(client, *nth);
+                }
             }
             RedisFault::Message(leg, change) => {
-                holder.into_iter().for_each(|client| self.disturb(client, *leg, *change, ttl));
+                if let Some(client) = holder {
+                    self.inject_message_fault(client, *leg, *change, ttl);
+                }
             }
             fault => {
-                let undo = self.strike_server(fault, lasts, ttl);
+                let undo = self.inject_into_process(fault, duration, ttl);
                 self.undo.extend(undo.map(|undo| (number, undo)));
             }
         }
+
         self.report(&Event::Tick);
     }
 
-    fn strike_server(
+    /// Injects a fault into one server or Sentinel. Returns how to undo it, or `None` if it had no
+    /// target or needs no undoing.
+    fn inject_into_process(
         &mut self,
         fault: &RedisFault,
-        lasts: Duration,
+        duration: Duration,
         ttl: Duration,
     ) -> Option<Undo> {
-        let up = |place| self.host_at(place).filter(|host| self.unit(*host).is_up);
-        let server = |place| if let Host::Server(index) = up(place)? { Some(index) } else { None };
+        let live_host = |place| self.host_at(place).filter(|host| self.state(*host).is_up);
+        let live_server = |place| live_host(place).and_then(server_index);
+
         match *fault {
             RedisFault::Stop { place, keeps, silently } => {
-                let host = up(place)?;
+                let host = live_host(place)?;
                 let kept_until = match keeps {
                     Keeps::Everything => Timestamp::MAX,
                     Keeps::Nothing => Timestamp::ORIGIN,
@@ -102,75 +126,83 @@ impl Site {
                 return Some(Undo::Start(host));
             }
             RedisFault::Freeze(place) => {
-                let host = up(place)?;
-                self.unit_mut(host).freezes += 1;
+                let host = live_host(place)?;
+                self.state_mut(host).freezes += 1;
                 return Some(Undo::Thaw(host));
             }
             RedisFault::Starve(place, by) => {
-                let host = up(place)?;
-                self.unit_mut(host).cost += by.of(ttl);
-                return Some(Undo::Feed(host, by.of(ttl)));
+                let host = live_host(place)?;
+                self.state_mut(host).command_time += by.of(ttl);
+                return Some(Undo::Unstarve(host, by.of(ttl)));
             }
             RedisFault::Throttle(place) => {
-                let host = up(place)?;
-                self.unit_mut(host).throttles += 1;
+                let host = live_host(place)?;
+                self.state_mut(host).throttles += 1;
                 return Some(Undo::Unthrottle(host));
             }
             RedisFault::HoldWrites(place) => {
-                let host = up(place)?;
-                self.unit_mut(host).write_pauses += 1;
+                let host = live_host(place)?;
+                self.state_mut(host).write_pauses += 1;
                 return Some(Undo::ResumeWrites(host));
             }
             RedisFault::RefuseLogins(place) => {
-                let host = up(place)?;
-                self.unit_mut(host).login_refusals += 1;
+                let host = live_host(place)?;
+                self.state_mut(host).auth_failures += 1;
                 return Some(Undo::AcceptLogins(host));
             }
             RedisFault::Flush(place) => {
-                let index = server(place).filter(|it| self.servers[*it].follows.is_none())?;
+                let index =
+                    live_server(place).filter(|index| self.servers[*index].replica_of.is_none())?;
                 let server = &mut self.servers[index];
-                (server.process.data, server.is_open) = (Data::default(), false);
+                server.process.data = Data::default();
+                server.is_open = false;
                 server.process.flushes += 1;
+
                 self.last_loss = Some(self.now());
                 self.commit(index, 0);
                 self.report(&Event::Flushed { server: index });
             }
             RedisFault::FlushScripts(place) => {
-                let server = server(place)?;
+                let server = live_server(place)?;
                 self.servers[server].process.scripts.clear();
                 self.report(&Event::ScriptsFlushed { server });
             }
             RedisFault::Promote(place) => {
-                let shard = self.servers.get(self.host_at(place).and_then(index_of)?)?.shard;
-                return self.plan_failover(shard);
+                let shard = self.servers.get(self.host_at(place).and_then(server_index)?)?.shard;
+                return self.manual_failover(shard);
             }
             RedisFault::FailOver { lost } => {
-                return Some(self.crash_primary(server(Place::Server(None))?, lost));
+                return Some(self.crash_primary(live_server(Place::Server(None))?, lost));
             }
             RedisFault::Move { slot, to } if self.setup.topology == Topology::Cluster => {
-                let shard = self.servers[server(to)?].shard;
-                self.begin_migration(slot, shard, lasts);
+                let shard = self.servers[live_server(to)?].shard;
+                self.begin_migration(slot, shard, duration);
             }
             _ => {}
         }
         None
     }
 
+    /// Ends the fault with this number.
     pub(super) fn heal(&mut self, number: usize) {
-        self.network.cuts.retain(|(fault, ..)| *fault != number);
-        let delays: Vec<_> = self.network.delays.extract_if(.., |it| it.0 == number).collect();
+        self.network.partitions.retain(|partition| partition.fault != number);
+        let delays: Vec<_> =
+            self.network.delays.extract_if(.., |delay| delay.fault == number).collect();
         if self.setup.tuning.catches_up {
-            for (_, client, _) in delays {
-                self.catch_up(client);
+            for delay in delays {
+                self.catch_up(delay.client);
             }
         }
+
         match self.undo.remove(&number) {
             Some(Undo::Start(host)) => self.restart(host),
             Some(Undo::Thaw(host)) => self.thaw(host),
-            Some(Undo::Feed(host, cost)) => self.unit_mut(host).cost -= cost,
-            Some(Undo::Unthrottle(host)) => self.unit_mut(host).throttles -= 1,
+            Some(Undo::Unstarve(host, command_time)) => {
+                self.state_mut(host).command_time -= command_time;
+            }
+            Some(Undo::Unthrottle(host)) => self.state_mut(host).throttles -= 1,
             Some(Undo::ResumeWrites(host)) => self.resume_writes(host),
-            Some(Undo::AcceptLogins(host)) => self.unit_mut(host).login_refusals -= 1,
+            Some(Undo::AcceptLogins(host)) => self.state_mut(host).auth_failures -= 1,
             Some(Undo::Demote(old)) => self.demote(old),
             Some(Undo::Replace(old)) => {
                 let shard = self.servers[old].shard;
@@ -182,24 +214,26 @@ impl Site {
             }
             None => {}
         }
+
         self.report(&Event::Tick);
     }
 
-    /// The server or Sentinel that these words mean now.
+    /// Resolves a plan's name for a server or Sentinel to the host that currently has that role.
     fn host_at(&self, place: Place) -> Option<Host> {
         let index = |number: u32| usize::try_from(number - 1).ok();
         let primaries = || self.layout.shards.iter().map(|members| members[0]);
+
         match place {
-            Place::Server(None) => Some(Host::Server(self.primary(self.last_used))),
+            Place::Server(None) => Some(Host::Server(self.primary(self.last_used_shard))),
             Place::Server(Some(number)) => primaries().nth(index(number)?).map(Host::Server),
             Place::OldServer => self.old_primary.map(Host::Server),
             Place::Replica(number) => {
-                let mut others =
-                    (0..self.servers.len()).filter(|it| primaries().all(|other| other != *it));
-                others.nth(index(number)?).map(Host::Server)
+                let mut replicas = (0..self.servers.len())
+                    .filter(|server| primaries().all(|primary| primary != *server));
+                replicas.nth(index(number)?).map(Host::Server)
             }
             Place::Sentinel(number) => {
-                index(number).filter(|it| *it < self.sentinels.len()).map(Host::Sentinel)
+                index(number).filter(|index| *index < self.sentinels.len()).map(Host::Sentinel)
             }
             Place::Clients(_) | Place::Servers => None,
         }
@@ -207,32 +241,44 @@ impl Site {
 
     /// The replicas that could take over in a shard.
     pub(super) fn replicas_of(&self, shard: usize) -> impl Iterator<Item = usize> {
-        let is_fit =
-            |it: &usize| self.servers[*it].follows.is_some() && self.servers[*it].unit.runs();
-        self.layout.shards[shard].iter().copied().filter(is_fit)
-    }
-
-    fn cut(&mut self, number: usize, from: Vec<Host>, to: Vec<Host>, both_ways: bool) {
-        if both_ways {
-            self.network.cuts.push((number, to.clone(), from.clone()));
-        }
-        self.network.cuts.push((number, from, to));
-    }
-
-    fn reset_client(&mut self, client: u32, subscriptions: bool) {
-        let subscribes = |id| {
-            self.servers.iter().any(|it| it.process.subscriptions.iter().any(|(_, it)| *it == id))
+        let is_eligible = |index: &usize| {
+            self.servers[*index].replica_of.is_some() && self.servers[*index].state.is_running()
         };
-        for id in
-            self.connections_where(|id, it| it.client == client && subscribes(id) == subscriptions)
-        {
+        self.layout.shards[shard].iter().copied().filter(is_eligible)
+    }
+
+    fn partition(&mut self, number: usize, from: Vec<Host>, to: Vec<Host>, both_ways: bool) {
+        if both_ways {
+            self.network.partitions.push(Partition {
+                fault: number,
+                from: to.clone(),
+                to: from.clone(),
+            });
+        }
+        self.network.partitions.push(Partition { fault: number, from, to });
+    }
+
+    /// Resets a client's Pub/Sub connections if `subscriptions` is set, and otherwise all its
+    /// others.
+    fn reset_client(&mut self, client: u32, subscriptions: bool) {
+        let is_subscribed = |id| {
+            self.servers
+                .iter()
+                .flat_map(|server| &server.process.subscriptions)
+                .any(|(_, subscriber)| *subscriber == id)
+        };
+        let affected = self.connections_where(|id, connection| {
+            connection.client == client && is_subscribed(id) == subscriptions
+        });
+
+        for id in affected {
             self.reset(id);
         }
     }
 
-    /// TCP loses a message only with its connection, and then the backend sends it again. No
-    /// message overtakes another.
-    fn disturb(&mut self, client: u32, leg: Leg, change: Change, ttl: Duration) {
+    /// Maps a message fault to what TCP allows. A loss or a duplicate becomes a connection reset,
+    /// after which the backend retries. A reordering becomes a delay.
+    fn inject_message_fault(&mut self, client: u32, leg: Leg, change: Change, ttl: Duration) {
         match (leg, change) {
             (Leg::Request, Change::Lose) => self.reset_client(client, false),
             (_, Change::Lose | Change::Duplicate(_)) => _ = self.lose_reply.insert(client),
@@ -240,8 +286,9 @@ impl Site {
                 let direction =
                     if leg == Leg::Request { Direction::ToServer } else { Direction::ToClient };
                 let until = self.now() + span.of(ttl);
-                let held = self.held.entry((client, direction as usize)).or_default();
-                *held = until.max(*held);
+                let delayed_until =
+                    self.delayed_until.entry((client, direction as usize)).or_default();
+                *delayed_until = until.max(*delayed_until);
             }
         }
     }
@@ -249,25 +296,31 @@ impl Site {
     /// Ends a process. A server keeps the data that it had at `kept_until`.
     fn stop(&mut self, host: Host, kept_until: Timestamp, silently: bool) {
         self.close_all(host, silently);
-        self.network.dark.extend(silently.then_some(host));
-        let (now, unit) = (self.now(), self.unit_mut(host));
-        unit.is_up = false;
-        unit.readable.clear();
+        self.network.powered_off.extend(silently.then_some(host));
+
+        let now = self.now();
+        let state = self.state_mut(host);
+        state.is_up = false;
+        state.readable.clear();
+
         let Host::Server(index) = host else { return };
         self.leave_primary(index);
         let server = &mut self.servers[index];
         server.rewind(kept_until);
-        server.synced = server.synced.min(kept_until);
+        server.synced_at = server.synced_at.min(kept_until);
         if kept_until == Timestamp::ORIGIN {
             server.process.data = Data::default();
         }
-        self.last_loss = (kept_until < now).then_some(now).or(self.last_loss);
+
+        if kept_until < now {
+            self.last_loss = Some(now);
+        }
         self.report(&Event::Stopped { server: index, kept_until, silently });
     }
 
     fn restart(&mut self, host: Host) {
         let now = self.now();
-        self.network.dark.remove(&host);
+        self.network.powered_off.remove(&host);
         match host {
             Host::Server(index) => self.start(index),
             Host::Sentinel(index) => self.sentinels[index].restart(now),
@@ -277,9 +330,9 @@ impl Site {
 
     fn thaw(&mut self, host: Host) {
         let now = self.now();
-        self.unit_mut(host).freezes -= 1;
+        self.state_mut(host).freezes -= 1;
         match host {
-            Host::Server(index) => self.read_reports(index),
+            Host::Server(index) => self.read_acks(index),
             Host::Sentinel(index) => self.sentinels[index].read_hellos(now),
             Host::Client(_) => {}
         }
@@ -287,36 +340,37 @@ impl Site {
     }
 
     fn resume_writes(&mut self, host: Host) {
-        self.unit_mut(host).write_pauses -= 1;
+        self.state_mut(host).write_pauses -= 1;
         for id in self.connections_where(|_, open| open.host == host && open.is_open_at_server) {
-            self.wake(host, id);
+            self.on_readable(host, id);
         }
     }
 
-    /// Stops a primary, and takes its last writes from all of its shard.
+    /// Stops a primary, and rolls back its last `lost` writes on the whole shard.
     fn crash_primary(&mut self, primary: usize, lost: u32) -> Undo {
         let before = self.servers[primary].before_writes(lost.try_into().unwrap_or(usize::MAX));
         let kept_until = before.unwrap_or(Timestamp::MAX);
         self.stop(Host::Server(primary), kept_until, false);
+
         for replica in self.replicas_of(self.servers[primary].shard).collect::<Vec<_>>() {
             let replica = &mut self.servers[replica];
             replica.rewind(kept_until);
-            replica.synced = replica.synced.min(kept_until);
+            replica.synced_at = replica.synced_at.min(kept_until);
         }
         Undo::Replace(primary)
     }
 
-    /// A failover that an operator asks for, in the way of this setup.
-    fn plan_failover(&mut self, shard: usize) -> Option<Undo> {
+    /// Performs a failover as an operator of this topology would request it.
+    fn manual_failover(&mut self, shard: usize) -> Option<Undo> {
         let old = self.primary(shard);
         match self.setup.topology {
-            Topology::Sentinels => self.plan_sentinel_failover(),
-            // The primary holds its clients back until its replica has all its writes.
+            Topology::Sentinels => self.manual_sentinel_failover(),
+            // The primary pauses its clients until its replica has all its writes.
             Topology::Cluster => {
                 self.replicate(old);
-                let is_ready = |it| {
-                    self.talk(Host::Server(old), Host::Server(it))
-                        && self.servers[it].synced == self.now()
+                let is_ready = |replica| {
+                    self.can_communicate(Host::Server(old), Host::Server(replica))
+                        && self.servers[replica].synced_at == self.now()
                 };
                 if self.setup.tuning.has_real_elections || self.replicas_of(shard).all(is_ready) {
                     self.elect(shard);
@@ -325,23 +379,29 @@ impl Site {
             Topology::OneAddress => self.force_failover(shard),
             Topology::OneServer | Topology::Quorum => {}
         }
+
         (self.setup.topology == Topology::OneAddress && self.primary(shard) != old)
             .then_some(Undo::Demote(old))
     }
 
-    /// Promotes the best replica without asking anybody, and tells all but the old primary.
+    /// Promotes the most up-to-date replica without an election, and reconfigures all but the old
+    /// primary.
     fn force_failover(&mut self, shard: usize) {
-        let Some(new) = self.replicas_of(shard).max_by_key(|it| self.servers[*it].synced) else {
+        let Some(new) =
+            self.replicas_of(shard).max_by_key(|replica| self.servers[*replica].synced_at)
+        else {
             return;
         };
+
         self.failover = None;
         self.promote(new);
         for index in 0..self.servers.len() {
-            if self.servers[index].shard == shard && self.servers[index].follows.is_some() {
+            if self.servers[index].shard == shard && self.servers[index].replica_of.is_some() {
                 self.follow(index, new);
             }
         }
-        self.tell_sentinels();
+
+        self.update_sentinels();
         self.broadcast(new);
     }
 
@@ -353,6 +413,6 @@ impl Site {
     }
 }
 
-const fn index_of(host: Host) -> Option<usize> {
+const fn server_index(host: Host) -> Option<usize> {
     if let Host::Server(index) = host { Some(index) } else { None }
 }

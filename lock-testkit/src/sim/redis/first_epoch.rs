@@ -1,22 +1,25 @@
-//! New servers grant a second after their first use, whatever the backend's shortest quarantine is.
-//! The times in stored plans count on that. It is safe, since no lease is older than these servers.
+//! Shortens the initial quarantine of new servers to one second.
+//!
+//! The times in stored plans rely on that value, whatever the backend's minimum quarantine is. It
+//! is safe because no lease can be older than these servers.
 
 use leasehold_redis::__internal::{LEAST_QUARANTINE_INDEX, SHORTEST_QUARANTINE};
 
 use super::{
     process::{Bytes, text},
-    stored,
+    records,
 };
 
 /// The quarantine of a new server, in µs.
 const FIRST_QUARANTINE: &[u8] = b"1000000";
 
-/// If this command is a heartbeat that asks for the shortest quarantine, lets it ask for a second.
+/// Rewrites the quarantine argument of a heartbeat that requests the minimum. Other commands are
+/// left unchanged.
 pub(super) fn shorten_quarantine(command: &mut [Bytes]) {
-    if let [_eval, _script, keys, words @ ..] = command
-        && words.first().is_some_and(|name| stored::is_life(name))
-        && let Ok(keys) = text(keys).parse::<usize>()
-        && let Some(quarantine) = words.get_mut(keys + LEAST_QUARANTINE_INDEX)
+    if let [_eval, _script, key_count, args @ ..] = command
+        && args.first().is_some_and(|name| records::is_epoch_key(name))
+        && let Ok(key_count) = text(key_count).parse::<usize>()
+        && let Some(quarantine) = args.get_mut(key_count + LEAST_QUARANTINE_INDEX)
         && text(quarantine).parse() == Ok(SHORTEST_QUARANTINE.as_micros())
     {
         *quarantine = FIRST_QUARANTINE.into();

@@ -1,26 +1,28 @@
-//! Redis, imitated in the process, so that the real backend and its scripts run on virtual time.
+//! An in-process simulation of Redis, on which the real backend and its scripts run in virtual
+//! time.
 //!
-//! [`process`] is one server's data and commands. A [`site::Site`] has the processes of a run, and
-//! adds what lies between them: [`tcp`], [`replication`], [`sentinel`]s and the [`cluster`].
+//! [`process`] implements the data and commands of one server. A [`datacenter::Datacenter`] owns
+//! all processes of a run and connects them through [`tcp`], [`replication`], [`sentinel`] and
+//! [`cluster`].
 
 mod cluster;
-mod deployed;
+mod datacenter;
+mod deployment;
+mod event_loop;
 mod faults;
 mod first_epoch;
-mod lacks;
 mod network;
 mod process;
+mod records;
 mod replication;
 mod sentinel;
-mod serving;
 mod setup;
-mod site;
 mod socket;
-mod stored;
 mod tcp;
+mod validate;
 mod view;
 
 pub use process::{Bytes, Data, Effects, Entry, Reply, Value, slot, text};
+pub use records::{StoredLease, words};
 pub use setup::{SimRedis, Tuning};
-pub use stored::{StoredLease, words};
 pub use view::{Event, Observer, View};

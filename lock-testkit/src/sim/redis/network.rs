@@ -1,4 +1,4 @@
-//! The hosts, and which of them can reach each other.
+//! The network model: hosts, partitions, latencies, and a random stream for each host.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use crate::generate::mix;
 /// Where all servers and Sentinels listen.
 pub(super) const PORT: u16 = 6379;
 
-/// A machine. Clients have their numbers, the others their indices.
+/// A machine. Clients are numbered from 1, and servers and Sentinels are indexed from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Host {
     Client(u32),
@@ -30,21 +30,38 @@ impl Host {
     }
 }
 
+/// A one-way partition: no message passes from a host in `from` to a host in `to`.
+#[derive(Debug)]
+pub(super) struct Partition {
+    /// The number of the fault that caused it.
+    pub(super) fault: usize,
+    pub(super) from: Vec<Host>,
+    pub(super) to: Vec<Host>,
+}
+
+/// Extra latency on the messages from and to one client.
+#[derive(Debug)]
+pub(super) struct Delay {
+    /// The number of the fault that caused it.
+    pub(super) fault: usize,
+    pub(super) client: u32,
+    pub(super) max: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// From which hosts to which no message passes, by the number of the fault.
-    pub(super) cuts: Vec<(usize, Vec<Host>, Vec<Host>)>,
-    /// By how much the messages of a client are delayed at most, by the number of the fault.
-    pub(super) delays: Vec<(usize, u32, Duration)>,
-    /// The hosts that have lost their power.
-    pub(super) dark: BTreeSet<Host>,
-    /// When two servers or Sentinels last exchanged a ping, the lesser one first.
-    pinged: BTreeMap<(Host, Host), Timestamp>,
+    pub(super) partitions: Vec<Partition>,
+    pub(super) delays: Vec<Delay>,
+    /// Hosts that drop all packets, rather than refuse connections.
+    pub(super) powered_off: BTreeSet<Host>,
+    /// When two servers or Sentinels last exchanged a ping. Each pair is sorted.
+    last_pings: BTreeMap<(Host, Host), Timestamp>,
     /// The longest time that a message takes without faults.
     pub(super) latency: Duration,
     seed: u64,
-    /// How many numbers were drawn for each host. So a fault of one changes nothing for another.
-    drawn: BTreeMap<Host, u64>,
+    /// The position in each host's random stream. Separate streams keep a fault on one host from
+    /// changing the random numbers of another.
+    stream_positions: BTreeMap<Host, u64>,
 }
 
 impl Network {
@@ -52,52 +69,59 @@ impl Network {
         Self { latency, seed, ..Self::default() }
     }
 
-    pub(super) fn passes(&self, from: Host, to: Host) -> bool {
-        !(self.dark.contains(&from)
-            || self.dark.contains(&to)
-            || self
-                .cuts
-                .iter()
-                .any(|(_, ones, others)| ones.contains(&from) && others.contains(&to)))
+    /// Whether packets pass in this direction.
+    pub(super) fn can_send(&self, from: Host, to: Host) -> bool {
+        let is_partitioned = self
+            .partitions
+            .iter()
+            .any(|partition| partition.from.contains(&from) && partition.to.contains(&to));
+        !is_partitioned && !self.powered_off.contains(&from) && !self.powered_off.contains(&to)
     }
 
-    pub(super) fn connects(&self, one: Host, other: Host) -> bool {
-        self.passes(one, other) && self.passes(other, one)
+    /// Whether packets pass in both directions.
+    pub(super) fn is_connected(&self, one: Host, other: Host) -> bool {
+        self.can_send(one, other) && self.can_send(other, one)
     }
 
-    pub(super) fn note_ping(&mut self, one: Host, other: Host, now: Timestamp) {
-        self.pinged.insert((one.min(other), one.max(other)), now);
+    pub(super) fn record_ping(&mut self, one: Host, other: Host, now: Timestamp) {
+        self.last_pings.insert((one.min(other), one.max(other)), now);
     }
 
     pub(super) fn last_ping(&self, one: Host, other: Host) -> Timestamp {
-        self.pinged.get(&(one.min(other), one.max(other))).copied().unwrap_or_default()
+        self.last_pings.get(&(one.min(other), one.max(other))).copied().unwrap_or_default()
     }
 
-    /// How long the next message from or to a client takes.
-    pub(super) fn delay(&mut self, client: u32) -> Duration {
-        let added = self.delays.iter().filter(|it| it.1 == client).map(|it| it.2).sum::<Duration>();
-        let longest = self.latency + added;
-        longest / 2 + self.part_of(Host::Client(client), longest / 2)
+    /// The maximum latency that faults add to a client's messages.
+    pub(super) fn added_delay(&self, client: u32) -> Duration {
+        self.delays.iter().filter(|delay| delay.client == client).map(|delay| delay.max).sum()
     }
 
-    /// Draws a time up to `longest`.
-    pub(super) fn part_of(&mut self, host: Host, longest: Duration) -> Duration {
-        longest * u32::try_from(self.draw(host) % 1_024).unwrap_or(0) / 1_023
+    /// Generates the latency of the next message from or to a client.
+    pub(super) fn random_latency(&mut self, client: u32) -> Duration {
+        let max = self.latency + self.added_delay(client);
+        max / 2 + self.random_duration(Host::Client(client), max / 2)
     }
 
-    /// Draws 40 hexadecimal digits.
-    pub(super) fn draw_id(&mut self, host: Host) -> String {
-        format!("{:016x}{:024x}", self.draw(host), self.draw(host))
+    /// Generates a duration in `0..=max`.
+    pub(super) fn random_duration(&mut self, host: Host, max: Duration) -> Duration {
+        max * u32::try_from(self.random(host) % 1_024).unwrap_or(0) / 1_023
     }
 
-    pub(super) fn draw(&mut self, host: Host) -> u64 {
+    /// Generates 40 hexadecimal digits, as in a run id or a replication id.
+    pub(super) fn random_id(&mut self, host: Host) -> String {
+        format!("{:016x}{:024x}", self.random(host), self.random(host))
+    }
+
+    /// Returns the next number of a host's stream, by hashing the seed, the host and a counter.
+    pub(super) fn random(&mut self, host: Host) -> u64 {
         let stream = match host {
             Host::Client(number) => u64::from(number),
             Host::Server(index) => 1 << 20 | index as u64,
             Host::Sentinel(index) => 2 << 20 | index as u64,
         };
-        let drawn = self.drawn.entry(host).or_default();
-        *drawn += 1;
-        mix(mix(self.seed ^ mix(stream)).wrapping_add(mix(*drawn)))
+
+        let position = self.stream_positions.entry(host).or_default();
+        *position += 1;
+        mix(mix(self.seed ^ mix(stream)).wrapping_add(mix(*position)))
     }
 }

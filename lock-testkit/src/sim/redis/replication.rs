@@ -1,4 +1,7 @@
-//! The life of a server: how it starts and stops, and what its replicas get.
+//! Server startup and asynchronous replication.
+//!
+//! Replication copies snapshots of the keyspace rather than a command stream. Offsets and
+//! replication ids are tracked as in Redis, because the backend reads them from `INFO`.
 
 use std::{collections::VecDeque, fmt::Write as _, time::Duration};
 
@@ -6,326 +9,408 @@ use leasehold::Timestamp;
 
 use super::{
     Event,
+    datacenter::{Datacenter, RunState, ServerTrigger},
     network::{Host, PORT},
     process::{Context, Data, Membership, Process},
     setup::Topology,
-    site::{Site, Unit},
 };
 
-/// How often a replica reports its offset, or tries to connect.
-const REPORT: Duration = Duration::from_secs(1);
-/// How long the first copy for a replica takes at most.
-const FULL_SYNC: Duration = Duration::from_secs(2);
+/// How often a replica acknowledges its offset, or tries to connect.
+const ACK_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum duration of a full synchronization.
+const MAX_FULL_SYNC: Duration = Duration::from_secs(2);
 /// Redis's `repl-timeout`.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const REPL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The `min-replicas-max-lag`, in seconds, of a server that needs a replica to write.
 const MAX_LAG: u64 = 3;
-/// How many earlier states a server can return to.
-const VERSIONS: usize = 4_096;
+/// How many snapshots a server keeps for faults that roll back its data.
+const MAX_SNAPSHOTS: usize = 4_096;
 
+/// A Redis server: its process, and its role in replication.
 #[derive(Debug, Default)]
 pub(super) struct Server {
-    pub(super) unit: Unit,
+    pub(super) state: RunState,
     pub(super) process: Process,
     pub(super) shard: usize,
     /// Its primary, if it is a replica.
-    pub(super) follows: Option<usize>,
-    /// Whether the last heartbeat has found its epoch open.
+    pub(super) replica_of: Option<usize>,
+    /// Whether the last heartbeat found its epoch open.
     pub(super) is_open: bool,
-    /// As a replica, when it last had all that its primary had.
-    pub(super) synced: Timestamp,
+    /// When it was last up to date with its primary, if it is a replica.
+    pub(super) synced_at: Timestamp,
     pub(super) offset: u64,
-    pub(super) history_id: String,
-    /// After a promotion, the id of the history before, and the offset up to which it is shared.
-    earlier_history: Option<(String, u64)>,
+    pub(super) replication_id: String,
+    previous_history: Option<PreviousHistory>,
     has_backlog: bool,
     replicas: Vec<Replica>,
-    /// Its data after each change since its start, with the time and the offset.
-    versions: VecDeque<(Timestamp, u64, Data)>,
+    /// Its state after each write since it started, oldest first.
+    snapshots: VecDeque<Snapshot>,
+}
+
+/// The replication history that a promoted replica shares with its former primary.
+#[derive(Debug)]
+struct PreviousHistory {
+    id: String,
+    end_offset: u64,
+}
+
+#[derive(Debug)]
+struct Snapshot {
+    at: Timestamp,
+    offset: u64,
+    data: Data,
 }
 
 /// A replica, as its primary sees it.
 #[derive(Debug)]
 struct Replica {
     server: usize,
-    /// When its first copy is there.
-    online: Timestamp,
-    /// Its last report that was read: when, and the offset.
-    reported: (Timestamp, u64),
-    /// A report that waits in the socket of a frozen primary.
-    unread: Option<u64>,
-    /// Whether the replica has closed the connection, and whether that has reached the primary.
-    has_left: bool,
-    is_known_to_have_left: bool,
+    /// When its initial synchronization completes.
+    online_at: Timestamp,
+    /// When the primary last read an acknowledgement from it.
+    acked_at: Timestamp,
+    acked_offset: u64,
+    /// An acknowledged offset that is still in the primary's socket, as when that is frozen.
+    unread_ack: Option<u64>,
+    has_disconnected: bool,
+    /// Whether the end of the connection has reached the primary.
+    is_disconnect_noticed: bool,
 }
 
 impl Replica {
-    const fn new(server: usize, online: Timestamp) -> Self {
-        let reported = (online, 0);
+    const fn new(server: usize, online_at: Timestamp) -> Self {
         Self {
             server,
-            online,
-            reported,
-            unread: None,
-            has_left: false,
-            is_known_to_have_left: false,
+            online_at,
+            acked_at: online_at,
+            acked_offset: 0,
+            unread_ack: None,
+            has_disconnected: false,
+            is_disconnect_noticed: false,
         }
     }
 
-    /// How many seconds have begun since its last report.
+    /// The lag as Redis computes it: a difference of timestamps in whole seconds.
     const fn lag(&self, now: Timestamp) -> u64 {
         const SECOND: u64 = 1_000_000_000;
-        (now.as_nanos() / SECOND).saturating_sub(self.reported.0.as_nanos() / SECOND)
+        (now.as_nanos() / SECOND).saturating_sub(self.acked_at.as_nanos() / SECOND)
     }
 }
 
 impl Server {
-    /// Goes back to its state at `instant`, or to the oldest that it has.
+    /// Rolls back to the state at `instant`, or to the oldest snapshot.
     pub(super) fn rewind(&mut self, instant: Timestamp) {
-        let later = self.versions.iter().skip(1).filter(|(at, ..)| *at > instant).count();
-        self.versions.truncate(self.versions.len() - later);
-        if let Some((_, offset, data)) = self.versions.back() {
-            (self.offset, self.process.data) = (*offset, data.clone());
+        let later = self.snapshots.iter().skip(1).filter(|snapshot| snapshot.at > instant).count();
+        self.snapshots.truncate(self.snapshots.len() - later);
+
+        if let Some(snapshot) = self.snapshots.back() {
+            self.offset = snapshot.offset;
+            self.process.data = snapshot.data.clone();
         }
     }
 
     /// The last instant before its last `count` writes.
     pub(super) fn before_writes(&self, count: usize) -> Option<Timestamp> {
-        let first = self.versions.iter().rev().take(count).next_back();
-        first.map(|(at, ..)| at.before(Duration::from_nanos(1)))
+        let first = self.snapshots.iter().rev().take(count).next_back();
+        first.map(|snapshot| snapshot.at.before(Duration::from_nanos(1)))
     }
 
-    fn save(&mut self, now: Timestamp) {
-        self.versions.push_back((now, self.offset, self.process.data.clone()));
-        if self.versions.len() > VERSIONS {
-            self.versions.pop_front();
+    /// Formats the `replication` section of `INFO`.
+    fn replication_info(&self, now: Timestamp) -> String {
+        let role = if self.replica_of.is_some() { "slave" } else { "master" };
+        let mut text = format!("role:{role}\r\nconnected_slaves:{}\r\n", self.replicas.len());
+
+        for (number, replica) in self.replicas.iter().enumerate() {
+            let ip = Host::Server(replica.server).name();
+            let state = if replica.online_at <= now { "online" } else { "wait_bgsave" };
+            let offset = replica.acked_offset;
+            let lag = replica.lag(now);
+            let _infallible = write!(
+                text,
+                "slave{number}:ip={ip},port={PORT},state={state},offset={offset},lag={lag}\r\n"
+            );
+        }
+
+        let (previous_id, second_offset) = match &self.previous_history {
+            Some(previous) => (previous.id.as_str(), i128::from(previous.end_offset) + 1),
+            None => ("0000000000000000000000000000000000000000", -1),
+        };
+        let _infallible = write!(
+            text,
+            "master_replid:{}\r\nmaster_replid2:{previous_id}\r\n\
+             master_repl_offset:{}\r\nsecond_repl_offset:{second_offset}\r\n",
+            self.replication_id, self.offset
+        );
+        text
+    }
+
+    fn take_snapshot(&mut self, now: Timestamp) {
+        self.snapshots.push_back(Snapshot {
+            at: now,
+            offset: self.offset,
+            data: self.process.data.clone(),
+        });
+        if self.snapshots.len() > MAX_SNAPSHOTS {
+            self.snapshots.pop_front();
         }
     }
 }
 
-impl Site {
-    /// Starts all servers, with replicas that are in step.
+impl Datacenter {
+    /// Starts all servers, with their replicas already synchronized.
     pub(super) fn start_servers(&mut self) {
         for (shard, members) in self.layout.shards.clone().into_iter().enumerate() {
             for &me in &members {
-                let follows = Some(members[0]).filter(|primary| *primary != me);
+                let replica_of = Some(members[0]).filter(|primary| *primary != me);
                 let cluster = (self.setup.topology == Topology::Cluster).then(|| Membership {
                     me,
                     layout: self.layout.clone(),
                     is_ok: true,
                 });
                 let process = Process { cluster, ..Process::default() };
-                self.servers.push(Server { shard, follows, process, ..Server::default() });
+                self.servers.push(Server { shard, replica_of, process, ..Server::default() });
                 self.start(me);
             }
+
             let primary = &mut self.servers[members[0]];
-            primary
-                .replicas
-                .extend(members[1..].iter().map(|it| Replica::new(*it, Timestamp::ORIGIN)));
+            for &replica in &members[1..] {
+                primary.replicas.push(Replica::new(replica, Timestamp::ORIGIN));
+            }
             primary.has_backlog = members.len() > 1;
             self.replicate(members[0]);
         }
     }
 
-    /// Starts a new process on the data that is left of the last one.
+    /// Starts a new process with the data that the previous one left.
     pub(super) fn start(&mut self, index: usize) {
-        let (now, host) = (self.now(), Host::Server(index));
+        let now = self.now();
+        let host = Host::Server(index);
+
         let server = &mut self.servers[index];
         server.process = Process {
             data: std::mem::take(&mut server.process.data),
             cluster: server.process.cluster.take(),
-            run_id: self.network.draw_id(host),
+            run_id: self.network.random_id(host),
             may_evict: self.setup.tuning.may_evict,
             ..Process::default()
         };
-        (server.history_id, server.earlier_history) = (self.network.draw_id(host), None);
-        (server.offset, server.has_backlog, server.is_open) = (0, false, false);
-        (server.unit.is_up, server.unit.started) = (true, now);
+        server.state.is_up = true;
+        server.state.started = now;
+        server.is_open = false;
+
+        // A restart begins a new replication history.
+        server.replication_id = self.network.random_id(host);
+        server.previous_history = None;
+        server.offset = 0;
+        server.has_backlog = false;
         server.replicas.clear();
-        server.versions.clear();
-        server.save(now);
-        self.judge_state(index);
+        server.snapshots.clear();
+        server.take_snapshot(now);
+
+        self.update_cluster_state(index);
         self.report(&Event::Started { server: index });
     }
 
-    /// Records a change of about so many bytes, and sends it to the replicas.
+    /// Records a write of roughly `bytes` bytes, and replicates it.
     pub(super) fn commit(&mut self, index: usize, bytes: usize) {
         let now = self.now();
         let server = &mut self.servers[index];
         server.offset += 100 + bytes as u64;
-        server.save(now);
+        server.take_snapshot(now);
         self.replicate(index);
     }
 
-    /// Brings the replicas up to date that this server reaches.
+    /// Updates every replica that this server can reach.
     pub(super) fn replicate(&mut self, index: usize) {
         let now = self.now();
-        for place in 0..self.servers[index].replicas.len() {
-            let Replica { server, online, has_left, .. } = self.servers[index].replicas[place];
-            let passes = self.network.passes(Host::Server(index), Host::Server(server));
+        for position in 0..self.servers[index].replicas.len() {
+            let Replica { server, online_at, has_disconnected, .. } =
+                self.servers[index].replicas[position];
+            let can_send = self.network.can_send(Host::Server(index), Host::Server(server));
             let Ok([primary, replica]) = self.servers.get_disjoint_mut([index, server]) else {
                 continue;
             };
-            if has_left || online > now || !passes || !primary.unit.is_up || !replica.unit.runs() {
+            if has_disconnected
+                || online_at > now
+                || !can_send
+                || !primary.state.is_up
+                || !replica.state.is_running()
+            {
                 continue;
             }
-            replica.synced = now;
-            if (replica.offset, &replica.history_id) != (primary.offset, &primary.history_id) {
-                (replica.offset, replica.process.data) =
-                    (primary.offset, primary.process.data.clone());
-                replica.history_id.clone_from(&primary.history_id);
-                replica.save(now);
-            }
-        }
-    }
 
-    /// Replicas connect and report, and primaries read the reports.
-    pub(super) fn keep_replicas(&mut self) {
-        for index in 0..self.servers.len() {
-            if let Some(primary) =
-                self.servers[index].follows.filter(|_| self.is_due(index, REPORT))
+            replica.synced_at = now;
+            if replica.offset != primary.offset || replica.replication_id != primary.replication_id
             {
-                self.report_to(primary, index);
+                replica.offset = primary.offset;
+                replica.process.data = primary.process.data.clone();
+                replica.replication_id.clone_from(&primary.replication_id);
+                replica.take_snapshot(now);
             }
-            self.read_reports(index);
         }
     }
 
-    fn report_to(&mut self, primary: usize, index: usize) {
-        let (now, from, to) = (self.now(), Host::Server(index), Host::Server(primary));
-        let can_connect = self.talk(from, to) && self.servers[primary].follows.is_none();
+    /// Lets replicas connect or acknowledge, and primaries read the acknowledgements.
+    pub(super) fn tick_replication(&mut self) {
+        for index in 0..self.servers.len() {
+            if let Some(primary) = self.servers[index].replica_of
+                && self.is_due(index, ACK_INTERVAL)
+            {
+                self.ack_or_connect(primary, index);
+            }
+            self.read_acks(index);
+        }
+    }
+
+    /// Sends the offset of replica `index` to its primary, or connects it if it is not connected.
+    fn ack_or_connect(&mut self, primary: usize, index: usize) {
+        let now = self.now();
+        let from = Host::Server(index);
+        let to = Host::Server(primary);
+        let can_connect =
+            self.can_communicate(from, to) && self.servers[primary].replica_of.is_none();
         let Ok([primary, replica]) = self.servers.get_disjoint_mut([primary, index]) else {
             return;
         };
-        if let Some(known) =
-            primary.replicas.iter_mut().find(|it| it.server == index && !it.has_left)
+
+        if let Some(known) = primary
+            .replicas
+            .iter_mut()
+            .find(|known| known.server == index && !known.has_disconnected)
         {
-            let has_its_copy = replica.history_id == primary.history_id;
-            if has_its_copy && replica.unit.runs() && self.network.passes(from, to) {
-                known.unread = Some(replica.offset);
+            let is_synchronized = replica.replication_id == primary.replication_id;
+            if is_synchronized && replica.state.is_running() && self.network.can_send(from, to) {
+                known.unread_ack = Some(replica.offset);
             }
         } else if can_connect {
-            let goes_on = replica.history_id == primary.history_id
-                || (primary.earlier_history.as_ref())
-                    .is_some_and(|(id, end)| *id == replica.history_id && replica.offset <= *end);
+            let can_resync_partially = replica.replication_id == primary.replication_id
+                || primary.previous_history.as_ref().is_some_and(|previous| {
+                    previous.id == replica.replication_id && replica.offset <= previous.end_offset
+                });
+
+            // Redis changes its replication id when it creates the backlog.
             if !std::mem::replace(&mut primary.has_backlog, true) {
-                primary.history_id = self.network.draw_id(to);
+                primary.replication_id = self.network.random_id(to);
             }
-            let copying =
-                if goes_on { Duration::ZERO } else { self.network.part_of(to, FULL_SYNC) };
-            primary.replicas.push(Replica::new(index, now + copying));
+
+            let sync_time = if can_resync_partially {
+                Duration::ZERO
+            } else {
+                self.network.random_duration(to, MAX_FULL_SYNC)
+            };
+            primary.replicas.push(Replica::new(index, now + sync_time));
         }
     }
 
-    /// A primary that was frozen takes the reports in its sockets for new ones.
-    pub(super) fn read_reports(&mut self, index: usize) {
-        let (now, host) = (self.now(), Host::Server(index));
-        let Server { unit, replicas, .. } = &mut self.servers[index];
+    /// Reads pending acknowledgements, and drops the replicas that are gone. A primary that was
+    /// frozen mistakes old acknowledgements for fresh ones.
+    pub(super) fn read_acks(&mut self, index: usize) {
+        let now = self.now();
+        let host = Host::Server(index);
+        let Server { state, replicas, .. } = &mut self.servers[index];
+
         for replica in replicas.iter_mut() {
-            replica.is_known_to_have_left |=
-                replica.has_left && self.network.passes(Host::Server(replica.server), host);
-            if let Some(offset) = replica.unread.take_if(|_| unit.runs()) {
-                replica.reported = (now, offset);
+            replica.is_disconnect_noticed |= replica.has_disconnected
+                && self.network.can_send(Host::Server(replica.server), host);
+            if let Some(offset) = replica.unread_ack.take_if(|_| state.is_running()) {
+                replica.acked_at = now;
+                replica.acked_offset = offset;
             }
         }
-        if unit.runs() {
-            replicas.retain(|it| !it.is_known_to_have_left && now.since(it.reported.0) < TIMEOUT);
+
+        if state.is_running() {
+            replicas.retain(|replica| {
+                !replica.is_disconnect_noticed && now.since(replica.acked_at) < REPL_TIMEOUT
+            });
         }
         self.replicate(index);
     }
 
     /// Closes the connection from a server to its primary.
     pub(super) fn leave_primary(&mut self, index: usize) {
-        let all = self.servers.iter_mut().flat_map(|server| &mut server.replicas);
-        all.filter(|replica| replica.server == index).for_each(|replica| replica.has_left = true);
+        let replicas = self.servers.iter_mut().flat_map(|server| &mut server.replicas);
+        for replica in replicas.filter(|replica| replica.server == index) {
+            replica.has_disconnected = true;
+        }
     }
 
-    /// Makes a replica the primary of its shard. Nobody else learns of that here.
+    /// Makes a replica the primary of its shard, without notifying other servers or Sentinels.
     pub(super) fn promote(&mut self, new: usize) {
         self.make_primary(new);
-        self.make_rightful(new);
+        self.record_promotion(new);
     }
 
     /// `REPLICAOF NO ONE`.
     pub(super) fn make_primary(&mut self, new: usize) {
         self.leave_primary(new);
-        let id = self.network.draw_id(Host::Server(new));
+        let id = self.network.random_id(Host::Server(new));
+
         let server = &mut self.servers[new];
-        server.earlier_history =
-            Some((std::mem::replace(&mut server.history_id, id), server.offset));
-        (server.follows, server.has_backlog, server.is_open) = (None, true, false);
+        let previous_id = std::mem::replace(&mut server.replication_id, id);
+        server.previous_history =
+            Some(PreviousHistory { id: previous_id, end_offset: server.offset });
+        server.replica_of = None;
+        server.has_backlog = true;
+        server.is_open = false;
     }
 
-    /// From now on, the other primary of its shard is an old one.
-    pub(super) fn make_rightful(&mut self, new: usize) {
+    /// Records `new` as its shard's primary in the authoritative layout.
+    pub(super) fn record_promotion(&mut self, new: usize) {
         let server = &self.servers[new];
-        let (members, kept_until) = (&mut self.layout.shards[server.shard], server.synced);
+        let kept_until = server.synced_at;
+        let members = &mut self.layout.shards[server.shard];
         let old = members[0];
         members.sort_by_key(|member| *member != new);
-        (self.layout.version, self.layout.epoch) = (self.layout.version + 1, self.layout.epoch + 1);
-        (self.old_primary, self.last_loss) = (Some(old), Some(self.now()));
-        self.news.push(format!(
+
+        self.layout.version += 1;
+        self.layout.epoch += 1;
+        self.old_primary = Some(old);
+        self.last_loss = Some(self.now());
+
+        self.trace_lines.push(format!(
             "{} takes over from {}",
             Host::Server(new).name(),
             Host::Server(old).name()
         ));
-        self.occasions.push(("promotion", 0));
+        self.triggers.push(ServerTrigger { name: "promotion", client: None });
         self.report(&Event::Promoted { old, new, kept_until });
     }
 
-    /// Makes a server a replica of this one.
+    /// Makes server `index` a replica of `primary`.
     pub(super) fn follow(&mut self, index: usize, primary: usize) {
         self.leave_primary(index);
         let server = &mut self.servers[index];
         server.replicas.clear();
-        if server.follows.replace(primary).is_none() {
-            self.news.push(format!("{} becomes a replica", Host::Server(index).name()));
+        if server.replica_of.replace(primary).is_none() {
+            self.trace_lines.push(format!("{} becomes a replica", Host::Server(index).name()));
             self.report(&Event::Demoted { server: index });
         }
     }
 
     /// Whether `min-replicas-to-write` keeps a primary from writing.
     pub(super) fn lacks_replicas(&self, index: usize) -> bool {
-        let is_good = |it: &Replica| it.online <= self.now() && it.lag(self.now()) <= MAX_LAG;
+        let is_good = |replica: &Replica| {
+            replica.online_at <= self.now() && replica.lag(self.now()) <= MAX_LAG
+        };
         self.setup.tuning.needs_replica && !self.servers[index].replicas.iter().any(is_good)
     }
 
-    /// Tells a process what its next command finds.
+    /// Updates the environment in which a server's next command runs.
     pub(super) fn set_context(&mut self, index: usize) {
-        let (now, server) = (self.now(), &self.servers[index]);
-        let role = if server.follows.is_some() { "slave" } else { "master" };
-        let mut text = format!("role:{role}\r\nconnected_slaves:{}\r\n", server.replicas.len());
-        for (number, replica @ Replica { server, online, reported: (_, offset), .. }) in
-            server.replicas.iter().enumerate()
-        {
-            let lag = replica.lag(now);
-            let (ip, state) = (
-                Host::Server(*server).name(),
-                if *online <= now { "online" } else { "wait_bgsave" },
-            );
-            let _infallible = write!(
-                text,
-                "slave{number}:ip={ip},port={PORT},state={state},offset={offset},lag={lag}\r\n"
-            );
-        }
-        let (earlier, end) = server.earlier_history.as_ref().map_or_else(
-            || ("0000000000000000000000000000000000000000", -1),
-            |(id, end)| (id.as_str(), i128::from(*end) + 1),
-        );
-        let _infallible = write!(
-            text,
-            "master_replid:{}\r\nmaster_replid2:{earlier}\r\nmaster_repl_offset:{}\r\nsecond_repl_offset:{end}\r\n",
-            server.history_id, server.offset
-        );
-        let refusal = match server.follows {
+        let now = self.now();
+        let server = &self.servers[index];
+        let write_error = match server.replica_of {
             Some(_) => Some("READONLY Can't run script with write flag on readonly replica"),
             None => self
                 .lacks_replicas(index)
                 .then_some("NOREPLICAS Not enough good replicas to write."),
         };
-        let uptime_in_seconds = now.since(server.unit.started).as_secs();
-        let context =
-            Context { time: self.wall_time(index), uptime_in_seconds, replication: text, refusal };
-        self.servers[index].process.context = context;
+
+        self.servers[index].process.context = Context {
+            time: self.wall_time(index),
+            uptime_in_seconds: now.since(server.state.started).as_secs(),
+            replication: server.replication_info(now),
+            write_error,
+        };
     }
 }

@@ -1,47 +1,55 @@
-//! Sentinels. Each has a view of its own, and together they replace a primary that is silent.
+//! Redis Sentinel: failure detection, leader election and failover. Each Sentinel has its own view,
+//! which hello messages spread to the others.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 
 use super::{
+    datacenter::{Datacenter, RunState},
     network::{Host, PORT},
     process::{Bytes, Reply, text},
-    site::{Site, Unit},
 };
 
-const PING: Duration = Duration::from_secs(1);
-const HELLO: Duration = Duration::from_secs(2);
-/// How long Sentinels let an old primary be, once they reach it.
-const BEFORE_DEMOTION: Duration = Duration::from_secs(8);
-/// A Sentinel that has stood still for so long says so for a while.
-const TILTS_AFTER: Duration = Duration::from_secs(2);
-const TILTS_FOR: Duration = Duration::from_secs(30);
-/// How many Sentinels must find the primary dead.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const HELLO_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a Sentinel waits before it demotes a stale primary that it has found.
+const DEMOTION_DELAY: Duration = Duration::from_secs(8);
+/// A pause longer than this puts a Sentinel into TILT mode for [`TILT_PERIOD`].
+const TILT_TRIGGER: Duration = Duration::from_secs(2);
+const TILT_PERIOD: Duration = Duration::from_secs(30);
+/// How many Sentinels must agree that the primary is down.
 const QUORUM: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Sentinel {
-    pub(super) unit: Unit,
+    pub(super) state: RunState,
     config: Config,
-    /// Since when it watches the primary of that configuration.
+    /// When it began to monitor the primary of `config`.
     since: Timestamp,
     peers: [Peer; Self::COUNT],
-    /// A server that wrongly takes itself for the primary, and since when this Sentinel knows.
-    impostor: Option<(usize, Timestamp)>,
-    /// When it has last looked at its clock, and when it has last found that it had stood still.
-    looked: Timestamp,
-    tilted: Option<Timestamp>,
+    stale_primary: Option<StalePrimary>,
+    /// When it last ran, for detecting pauses.
+    last_run: Timestamp,
+    /// When it entered TILT mode, if it is in that mode.
+    tilted_at: Option<Timestamp>,
 }
 
-/// Which server is the primary after so many failovers.
+/// A replaced primary that a Sentinel has found still acting as one.
+#[derive(Clone, Copy, Debug)]
+struct StalePrimary {
+    server: usize,
+    noticed_at: Timestamp,
+}
+
+/// A Sentinel's configuration. `failovers` is the configuration epoch, so the greater value wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Config {
     failovers: u64,
     primary: usize,
 }
 
-/// A failover goes on after its election, even if its leader has lost the majority since.
+/// A failover in progress. It continues even if its leader loses the majority after the election.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failover {
     leader: usize,
@@ -55,88 +63,116 @@ pub(super) struct Failover {
 struct Peer {
     hello: Timestamp,
     pong: Timestamp,
-    /// When the first ping without an answer was sent.
-    open_ping: Option<Timestamp>,
+    /// When the oldest unanswered ping was sent.
+    pending_ping: Option<Timestamp>,
     /// A hello that waits in the socket.
-    unread: Option<Config>,
+    unread_hello: Option<Config>,
 }
 
 impl Sentinel {
     pub(super) const COUNT: usize = 3;
 
-    pub(super) fn at_first() -> Self {
-        Self { unit: Unit::started_at(Timestamp::ORIGIN), ..Self::default() }
+    pub(super) fn new() -> Self {
+        Self { state: RunState::started_at(Timestamp::ORIGIN), ..Self::default() }
     }
 
-    /// It keeps its configuration, and takes the Sentinels in its file for heard just now.
+    /// Restarts with the same configuration. Like a real Sentinel, it treats the peers in its
+    /// configuration file as just heard from.
     pub(super) fn restart(&mut self, now: Timestamp) {
-        (self.unit.is_up, self.unit.started, self.since, self.impostor) = (true, now, now, None);
-        (self.looked, self.tilted) = (now, None);
-        self.peers.fill(Peer { hello: now, pong: now, open_ping: Some(now), unread: None });
+        self.state.is_up = true;
+        self.state.started = now;
+        self.since = now;
+        self.stale_primary = None;
+        self.last_run = now;
+        self.tilted_at = None;
+        self.peers.fill(Peer {
+            hello: now,
+            pong: now,
+            pending_ping: Some(now),
+            unread_hello: None,
+        });
     }
 
-    /// After a freeze, it takes the hellos in its sockets for new ones.
+    /// Updates TILT mode, and reads pending hellos. After a freeze, old hellos look fresh.
     pub(super) fn read_hellos(&mut self, now: Timestamp) {
-        if self.unit.runs() {
-            let has_stood_still = now.since(std::mem::replace(&mut self.looked, now)) > TILTS_AFTER;
-            let goes_on = self.tilted.filter(|since| now.since(*since) < TILTS_FOR);
-            self.tilted = has_stood_still.then_some(now).or(goes_on);
+        if self.state.is_running() {
+            let was_paused = now.since(std::mem::replace(&mut self.last_run, now)) > TILT_TRIGGER;
+            let ongoing = self.tilted_at.filter(|since| now.since(*since) < TILT_PERIOD);
+            self.tilted_at = was_paused.then_some(now).or(ongoing);
         }
+
         for peer in &mut self.peers {
-            let Some(config) = peer.unread.take_if(|_| self.unit.runs()) else { continue };
+            let Some(config) = peer.unread_hello.take_if(|_| self.state.is_running()) else {
+                continue;
+            };
             peer.hello = now;
             if config > self.config {
-                (self.config, self.since) = (config, now);
+                self.config = config;
+                self.since = now;
             }
         }
     }
 }
 
-impl Site {
-    pub(super) fn keep_sentinels(&mut self) {
+impl Datacenter {
+    /// Does the periodic work of all Sentinels.
+    pub(super) fn tick_sentinels(&mut self) {
         for index in 0..Sentinel::COUNT {
-            if self.sentinels[index].unit.runs() && self.is_due(index, PING) {
+            if self.sentinels[index].state.is_running() && self.is_due(index, PING_INTERVAL) {
                 self.ping_all(index);
-                self.correct_servers(index);
+                self.reconfigure_servers(index);
             }
-            if self.is_due(index, HELLO) {
-                self.say_hello(index);
+            if self.is_due(index, HELLO_INTERVAL) {
+                self.send_hello(index);
             }
         }
+
         let now = self.now();
         self.sentinels.iter_mut().for_each(|sentinel| sentinel.read_hellos(now));
+
         self.advance_failover();
-        if let Some(leader) = (0..Sentinel::COUNT).find(|it| self.may_lead(*it, true)) {
+        if let Some(leader) = (0..Sentinel::COUNT).find(|index| self.may_lead(*index, true)) {
             self.lead_failover(leader);
         }
     }
 
     fn ping_all(&mut self, index: usize) {
-        let (now, me) = (self.now(), Host::Sentinel(index));
+        let now = self.now();
+        let me = Host::Sentinel(index);
+
         for host in self.hosts().filter(|host| *host != me) {
-            let is_answered = self.talk(me, host);
+            let is_answered = self.can_communicate(me, host);
             match host {
                 Host::Sentinel(other) => {
                     let peer = &mut self.sentinels[index].peers[other];
-                    peer.pong = if is_answered { now } else { peer.pong };
-                    peer.open_ping = peer.open_ping.or(Some(now)).filter(|_| !is_answered);
-                    // A hello is repeated until it is answered, on the connection of the pings.
+                    if is_answered {
+                        peer.pong = now;
+                        peer.pending_ping = None;
+                    } else {
+                        peer.pending_ping.get_or_insert(now);
+                    }
+
+                    // Hellos share the connection of the pings, and are retried until they arrive.
                     let config = self.sentinels[index].config;
                     if is_answered && self.sentinels[other].config < config {
-                        self.sentinels[other].peers[index].unread = Some(config);
+                        self.sentinels[other].peers[index].unread_hello = Some(config);
                     }
                 }
-                _ if is_answered => self.network.note_ping(me, host, now),
+                _ if is_answered => self.network.record_ping(me, host, now),
                 _ => {}
             }
         }
     }
 
-    fn say_hello(&mut self, index: usize) {
-        let (config, runs) = (self.sentinels[index].config, self.sentinels[index].unit.runs());
-        for other in (0..Sentinel::COUNT).filter(|other| runs && *other != index) {
-            if self.network.passes(Host::Sentinel(index), Host::Sentinel(other)) {
-                self.sentinels[other].peers[index].unread = Some(config);
+    fn send_hello(&mut self, index: usize) {
+        if !self.sentinels[index].state.is_running() {
+            return;
+        }
+
+        let config = self.sentinels[index].config;
+        for other in (0..Sentinel::COUNT).filter(|other| *other != index) {
+            if self.network.can_send(Host::Sentinel(index), Host::Sentinel(other)) {
+                self.sentinels[other].peers[index].unread_hello = Some(config);
             }
         }
     }
@@ -145,31 +181,33 @@ impl Site {
         self.sentinels[index].config.failovers == self.layout.epoch
     }
 
-    /// Whether a majority would vote for this Sentinel. If the primary `must_be_dead`, only those
-    /// do that have found it so.
-    fn may_lead(&self, leader: usize, must_be_dead: bool) -> bool {
+    /// Whether a majority would elect `leader`. With `must_be_down`, only Sentinels that consider
+    /// the primary down vote.
+    fn may_lead(&self, leader: usize, must_be_down: bool) -> bool {
         let agrees = |index: usize| {
             let Sentinel { config, since, .. } = &self.sentinels[index];
             let heard = self.network.last_ping(Host::Sentinel(index), Host::Server(config.primary));
-            let is_dead =
-                self.now().since(heard.max(*since)) > self.setup.tuning.failover_timeout + PING;
+            let is_down = self.now().since(heard.max(*since))
+                > self.setup.tuning.failover_timeout + PING_INTERVAL;
             self.is_current(index)
-                && (is_dead || !must_be_dead)
-                && self.talk(Host::Sentinel(leader), Host::Sentinel(index))
+                && (is_down || !must_be_down)
+                && self.can_communicate(Host::Sentinel(leader), Host::Sentinel(index))
         };
+
         self.failover.is_none()
             && agrees(leader)
             && (0..Sentinel::COUNT).filter(|index| agrees(*index)).count() >= QUORUM
     }
 
     /// `SENTINEL FAILOVER`, at a Sentinel that reaches a majority.
-    pub(super) fn plan_sentinel_failover(&mut self) {
-        if let Some(leader) = (0..Sentinel::COUNT).find(|it| self.may_lead(*it, false)) {
+    pub(super) fn manual_sentinel_failover(&mut self) {
+        if let Some(leader) = (0..Sentinel::COUNT).find(|index| self.may_lead(*index, false)) {
             self.lead_failover(leader);
         }
     }
 
-    /// A vote changes no answer of a Sentinel.
+    /// Starts a failover. The vote itself is not simulated, because no reply of a Sentinel shows
+    /// it.
     fn lead_failover(&mut self, leader: usize) {
         let next_step = self.now() + self.setup.tuning.failover_step;
         self.failover = Some(Failover { leader, successor: None, next_step });
@@ -177,19 +215,24 @@ impl Site {
     }
 
     /// The leader promotes a replica, and announces that when a later `INFO` shows it. The new
-    /// primary is the rightful one once most Sentinels name it.
+    /// primary becomes authoritative once a majority of the Sentinels names it.
     fn advance_failover(&mut self) {
         let now = self.now();
         let step = self.setup.tuning.failover_step;
         let Some(Failover { leader, successor, .. }) =
-            self.failover.filter(|it| it.next_step <= now)
+            self.failover.filter(|failover| failover.next_step <= now)
         else {
             return;
         };
-        let is_reached = |server: &usize| self.talk(Host::Sentinel(leader), Host::Server(*server));
+
+        // First step: promote the most up-to-date replica, or abort if none is reachable.
+        let is_reached =
+            |server: &usize| self.can_communicate(Host::Sentinel(leader), Host::Server(*server));
         let Some(new) = successor else {
-            let successor =
-                self.replicas_of(0).filter(is_reached).max_by_key(|it| self.servers[*it].offset);
+            let successor = self
+                .replicas_of(0)
+                .filter(is_reached)
+                .max_by_key(|replica| self.servers[*replica].offset);
             self.failover =
                 successor.map(|_| Failover { leader, successor, next_step: now + step });
             if let Some(new) = successor {
@@ -198,38 +241,51 @@ impl Site {
             }
             return self.advance_failover();
         };
+
+        // Second step: announce the new primary.
         let config = Config { failovers: self.layout.epoch + 1, primary: new };
         if self.sentinels[leader].config < config && is_reached(&new) {
-            (self.sentinels[leader].config, self.sentinels[leader].since) = (config, now);
-            // The others read that with the next tick.
-            self.say_hello(leader);
+            self.sentinels[leader].config = config;
+            self.sentinels[leader].since = now;
+            // The others read the hello on the next tick.
+            self.send_hello(leader);
         }
+
         if step.is_zero()
-            || self.sentinels.iter().filter(|it| it.config == config).count() >= QUORUM
+            || self.sentinels.iter().filter(|sentinel| sentinel.config == config).count() >= QUORUM
         {
             self.failover = None;
-            self.make_rightful(new);
+            self.record_promotion(new);
         }
     }
 
-    /// Lets a Sentinel that knows the primary make replicas of the other servers that it reaches.
-    fn correct_servers(&mut self, index: usize) {
-        let (now, me, primary) = (self.now(), Host::Sentinel(index), self.primary(0));
-        let before = self.sentinels[index].impostor.take();
+    /// Lets an up-to-date Sentinel point every other server that it reaches at the primary.
+    fn reconfigure_servers(&mut self, index: usize) {
+        let now = self.now();
+        let me = Host::Sentinel(index);
+        let primary = self.primary(0);
+        let known_stale = self.sentinels[index].stale_primary.take();
         if self.failover.is_some()
             || !self.is_current(index)
-            || !self.talk(me, Host::Server(primary))
+            || !self.can_communicate(me, Host::Server(primary))
         {
             return;
         }
+
         for server in (0..self.servers.len()).filter(|server| *server != primary) {
-            if self.servers[server].follows == Some(primary) || !self.talk(me, Host::Server(server))
+            if self.servers[server].replica_of == Some(primary)
+                || !self.can_communicate(me, Host::Server(server))
             {
                 continue;
             }
-            let since = before.filter(|(it, _)| *it == server).map_or(now, |(_, since)| since);
-            if self.servers[server].follows.is_none() && now.since(since) < BEFORE_DEMOTION {
-                self.sentinels[index].impostor.get_or_insert((server, since));
+
+            let noticed_at = known_stale
+                .filter(|stale| stale.server == server)
+                .map_or(now, |stale| stale.noticed_at);
+            if self.servers[server].replica_of.is_none() && now.since(noticed_at) < DEMOTION_DELAY {
+                self.sentinels[index]
+                    .stale_primary
+                    .get_or_insert(StalePrimary { server, noticed_at });
             } else {
                 self.follow(server, primary);
                 self.close_all(Host::Server(server), false);
@@ -237,43 +293,48 @@ impl Site {
         }
     }
 
-    /// Lets all Sentinels know the rightful primary.
-    pub(super) fn tell_sentinels(&mut self) {
-        let (config, now) =
-            (Config { failovers: self.layout.epoch, primary: self.primary(0) }, self.now());
-        self.sentinels.iter_mut().for_each(|it| (it.config, it.since) = (config, now));
+    /// Gives all Sentinels the authoritative configuration.
+    pub(super) fn update_sentinels(&mut self) {
+        let config = Config { failovers: self.layout.epoch, primary: self.primary(0) };
+        let now = self.now();
+        for sentinel in &mut self.sentinels {
+            sentinel.config = config;
+            sentinel.since = now;
+        }
     }
 
-    pub(super) fn ask_sentinel(&self, index: usize, words: &[Bytes]) -> Reply {
-        let Sentinel { config, since, peers, unit, tilted, .. } = &self.sentinels[index];
+    /// Runs `HELLO`, `INFO sentinel` or a `SENTINEL` subcommand.
+    pub(super) fn run_on_sentinel(&self, index: usize, argv: &[Bytes]) -> Reply {
+        let Sentinel { config, since, peers, state, tilted_at, .. } = &self.sentinels[index];
         let age = |instant: Timestamp| self.now().since(instant).as_millis();
-        match words.get(1).map(|word| text(word)) {
-            _ if text(&words[0]) == "HELLO" => Reply::ok(),
+
+        match argv.get(1).map(|arg| text(arg)) {
+            _ if text(&argv[0]) == "HELLO" => Reply::ok(),
             Some("sentinel") => Reply::bulk(format!(
                 "sentinel_tilt:{}\r\nsentinel_tilt_since_seconds:{}\r\n",
-                u8::from(tilted.is_some()),
-                tilted.map_or(0, age) / 1_000
+                u8::from(tilted_at.is_some()),
+                tilted_at.map_or(0, age) / 1_000
             )),
             Some("MYID") => Reply::bulk(format!("{:040}", index + 1)),
             Some("GET-MASTER-ADDR-BY-NAME") => {
                 let address = [Host::Server(config.primary).name(), PORT.to_string()];
                 Reply::Array(address.map(Reply::bulk).into())
             }
-            Some("MASTER") => fields(&[
+            Some("MASTER") => fields_reply(&[
                 ("config-epoch", config.failovers.into()),
                 ("num-slaves", self.setup.tuning.replicas as u128),
                 ("num-other-sentinels", Sentinel::COUNT as u128 - 1),
                 ("quorum", QUORUM as u128),
                 ("down-after-milliseconds", self.setup.tuning.failover_timeout.as_millis()),
-                ("role-reported-time", age(*since.max(&unit.started))),
+                ("role-reported-time", age(*since.max(&state.started))),
             ]),
             Some("SENTINELS") => {
                 let others = peers.iter().enumerate().filter(|(other, _)| *other != index);
                 let peer = |(_, peer): (_, &Peer)| {
-                    fields(&[
+                    fields_reply(&[
                         ("last-hello-message", age(peer.hello)),
                         ("last-ok-ping-reply", age(peer.pong)),
-                        ("last-ping-sent", peer.open_ping.map_or(0, age)),
+                        ("last-ping-sent", peer.pending_ping.map_or(0, age)),
                     ])
                 };
                 Reply::Array(others.map(peer).collect())
@@ -283,8 +344,8 @@ impl Site {
     }
 }
 
-fn fields(all: &[(&str, u128)]) -> Reply {
-    let each =
-        all.iter().flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value.to_string())]);
-    Reply::Array(each.collect())
+fn fields_reply(fields: &[(&str, u128)]) -> Reply {
+    let replies =
+        fields.iter().flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value.to_string())]);
+    Reply::Array(replies.collect())
 }

@@ -1,4 +1,4 @@
-//! Which servers a run has, and how its clients connect to them.
+//! The configuration of a simulated Redis deployment, and how clients connect to it.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -11,19 +11,20 @@ use super::{
     sentinel::Sentinel,
 };
 
-/// The name that leads to the primary.
-pub(super) const ADDRESS: &str = "redis";
+/// The host name that resolves to the primary.
+pub(super) const PRIMARY_HOST_NAME: &str = "redis";
 
-/// A day of 2023, in µs. Tokens follow the clock, and a real fence refuses one from the future.
+/// A date in 2023, in µs. Tokens derive from the clock, and a real fence rejects tokens from the
+/// future.
 const PAST_DATE: u64 = 1_700_000_000_000_000;
 
 /// Simulated Redis servers, for [`Harness::on_redis`](crate::harness::Harness::on_redis) and
 /// [`Sim::on_redis`](crate::harness::Sim::on_redis).
 ///
-/// Each client then runs the real Redis backend, and the servers run its real scripts. So a restart
-/// or a failover does to your locks what it does in production. All servers are Redis 7.0.
-/// They are new, so under a plan of your own the first lock waits for their first quarantine.
-/// The page `simulator` of [`leasehold::guide`] lists the faults that plans can then have.
+/// Each client runs the real Redis backend, and the servers run its real scripts, so a restart or a
+/// failover affects your locks as it would in production. All servers behave like Redis 7.0. They
+/// start empty, so under a hand-written plan the first lock waits for their initial quarantine. The
+/// `simulator` page of [`leasehold::guide`] lists the available faults.
 ///
 /// Only the lockers and the backend of a [`Node`](crate::harness::Node) reach these servers. A
 /// [`FencedRedis`](leasehold_redis::FencedRedis), or a backend that the service connects itself,
@@ -52,11 +53,11 @@ pub struct SimRedis {
     plain_keys: bool,
     settings: Arc<dyn Fn(RedisConfig) -> RedisConfig + Send + Sync>,
     pub(crate) tuning: Tuning,
-    /// Whether a plan is refused if it names what these servers lack.
+    /// Whether to reject a plan that names something this topology lacks.
     pub(crate) checks_plans: bool,
     /// Whether [new servers grant sooner](super::first_epoch) than real ones.
     pub(crate) shortens_first_quarantine: bool,
-    /// What the wall clocks of the servers are ahead of the simulation's, in µs.
+    /// The offset of the servers' wall clocks from simulated time, in µs.
     pub(crate) wall_clock_ahead: u64,
 }
 
@@ -69,33 +70,33 @@ pub(super) enum Topology {
     Quorum,
 }
 
-/// What the search of the Redis backend varies besides.
+/// Additional parameters, which the Redis backend's own simulation varies.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// How many replicas each primary has.
     pub replicas: usize,
-    /// For how long a primary must be silent before Sentinels or a Cluster replace it.
+    /// How long a primary must be unreachable before Sentinels or a Cluster replace it.
     pub failover_timeout: Duration,
     /// How long a Sentinel takes from its election to the promotion, and from there to its
-    /// announcement. With zero, all that is one step.
+    /// announcement. Zero makes the failover atomic.
     pub failover_step: Duration,
-    /// In a Cluster: whether a replica stands only once it has had a copy, and a promotion is
-    /// forced if the primary does not take part. The stored plans of users count on neither.
+    /// In a Cluster, whether only a replica that has synchronized can be elected, and a manual
+    /// failover is forced if the primary does not take part. Users' stored plans assume neither.
     pub has_real_elections: bool,
-    /// Whether the end of a delay lets all that it has held up arrive, as a slow server answers in
-    /// turn. Otherwise later messages overtake them on other connections, as in a network.
+    /// Whether delayed messages all arrive when the delay ends, as with a slow server that catches
+    /// up. Otherwise later messages on other connections overtake them, as in a network.
     pub catches_up: bool,
-    /// For how long each new connection keeps a server or a Sentinel busy, as TLS does.
+    /// How long each new connection keeps a server or a Sentinel busy, like a TLS handshake.
     pub handshake: Duration,
-    /// By how many µs the clock of each server is ahead.
+    /// How far each server's clock is ahead, in µs.
     pub clock_leads: Vec<u64>,
-    /// How many of the Sentinels the url names.
+    /// How many of the Sentinels the URL lists.
     pub sentinels_in_url: usize,
     /// Whether the servers have `min-replicas-to-write 1`.
     pub needs_replica: bool,
     /// Whether the servers have `maxmemory-policy volatile-lru`. They never run short of memory.
     pub may_evict: bool,
-    /// Who looks at the servers.
+    /// Receives every event of the servers.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
@@ -137,18 +138,18 @@ impl SimRedis {
         Self::new(Topology::Quorum, 0)
     }
 
-    /// Lets the clients use [`PlainRedis`].
+    /// Makes the clients use [`PlainRedis`].
     #[must_use]
     pub const fn on_plain_keys(mut self) -> Self {
         self.plain_keys = true;
         self
     }
 
-    /// Changes the default settings of each client's backend as your program does, for example by
-    /// [`RedisConfig::full_quarantine`]. Keep the url of the settings that `change` gets. The
-    /// simulation has no logins, TLS or `address_map`.
+    /// Configures each client's backend as your program does, for example with
+    /// [`RedisConfig::full_quarantine`].
     ///
-    /// A run panics if the settings are out of bounds.
+    /// `change` must keep the URL of the configuration that it receives. Authentication, TLS and
+    /// `address_map` are not simulated. A run panics if the configuration is invalid.
     #[must_use]
     pub fn settings(
         mut self,
@@ -172,6 +173,7 @@ impl SimRedis {
             may_evict: false,
             observer: None,
         };
+
         let settings = Arc::new(|config| config);
         Self {
             topology,
@@ -184,7 +186,8 @@ impl SimRedis {
         }
     }
 
-    /// Makes the backend of one process. `on_machine` puts its settings into the simulation.
+    /// Creates the backend of one client process. `on_machine` binds its configuration to the
+    /// simulated machine.
     pub(super) fn backend(
         &self,
         on_machine: impl Fn(RedisConfig) -> RedisConfig,
@@ -196,20 +199,24 @@ impl SimRedis {
                 false => Arc::new(config.connect_lazy()?),
             })
         };
+
         let address = |host: Host| format!("{}:{PORT}", host.name());
         let primaries = (0..self.topology.shards()).map(|shard| shard * (1 + self.tuning.replicas));
         let primaries: Vec<_> = primaries.map(Host::Server).map(address).collect();
+
         match self.topology {
-            Topology::OneServer | Topology::OneAddress => connect(format!("redis://{ADDRESS}")),
+            Topology::OneServer | Topology::OneAddress => {
+                connect(format!("redis://{PRIMARY_HOST_NAME}"))
+            }
             Topology::Sentinels => {
-                let named: Vec<_> =
+                let sentinels: Vec<_> =
                     (0..self.tuning.sentinels_in_url).map(Host::Sentinel).map(address).collect();
-                connect(format!("redis+sentinel://{}/locks", named.join(",")))
+                connect(format!("redis+sentinel://{}/locks", sentinels.join(",")))
             }
             Topology::Cluster => connect(format!("redis://{}", primaries.join(","))),
             Topology::Quorum => {
-                let each = primaries.iter().map(|server| connect(format!("redis://{server}")));
-                Ok(Arc::new(QuorumBackend::new(each.collect::<Result<Vec<_>>>()?)?))
+                let backends = primaries.iter().map(|server| connect(format!("redis://{server}")));
+                Ok(Arc::new(QuorumBackend::new(backends.collect::<Result<Vec<_>>>()?)?))
             }
         }
     }
@@ -218,7 +225,7 @@ impl SimRedis {
 impl fmt::Debug for SimRedis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topology, plain_keys, .. } = self;
-        let mut shown = f.debug_struct("SimRedis");
-        shown.field("topology", topology).field("plain_keys", plain_keys).finish_non_exhaustive()
+        let mut debug = f.debug_struct("SimRedis");
+        debug.field("topology", topology).field("plain_keys", plain_keys).finish_non_exhaustive()
     }
 }

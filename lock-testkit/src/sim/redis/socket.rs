@@ -1,4 +1,4 @@
-//! The machine of a client, as its backend sees it.
+//! The simulated sockets through which a client's Redis backend connects.
 
 use std::{
     future::poll_fn,
@@ -18,20 +18,21 @@ use leasehold_redis::__internal::{Machine, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
+    datacenter::Datacenter,
     network::Host,
     process::ConnectionId,
-    site::Site,
     tcp::{Direction, Purpose},
 };
 
-/// After this time, a kernel first repeats a request to connect. It then doubles the time.
-const RETRANSMISSION: Duration = Duration::from_secs(1);
+/// The initial SYN retransmission timeout, which doubles with each attempt.
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The kernel gives a knock up after this time. The backend has done so long before.
+/// The TCP timeout of a knock (see [`Purpose::Knock`]). The backend gives up long before.
 const KNOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The operating system of one client process, as its backend sees it.
 pub(super) struct ClientMachine {
-    pub(super) site: Arc<Mutex<Site>>,
+    pub(super) datacenter: Arc<Mutex<Datacenter>>,
     pub(super) client: u32,
     pub(super) process: Holder,
     /// Whether its backend has reported a broken invariant.
@@ -39,36 +40,46 @@ pub(super) struct ClientMachine {
 }
 
 impl ClientMachine {
+    /// Resolves `name` and performs the TCP handshake.
     fn open(
         &self,
         name: &str,
         purpose: Purpose,
-        idle: Duration,
-        unacknowledged: Duration,
+        keepalive: Duration,
+        user_timeout: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>> {
-        let (site, client) = (Arc::clone(&self.site), self.client);
+        let datacenter = Arc::clone(&self.datacenter);
+        let client = self.client;
         let (host, clock) = {
-            let mut site = site.lock();
-            (site.resolve(client, name), site.truth.clone())
+            let mut datacenter = datacenter.lock();
+            (datacenter.resolve(client, name), datacenter.true_clock.clone())
         };
+
         Box::pin(async move {
             let host = host.ok_or(io::ErrorKind::NotFound)?;
-            let (began, mut repeated) = (clock.now(), Duration::ZERO);
-            while !site.lock().network.connects(Host::Client(client), host) {
-                // The kernel repeats by itself. A wake-up would count as an answer of the server.
-                poll_fn(|context| site.lock().poll_connects(client, host, context.waker())).await;
-                while began + repeated < clock.now() {
-                    repeated = repeated * 2 + RETRANSMISSION;
+
+            let began = clock.now();
+            let mut retransmit_after = Duration::ZERO;
+            while !datacenter.lock().network.is_connected(Host::Client(client), host) {
+                // Retransmissions must not wake the task: the backend would take that for a
+                // response. So wait for connectivity, and then for the next retransmission.
+                poll_fn(|context| datacenter.lock().poll_reachable(client, host, context.waker()))
+                    .await;
+                while began + retransmit_after < clock.now() {
+                    retransmit_after = retransmit_after * 2 + SYN_TIMEOUT;
                 }
-                clock.sleep_until(began + repeated).await;
+                clock.sleep_until(began + retransmit_after).await;
             }
-            let round_trip = site.lock().network.delay(client) * 2;
+
+            let round_trip = datacenter.lock().network.random_latency(client) * 2;
             clock.sleep_until(clock.now() + round_trip).await;
-            if !site.lock().unit(host).is_up {
+            if !datacenter.lock().state(host).is_up {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let id = site.lock().open(client, host, purpose, idle, unacknowledged + round_trip);
-            Ok(Box::pin(Stream { site, id }) as Socket)
+
+            let id =
+                datacenter.lock().open(client, host, purpose, keepalive, user_timeout + round_trip);
+            Ok(Box::pin(Stream { datacenter, id }) as Socket)
         })
     }
 }
@@ -78,10 +89,10 @@ impl Machine for ClientMachine {
         &self,
         name: &str,
         _port: u16,
-        idle: Duration,
-        unacknowledged: Duration,
+        keepalive: Duration,
+        user_timeout: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>> {
-        self.open(name, Purpose::Commands, idle, unacknowledged)
+        self.open(name, Purpose::Commands, keepalive, user_timeout)
     }
 
     fn connect_to_knock(&self, name: &str, _port: u16) -> BoxFuture<'static, io::Result<Socket>> {
@@ -93,7 +104,7 @@ impl Machine for ClientMachine {
     }
 
     fn report_broken(&self, invariant: &str) {
-        // Each later step finds the same state. During a panic, a second one would abort.
+        // Panic only once: every later step finds the same state, and a nested panic would abort.
         assert!(
             self.is_broken.swap(true, Relaxed) || std::thread::panicking(),
             "the Redis backend of client {} has broken its invariant {invariant}",
@@ -104,7 +115,7 @@ impl Machine for ClientMachine {
 
 /// The client's end of a connection.
 struct Stream {
-    site: Arc<Mutex<Site>>,
+    datacenter: Arc<Mutex<Datacenter>>,
     id: ConnectionId,
 }
 
@@ -114,12 +125,14 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut site = self.site.lock();
-        let connection = site.connections.get_mut(&self.id).ok_or(io::ErrorKind::NotConnected)?;
+        let mut datacenter = self.datacenter.lock();
+        let connection =
+            datacenter.connections.get_mut(&self.id).ok_or(io::ErrorKind::NotConnected)?;
         if connection.replies.is_empty() {
             connection.reader = Some(context.waker().clone());
-            return connection.ended.map_or(Poll::Pending, |why| Poll::Ready(Err(why.into())));
+            return connection.ended.map_or(Poll::Pending, |kind| Poll::Ready(Err(kind.into())));
         }
+
         let length = connection.replies.len().min(buffer.remaining());
         buffer.put_slice(connection.replies.drain(..length).as_slice());
         Poll::Ready(Ok(()))
@@ -132,9 +145,14 @@ impl AsyncWrite for Stream {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut site = self.site.lock();
-        site.connections.get(&self.id).and_then(|it| it.ended).map_or(Ok(()), Err)?;
-        site.send(self.id, Direction::ToServer, Some(bytes.to_vec()));
+        let mut datacenter = self.datacenter.lock();
+        if let Some(kind) =
+            datacenter.connections.get(&self.id).and_then(|connection| connection.ended)
+        {
+            return Poll::Ready(Err(kind.into()));
+        }
+
+        datacenter.send(self.id, Direction::ToServer, Some(bytes.to_vec()));
         Poll::Ready(Ok(bytes.len()))
     }
 
@@ -149,11 +167,11 @@ impl AsyncWrite for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        let mut site = self.site.lock();
-        let Some(connection) = site.connections.get_mut(&self.id) else { return };
+        let mut datacenter = self.datacenter.lock();
+        let Some(connection) = datacenter.connections.get_mut(&self.id) else { return };
         connection.reader = None;
         if connection.ended.replace(io::ErrorKind::NotConnected).is_none() {
-            site.send(self.id, Direction::ToServer, None);
+            datacenter.send(self.id, Direction::ToServer, None);
         }
     }
 }

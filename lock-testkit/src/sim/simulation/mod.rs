@@ -1,7 +1,7 @@
-//! One run: how it is set up, and how it is judged.
+//! The [`Sim`] builder, which configures and starts a run.
 
-mod running;
-mod stage;
+mod run;
+mod setup;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -15,15 +15,18 @@ use super::{
     node::Node,
     outcome::{Run, SimReplay},
     plan::FaultPlan,
-    server::{Made, Start, memory},
-    settings::{Settings, Storm},
+    server::{BackendFactory, Instance, memory},
+    settings::{Phases, Settings, Storm},
 };
 
-/// A simulation: clients with clocks of their own, a network, a server, and what goes wrong, all
-/// decided by one seed.
+/// A deterministic simulation of clients, a network and a lock server.
+///
+/// Configure it with the builder methods, and call [`run`](Self::run) with the code of the clients.
+/// The seed determines task order, latencies and clock drift, so the same seed gives the same run.
+/// To test a service under many generated fault plans, use a [`Harness`](crate::harness::Harness).
 ///
 /// ```
-/// use leasehold_testkit::sim::Sim;
+/// use leasehold_testkit::harness::Sim;
 ///
 /// let run = Sim::new(7)
 ///     .clients(3)
@@ -47,7 +50,7 @@ pub struct Sim {
     choices: Option<Choices>,
     settings: Settings,
     drift_ppm: u32,
-    start: Start,
+    start: BackendFactory,
     /// Whether a cycle of waits is a finding.
     deadlocks: bool,
     /// Whether such a cycle may lead through a waiter that is ahead in a queue.
@@ -55,8 +58,9 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// Two clients, a memory backend, a network that takes up to 5 ms, clocks that run up to 0.5 %
-    /// fast or slow, a ttl of a second, and no faults.
+    /// Creates a simulation with two clients, the memory backend and no faults.
+    ///
+    /// Messages take up to 5 ms, clocks drift by up to 0.5%, and the TTL is one second.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -72,14 +76,14 @@ impl Sim {
         }
     }
 
-    /// How many clients, from 1 to 1000.
+    /// Sets the number of clients, clamped to `1..=1000`. The default is 2.
     #[must_use]
     pub fn clients(mut self, clients: u32) -> Self {
         self.clients = clients.clamp(1, 1_000);
         self
     }
 
-    /// Sets what goes wrong.
+    /// Sets the faults to inject.
     #[must_use]
     pub fn plan(mut self, plan: FaultPlan) -> Self {
         self.plan = plan;
@@ -93,14 +97,16 @@ impl Sim {
         self
     }
 
-    /// Repeats what was chosen in another run, instead of choosing by the seed.
+    /// Replays the choices of an earlier run instead of deriving them from the seed.
     #[must_use]
     pub fn choices(mut self, choices: Choices) -> Self {
         self.choices = Some(choices);
         self
     }
 
-    /// Repeats another run of the same settings: its seed, its plan and its choices.
+    /// Replays an earlier run with its seed, plan and choices. All other settings must be the same
+    /// as in that run.
+    #[doc(alias = "replay")]
     #[must_use]
     pub fn again(mut self, replay: SimReplay) -> Self {
         let SimReplay { seed, plan, choices } = replay;
@@ -108,8 +114,7 @@ impl Sim {
         self.plan(plan).choices(choices)
     }
 
-    /// Makes this the run that a [hunt](super::hunt_plans) asks for: with its seed, plan and
-    /// choices.
+    /// Takes the seed, plan and choices from one attempt of a search for failing plans.
     #[must_use]
     pub fn attempt(mut self, attempt: &Attempt) -> Self {
         self.seed = attempt.seed;
@@ -117,10 +122,10 @@ impl Sim {
         self.plan(attempt.plan.clone())
     }
 
-    /// The length of a `ttl` in fault plans. It is also the default ttl of [`Node::locker`], whose
-    /// operations time out after a fifth of it. A second unless set.
+    /// Sets the length of the unit `ttl` in fault plans. The default is one second.
     ///
-    /// Set it to the ttl of your service's leases. A much longer lease outlasts every pause.
+    /// Use the TTL of your service's leases, since a much longer lease outlasts every pause. This
+    /// is also the default TTL of [`Node::locker`], whose operations time out after a fifth of it.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.settings.ttl = ttl;
@@ -131,15 +136,14 @@ impl Sim {
         self.settings.ttl
     }
 
-    /// How long faults may happen, and how long the clients have afterwards to finish.
-    pub(crate) fn phase_lengths(&self) -> (Duration, Duration) {
+    pub(crate) fn phase_lengths(&self) -> Phases {
         self.settings.phases()
     }
 
-    /// Whether to look for deadlocks. Under faults, a cycle of waits may be of leases that are
-    /// lost.
-    pub(crate) fn deadlocks(mut self, look: bool) -> Self {
-        self.deadlocks = look && self.settings.storm == Storm::default();
+    /// Enables deadlock detection, unless there is a storm. Under faults, a cycle of waits may
+    /// involve leases that are already lost.
+    pub(crate) fn deadlocks(mut self, detect: bool) -> Self {
+        self.deadlocks = detect && self.settings.storm == Storm::default();
         self
     }
 
@@ -148,32 +152,35 @@ impl Sim {
         self
     }
 
-    /// Notes the jobs of the clients there, and gives them time for their periods.
+    /// Records the clients' periodic jobs in `jobs`, and extends the run to fit their periods.
     pub(crate) fn jobs(mut self, jobs: Arc<Jobs>) -> Self {
         self.settings.jobs = Some(jobs);
         self
     }
 
-    /// The longest time that a message takes without faults.
+    /// Sets the maximum one-way latency of a message without faults. The default is 5 ms.
     #[must_use]
-    pub const fn latency(mut self, longest: Duration) -> Self {
-        self.settings.latency = longest;
+    pub const fn latency(mut self, max: Duration) -> Self {
+        self.settings.latency = max;
         self
     }
 
-    /// How fast or slow the clocks of clients may run, in parts per million; at most 500000. The
-    /// default drift allowance of a locker covers 10000.
+    /// Sets the maximum drift of the clients' clocks, in parts per million.
+    ///
+    /// The default is 5,000, and values are capped at 500,000. A locker's default drift allowance
+    /// covers 10,000.
     #[must_use]
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm.min(500_000);
         self
     }
 
-    /// How far the clocks of clients are ahead of the server's at the start, at most; default:
-    /// three ttls. It matters to code that compares [wall clocks](Node::wall_clock).
+    /// Sets the maximum initial lead of a client's clock over the server's.
+    ///
+    /// The default is three TTLs. It affects code that compares [wall clocks](Node::wall_clock).
     #[must_use]
-    pub const fn clock_offset(mut self, most: Duration) -> Self {
-        self.settings.clock_offset = Some(most);
+    pub const fn clock_offset(mut self, max: Duration) -> Self {
+        self.settings.clock_offset = Some(max);
         self
     }
 
@@ -181,37 +188,41 @@ impl Sim {
         self.settings.clock_offset.is_some()
     }
 
-    /// For how long the server grants nothing after it lost data; default: twice the ttl. Zero
-    /// switches it off.
+    /// Sets how long the server grants nothing after it has lost data.
+    ///
+    /// The default is two TTLs. Zero disables the quarantine.
     #[must_use]
     pub const fn quarantine(mut self, quarantine: Duration) -> Self {
         self.settings.quarantine = Some(quarantine);
         self
     }
 
-    /// How long faults may happen, and how long the clients have afterwards to finish; default: 30
-    /// and 60 ttls, and on Redis at least 30 s and 60 s. Unless this is set, a harness adds time
-    /// for the periods of jobs.
+    /// Sets how long faults may be injected, and how long the clients then have to finish.
+    ///
+    /// The defaults are 30 and 60 TTLs, and on Redis at least 30 s and 60 s. Unless this is set, a
+    /// harness adds time for the periods of jobs.
     #[must_use]
     pub const fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
-        self.settings.phases = Some((stormy, calm));
+        self.settings.phases = Some(Phases { stormy, calm });
         self
     }
 
-    /// Uses another backend as the lock server. `start` is called whenever the server starts
-    /// without data. The backend must do all its work within the calls to it, and take its time
-    /// from the runtime that `start` gets.
+    /// Uses another backend as the lock server.
+    ///
+    /// `start` is called whenever the server starts without data. The backend must do all its work
+    /// within the calls to it, and read the time from the runtime passed to `start`.
     #[must_use]
     pub fn backend<B: LockBackend>(
         mut self,
         start: impl Fn(Runtime) -> B + Send + Sync + 'static,
     ) -> Self {
-        self.start = Arc::new(move |runtime| Made::plain(Arc::new(start(runtime))));
+        self.start = Arc::new(move |runtime| Instance::plain(Arc::new(start(runtime))));
         self
     }
 
-    /// As [`backend`](Self::backend), for a backend that can be copied with its leases, as a
-    /// failover needs. The copy has no waiters.
+    /// Like [`backend`](Self::backend), but lets a failover keep data.
+    ///
+    /// `copy` must return an independent backend with the same leases and no waiters.
     #[must_use]
     pub fn backend_with_copies<B: LockBackend>(
         mut self,
@@ -219,13 +230,15 @@ impl Sim {
         copy: impl Fn(&B) -> B + Send + Sync + 'static,
     ) -> Self {
         let copy: Arc<dyn Fn(&B) -> B + Send + Sync> = Arc::new(copy);
-        self.start =
-            Arc::new(move |runtime| Made::copied(Arc::new(start(runtime)), Arc::clone(&copy)));
+        self.start = Arc::new(move |runtime| {
+            Instance::forkable(Arc::new(start(runtime)), Arc::clone(&copy))
+        });
         self
     }
 
-    /// Runs the real Redis backend in each client, against these simulated servers. They take the
-    /// place of the lock server, so [`backend`](Self::backend) and
+    /// Runs the real Redis backend in each client, against simulated servers.
+    ///
+    /// They replace the lock server, so [`backend`](Self::backend) and
     /// [`quarantine`](Self::quarantine) have no effect, and [`Run::server`] is empty.
     #[cfg(feature = "redis")]
     #[must_use]
@@ -244,21 +257,21 @@ impl Sim {
         self.settings.deploy.is_some()
     }
 
-    /// Lets the timers of tokio be this late, which saves time if no client's code has one.
+    /// Lets tokio's timers fire this late, which speeds up runs whose clients use none.
     #[cfg(feature = "redis")]
     pub(crate) const fn timer_resolution(mut self, resolution: Duration) -> Self {
         self.settings.timer_resolution = resolution;
         self
     }
 
-    /// Runs the code of every client, and judges what happened. A client that restarts after a
-    /// crash begins its code again.
+    /// Runs `body` on every client, and checks the result. A client that restarts after a crash
+    /// runs `body` again.
     ///
     /// A run is synchronous, and never waits for real time to pass. Each client has a tokio runtime
     /// of its own, whose tasks and timers follow the client's clock, pauses and crashes.
     ///
     /// # Panics
-    /// If the plan has a fault of Redis that the servers of this simulation can't have.
+    /// If the plan contains a Redis fault that the configured servers don't support.
     pub fn run<F, Fut>(&self, body: F) -> Run
     where
         F: Fn(Node) -> Fut + Send + Sync,

@@ -9,7 +9,8 @@ use super::{
     resp::{Bytes, Reply, text},
 };
 
-/// What Redis gives a script. Its argument runs a command.
+/// Sets up the globals that Redis gives a script. It takes a function that runs a command, and
+/// returns a function that calls a script.
 const PRELUDE: &str = "
 local run = ...
 local function raise(reply)
@@ -40,13 +41,15 @@ struct Interpreter {
     lua: Lua,
     /// Calls a script with its keys and arguments.
     call: Function,
+    /// SHA-1 digests, by script source.
     digests: BTreeMap<Bytes, Bytes>,
+    /// Compiled scripts, by digest.
     compiled: BTreeMap<Bytes, Function>,
 }
 
 thread_local! {
     static INTERPRETER: RefCell<mlua::Result<Interpreter>> = RefCell::new(Interpreter::new());
-    /// The process whose script runs.
+    /// The process whose script is running. It is swapped in so that `redis.call` can reach it.
     static RUNNING: RefCell<Process> = RefCell::default();
 }
 
@@ -56,9 +59,11 @@ pub(super) fn load(source: &Bytes) -> Result<Bytes, String> {
         if let Some(digest) = interpreter.digests.get(source) {
             return Ok(Bytes::clone(digest));
         }
+
         let digest: Bytes = sha1_smol::Sha1::from(source).digest().to_string().as_bytes().into();
         let body = text(source).replacen("#!lua", "--", 1);
         let function = interpreter.lua.load(body).set_name("=user_script").into_function()?;
+
         interpreter.compiled.insert(Bytes::clone(&digest), function);
         interpreter.digests.insert(Bytes::clone(source), Bytes::clone(&digest));
         Ok(digest)
@@ -74,11 +79,11 @@ pub(super) fn run(
 ) -> Result<Reply, String> {
     RUNNING.with_borrow_mut(|running| mem::swap(running, process));
     let reply = with_interpreter(|Interpreter { lua, call, compiled, .. }| {
-        let list = |words: &[Bytes]| {
-            let each = words.iter().map(|word| lua.create_string(word));
-            lua.create_sequence_from(each.collect::<mlua::Result<Vec<_>>>()?)
+        let to_table = |values: &[Bytes]| {
+            let strings = values.iter().map(|value| lua.create_string(value));
+            lua.create_sequence_from(strings.collect::<mlua::Result<Vec<_>>>()?)
         };
-        from_lua(call.call((compiled.get(digest), list(keys)?, list(args)?))?)
+        from_lua(call.call((compiled.get(digest), to_table(keys)?, to_table(args)?))?)
     });
     RUNNING.with_borrow_mut(|running| mem::swap(running, process));
     reply
@@ -87,26 +92,29 @@ pub(super) fn run(
 fn with_interpreter<T>(
     work: impl FnOnce(&mut Interpreter) -> mlua::Result<T>,
 ) -> Result<T, String> {
-    let done = INTERPRETER.with_borrow_mut(|it| work(it.as_mut().map_err(|error| error.clone())?));
-    done.map_err(|error| format!("ERR {}", error.to_string().replace(['\r', '\n'], " ")))
+    let result = INTERPRETER
+        .with_borrow_mut(|interpreter| work(interpreter.as_mut().map_err(|error| error.clone())?));
+    result.map_err(|error| format!("ERR {}", error.to_string().replace(['\r', '\n'], " ")))
 }
 
 impl Interpreter {
     fn new() -> mlua::Result<Self> {
         let lua = Lua::new();
-        // Nearly all that lives is compiled scripts, which need not be marked again so often.
+        // Collect garbage less often: the live heap is mostly compiled scripts, which never change.
         lua.gc_inc(400, 400, 0);
-        let run = lua.create_function(|lua, words: Variadic<Value>| {
-            let words = words.iter().map(word).collect::<mlua::Result<Vec<_>>>()?;
-            to_lua(lua, RUNNING.with_borrow_mut(|process| process.call_from_script(&words)))
+
+        let run = lua.create_function(|lua, args: Variadic<Value>| {
+            let args = args.iter().map(to_argument).collect::<mlua::Result<Vec<_>>>()?;
+            to_lua(lua, RUNNING.with_borrow_mut(|process| process.call_from_script(&args)))
         })?;
         let call = lua.load(PRELUDE).call(run)?;
         Ok(Self { lua, call, digests: BTreeMap::new(), compiled: BTreeMap::new() })
     }
 }
 
-/// An argument of a command. Lua's own text for a number has only 14 digits.
-fn word(value: &Value) -> mlua::Result<Bytes> {
+/// Converts a Lua value to a command argument. Numbers are formatted here, because Lua keeps only
+/// 14 digits.
+fn to_argument(value: &Value) -> mlua::Result<Bytes> {
     match value {
         Value::String(text) => Ok((*text.as_bytes()).into()),
         Value::Integer(number) => Ok(number.to_string().as_bytes().into()),
@@ -123,9 +131,9 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),
         Reply::Status(text) => Value::Table(lua.create_table_from([("ok", text)])?),
         Reply::Error(text) => Value::Table(lua.create_table_from([("err", text)])?),
-        Reply::Array(all) | Reply::Push(all) => {
-            let table = lua.create_table_with_capacity(all.len(), 0)?;
-            for reply in all {
+        Reply::Array(replies) | Reply::Push(replies) => {
+            let table = lua.create_table_with_capacity(replies.len(), 0)?;
+            for reply in replies {
                 table.raw_push(to_lua(lua, reply)?)?;
             }
             Value::Table(table)
@@ -153,11 +161,12 @@ fn from_table(table: &Table) -> mlua::Result<Reply> {
             return Ok(Reply::Status(status));
         }
     }
-    let each = table.sequence_values().map(|value| from_lua(value?));
-    each.collect::<mlua::Result<_>>().map(Reply::Array)
+
+    let replies = table.sequence_values().map(|value| from_lua(value?));
+    replies.collect::<mlua::Result<_>>().map(Reply::Array)
 }
 
-/// If a script has failed, its error keeps the code of the command that was refused.
+/// Formats a script's failure as Redis does, keeping the error code of a rejected command.
 fn with_code(error: String) -> String {
     let Some(cause) = error.strip_prefix("script: ") else { return error };
     let has_code = cause.bytes().take(3).all(|letter| letter.is_ascii_uppercase());

@@ -1,4 +1,5 @@
-//! One process of Redis 7.0, as far as Leasehold uses it. It has no clock and no socket.
+//! One Redis 7.0 process, limited to the commands that Leasehold uses. It does no I/O: the caller
+//! supplies the time and delivers the replies.
 
 mod commands;
 mod data;
@@ -8,7 +9,7 @@ mod slots;
 
 use std::collections::BTreeSet;
 
-use commands::{Outcome, int, names_in};
+use commands::{CommandResult, keys_in, parse_int};
 pub use data::{Data, Entry, Value};
 pub(super) use resp::read_command;
 pub use resp::{Bytes, Reply, text};
@@ -23,44 +24,44 @@ pub(super) type ConnectionId = u64;
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) data: Data,
-    /// The digests of the scripts that it knows.
+    /// The digests in the script cache.
     pub(super) scripts: BTreeSet<Bytes>,
+    /// Pairs of channel and subscriber.
     pub(super) subscriptions: BTreeSet<(Bytes, ConnectionId)>,
     pub(super) cluster: Option<Membership>,
     pub(super) run_id: String,
     pub(super) flushes: u64,
     /// Whether its `maxmemory-policy` is `volatile-lru`.
     pub(super) may_evict: bool,
-    /// What is set before each command.
     pub(super) context: Context,
-    /// The names that commands have changed, until somebody takes them.
+    /// The keys that commands have changed since the caller last cleared this set.
     pub(super) written: BTreeSet<Bytes>,
-    /// The channels and messages that were published, until somebody takes them.
+    /// The published channels and messages that the caller has not delivered yet.
     pub(super) published: Vec<(Bytes, Bytes)>,
     pub(super) effects: Effects,
     /// The wall clock at the last command, in ms.
     pub(super) last_millis: i64,
 }
 
-/// What a command has done besides its reply and its writes.
+/// The side effects of a command, other than its writes.
 #[derive(Clone, Debug, Default)]
 pub struct Effects {
     /// The channels and messages that it has published.
     pub published: Vec<(Bytes, Bytes)>,
-    /// Whether its script was refused a name, because this node of a Cluster does not serve that.
+    /// Whether its script accessed a key that this Cluster node does not serve.
     pub missed_a_slot: bool,
 }
 
-/// What a command finds of the world around its process.
+/// The environment of a process, which the caller updates before each command.
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The wall clock, in µs.
     pub(super) time: u64,
     pub(super) uptime_in_seconds: u64,
-    /// That section of `INFO`.
+    /// The `replication` section of `INFO`.
     pub(super) replication: String,
-    /// Why it refuses scripts, which all may write.
-    pub(super) refusal: Option<&'static str>,
+    /// The error that writes currently get, if any. Every script counts as a write.
+    pub(super) write_error: Option<&'static str>,
 }
 
 impl Process {
@@ -69,14 +70,16 @@ impl Process {
     }
 
     /// Runs a command of a client.
-    pub(super) fn call(&mut self, connection: ConnectionId, words: &[Bytes]) -> Reply {
-        let Some((command, args)) = words.split_first() else { return Reply::Nil };
+    pub(super) fn call(&mut self, connection: ConnectionId, argv: &[Bytes]) -> Reply {
+        let Some((command, args)) = argv.split_first() else { return Reply::Nil };
         self.effects = Effects::default();
-        // Redis removes what has expired, so that stays away when its clock is set back.
+
+        // Redis deletes expired keys, so they must not reappear when the clock is set back.
         if self.millis() < self.last_millis {
             self.data.remove_expired(self.last_millis);
         }
         self.last_millis = self.millis();
+
         let outcome = match (text(command), args) {
             ("HELLO" | "CLIENT", _) => Ok(Reply::ok()),
             ("EVAL", [source, rest @ ..]) => {
@@ -87,42 +90,49 @@ impl Process {
                 let subscription = (Bytes::clone(channel), connection);
                 self.subscriptions.remove(&subscription);
                 self.subscriptions.extend((command == "SUBSCRIBE").then_some(subscription));
-                let count = self.subscriptions.iter().filter(|it| it.1 == connection).count();
-                let (kind, channel) = (Reply::bulk(command.to_lowercase()), Reply::bulk(channel));
-                Ok(Reply::Push(vec![kind, channel, Reply::count(count)]))
+
+                let count = self.subscriptions.iter().filter(|(_, id)| *id == connection).count();
+                let kind = Reply::bulk(command.to_lowercase());
+                Ok(Reply::Push(vec![kind, Reply::bulk(channel), Reply::count(count)]))
             }
             ("SETRANGE", _) => self.run("SETRANGE", args, false).and_then(|length| {
-                // Outside of scripts it only ever writes nothing.
-                self.context.refusal.map_or(Ok(length), |refusal| Err(refusal.to_owned()))
+                // Outside of scripts the backend only sends empty writes, so there is nothing to
+                // undo.
+                self.context
+                    .write_error
+                    .map_or(Ok(length), |write_error| Err(write_error.to_owned()))
             }),
             (command, _) => self.run(command, args, false),
         };
+
         self.effects.published.clone_from(&self.published);
         outcome.unwrap_or_else(Reply::Error)
     }
 
-    /// A script that is refused is not kept, even if its source has come with it.
-    fn eval(&mut self, digest: &Bytes, words: &[Bytes], has_source: bool) -> Outcome {
-        let count = words.first().map(|count| int(count)).transpose()?;
-        let split = count.and_then(|it| words[1..].split_at_checked(it.try_into().ok()?));
+    /// Runs `EVAL` or `EVALSHA`. A rejected script is not cached, even if its source was sent.
+    fn eval(&mut self, digest: &Bytes, argv: &[Bytes], has_source: bool) -> CommandResult {
+        let key_count = argv.first().map(|key_count| parse_int(key_count)).transpose()?;
+        let split = key_count.and_then(|count| argv[1..].split_at_checked(count.try_into().ok()?));
         let (keys, args) =
             split.ok_or("ERR Number of keys can't be greater than number of args")?;
+
         self.route(keys.iter())?;
         if !has_source && !self.scripts.contains(digest) {
             return Err("NOSCRIPT No matching script. Please use EVAL.".to_owned());
         }
-        self.context.refusal.map_or(Ok(()), Err)?;
+        self.context.write_error.map_or(Ok(()), Err)?;
+
         self.scripts.insert(Bytes::clone(digest));
         lua::run(self, digest, keys, args)
     }
 
-    fn call_from_script(&mut self, words: &[Bytes]) -> Reply {
-        let Some((command, args)) = words.split_first() else { return Reply::Nil };
+    fn call_from_script(&mut self, argv: &[Bytes]) -> Reply {
+        let Some((command, args)) = argv.split_first() else { return Reply::Nil };
         self.run(text(command), args, true).unwrap_or_else(Reply::Error)
     }
 
     /// Runs a command that scripts may use too.
-    fn run(&mut self, command: &str, args: &[Bytes], in_script: bool) -> Outcome {
+    fn run(&mut self, command: &str, args: &[Bytes], in_script: bool) -> CommandResult {
         let time = self.context.time;
         Ok(match (command, args) {
             ("PING", []) => Reply::Status("PONG".to_owned()),
@@ -140,18 +150,20 @@ impl Process {
                 Reply::count(self.subscribers(channel).count())
             }
             ("SCAN", [_cursor, _, pattern, ..]) => {
-                let names = self.data.iter(self.millis()).map(|(name, _)| name);
-                let names = names.filter(|name| matches(pattern, name)).map(Reply::bulk);
-                Reply::Array(vec![Reply::bulk("0"), Reply::Array(names.collect())])
+                let keys = self.data.iter(self.millis()).map(|(key, _)| key);
+                let keys = keys.filter(|key| matches_glob(pattern, key)).map(Reply::bulk);
+                Reply::Array(vec![Reply::bulk("0"), Reply::Array(keys.collect())])
             }
-            ("CLUSTER", [question]) => {
+            ("CLUSTER", [subcommand]) => {
                 let Membership { layout, is_ok, .. } = self
                     .cluster
                     .as_ref()
                     .ok_or("ERR This instance has cluster support disabled")?;
-                let (state, epoch) = (if *is_ok { "ok" } else { "fail" }, layout.epoch);
-                match text(question) {
-                    "SLOTS" => layout.ranges(),
+                let state = if *is_ok { "ok" } else { "fail" };
+                let epoch = layout.epoch;
+
+                match text(subcommand) {
+                    "SLOTS" => layout.slots_reply(),
                     _ => Reply::bulk(format!(
                         "cluster_state:{state}\r\ncluster_current_epoch:{epoch}\r\n\
                          cluster_known_nodes:{}\r\ncluster_size:{}\r\n",
@@ -161,10 +173,11 @@ impl Process {
                 }
             }
             _ => {
-                if let Err(refusal) = self.route(names_in(command, args)) {
+                if let Err(error) = self.route(keys_in(command, args)) {
                     self.effects.missed_a_slot = in_script;
-                    return Err(if in_script { NOT_LOCAL.to_owned() } else { refusal });
+                    return Err(if in_script { NOT_LOCAL.to_owned() } else { error });
                 }
+
                 return self
                     .read(command, args, in_script)?
                     .map_or_else(|| self.write(command, args), Ok);
@@ -173,13 +186,15 @@ impl Process {
     }
 
     pub(super) fn subscribers(&self, channel: &Bytes) -> impl Iterator<Item = ConnectionId> {
-        let all = (Bytes::clone(channel), 0)..=(Bytes::clone(channel), ConnectionId::MAX);
-        self.subscriptions.range(all).map(|(_, connection)| *connection)
+        let range = (Bytes::clone(channel), 0)..=(Bytes::clone(channel), ConnectionId::MAX);
+        self.subscriptions.range(range).map(|(_, connection)| *connection)
     }
 
+    /// Returns a section of `INFO`, with only the fields that the backend reads.
     pub(super) fn info(&self, section: &str) -> String {
         let Self { run_id, flushes, context, .. } = self;
         let mode = if self.cluster.is_some() { "cluster" } else { "standalone" };
+
         match section {
             "server" => format!(
                 "redis_version:7.0.15\r\nredis_mode:{mode}\r\nrun_id:{run_id}\r\nuptime_in_seconds:{}\r\n",
@@ -198,13 +213,13 @@ impl Process {
     }
 }
 
-/// Whether a name matches a pattern of `SCAN` that has no other wildcard than `*`.
-fn matches(pattern: &[u8], name: &[u8]) -> bool {
+/// Whether a key matches a `SCAN` pattern. The only supported wildcard is `*`.
+fn matches_glob(pattern: &[u8], key: &[u8]) -> bool {
     match pattern {
-        [] => name.is_empty(),
-        [b'*', rest @ ..] => (0..=name.len()).any(|skipped| matches(rest, &name[skipped..])),
+        [] => key.is_empty(),
+        [b'*', rest @ ..] => (0..=key.len()).any(|skipped| matches_glob(rest, &key[skipped..])),
         [b'\\', byte, rest @ ..] | [byte, rest @ ..] => {
-            name.first() == Some(byte) && matches(rest, &name[1..])
+            key.first() == Some(byte) && matches_glob(rest, &key[1..])
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Commands and replies as bytes.
+//! The Redis wire protocol (RESP3): parses commands and encodes replies.
 
 use std::{io::Write as _, sync::Arc};
 
-/// A name, a field or a value.
+/// A key, a field or a value.
 pub type Bytes = Arc<[u8]>;
 
 /// A reply, in the types of RESP3.
@@ -10,19 +10,19 @@ pub type Bytes = Arc<[u8]>;
 pub enum Reply {
     /// No value.
     Nil,
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// The score of a member.
     Double(f64),
-    /// Any bytes.
+    /// A binary-safe string.
     Bulk(Bytes),
-    /// A word such as `OK`.
+    /// A simple string, such as `OK`.
     Status(String),
-    /// A refusal, which begins with its code.
+    /// An error message, which begins with its code.
     Error(String),
     /// Several replies.
     Array(Vec<Self>),
-    /// A message that nobody has asked for, or the confirmation of a subscription.
+    /// A Pub/Sub message, or the confirmation of a subscription.
     Push(Vec<Self>),
 }
 
@@ -39,39 +39,47 @@ impl Reply {
         Self::Int(count.try_into().unwrap_or(i64::MAX))
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded reply to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let _a_vector_takes_all = match self {
+        let _infallible = match self {
             Self::Nil => write!(out, "_"),
             Self::Int(number) => write!(out, ":{number}"),
             Self::Double(number) => write!(out, ",{number}"),
             Self::Status(text) => write!(out, "+{text}"),
             Self::Error(text) => write!(out, "-{text}"),
             Self::Bulk(bytes) => write!(out, "${}\r\n", bytes.len()).and(out.write_all(bytes)),
-            Self::Array(all) | Self::Push(all) => {
+            Self::Array(replies) | Self::Push(replies) => {
                 let kind = if matches!(self, Self::Push(_)) { '>' } else { '*' };
-                out.extend(format!("{kind}{}\r\n", all.len()).bytes());
-                return all.iter().for_each(|reply| reply.write(out));
+                out.extend(format!("{kind}{}\r\n", replies.len()).bytes());
+                return replies.iter().for_each(|reply| reply.write(out));
             }
         };
         out.extend(b"\r\n");
     }
 }
 
-/// Reads the first command. Returns its words and its length, or `None` if it is not all there.
+/// Parses the first command in `bytes`. Returns its arguments and the number of bytes consumed, or
+/// `None` if it is incomplete.
 pub(crate) fn read_command(bytes: &[u8]) -> Option<(Vec<Bytes>, usize)> {
-    fn length(rest: &mut &[u8]) -> Option<usize> {
+    /// Consumes a header line such as `*3` or `$5`.
+    fn read_length(rest: &mut &[u8]) -> Option<usize> {
         let line = rest.split_off(..=rest.iter().position(|byte| *byte == b'\n')?)?;
         text(line.get(1..)?).trim_end().parse().ok()
     }
+
+    fn read_bulk(rest: &mut &[u8]) -> Option<Bytes> {
+        let length = read_length(rest)?;
+        let with_crlf = rest.split_off(..length + 2)?;
+        Some(with_crlf[..length].into())
+    }
+
     let mut rest = bytes;
-    let count = length(&mut rest)?;
-    let word = |_| length(&mut rest).and_then(|n| Some(rest.split_off(..n + 2)?[..n].into()));
-    let words = (0..count).map(word).collect::<Option<_>>()?;
-    Some((words, bytes.len() - rest.len()))
+    let count = read_length(&mut rest)?;
+    let argv = (0..count).map(|_| read_bulk(&mut rest)).collect::<Option<_>>()?;
+    Some((argv, bytes.len() - rest.len()))
 }
 
-/// Empty unless the bytes are UTF-8.
+/// Returns the bytes as a string, or an empty string if they are not UTF-8.
 #[must_use]
 pub fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()

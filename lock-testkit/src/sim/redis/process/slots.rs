@@ -1,24 +1,34 @@
-//! What a node of a Cluster knows of the slots, and how it answers for keys that it lacks.
+//! Redis Cluster hash slots: their assignment to shards, and the redirections for keys that a node
+//! does not serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Process,
-    commands::Outcome,
+    commands::CommandResult,
     resp::{Bytes, Reply},
 };
 use crate::sim::redis::network::{Host, PORT};
 
 const SLOTS: u16 = 16_384;
 
-/// The slot of a name: the CRC-16 of its hash tag, or else of all of it.
+/// Returns a key's slot: the CRC-16 of its hash tag, or of the whole key if it has none.
 #[must_use]
-pub fn slot(name: &[u8]) -> u16 {
-    let after = name.iter().position(|byte| *byte == b'{').map(|open| &name[open + 1..]);
-    let tag = after.and_then(|after| Some(&after[..after.iter().position(|it| *it == b'}')?]));
+pub fn slot(key: &[u8]) -> u16 {
+    crc16(hash_tag(key).unwrap_or(key)) % SLOTS
+}
+
+/// Returns the bytes between the first `{` and the next `}`, if there are any.
+fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    let start = key.iter().position(|byte| *byte == b'{')? + 1;
+    let length = key[start..].iter().position(|byte| *byte == b'}')?;
+    (length > 0).then(|| &key[start..start + length])
+}
+
+/// CRC-16/XMODEM.
+fn crc16(bytes: &[u8]) -> u16 {
     let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-    let add = |crc: u16, byte: &u8| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift);
-    tag.filter(|tag| !tag.is_empty()).unwrap_or(name).iter().fold(0, add) % SLOTS
+    bytes.iter().fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift))
 }
 
 /// The configuration of a Cluster. Servers and shards are named by their indices.
@@ -30,11 +40,11 @@ pub(crate) struct Layout {
     pub(crate) epoch: u64,
     /// The servers of each shard, its primary first.
     pub(crate) shards: Vec<Vec<usize>>,
-    /// The shards of those slots that are no longer where they were at first.
+    /// The new shard of each slot that has migrated.
     pub(crate) moved: BTreeMap<u16, usize>,
     /// The shards that slots are migrating to.
     pub(crate) migrating: BTreeMap<u16, usize>,
-    /// The servers that most primaries take for dead.
+    /// The servers that a majority of the primaries considers failed.
     pub(crate) failed: BTreeSet<usize>,
 }
 
@@ -48,24 +58,28 @@ pub(crate) struct Membership {
 }
 
 impl Layout {
-    /// How many slots each shard has at first.
-    fn width(&self) -> u16 {
+    /// How many slots each shard has initially.
+    fn slots_per_shard(&self) -> u16 {
         SLOTS.div_ceil(self.shards.len().try_into().unwrap_or(1))
     }
 
     pub(crate) fn shard_of(&self, slot: u16) -> usize {
-        self.moved.get(&slot).copied().unwrap_or_else(|| usize::from(slot / self.width()))
+        self.moved.get(&slot).copied().unwrap_or_else(|| usize::from(slot / self.slots_per_shard()))
     }
 
-    /// The answer to `CLUSTER SLOTS`.
-    pub(super) fn ranges(&self) -> Reply {
-        let mut bounds: BTreeSet<_> = (0..SLOTS).step_by(self.width().into()).collect();
+    /// Builds the reply to `CLUSTER SLOTS`, which omits failed replicas.
+    pub(super) fn slots_reply(&self) -> Reply {
+        let mut bounds: BTreeSet<_> = (0..SLOTS).step_by(self.slots_per_shard().into()).collect();
         bounds.extend(self.moved.keys().flat_map(|slot| [*slot, slot + 1]).chain([SLOTS]));
+
         let range = |(first, end): (&u16, &u16)| {
             let members = self.shards[self.shard_of(*first)].iter().enumerate();
-            let shown = members.filter(|(place, it)| *place == 0 || !self.failed.contains(it));
+            let listed = members
+                .filter(|(position, server)| *position == 0 || !self.failed.contains(server));
             let slots = [*first, end - 1].map(|slot| Reply::Int(slot.into()));
-            Reply::Array(slots.into_iter().chain(shown.map(|(_, it)| member(*it))).collect())
+            Reply::Array(
+                slots.into_iter().chain(listed.map(|(_, server)| node_reply(*server))).collect(),
+            )
         };
         Reply::Array(bounds.iter().zip(bounds.iter().skip(1)).map(range).collect())
     }
@@ -75,28 +89,32 @@ impl Layout {
     }
 }
 
-fn member(server: usize) -> Reply {
-    let (host, id) = (Host::Server(server).name(), format!("{:040}", server + 1));
+fn node_reply(server: usize) -> Reply {
+    let host = Host::Server(server).name();
+    let id = format!("{:040}", server + 1);
     Reply::Array(vec![Reply::bulk(host), Reply::Int(PORT.into()), Reply::bulk(id)])
 }
 
 impl Process {
-    /// Refuses a command on these names unless this server has them.
-    pub(super) fn route<'a>(&self, names: impl Iterator<Item = &'a Bytes>) -> Outcome<()> {
+    /// Fails with the Cluster's error or redirection unless this node serves all of `keys`.
+    pub(super) fn route<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> CommandResult<()> {
         let Some(Membership { me, layout, is_ok }) = &self.cluster else { return Ok(()) };
-        let names: Vec<_> = names.collect();
-        let Some(at) = names.first().map(|name| slot(name)) else { return Ok(()) };
-        if names[1..].iter().any(|name| slot(name) != at) {
+        let keys: Vec<_> = keys.collect();
+        let Some(key_slot) = keys.first().map(|key| slot(key)) else { return Ok(()) };
+
+        if keys[1..].iter().any(|key| slot(key) != key_slot) {
             return Err("CROSSSLOT Keys in request don't hash to the same slot".to_owned());
         } else if !is_ok {
             return Err("CLUSTERDOWN The cluster is down".to_owned());
-        } else if layout.shards[layout.shard_of(at)][0] != *me {
-            return Err(format!("MOVED {at} {}", layout.address(layout.shard_of(at))));
+        } else if layout.shards[layout.shard_of(key_slot)][0] != *me {
+            return Err(format!("MOVED {key_slot} {}", layout.address(layout.shard_of(key_slot))));
         }
-        let Some(target) = layout.migrating.get(&at) else { return Ok(()) };
-        match names.iter().filter(|name| self.entry(name).is_some()).count() {
-            0 => Err(format!("ASK {at} {}", layout.address(*target))),
-            here if here == names.len() => Ok(()),
+
+        // During a migration, the source serves only the keys that it still has.
+        let Some(target) = layout.migrating.get(&key_slot) else { return Ok(()) };
+        match keys.iter().filter(|key| self.entry(key).is_some()).count() {
+            0 => Err(format!("ASK {key_slot} {}", layout.address(*target))),
+            present if present == keys.len() => Ok(()),
             _ => Err("TRYAGAIN Multiple keys request during rehashing of slot".to_owned()),
         }
     }

@@ -1,4 +1,4 @@
-//! Makes the nodes of a run, drives it, and judges it.
+//! Executes a run: creates its nodes, drives it to the end, and checks the server's history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use leasehold::{
     runtime::{Entropy, SeededEntropy, Spawn},
 };
 
-use super::{Sim, stage::Stage};
+use super::{Sim, setup::Components};
 use crate::{
     check::{Limits, lock::Options},
     generate::{self, Criteria, mix},
@@ -26,8 +26,8 @@ use crate::{
         outcome::{Finding, Run, SimReplay},
         server::Server,
         thread::Thread,
-        watched::Watched,
-        world::{Tasks, World},
+        watched::TracedBackend,
+        world::{Spawner, World},
     },
 };
 
@@ -35,44 +35,57 @@ impl Sim {
     pub(super) fn run_boxed(&self, body: &Body<'_>) -> Run {
         if tokio::runtime::Handle::try_current().is_ok() {
             // One runtime can't be driven from within another, such as that of `#[tokio::test]`.
-            let ran = std::thread::scope(|scope| scope.spawn(|| self.run_boxed(body)).join());
-            return ran.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let result = std::thread::scope(|scope| scope.spawn(|| self.run_boxed(body)).join());
+            return result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
-        let Stage { world, server, clients, executor } = self.stage();
+
+        let Components { world, server, recording, executor } = self.set_up();
         let incoming = executor.incoming().clone();
-        let make = |client, life, host| {
-            let (incoming, world) = (incoming.clone(), Arc::clone(&world));
-            self.node(Tasks { incoming, world, client, life, host: Some(host) }, &server, &clients)
+        let make_node = |client, life, tokio_context| {
+            let spawner = Spawner {
+                incoming: incoming.clone(),
+                world: Arc::clone(&world),
+                client,
+                life,
+                tokio_context: Some(tokio_context),
+            };
+            self.node(spawner, &server, &recording)
         };
+
         let mut driver = Driver {
             world: Arc::clone(&world),
             server: Arc::clone(&server),
             executor,
             body,
-            make: &make,
-            bodies: BTreeMap::new(),
+            make_node: &make_node,
+            main_tasks: BTreeMap::new(),
             machines: BTreeMap::new(),
             last_poll: Timestamp::ORIGIN,
             handlers: BTreeSet::new(),
-            busy: 0,
-            next_look: Timestamp::ORIGIN,
+            steps_at_instant: 0,
+            next_timer_check: Timestamp::ORIGIN,
         };
         driver.run();
         driver.end();
         drop(driver);
-        self.judge(&world, &server, &clients)
+
+        self.finish(&world, &server, &recording)
     }
 
-    fn node(&self, tasks: Tasks, server: &Arc<Server>, clients: &Recording) -> Node {
-        let (world, client, life) = (&Arc::clone(&tasks.world), tasks.client, tasks.life);
+    /// Creates the node of a new client process, with its runtime and backend.
+    fn node(&self, spawner: Spawner, server: &Arc<Server>, recording: &Recording) -> Node {
+        let Spawner { client, life, .. } = spawner;
+        let world = &Arc::clone(&spawner.world);
+
         let mut state = world.state();
-        // Every client has a link, so the fallback is never used.
-        let link = state.link(client);
-        let (clock, wall, listeners) = link.map_or_else(
+        // Every client has a host, so the fallback is never used.
+        let host = state.client_host(client);
+        let (clock, wall, listeners) = host.map_or_else(
             || (world.server_clock.clone(), world.server_clock.clone(), Arc::default()),
-            |link| (link.clock.clone(), link.wall.clone(), Arc::clone(&link.listeners)),
+            |host| (host.clock.clone(), host.wall.clone(), Arc::clone(&host.listeners)),
         );
         drop(state);
+
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
         let clocks = Arc::new(ClientClock { monotonic: clock.clone(), wall: wall.clone() });
         let runtime_on = |spawner: Arc<dyn Spawn>| {
@@ -85,15 +98,15 @@ impl Sim {
 
         let (runtime, backend): (_, Arc<dyn LockBackend>) = match world.deployment.get() {
             Some(deployment) => {
-                let thread = Arc::new(Thread::new(tasks));
+                let thread = Arc::new(Thread::new(spawner));
                 let runtime = runtime_on(Arc::<Thread>::clone(&thread));
                 let runtime = with_simulated_thread(runtime, thread);
                 let inner = deployment.backend(client, life, &runtime);
                 let world = Arc::clone(world);
-                (runtime, Arc::new(Watched { world, client, life, inner, listeners }))
+                (runtime, Arc::new(TracedBackend { world, client, life, inner, listeners }))
             }
             None => {
-                let runtime = leasehold::__internal::for_replays(runtime_on(Arc::new(tasks)));
+                let runtime = leasehold::__internal::for_replays(runtime_on(Arc::new(spawner)));
                 let backend = SimBackend {
                     world: Arc::clone(world),
                     client,
@@ -101,47 +114,60 @@ impl Sim {
                     clock,
                     runtime: runtime.clone(),
                     capabilities: server.backend().capabilities(),
-                    votes: server.backend().voter().is_some(),
-                    hands_over: server.backend().handover().is_some(),
+                    has_voter: server.backend().voter().is_some(),
+                    has_handover: server.backend().handover().is_some(),
                     listeners,
                 };
                 (runtime, Arc::new(backend))
             }
         };
+
         let recorder =
-            Recorder::over(backend, clients.clone(), format!("c{client}")).forwarding_all();
-        let (wall, backend) = (Arc::new(wall), Arc::new(recorder));
-        Node { world: Arc::clone(world), client, life, runtime, wall, backend }
+            Recorder::over(backend, recording.clone(), format!("c{client}")).forwarding_all();
+        Node {
+            world: Arc::clone(world),
+            client,
+            life,
+            runtime,
+            wall: Arc::new(wall),
+            backend: Arc::new(recorder),
+        }
     }
 
-    /// Randomness that the seed decides, with a separate stream for each `number`.
+    /// Derives an independent random stream from the seed for each `number`.
     pub(super) fn entropy(&self, number: u64) -> Arc<dyn Entropy> {
         Arc::new(SeededEntropy::new(mix(self.seed ^ mix(number))))
     }
 
-    fn judge(&self, world: &World, server: &Server, clients: &Recording) -> Run {
+    /// Runs the lock checker on the server's history, and collects the results of the run.
+    fn finish(&self, world: &World, server: &Server, recording: &Recording) -> Run {
         let mut state = world.state();
-        let host = std::mem::take(&mut state.host);
+        let server_host = std::mem::take(&mut state.server);
         let mut findings = std::mem::take(&mut state.findings);
-        let slack = Slack { rate_ppm: host.ppm, jitter_ns: host.stepped_ns, ..Slack::EXACT };
+
+        // The checker must allow for what faults did to the server's clock.
+        let slack =
+            Slack { rate_ppm: server_host.ppm, jitter_ns: server_host.stepped_ns, ..Slack::EXACT };
         let limits = Limits { explored: 5_000_000, alive: 20_000 };
         let options = Options { slack, limits, ..Options::default() };
-        let ran = Criteria { options, ..Criteria::default() }.judge(server.history());
+        let result = Criteria { options, ..Criteria::default() }.judge(server.history());
+
         let mut undecided = None;
-        match ran.finding {
+        match result.finding {
             Some(generate::Finding::Undecided(reached)) => undecided = Some(reached.to_string()),
             Some(finding) => findings.insert(0, Finding::Backend(finding)),
             None => {}
         }
+
         let chooser = std::mem::replace(&mut state.chooser, Chooser::seeded(0));
         let replay =
-            SimReplay { seed: self.seed, plan: self.plan.clone(), choices: chooser.made() };
+            SimReplay { seed: self.seed, plan: self.plan.clone(), choices: chooser.into_choices() };
         Run {
-            history: clients.history(),
-            server: ran.history,
+            history: recording.history(),
+            server: result.history,
             options,
-            faults: std::mem::take(&mut state.notes),
-            missed: state.armed.missed(),
+            faults: std::mem::take(&mut state.fault_notes),
+            missed: state.triggers.missed(),
             coverage: std::mem::take(&mut state.coverage),
             trace: std::mem::take(&mut state.trace),
             findings,

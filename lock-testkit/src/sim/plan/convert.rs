@@ -1,11 +1,12 @@
 //! Converts between a [`Line`] and the public [`Fault`].
 //!
-//! Programs match on every variant of [`Action`] and [`Trigger`], so neither can get another one.
-//! Some lines are therefore values that would mean nothing otherwise, and the rest have their text
-//! as the name of their trigger. Only this file knows that.
+//! [`Action`] and [`Trigger`] are exhaustive public enums, so a new variant would be a breaking
+//! change. Lines without a variant are therefore encoded, either as an otherwise meaningless value,
+//! or with their whole text as the name of a point. This module hides that encoding.
 
 use super::{
-    Action, Change, EVENTS, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who,
+    Action, Change, EVENTS, Fault, FaultPlan, Leg, Line, LineAction, LineTrigger, Point, Span,
+    Trigger, Who,
 };
 
 const ASK: &str = "ask";
@@ -15,6 +16,7 @@ const EVENT_PREFIX: &str = "on ";
 /// The name of the trigger of `only N clients`.
 const THE_START: &str = "the start";
 
+/// The encoding of `unconfirm holder`.
 const UNCONFIRM: Action = Action::Crash { who: Who::Server, down: None };
 /// The action of the lines that no [`Action`] describes.
 const PLACEHOLDER: Action = Action::Crash { who: Who::Server, down: Some(Span::ZERO) };
@@ -30,6 +32,7 @@ impl FaultPlan {
 }
 
 impl Fault {
+    /// Decodes the fault.
     pub(crate) fn line(&self) -> Line {
         if let Trigger::Point { name, .. } = &self.when {
             if let Action::Crash { who: Who::Client(first @ 2..), .. } = self.action
@@ -37,37 +40,42 @@ impl Fault {
             {
                 return Line::only(first - 1);
             }
+
             if name.contains(' ')
                 && let Ok(line) = name.parse::<Line>()
             {
                 return if [PLACEHOLDER, line.what.action()].contains(&self.action) {
                     line
                 } else {
-                    // A program has changed the action since.
-                    Line { what: What::of(self.action).at(&line.when), text: None, ..line }
+                    // The user has changed the public `action` field after parsing.
+                    Line { what: LineAction::of(self.action).at(&line.when), text: None, ..line }
                 };
             }
         }
-        let when = When::of(&self.when);
-        Line::new(What::of(self.action).at(&when), when)
+
+        let when = LineTrigger::of(&self.when);
+        Line::new(LineAction::of(self.action).at(&when), when)
     }
 }
 
 impl Line {
-    /// Whether an action and a trigger can't say all of it.
+    /// Whether the line must be encoded as text, because no action and trigger can express it.
     pub(super) fn is_kept_as_text(&self) -> bool {
         self.what.action() == PLACEHOLDER || self.from != Span::ZERO || self.plus != Span::ZERO
     }
 
+    /// Encodes the line.
     fn fault(&self) -> Fault {
         let named = |name| Trigger::Point { name, nth: 1, client: None };
         let when = match self.when {
             _ if self.is_kept_as_text() => named(self.to_string()),
-            _ if matches!(self.what, What::Only(_)) => named(THE_START.to_owned()),
-            When::At(span) => Trigger::At(span),
-            When::Grant { nth, client } => Trigger::Grant { nth, client },
-            When::Message { operation, nth, client } => Trigger::Message { operation, nth, client },
-            When::Point { ref point, nth, client } => {
+            _ if matches!(self.what, LineAction::Only(_)) => named(THE_START.to_owned()),
+            LineTrigger::At(span) => Trigger::At(span),
+            LineTrigger::Grant { nth, client } => Trigger::Grant { nth, client },
+            LineTrigger::Message { operation, nth, client } => {
+                Trigger::Message { operation, nth, client }
+            }
+            LineTrigger::Point { ref point, nth, client } => {
                 Trigger::Point { name: point.name(), nth, client }
             }
         };
@@ -75,7 +83,7 @@ impl Line {
     }
 }
 
-impl What {
+impl LineAction {
     pub(super) const fn of(action: Action) -> Self {
         match action {
             UNCONFIRM => Self::Unconfirm,
@@ -90,9 +98,10 @@ impl What {
         }
     }
 
-    /// What the change of a message means at this moment.
-    pub(super) fn at(self, when: &When) -> Self {
-        let (&Self::Message { leg, change }, When::Point { point, .. }) = (&self, when) else {
+    /// Decodes a message fault at `ask` or `every-access` into the action that it stands for.
+    pub(super) fn at(self, when: &LineTrigger) -> Self {
+        let (&Self::Message { leg, change }, LineTrigger::Point { point, .. }) = (&self, when)
+        else {
             return self;
         };
         match (point, leg, change) {
@@ -105,8 +114,8 @@ impl What {
         }
     }
 
-    /// How it changes the message that is sent at its moment. A service may call one of its own
-    /// accesses `ask`, and the lines for a user's request then change the messages of that access.
+    /// Returns the action as a message fault, if it is one. If a service names one of its accesses
+    /// `ask`, the faults for user requests apply to that access's messages in this form.
     pub(crate) fn change(&self) -> Option<(Leg, Change)> {
         match self.action() {
             Action::Message { leg, change } => Some((leg, change)),
@@ -136,7 +145,7 @@ impl What {
     }
 }
 
-impl When {
+impl LineTrigger {
     pub(super) fn of(trigger: &Trigger) -> Self {
         match *trigger {
             Trigger::At(span) => Self::At(span),
@@ -150,9 +159,10 @@ impl When {
 }
 
 impl Point {
-    /// What a plan means by this name.
+    /// Decodes the name of a [`Trigger::Point`].
     pub(crate) fn of(name: &str) -> Self {
-        let event = EVENTS.into_iter().find(|it| name.strip_prefix(EVENT_PREFIX) == Some(*it));
+        let event =
+            EVENTS.into_iter().find(|event| name.strip_prefix(EVENT_PREFIX) == Some(*event));
         match (name, event, name.strip_prefix(SENDING_PREFIX)) {
             (ASK, ..) => Self::Ask,
             (EVERY_ACCESS, ..) => Self::EveryAccess,

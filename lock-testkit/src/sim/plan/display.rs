@@ -1,20 +1,22 @@
-//! Writes plans as text.
+//! Formats fault plans in the syntax that the parser accepts.
 
 use std::fmt;
 
 use super::{
-    Action, Change, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who, name,
+    Action, Change, Fault, FaultPlan, Leg, Line, LineAction, LineTrigger, Point, Span, Trigger,
+    Who, name,
 };
 
 impl fmt::Display for FaultPlan {
-    /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
+    /// Writes the faults on one line, separated by semicolons. An empty plan is `nothing`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
             return f.write_str("nothing");
         }
-        for (place, fault) in self.faults.iter().enumerate() {
-            let between = if place == 0 { "" } else { "; " };
-            write!(f, "{between}{fault}")?;
+
+        for (index, fault) in self.faults.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{fault}")?;
         }
         Ok(())
     }
@@ -28,13 +30,13 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        What::of(*self).fmt(f)
+        LineAction::of(*self).fmt(f)
     }
 }
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        When::of(self).fmt(f)
+        LineTrigger::of(self).fmt(f)
     }
 }
 
@@ -44,22 +46,24 @@ impl fmt::Display for Line {
         if let Some(text) = text {
             return f.write_str(text);
         }
+
         let request = Request(when);
         match what {
-            What::Only(_) => write!(f, "{what}"),
-            What::Cancel(None) => write!(f, "{what} {request}"),
-            What::Cancel(Some(span)) | What::Overlap(span) => {
+            LineAction::Only(_) => write!(f, "{what}"),
+            LineAction::Cancel(None) => write!(f, "{what} {request}"),
+            LineAction::Cancel(Some(span)) | LineAction::Overlap(span) => {
                 write!(f, "{what} {request} after {span}")
             }
-            What::Message { change: Change::Lose, .. } => write!(f, "{what} of {request}"),
-            What::Think(span)
-            | What::Latency(span)
-            | What::Message {
+            LineAction::Message { change: Change::Lose, .. } => write!(f, "{what} of {request}"),
+            LineAction::Think(span)
+            | LineAction::Latency(span)
+            | LineAction::Message {
                 change: Change::Delay(span) | Change::Reorder(span) | Change::Duplicate(span),
                 ..
             } => write!(f, "{what} of {request} by {span}"),
             _ => write!(f, "{what} {when}"),
         }?;
+
         for (word, span) in [("from", from), ("plus", plus)] {
             if *span != Span::ZERO {
                 write!(f, " {word} {span}")?;
@@ -69,8 +73,8 @@ impl fmt::Display for Line {
     }
 }
 
-/// The words of a line that come before its moment.
-impl fmt::Display for What {
+/// Writes the part of a line that precedes its trigger.
+impl fmt::Display for LineAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pause { who, span } => write!(f, "pause {who} for {span}"),
@@ -99,39 +103,39 @@ impl fmt::Display for What {
             Self::Overlap(_) => f.write_str("overlap"),
             Self::Cancel(_) => f.write_str("cancel"),
             Self::Block(who, span) => write!(f, "block {who} for {span}"),
-            // Such a line comes only from a text, which it keeps.
+            // Only the parser creates such lines, and they are displayed from their source text.
             Self::Redis(fault, span) => write!(f, "{fault:?} for {span}"),
         }
     }
 }
 
-/// The request that is sent at a moment: `renewal 2 of client 1`.
-struct Request<'a>(&'a When);
+/// Displays a trigger as the request that it matches, such as `renewal 2 of client 1`.
+struct Request<'a>(&'a LineTrigger);
 
 impl fmt::Display for Request<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            When::Message { operation, nth, client } => {
+            LineTrigger::Message { operation, nth, client } => {
                 write!(f, "{} {nth}", operation.word())?;
-                of_client(f, "of", *client)
+                write_client(f, "of", *client)
             }
-            When::Point { point, nth, client } => {
+            LineTrigger::Point { point, nth, client } => {
                 write!(f, "{} {nth}", name::encode_access(&point.name()))?;
-                of_client(f, "of", *client)
+                write_client(f, "of", *client)
             }
-            // This combination never happens. Its text says what it is.
+            // A message fault with any other trigger never fires, but must still be printable.
             other => write!(f, "request {other}"),
         }
     }
 }
 
-impl fmt::Display for When {
+impl fmt::Display for LineTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::At(span) => write!(f, "at {span}"),
             Self::Grant { nth, client } => {
                 write!(f, "after grant {nth}")?;
-                of_client(f, "to", *client)
+                write_client(f, "to", *client)
             }
             Self::Message { .. } => write!(f, "at {}", Request(self)),
             Self::Point { point, nth, client } => {
@@ -142,14 +146,14 @@ impl fmt::Display for When {
                     }
                     _ => write!(f, "before {} {nth}", name::encode(&point.name())),
                 }?;
-                of_client(f, "of", *client)
+                write_client(f, "of", *client)
             }
         }
     }
 }
 
-fn of_client(f: &mut fmt::Formatter<'_>, word: &str, client: Option<u32>) -> fmt::Result {
-    client.map_or(Ok(()), |client| write!(f, " {word} client {client}"))
+fn write_client(f: &mut fmt::Formatter<'_>, preposition: &str, client: Option<u32>) -> fmt::Result {
+    client.map_or(Ok(()), |client| write!(f, " {preposition} client {client}"))
 }
 
 impl fmt::Display for Who {

@@ -1,17 +1,19 @@
-//! Finds the lines of a plan that name what a setup does not have.
+//! Validates a fault plan against the topology. For example, `replica 2` needs two replicas.
 
 use super::{SimRedis, sentinel::Sentinel, setup::Topology};
-use crate::sim::plan::{Line, Place, RedisFault, What};
+use crate::sim::plan::{Line, LineAction, Place, RedisFault};
 
 impl SimRedis {
-    /// What these servers lack for this line to happen.
-    pub(super) fn lack(&self, line: &Line) -> Option<String> {
+    /// Returns why `line` can never take effect on this topology, or `None` if it can.
+    pub(super) fn line_error(&self, line: &Line) -> Option<String> {
         if line.event() == Some("promotion") && self.tuning.replicas == 0 {
-            return self.lack_of(Place::OldServer);
+            return self.place_error(Place::OldServer);
         }
-        let What::Redis(fault, _) = &line.what else { return None };
-        let of_places = fault.groups().concat().into_iter().find_map(|place| self.lack_of(place));
-        of_places.or_else(|| match fault {
+
+        let LineAction::Redis(fault, _) = &line.what else { return None };
+        let place_error =
+            fault.groups().concat().into_iter().find_map(|place| self.place_error(place));
+        place_error.or_else(|| match fault {
             RedisFault::Move { .. } if self.topology != Topology::Cluster => {
                 Some("only a Cluster has slots".to_owned())
             }
@@ -23,16 +25,18 @@ impl SimRedis {
             | RedisFault::Move { to: Place::Sentinel(_), .. } => {
                 Some("a Sentinel has no data and no replica".to_owned())
             }
-            RedisFault::Promote(_) => self.lack_of(Place::OldServer),
+            RedisFault::Promote(_) => self.place_error(Place::OldServer),
             _ => None,
         })
     }
 
-    fn lack_of(&self, place: Place) -> Option<String> {
+    /// Returns an error message if this topology has no such host.
+    fn place_error(&self, place: Place) -> Option<String> {
         let shards = self.topology.shards();
         let replicas = shards * self.tuning.replicas;
         let sentinels = if self.topology == Topology::Sentinels { Sentinel::COUNT } else { 0 };
-        let (word, number, count) = match place {
+
+        let (role, number, count) = match place {
             Place::Server(Some(number)) => ("server", number, shards),
             Place::Replica(number) => ("replica", number, replicas),
             // Only a replica can replace a primary.
@@ -40,9 +44,10 @@ impl SimRedis {
             Place::Sentinel(number) => ("sentinel", number, sentinels),
             Place::Server(None) | Place::Servers | Place::Clients(_) => return None,
         };
+
         (number as usize > count).then(|| match count {
-            0 => format!("this setup of Redis has no {word}"),
-            _ => format!("the last {word} of this setup of Redis is `{word} {count}`"),
+            0 => format!("this setup of Redis has no {role}"),
+            _ => format!("the last {role} of this setup of Redis is `{role} {count}`"),
         })
     }
 }
