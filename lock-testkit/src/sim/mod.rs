@@ -17,54 +17,29 @@
 //!
 //! The `simulator` page of [`leasehold::guide`] shows how to use it.
 
-mod access;
-mod armed;
-mod asking;
-mod backend;
-mod call;
-mod choices;
-mod claims;
-mod clock;
-mod coverage;
-mod deployment;
 mod driver;
-mod exchange;
-mod exit;
-mod first_use;
-mod healing;
-mod hunt;
-mod jobs;
-mod kept;
-mod ledger;
+mod faults;
+mod leases;
 mod machine;
-mod message;
 mod network;
 mod node;
 mod outcome;
 mod plan;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+mod search;
 mod server;
-mod settings;
-mod shrink;
 mod simulation;
-mod strike;
-mod tenure;
-mod thread;
-mod trace;
-mod waits;
-mod watched;
-mod way;
 mod world;
 
-pub(crate) use asking::RequestFaults;
-pub use choices::{Choices, ParseChoicesError};
-pub use coverage::Coverage;
-pub(crate) use exchange::{About, CallOutcome};
-pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
-pub(crate) use jobs::{JobAttempts, JobNote, Jobs};
-pub(crate) use kept::RetainedLease;
+pub(crate) use faults::requests::RequestFaults;
+pub(crate) use leases::leaks::RetainedLease;
+pub use leases::waits::Wait;
 pub use node::Node;
+pub use outcome::coverage::Coverage;
+pub(crate) use outcome::summary::{About, CallOutcome};
+pub use outcome::trace::Trace;
+pub(crate) use outcome::trace::{CallSite, Content, Ended, KeyList, Origin, Step, quote_name};
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
@@ -73,14 +48,13 @@ pub use plan::{
 pub(crate) use plan::{Line, LineAction, LineTrigger, Point, lines};
 #[cfg(feature = "redis")]
 pub use redis::SimRedis;
-pub(crate) use settings::Phases;
-pub use settings::Storm;
-pub(crate) use shrink::{NO_DB_RESPONSE, Parts, Smallest, shrink};
+pub(crate) use search::shrink::{NO_DB_RESPONSE, Parts, Smallest, shrink};
+pub use search::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
 pub use simulation::Sim;
-pub(crate) use trace::Ended;
-pub use trace::Trace;
-pub(crate) use trace::{CallSite, Content, KeyList, Origin, Step, quote_name};
-pub use waits::Wait;
+pub use simulation::choices::{Choices, ParseChoicesError};
+pub(crate) use simulation::jobs::{JobAttempts, JobNote, Jobs};
+pub(crate) use simulation::settings::Phases;
+pub use simulation::settings::Storm;
 
 /// The former name of [`PlanSearchResult`].
 #[deprecated(note = "renamed to `PlanSearchResult`")]

@@ -17,19 +17,19 @@ use leasehold::{
 };
 
 use super::{
-    armed::Triggers,
-    choices::Chooser,
-    clock::LocalClock,
-    coverage::Coverage,
-    deployment::{Deployment, Injection},
-    exchange::About,
-    ledger::{Claims, ServerLeases, Waits},
-    machine,
-    message::Reply,
-    outcome::{FaultNote, Finding},
+    faults::triggers::Triggers,
+    leases::ledger::{Claims, ServerLeases, Waits},
+    machine::{self, clock::LocalClock},
+    network::message::Reply,
+    outcome::{
+        FaultNote, Finding,
+        coverage::Coverage,
+        summary::About,
+        trace::{Step, Trace},
+    },
     plan::Change,
-    settings::Settings,
-    trace::{Step, Trace},
+    server::deployment::{Deployment, Injection},
+    simulation::{choices::Chooser, settings::Settings},
 };
 use crate::{call::Request, execute::Incoming};
 

@@ -13,9 +13,8 @@ use super::{Driver, Handler};
 use crate::{
     execute::panic_words,
     sim::{
-        message::Reply,
-        outcome::Finding,
-        trace::Step,
+        network::message::Reply,
+        outcome::{Finding, trace::Step},
         world::{ActiveFault, DelayedAccess, Envelope, Event, SERVER},
     },
 };

@@ -13,12 +13,10 @@ use super::Driver;
 use crate::{
     execute::panic_words,
     sim::{
-        first_use,
-        machine::{Machine, Turn},
-        outcome::Finding,
+        machine::{Machine, Turn, thread::thread_of},
+        outcome::{Finding, trace::Step},
         plan::Who,
-        thread::thread_of,
-        trace::Step,
+        server::warm_up,
         world::Event,
     },
 };
@@ -31,9 +29,9 @@ impl Driver<'_> {
         let start_of = |who| world.now() + world.state().triggers.start_of(who, world.settings.ttl);
         let beginning = start_of(Who::Clients);
         if beginning > world.now() {
-            let machine = first_use::spawn(&world, self.executor.incoming().clone());
+            let machine = warm_up::spawn(&world, self.executor.incoming().clone());
             self.machines
-                .extend(machine.map(|machine| (first_use::WARM_UP_CLIENT, Arc::new(machine))));
+                .extend(machine.map(|machine| (warm_up::WARM_UP_CLIENT, Arc::new(machine))));
         }
 
         let clients = world.state().client_hosts.len();

@@ -14,15 +14,12 @@ use futures::future::BoxFuture;
 use leasehold::Timestamp;
 
 use super::{
-    first_use::WARM_UP_CLIENT,
-    jobs::Jobs,
-    machine::{Machine, TokioContext},
+    machine::{Machine, TokioContext, thread::client_of},
     network::RevocationBroadcast,
     node::Node,
-    outcome::Finding,
-    server::Server,
-    thread::client_of,
-    trace::Step,
+    outcome::{Finding, trace::Step},
+    server::{Server, warm_up::WARM_UP_CLIENT},
+    simulation::jobs::Jobs,
     world::{Command, Event, SERVER, UnsentAccess, World},
 };
 use crate::execute::{Executor, Polled, TaskId, panic_words};

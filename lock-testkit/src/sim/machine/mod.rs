@@ -4,7 +4,9 @@
 //! gives it a turn, so a pause stops them and a crash drops them.
 
 mod blocking;
+pub(super) mod clock;
 mod panics;
+pub(super) mod thread;
 
 use std::{
     future::poll_fn,
@@ -20,8 +22,8 @@ use tokio::{
     task::JoinHandle,
 };
 
-use self::blocking::Gate;
-use super::{clock::LocalClock, settings::Settings};
+use self::{blocking::Gate, clock::LocalClock};
+use super::simulation::settings::Settings;
 
 /// The tokio runtime of one client process. Dropping it drops its tasks.
 pub(super) struct Machine {

@@ -17,7 +17,7 @@ use super::{
     setup::{PRIMARY_HOST_NAME, Topology},
     tcp::{Connection, Direction, PendingConnect},
 };
-use crate::sim::{clock::LocalClock, world::World};
+use crate::sim::{machine::clock::LocalClock, world::World};
 
 /// The interval of the periodic work of servers, Sentinels and TCP stacks.
 pub(super) const TICK: Duration = Duration::from_millis(250);

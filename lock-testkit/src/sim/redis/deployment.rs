@@ -10,11 +10,13 @@ use super::{
     socket::ClientMachine,
 };
 use crate::sim::{
-    armed::{Sends, TriggerEvent},
-    deployment::{Deploy, Deployment, Injection},
-    first_use::WARM_UP_CLIENT,
+    faults::triggers::{Sends, TriggerEvent},
+    outcome::trace::Step,
     plan::{Line, Point},
-    trace::Step,
+    server::{
+        deployment::{Deploy, Deployment, Injection},
+        warm_up::WARM_UP_CLIENT,
+    },
     world::World,
 };
 

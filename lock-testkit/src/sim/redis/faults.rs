@@ -13,8 +13,8 @@ use super::{
     tcp::Direction,
 };
 use crate::sim::{
-    deployment::Injection,
     plan::{Change, Keeps, Leg, Place, RedisFault, Who},
+    server::deployment::Injection,
 };
 
 /// What to do when a fault ends, besides removing its partitions and delays.

@@ -1,6 +1,9 @@
 //! The [`Sim`] builder, which configures and starts a run.
 
+pub(super) mod choices;
+pub(super) mod jobs;
 mod run;
+pub(super) mod settings;
 mod setup;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -8,15 +11,17 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use leasehold::{LockBackend, Runtime};
 
-use super::{
+use self::{
     choices::Choices,
-    hunt::Attempt,
     jobs::Jobs,
+    settings::{Phases, Settings, Storm},
+};
+use super::{
     node::Node,
     outcome::{Run, SimReplay},
     plan::FaultPlan,
+    search::Attempt,
     server::{BackendFactory, Instance, memory},
-    settings::{Phases, Settings, Storm},
 };
 
 /// A deterministic simulation of clients, a network and a lock server.

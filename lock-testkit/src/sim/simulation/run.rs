@@ -11,22 +11,18 @@ use leasehold::{
     runtime::{Entropy, SeededEntropy, Spawn},
 };
 
-use super::{Sim, setup::Components};
+use super::{Sim, choices::Chooser, setup::Components};
 use crate::{
     check::{Limits, lock::Options},
     generate::{self, Criteria, mix},
     model::lock::Slack,
     record::{Recorder, Recording},
     sim::{
-        backend::SimBackend,
-        choices::Chooser,
-        clock::ClientClock,
         driver::{Body, Driver},
-        node::Node,
+        machine::{clock::ClientClock, thread::Thread},
+        node::{Node, backend::SimBackend, traced_backend::TracedBackend},
         outcome::{Finding, Run, SimReplay},
         server::Server,
-        thread::Thread,
-        watched::TracedBackend,
         world::{Spawner, World},
     },
 };

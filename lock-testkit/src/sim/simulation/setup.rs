@@ -8,22 +8,18 @@ use std::{
 
 use leasehold::{Runtime, Timestamp, VirtualClock};
 
-use super::Sim;
+use super::{Sim, choices::Chooser};
 use crate::{
     execute::Executor,
     generate::mix,
     record::Recording,
     sim::{
-        armed::Triggers,
-        choices::Chooser,
-        clock::LocalClock,
-        coverage::Coverage,
-        ledger::Claims,
-        ledger::ServerLeases,
-        ledger::Waits,
+        faults::triggers::Triggers,
+        leases::ledger::{Claims, ServerLeases, Waits},
+        machine::clock::LocalClock,
+        outcome::{coverage::Coverage, trace::Trace},
         plan::{Line, LineAction},
         server::Server,
-        trace::Trace,
         world::{ClientHost, Event, EventQueue, SERVER, ServerHost, Spawner, State, World},
     },
 };

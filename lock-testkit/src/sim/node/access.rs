@@ -1,0 +1,231 @@
+//! Accesses to a store, which holds the data that the locks protect.
+//!
+//! The store executes every request that reaches it, even if the client has crashed or lost its
+//! lease since sending it.
+
+use std::{future, sync::Arc, time::Duration};
+
+use futures::channel::oneshot;
+
+use crate::sim::{
+    Node,
+    faults::{
+        messages::Delivery,
+        triggers::{Sends, TriggerEvent},
+    },
+    outcome::trace::{CallSite, Content, Origin, Step},
+    plan::{Change, Leg, LineAction, Point},
+    world::{DelayedAccess, Event, UnsentAccess},
+};
+
+/// How faults change the request or the reply of an access.
+fn delivery_of(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Delivery {
+    Delivery::of(changes.iter().filter(|(target, _)| *target == leg).map(|(_, change)| change), ttl)
+}
+
+/// How the two messages of an access are delivered.
+struct RoundTrip {
+    request: Delivery,
+    reply: Delivery,
+    /// Whether a `while sending` fault was injected.
+    has_send_fault: bool,
+}
+
+impl Node {
+    /// Passes the [point](Self::point) `name`, has the store run `work`, and returns its result.
+    /// `work` also returns a rendering of the data for the trace.
+    ///
+    /// If the future is dropped at the point, nothing is sent. If it is dropped later, `work` still
+    /// runs.
+    pub(crate) async fn access<R: Send + 'static>(
+        &self,
+        name: &str,
+        code: CallSite,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> R {
+        match self.round_trip(name, code, Sends::ReliableAccess, work).await {
+            Some(response) => response,
+            // Plans can delay the messages of this access, but not lose them.
+            None => future::pending().await,
+        }
+    }
+
+    /// Like [`access`](Self::access), but either message can be lost. It then returns `None` after
+    /// the operation timeout.
+    pub(crate) async fn try_access<R: Send + 'static>(
+        &self,
+        name: &str,
+        code: CallSite,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> Option<R> {
+        self.round_trip(name, code, Sends::FallibleAccess, work).await
+    }
+
+    /// Like [`access`](Self::access), but returns as soon as `work` has run. The caller must apply
+    /// the returned response delay.
+    pub(crate) async fn request<R: Send + 'static>(
+        &self,
+        name: &str,
+        code: CallSite,
+        content: Content,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> (R, Duration) {
+        let RoundTrip { request, reply, has_send_fault } =
+            self.prepare(name, Sends::ReliableAccess).await;
+        let origin = Origin::here(code, content);
+        (self.deliver(name, origin, request.delay, has_send_fault, work).await, reply.delay)
+    }
+
+    async fn round_trip<R: Send + 'static>(
+        &self,
+        name: &str,
+        code: CallSite,
+        sends: Sends,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> Option<R> {
+        let RoundTrip { request, reply, has_send_fault } = self.prepare(name, sends).await;
+        let timeout = self.world.settings.op_timeout();
+        if request.lost {
+            self.runtime.sleep(timeout).await;
+            return None;
+        }
+
+        let mut guard = AbandonGuard { node: self, name, is_waiting: true };
+        let origin = Origin::here(code, Content::Unknown);
+        let response = self.deliver(name, origin, request.delay, has_send_fault, work).await;
+
+        if reply.lost {
+            self.runtime.sleep(timeout).await;
+            self.world.trace(Step::Unheard { client: self.client, name: name.into() });
+        } else if !reply.delay.is_zero() {
+            self.runtime.sleep(reply.delay).await;
+        }
+
+        guard.is_waiting = false;
+        (!reply.lost).then_some(response)
+    }
+
+    /// Passes the point, injects its faults, and decides how both messages are delivered.
+    async fn prepare(&self, name: &str, sends: Sends) -> RoundTrip {
+        let changes = self.arrive_at(name, sends);
+        let ttl = self.world.settings.ttl;
+
+        let latency = {
+            let mut state = self.world.state();
+            let event = TriggerEvent::Point(&Point::EveryAccess, Sends::ReliableAccess);
+            for what in self.world.fire_triggers(&mut state, event, self.client) {
+                if let LineAction::Latency(span) = what {
+                    state.store_latency += span.of(ttl);
+                }
+            }
+            let max = state.store_latency;
+            state.random_latency(max)
+        };
+
+        // After a `while sending` fault, the request must leave in this poll so that nothing can
+        // cancel it.
+        let has_send_fault = self.inject_send_faults(name);
+        if !has_send_fault {
+            self.yield_now().await;
+        }
+
+        let [request, mut reply] =
+            [Leg::Request, Leg::Reply].map(|leg| delivery_of(leg, &changes, ttl));
+        reply.delay += latency;
+        RoundTrip { request, reply, has_send_fault }
+    }
+
+    /// Injects the `while sending` faults of this access. Returns whether there were any.
+    fn inject_send_faults(&self, name: &str) -> bool {
+        let mut state = self.world.state();
+        let notes_before = state.fault_notes.len();
+        if state.is_alive(self.client, self.life) {
+            let point = Point::Sending(name.to_owned());
+            let event = TriggerEvent::Point(&point, Sends::Nothing);
+            let _actions = self.world.fire_triggers(&mut state, event, self.client);
+        }
+        state.fault_notes.len() > notes_before
+    }
+
+    /// Has the store run `work` after `delay`, and traces it with the leases that the client held
+    /// when it sent the request.
+    async fn deliver<R: Send + 'static>(
+        &self,
+        name: &str,
+        origin: Origin,
+        delay: Duration,
+        has_send_fault: bool,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> R {
+        let world = Arc::clone(&self.world);
+        let client = self.client;
+        let point = Arc::from(name);
+        let held = world.state().leases_of(client, self.life, world.now());
+        let shared = world.state().leases.shared_mode(&held);
+
+        let traced_work = move || {
+            let (response, shows) = work();
+
+            let now = world.now();
+            let mut state = world.state();
+            let lease = held.last().copied();
+            let live = lease.is_some_and(|lease| state.is_live(lease, now));
+            let shows = shows.map(Arc::from);
+            let step = Step::Does { client, name: point, origin, held, shared, lease, live, shows };
+            state.trace.add(now.as_nanos(), step);
+            response
+        };
+
+        if delay.is_zero() && !has_send_fault {
+            traced_work()
+        } else {
+            self.send(name, delay, has_send_fault, traced_work).await
+        }
+    }
+
+    /// Schedules `work` as an event after `delay`, and waits for its result.
+    async fn send<R: Send + 'static>(
+        &self,
+        name: &str,
+        delay: Duration,
+        has_send_fault: bool,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> R {
+        let (sender, receiver) = oneshot::channel();
+        // Sending fails if the caller has dropped the access, which is fine.
+        let work = Box::new(move || drop(sender.send(work())));
+        let access = DelayedAccess { client: self.client, name: name.into(), work };
+
+        {
+            let mut state = self.world.state();
+            match state.client_host(self.client).filter(|host| has_send_fault && host.pauses > 0) {
+                Some(host) => host.unsent.push(UnsentAccess { delay, access }),
+                None => {
+                    state.events.schedule(self.world.now() + delay, Event::DelayedAccess(access));
+                }
+            }
+        }
+
+        match receiver.await {
+            Ok(response) => response,
+            // The store panicked: the run has failed.
+            Err(_) => future::pending().await,
+        }
+    }
+}
+
+/// Records in the trace if the caller drops an access that is in flight.
+struct AbandonGuard<'a> {
+    node: &'a Node,
+    name: &'a str,
+    is_waiting: bool,
+}
+
+impl Drop for AbandonGuard<'_> {
+    fn drop(&mut self) {
+        let Node { world, client, life, .. } = self.node;
+        if self.is_waiting && world.state().is_alive(*client, *life) {
+            world.trace(Step::Abandons { client: *client, name: self.name.into() });
+        }
+    }
+}
