@@ -94,8 +94,8 @@ fn the_guide_shows_code_that_is_tested() {
         include_str!("shop.rs"),
         include_str!("invoices.rs"),
         include_str!("on_redis.rs"),
-        include_str!("../../../example-service/tests/simulated.rs"),
-        include_str!("../../../lock-postgres/sqlx/src/simulated.rs"),
+        include_str!("../../../examples/service/tests/simulated.rs"),
+        include_str!("../../../examples/sqlx/src/simulated.rs"),
     ];
     let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
     let pieces: Vec<_> = pieces.collect();

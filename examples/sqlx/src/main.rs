@@ -16,7 +16,7 @@ use sqlx::PgPool;
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// In your project, a copy of this file is a migration.
-const FENCE: &str = include_str!("../../sql/fence.sql");
+const FENCE: &str = include_str!("../../../lock-postgres/sql/fence.sql");
 
 const ACCOUNTS: &str = "
     CREATE TABLE IF NOT EXISTS example_accounts (id bigint PRIMARY KEY, balance bigint NOT NULL);

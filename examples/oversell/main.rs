@@ -1,9 +1,8 @@
-//! A shop that sells more than it has, and the same shop under a lock, which does not.
+//! A shop that oversells without a lock, but not with one.
 //!
-//! Fifty people want one of ten items at the same time. Selling one takes a look at the stock, some
-//! work, and a write of what is left: three steps that another buyer's steps fall in between of.
-//! The same crowd comes twice, first without a lock, then with one; the table says what each round
-//! did.
+//! Fifty buyers want one of ten items at the same time. A sale reads the stock, does some work and
+//! writes the new stock, so concurrent sales can interleave. The demo runs once without a lock and
+//! once with one, and prints both results.
 //!
 //! ```text
 //! cargo run --example oversell
