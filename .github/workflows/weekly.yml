@@ -1,4 +1,4 @@
-# The release checks, and the long searches of `./test --long`. The step `search` draws new seeds each time, and prints them.
+# The release checks, and the long tests of `./test --long`. The step `new_seeds` prints the seeds that it picks.
 name: Weekly
 
 on:
@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [--all, cargo_test, search, planted, searches, mutants]
+        step: [--all, cargo_test, new_seeds, planted, randomized, mutants]
     steps:
       - uses: actions/checkout@v4
         with:

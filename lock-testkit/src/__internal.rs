@@ -1,5 +1,4 @@
-//! What only the search of the Redis backend uses. It is no part of the interface, and can change
-//! in any release.
+//! Internal API for the simulation of the Redis backend. It can change in any release.
 
 use std::time::Duration;
 
@@ -14,17 +13,17 @@ use crate::sim::{self, Attempt, FaultPlan, Run, Sim, SimRedis, Trace};
 /// How many smaller runs are tried at most.
 const TRIES: u32 = 300;
 
-/// The date of the search's servers, in µs. Its digests and its mirror depend on it.
-const SEARCH_DATE: u64 = 1_800_000_000_000_000;
+/// The date of the simulation's servers, in µs. Its digests and its mirror depend on it.
+const SIMULATION_DATE: u64 = 1_800_000_000_000_000;
 
 /// The same simulation on these servers, for clients that use no timer of tokio. Its plan may name
-/// what the servers lack, since a search draws some faults without regard to them.
+/// what the servers lack, since some faults are generated without regard to them.
 #[must_use]
 pub fn on_tuned_redis(sim: Sim, mut redis: SimRedis, tune: impl FnOnce(&mut Tuning)) -> Sim {
     tune(&mut redis.tuning);
     redis.checks_plans = false;
     redis.shortens_first_quarantine = false;
-    redis.wall_clock_ahead = SEARCH_DATE;
+    redis.wall_clock_ahead = SIMULATION_DATE;
     sim.on_redis(redis).timer_resolution(Duration::from_secs(1))
 }
 

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 
 mod acquiring;
-mod asking_again;
 mod background;
 mod backoff;
 mod batching;
@@ -18,19 +17,20 @@ mod everyday;
 mod executors;
 mod fenced;
 mod finishing;
-mod handed_on;
 mod handover;
 mod health;
 mod holding;
 mod kinds;
 mod late_polls;
 mod listing;
+mod macro_rules_functions;
 mod metrics;
 mod monitoring;
 mod outliving;
 mod paused_time;
 mod polling;
 mod releasing;
+mod retries;
 mod shutting_down;
 mod support;
 mod threads;

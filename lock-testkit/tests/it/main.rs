@@ -14,8 +14,6 @@ mod call;
 #[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;
-#[cfg(feature = "__slow_tests")]
-mod enrolled;
 mod extremes;
 #[cfg(feature = "__slow_tests")]
 mod false_positives;
@@ -31,6 +29,7 @@ mod harness;
 mod late_grants;
 mod linear;
 mod links;
+mod memory_faults;
 mod minimum_holds;
 mod mocks;
 mod offers;
@@ -40,10 +39,12 @@ mod on_redis;
 mod open_calls;
 #[cfg(feature = "__slow_tests")]
 mod order_in_real_time;
+#[cfg(feature = "__slow_tests")]
+mod own_backends;
 mod real_redis;
 mod recording;
 #[cfg(feature = "__slow_tests")]
-mod redis_words;
+mod redis_plan_syntax;
 mod samples;
 #[cfg(feature = "__slow_tests")]
 mod scale;
@@ -59,7 +60,6 @@ mod strict_mocks;
 mod suite_list;
 #[cfg(feature = "__slow_tests")]
 mod suite_mutants;
-mod switches;
 #[cfg(feature = "__slow_tests")]
 mod third_party;
 #[cfg(feature = "__slow_tests")]

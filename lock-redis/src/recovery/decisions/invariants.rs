@@ -1,6 +1,6 @@
 //! What must hold of a process's state after each decision. Only simulated processes check it.
 //!
-//! The numbers are those of `docs/internals/invariants.md`. The search checks the rest of each
+//! The numbers are those of `docs/internals/invariants.md`. The simulation checks the rest of each
 //! invariant from outside, where it sees the servers and all processes.
 
 use leasehold::Timestamp;

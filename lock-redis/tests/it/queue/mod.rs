@@ -4,10 +4,10 @@ mod administering;
 mod connections;
 mod crowds;
 mod dead;
+mod delivery;
 mod ending;
 mod executors;
 mod granting;
-mod hearing;
 mod limits;
 
 use std::time::Duration;

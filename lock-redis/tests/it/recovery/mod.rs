@@ -2,7 +2,6 @@
 //! later.
 
 mod connecting;
-mod doubt;
 mod drill;
 mod failover;
 mod flushes;
@@ -11,6 +10,7 @@ mod manifests;
 mod modes;
 mod restart;
 mod silent;
+mod unconfirmed_primary;
 
 use std::time::Duration;
 

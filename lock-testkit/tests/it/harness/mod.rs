@@ -13,12 +13,12 @@ mod log;
 mod mistakes;
 mod names;
 mod reach;
+mod report_text;
 mod reports;
 mod services;
 mod silence;
 mod small;
 mod subjects;
-mod told;
 
 #[allow(dead_code, reason = "its `main` is for the command")]
 #[path = "../../../examples/simulate.rs"]

@@ -7,7 +7,7 @@ use leasehold_testkit::harness::{Node, Sim, SimRedis};
 
 use super::{passes, seconds, sim};
 use crate::{
-    redis_words::{LINES, refusal},
+    redis_plan_syntax::{LINES, refusal},
     simulation::bodies::plan,
 };
 

@@ -7,7 +7,7 @@ use leasehold_testkit::{
 };
 
 use super::{passes, seconds, sim};
-use crate::{redis_words::refusal, simulation::bodies::transcript};
+use crate::{redis_plan_syntax::refusal, simulation::bodies::transcript};
 
 fn setups() -> [SimRedis; 6] {
     [

@@ -1,5 +1,5 @@
 //! Decides whether a lease had to survive, by "What each setup assumes" in
-//! `docs/internals/search.md`.
+//! `docs/internals/simulation.md`.
 //!
 //! Fault plans deliberately exceed these assumptions, so one run has both leases that must survive
 //! and leases that may be lost.

@@ -2,7 +2,7 @@
 //!
 //! Each seed generates a [`case`]: a [`deployment`], a [`workload`] and a plan of [`faults`]. The
 //! real `Locker`, backend and scripts run it in the testkit's simulator, and the [`oracle`] checks
-//! the result. See `docs/internals/search.md`.
+//! the result. See `docs/internals/simulation.md`.
 #![expect(clippy::print_stdout, reason = "this is a command")]
 
 mod case;
