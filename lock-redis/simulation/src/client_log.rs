@@ -70,7 +70,7 @@ pub(crate) struct ClientLog {
     /// How many unmonitored keys the workload has generated.
     pub(crate) private_keys: usize,
     pub(crate) acquisitions: Vec<Acquisition>,
-    /// The guards that exist now, each after the index of its acquisition.
+    /// The guards that exist now, each paired with the index of its acquisition.
     pub(crate) held: Vec<(usize, HeldLease)>,
     pub(crate) overlaps: Vec<Overlap>,
 

@@ -130,7 +130,7 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
         // Without this story, the page shows the time line of the leases, which explains a failure
         // of the lock better.
         let report = if self.is_about_the_service() {
-            report.told_by(story::tell(run, &self.calls), table(run))
+            report.with_story(story::tell(run, &self.calls), table(run))
         } else {
             report
         };

@@ -42,10 +42,12 @@ pub(super) fn folded(run: &Run) -> Vec<String> {
 /// A step as reports show it. They say more about an access than the text of a trace does.
 fn words(run: &Run, step: &Step) -> String {
     match step {
-        Step::Does { client, origin: Origin { content: Content::Overhead(does), .. }, .. } => {
+        Step::Access {
+            client, origin: Origin { content: Content::Overhead(does), .. }, ..
+        } => {
             format!("the driver of client {client} {does}")
         }
-        Step::Does { origin, .. } => format!("{step} ({})", origin.line()),
+        Step::Access { origin, .. } => format!("{step} ({})", origin.line()),
         _ => describe(run, step),
     }
 }
@@ -64,13 +66,15 @@ fn shape(step: &Step, text: String) -> String {
         Step::Sends { client, about, .. } => format!("{client} sends {about}"),
         Step::GivesUp { client, about, .. } => format!("{client} gives up {about}"),
         Step::Granted { client, keys, .. } => format!("{client} gets {keys}"),
-        Step::Hears { client, about, said: CallOutcome::Granted(_), .. } => {
+        Step::Receives { client, about, outcome: CallOutcome::Granted(_), .. } => {
             format!("{client} has {about}")
         }
-        Step::Hears { client, about, said, .. } => format!("{client} receives {about} {said}"),
-        Step::Believes { client, .. } => format!("{client} believes"),
+        Step::Receives { client, about, outcome, .. } => {
+            format!("{client} receives {about} {outcome}")
+        }
+        Step::LeaseConfirmed { client, .. } => format!("{client} believes"),
         Step::Arrives { .. }
-        | Step::Answers { .. }
+        | Step::Responds { .. }
         | Step::Lost { .. }
         | Step::Ended { .. }
         | Step::Storm { .. } => text.replace(char::is_numeric, ""),

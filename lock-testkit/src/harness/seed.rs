@@ -210,7 +210,7 @@ impl<'a, S: Subject> Seed<'a, S> {
         let Phases { stormy: usual, calm: rest } = sim.phase_lengths();
 
         // With a job, faults may happen for longer than usual.
-        let end = calm.run.trace.steps().find(|(_, step)| matches!(step, Step::Calm));
+        let end = calm.run.trace.steps().find(|(_, step)| matches!(step, Step::FaultPhaseEnded));
         let end = Duration::from_nanos(end.map_or(0, |(at_ns, _)| at_ns));
         let stormy = usual.max(end.saturating_sub(self.fleet.beginning));
 

@@ -94,7 +94,7 @@ impl Survey {
                         ttl: ttls.get(client).copied().unwrap_or_default(),
                     });
                 }
-                Step::Does { client, name, lease, shows, .. } => {
+                Step::Access { client, name, lease, shows, .. } => {
                     let changed = shown.replace(shows).is_some_and(|before| before != shows);
                     let Some(stops) = survey.stops.get_mut(name) else { continue };
                     let own = stops.iter().rposition(|stop| stop.client == *client && !stop.sends);
@@ -120,13 +120,13 @@ impl Survey {
                     if operation == Operation::Acquire {
                         asked.insert(*client, at);
                     }
-                    survey.longest_wait = survey.longest_wait.max(about.within);
+                    survey.longest_wait = survey.longest_wait.max(about.max_wait);
                 }
                 Step::Granted { client, keys, ttl, .. } => {
                     ttls.insert(*client, *ttl);
                     survey.keys.extend_from_slice(&keys.0);
                 }
-                Step::Hears { client, said: CallOutcome::Granted(_), .. } => {
+                Step::Receives { client, outcome: CallOutcome::Granted(_), .. } => {
                     let wait = asked.remove(client).map(|from| (from, at));
                     survey.waits.entry(*client).or_default().extend(wait);
 

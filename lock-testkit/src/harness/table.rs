@@ -71,7 +71,7 @@ pub(super) fn table(run: &Run) -> String {
     let mut table = Table::default();
     for (_, step) in run.trace.steps() {
         // A client that does nothing has no column.
-        if let Step::Words { client, .. } | Step::Sends { client, .. } = step {
+        if let Step::Log { client, .. } | Step::Sends { client, .. } = step {
             table.clients.entry(*client).or_default();
         }
     }
@@ -117,7 +117,7 @@ impl Table {
                 self.row(at_ns, Column::Server, &format!("lease {lease} {how}"));
                 self.live.retain(|live| live != lease);
             }
-            Step::Believes { client, lease, until_ns } => {
+            Step::LeaseConfirmed { client, lease, until_ns } => {
                 self.client(*client).lease = Some((*lease, *until_ns));
                 self.client(*client).failures.clear();
                 let until = Duration::from_nanos(*until_ns);
@@ -143,13 +143,13 @@ impl Table {
                     self.row(at_ns, Column::Client(*client), "releases its lease");
                 }
             }
-            Step::Hears {
+            Step::Receives {
                 client,
                 about,
-                said: said @ (CallOutcome::Refused { .. } | CallOutcome::Failed { .. }),
+                outcome: outcome @ (CallOutcome::Refused { .. } | CallOutcome::Failed { .. }),
                 ..
             } => {
-                self.failure(at_ns, *client, &format!("{about}: {said}"));
+                self.failure(at_ns, *client, &format!("{about}: {outcome}"));
             }
             Step::GivesUp { client, about, .. } => {
                 self.failure(at_ns, *client, &format!("stops waiting for its {about}"));
@@ -160,13 +160,15 @@ impl Table {
                     self.failure(at_ns, client, &words);
                 }
             }
-            Step::Does {
-                client, origin: Origin { content: Content::Overhead(does), .. }, ..
+            Step::Access {
+                client,
+                origin: Origin { content: Content::Overhead(does), .. },
+                ..
             } => {
                 let words = format!("the driver of client {client} {does}");
                 self.row(at_ns, Column::Store { wrong: false }, &words);
             }
-            Step::Does { client, name, origin, lease, live, shows, .. } => {
+            Step::Access { client, name, origin, lease, live, shows, .. } => {
                 let under = match lease {
                     Some(lease) if *live => format!("which holds lease {lease}"),
                     Some(lease) => format!("whose lease {lease} has ended"),
@@ -180,26 +182,26 @@ impl Table {
                     row.note = Some(origin.line());
                 }
             }
-            Step::Unheard { client, name } => {
+            Step::AccessResponseLost { client, name } => {
                 let words = format!("gets no response to its {}", quote_name(name));
                 self.row(at_ns, Column::Client(*client), &words);
             }
-            Step::Abandons { client, name } => {
+            Step::AccessDropped { client, name } => {
                 let words = format!("stops waiting for its {}", quote_name(name));
                 self.row(at_ns, Column::Client(*client), &words);
             }
-            Step::HangsUp { client } => {
+            Step::RequestDropped { client } => {
                 self.row(at_ns, Column::Client(*client), "a request is cancelled");
             }
-            Step::Words { client, words } => {
+            Step::Log { client, words } => {
                 self.client(*client).failures.clear();
                 self.row(at_ns, Column::Client(*client), words);
             }
-            Step::Begins { client, life, .. } if *life > 0 => {
+            Step::Starts { client, life, .. } if *life > 0 => {
                 self.client(*client).lease = None;
                 self.row(at_ns, Column::Client(*client), "restarts");
             }
-            Step::Begins { client, .. } if at_ns > 0 && self.clients.contains_key(client) => {
+            Step::Starts { client, .. } if at_ns > 0 && self.clients.contains_key(client) => {
                 self.row(at_ns, Column::Client(*client), "starts");
             }
             Step::Fault(words) => {
@@ -216,7 +218,7 @@ impl Table {
             Step::Storm { client, .. } => {
                 self.row(at_ns, Column::Client(*client), &step.to_string());
             }
-            Step::Over(words) => {
+            Step::FaultEnded(words) => {
                 let ends_now = |fault: &FaultNote| fault.words == *words && fault.to_ns == at_ns;
                 for (number, client) in &mut self.clients {
                     if let Some(place) = client.faults.iter().position(ends_now) {

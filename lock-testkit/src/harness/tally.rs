@@ -48,16 +48,16 @@ impl Tally {
             match step {
                 Step::Unsupported { what, .. } => drop(self.unsupported.insert(what)),
                 Step::Granted { ttl, .. } => self.longest_ttl = self.longest_ttl.max(*ttl),
-                Step::Hears { about, said, .. } if is_calm => {
-                    let (kind, words) = match said {
+                Step::Receives { about, outcome, .. } if is_calm => {
+                    let (kind, words) = match outcome {
                         CallOutcome::Failed { kind, message } => {
-                            (kind, format!("{said}: {message}"))
+                            (kind, format!("{outcome}: {message}"))
                         }
                         // Contention is what a lock is for.
                         CallOutcome::Refused { why, holders }
-                            if holders.is_empty() && about.asks_for_a_lease() =>
+                            if holders.is_empty() && about.requests_lease() =>
                         {
-                            (why, said.to_string())
+                            (why, outcome.to_string())
                         }
                         _ => continue,
                     };

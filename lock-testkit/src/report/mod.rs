@@ -116,7 +116,7 @@ impl Report {
     }
 
     /// Adds a [`Story`] for the HTML page.
-    pub(crate) fn told_by(self, summary: String, steps_html: String) -> Self {
+    pub(crate) fn with_story(self, summary: String, steps_html: String) -> Self {
         Self { story: Some(Story { summary, steps_html }), ..self }
     }
 

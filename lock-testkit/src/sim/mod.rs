@@ -37,7 +37,7 @@ pub(crate) use leases::leaks::RetainedLease;
 pub use leases::waits::Wait;
 pub use node::Node;
 pub use outcome::coverage::Coverage;
-pub(crate) use outcome::summary::{About, CallOutcome};
+pub(crate) use outcome::summary::{CallOutcome, RequestSummary};
 pub use outcome::trace::Trace;
 pub(crate) use outcome::trace::{CallSite, Content, Ended, KeyList, Origin, Step, quote_name};
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};

@@ -24,7 +24,7 @@ use super::{
     outcome::{
         FaultNote, Finding,
         coverage::Coverage,
-        summary::About,
+        summary::RequestSummary,
         trace::{Step, Trace},
     },
     plan::Change,
@@ -262,7 +262,7 @@ pub(super) struct ServerHost {
 #[derive(Debug)]
 pub(super) struct PendingCall {
     pub(super) client: u32,
-    pub(super) about: Arc<About>,
+    pub(super) about: Arc<RequestSummary>,
     /// Completes the call. `None` means that the connection broke.
     pub(super) reply_to: Sender<Option<Reply>>,
     /// Whether one of its messages was lost.

@@ -47,7 +47,7 @@ const TRIGGERS: [&str; 7] = [
     "on heartbeat",
 ];
 
-/// A builder for the faults of one storm.
+/// A builder for one burst of faults. It is unrelated to the testkit's `Storm` of fault rates.
 struct Storm<'a> {
     rng: &'a mut SeededRng,
     deployment: &'a Deployment,

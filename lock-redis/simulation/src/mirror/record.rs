@@ -9,7 +9,7 @@ use std::{
 use leasehold::__internal::Mutex;
 use leasehold_testkit::__internal::{Bytes, Data, Effects, Event, Observer, Reply, View};
 
-/// The sections of `INFO` that scripts read, in the order in which `told.lua` takes them.
+/// The sections of `INFO` that scripts read, in the order in which `info_shim.lua` takes them.
 const SECTIONS: [&str; 3] = ["server", "replication", "commandstats"];
 
 /// The recording of one server process, from its start to its end.

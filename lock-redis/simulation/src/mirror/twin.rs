@@ -39,7 +39,7 @@ pub(super) struct Twin<'a> {
     /// The simulated data, which the real server must match. `None` for a replica, whose data
     /// changes between commands.
     data: Option<Data>,
-    /// Maps the digest of each script to that of its version with `told.lua`.
+    /// Maps the digest of each script to that of its version with `info_shim.lua`.
     digests: BTreeMap<Bytes, Bytes>,
     tally: &'a mut Tally,
 }
@@ -160,7 +160,7 @@ impl<'a> Twin<'a> {
             "EVAL" => {
                 // The first line has the flags.
                 let patched =
-                    text(script).replacen('\n', concat!("\n", include_str!("told.lua")), 1);
+                    text(script).replacen('\n', concat!("\n", include_str!("info_shim.lua")), 1);
                 let digest = |source: &str| word(redis::Script::new(source).get_hash());
                 let original = mem::replace(script, word(&patched));
                 self.digests.insert(digest(text(&original)), digest(&patched));
@@ -252,7 +252,7 @@ fn ensure_equal(what: &str, simulated: &Reply, real: &Reply) -> Result {
         reply.write(&mut bytes);
         String::from_utf8_lossy(&bytes).replace("\r\n", " ")
     });
-    Err(format!("  {what} differ\n  imitated: {simulated}\n  real:     {real}").into())
+    Err(format!("  {what} differ\n  simulated: {simulated}\n  real:      {real}").into())
 }
 
 /// Formats a command on one line, without the source of a script.

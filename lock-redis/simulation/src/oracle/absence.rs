@@ -17,6 +17,9 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// After a Sentinel failover, the new epoch must wait this long unless the old primary is demoted.
+const SENTINEL_WAIT: Duration = Duration::from_secs(4);
+
 /// How long a holder that is out of contact may rely on an unpublished lease.
 pub(super) const CONTACT_LOSS_LIMIT: Duration = Duration::from_secs(4);
 
@@ -95,7 +98,7 @@ fn served_until(
             last.at + QUARANTINE_MARGIN
         }
         (Setup::Sentinels, OutageKind::Failover { demoted, .. }) => {
-            demoted.min(quarantine.begins + SECOND * 4)
+            demoted.min(quarantine.begins + SENTINEL_WAIT)
         }
         _ => Time::ZERO,
     };

@@ -38,7 +38,7 @@ impl Inspection<'_> {
                 lease.last_valid = self.now;
                 lease.latest_guard_expiry =
                     lease.latest_guard_expiry.max(self.now + guard.remaining());
-                lease.has_expired = guard.remaining() <= INSPECTION_INTERVAL;
+                lease.was_about_to_expire = guard.remaining() <= INSPECTION_INTERVAL;
             } else if !guard.is_notified() {
                 lease.last_unnotified = self.now;
             }

@@ -22,7 +22,7 @@ const OFFER_TTL: Duration = Duration::from_secs(3);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl<'a> Inspection<'a> {
-    /// The leases of a key on a server, each after the index of its acquisition.
+    /// The leases of a key on a server, each paired with the index of its acquisition.
     pub(super) fn leases(
         &self,
         server: usize,

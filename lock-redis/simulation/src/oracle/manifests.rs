@@ -37,7 +37,7 @@ impl<'a> Inspection<'a> {
         of_clients.map(|(_, tag)| tag.as_slice()).collect()
     }
 
-    /// The claims in a server's manifests, each after the index of its acquisition.
+    /// The claims in a server's manifests, each paired with the index of its acquisition.
     fn published(&self, server: usize) -> Vec<(usize, Published<'a>)> {
         let tags = self.registries_in_use(server).into_iter();
         let entries = tags.flat_map(|tag| claims::in_registry(self.view.data(server), tag));

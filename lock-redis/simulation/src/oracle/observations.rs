@@ -224,7 +224,7 @@ pub(super) struct LeaseObservations {
     /// The latest expiry that the guard has shown.
     pub(super) latest_guard_expiry: Time,
     /// Whether the guard was about to expire at `last_valid`.
-    pub(super) has_expired: bool,
+    pub(super) was_about_to_expire: bool,
 
     /// It had a guard, but its key was free on a server of the quorum.
     pub(super) lacks_a_vote: Intervals,

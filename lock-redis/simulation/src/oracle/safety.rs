@@ -137,7 +137,9 @@ pub(super) fn is_lost_without_cause(facts: &Facts<'_>, index: usize) -> Option<T
 
     let at = match (loss, release) {
         // After a pause, a process may read the rejection before it notices the expiry.
-        (Some(Loss::Refused), _) if facts.observed.leases[index].has_expired => return None,
+        (Some(Loss::Refused), _) if facts.observed.leases[index].was_about_to_expire => {
+            return None;
+        }
         (Some(Loss::Revoked | Loss::Refused), _) => at,
         (None, Some(ReleaseResponse { was_held: false, at }))
             if at < valid_until && !may_come_first(at) =>

@@ -34,6 +34,7 @@ impl LogEntry<'_> {
 
         let Acquisition { requested_at, options, .. } =
             self.worker.log.lock().acquisitions[self.request];
+        // The client's clock may run fast, and so end the wait slightly early.
         let is_in_time =
             self.worker.now() < requested_at + options.wait * 98 / 100 && !options.resumes;
         self.expect(
@@ -50,7 +51,9 @@ impl LogEntry<'_> {
     pub(super) fn expect(&self, is_expected: bool, rule: &'static str, excuse: Excuse) {
         let unexpected =
             UnexpectedResponse { rule, acquisition: self.request, at: self.worker.now(), excuse };
-        self.worker.log.lock().unexpected_responses.extend((!is_expected).then_some(unexpected));
+        if !is_expected {
+            self.worker.log.lock().unexpected_responses.push(unexpected);
+        }
     }
 
     /// Awaits a call of `finish`, and checks its result against what the guards have reported.

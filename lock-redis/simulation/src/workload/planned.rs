@@ -42,15 +42,9 @@ impl Worker {
         options: RequestOptions,
     ) -> Option<Outcome> {
         let mut request = if planned.action == Action::Resume {
-            self.locker.resume(
-                self.log
-                    .lock()
-                    .handovers
-                    .iter()
-                    .rfind(|detached| detached.key == key)?
-                    .handover
-                    .clone(),
-            )
+            let log = self.log.lock();
+            let detached = log.handovers.iter().rfind(|detached| detached.key == key)?;
+            self.locker.resume(detached.handover.clone())
         } else {
             self.request(&self.locker, key, options.share)
         };

@@ -79,11 +79,11 @@ impl<'a> Facts<'a> {
                         .entry(*lease)
                         .and_modify(|lease| lease.over = Some((at_ns, *how, place)));
                 }
-                Step::Believes { lease, .. } => {
+                Step::LeaseConfirmed { lease, .. } => {
                     facts.leases.entry(*lease).and_modify(|lease| lease.heard = true);
                 }
-                Step::Does { origin: Origin { content: Content::Overhead(_), .. }, .. } => {}
-                Step::Does { client, name, origin, held, shared, shows, .. } => {
+                Step::Access { origin: Origin { content: Content::Overhead(_), .. }, .. } => {}
+                Step::Access { client, name, origin, held, shared, shows, .. } => {
                     let changed = before.replace(shows).is_some_and(|before| before != shows);
                     let granted = facts.leases.keys().next_back().copied().unwrap_or(0);
                     let client = *client;
@@ -103,9 +103,9 @@ impl<'a> Facts<'a> {
                     };
                     facts.accesses.push(access);
                 }
-                Step::Unheard { client, name } => facts.unheard.push((*client, name)),
-                Step::Abandons { client, name } => facts.abandoned.push((*client, name)),
-                Step::HangsUp { client } => facts.hung_up.push((*client, at_ns)),
+                Step::AccessResponseLost { client, name } => facts.unheard.push((*client, name)),
+                Step::AccessDropped { client, name } => facts.abandoned.push((*client, name)),
+                Step::RequestDropped { client } => facts.hung_up.push((*client, at_ns)),
                 Step::Unconfirmed { lease, .. } if facts.leases.contains_key(lease) => {
                     facts.unconfirmed.push((*lease, at_ns));
                 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     harness::{Called, everyday::real_faults},
-    sim::{About, CallOutcome, LineAction, Operation, Run, Step},
+    sim::{CallOutcome, LineAction, Operation, RequestSummary, Run, Step},
 };
 
 /// How many answers a story lists. The trace has all.
@@ -18,7 +18,7 @@ const MOST: usize = 10;
 struct Exchange<'a> {
     client: u32,
     operation: Operation,
-    about: &'a About,
+    about: &'a RequestSummary,
     sent: Duration,
     /// When the client stopped waiting, and the answer if one came.
     end: Option<(Duration, Option<&'a CallOutcome>)>,
@@ -33,7 +33,7 @@ impl Exchange<'_> {
 
     fn answer(&self) -> String {
         match self.end {
-            Some((_, Some(said))) => said.to_string(),
+            Some((_, Some(outcome))) => outcome.to_string(),
             _ => "no response".to_owned(),
         }
     }
@@ -47,7 +47,7 @@ impl<'a> Exchanges<'a> {
         let mut all = BTreeMap::new();
         for (place, (at_ns, step)) in run.trace.steps().enumerate() {
             let at = Duration::from_nanos(at_ns);
-            let (call, said) = match step {
+            let (call, outcome) = match step {
                 Step::Sends { client, call, operation, about } if !marks.contains(&about.keys) => {
                     let exchange = Exchange {
                         client: *client,
@@ -60,13 +60,13 @@ impl<'a> Exchanges<'a> {
                     all.insert(*call, exchange);
                     continue;
                 }
-                Step::Hears { call, said, .. } => (call, Some(said)),
+                Step::Receives { call, outcome, .. } => (call, Some(outcome)),
                 Step::GivesUp { call, .. } | Step::Broken { call } => (call, None),
                 _ => continue,
             };
 
             if let Some(exchange) = all.get_mut(call) {
-                exchange.end = Some((at, said));
+                exchange.end = Some((at, outcome));
                 exchange.place = place;
             }
         }
@@ -126,7 +126,7 @@ impl<'a> Exchanges<'a> {
 
         let live = || facts.leases.values().filter(|lease| lease.over.is_none());
         let asked = self.0.values().rev().filter(|call| {
-            call.client == client && call.about.asks_for_a_lease() && call.sent >= since
+            call.client == client && call.about.requests_lease() && call.sent >= since
         });
         let refused: Vec<_> = asked.take_while(|call| !call.went_well()).collect();
 
@@ -174,7 +174,7 @@ impl<'a> Exchanges<'a> {
 /// How far the clocks of the clients were apart, if they were.
 pub(super) fn clocks(run: &Run) -> Option<String> {
     let begun = run.trace.steps().filter_map(|(_, step)| match step {
-        Step::Begins { client, ahead, .. } => Some((*ahead, *client)),
+        Step::Starts { client, ahead, .. } => Some((*ahead, *client)),
         _ => None,
     });
     let begun: Vec<_> = begun.collect();

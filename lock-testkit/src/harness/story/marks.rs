@@ -22,7 +22,7 @@ impl<'a> Marks<'a> {
             let Step::Sends { about, .. } = step else { continue };
             if about.is_for_mark {
                 marks.prefixes.extend(about.keys.0.iter().filter_map(prefix));
-            } else if about.asks_for_a_lease() {
+            } else if about.requests_lease() {
                 marks.service_keys.extend(about.keys.0.iter());
             }
         }

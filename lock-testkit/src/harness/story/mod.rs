@@ -110,7 +110,7 @@ impl Story<'_> {
                  responds, even after a timeout. {FENCING}"
             );
         }
-        if how == Ended::RanOut && !had_faults(self.run) {
+        if how == Ended::Expired && !had_faults(self.run) {
             return "The work outlasted the lease: add `keep_alive()`, or set a longer TTL."
                 .to_owned();
         }

@@ -72,7 +72,7 @@ impl Driver<'_> {
     }
 
     pub(super) fn run_access(&self, DelayedAccess { client, name, work }: DelayedAccess) {
-        self.world.trace(Step::Errand { client, name });
+        self.world.trace(Step::DelayedAccess { client, name });
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             self.report(Finding::Panicked { client, message: panic_words(&*panic) });
         }

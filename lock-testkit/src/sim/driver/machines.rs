@@ -62,7 +62,7 @@ impl Driver<'_> {
         let ahead = host.ahead;
         let clock = host.clock.clone();
         drop(state);
-        self.world.trace(Step::Begins { client, life, ahead });
+        self.world.trace(Step::Starts { client, life, ahead });
 
         let machine = Arc::new(Machine::new(clock, &self.world.settings));
         let tokio_context = Arc::clone(machine.tokio_context());

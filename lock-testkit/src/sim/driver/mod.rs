@@ -147,7 +147,7 @@ impl Driver<'_> {
 
     /// Ends every fault, and lets no new one begin.
     fn heal_all(&mut self) {
-        self.world.trace(Step::Calm);
+        self.world.trace(Step::FaultPhaseEnded);
         let mut state = self.world.state();
         state.stormy = false;
         let events = state.events.take_faults();
@@ -220,7 +220,7 @@ impl Driver<'_> {
             self.main_tasks.iter().find(|(_, body)| **body == task).map(|(client, _)| *client);
         if let Some(client) = client {
             self.main_tasks.remove(&client);
-            self.world.trace(Step::Ends { client });
+            self.world.trace(Step::Finishes { client });
         } else {
             self.handlers.retain(|handler| handler.task != task);
         }

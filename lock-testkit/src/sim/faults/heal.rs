@@ -18,7 +18,7 @@ impl World {
 
         if let Some(note) = state.fault_notes.get_mut(number) {
             note.to_ns = now.as_nanos();
-            state.trace.add(now.as_nanos(), Step::Over(Arc::clone(&note.words)));
+            state.trace.add(now.as_nanos(), Step::FaultEnded(Arc::clone(&note.words)));
         }
 
         match fault {

@@ -134,7 +134,7 @@ impl State {
         for (id, lease) in &mut self.leases.open {
             if !lease.has_ended && predicate(*id, lease) {
                 lease.has_ended = true;
-                let at = if how == Ended::RanOut { lease.until } else { now };
+                let at = if how == Ended::Expired { lease.until } else { now };
                 ended.push((at, lease.number));
             }
         }
@@ -146,7 +146,7 @@ impl State {
         ended.sort_unstable();
         for (at, lease) in ended {
             let step = Step::Ended { lease, how };
-            if how == Ended::RanOut {
+            if how == Ended::Expired {
                 self.trace.add_first(at.as_nanos(), step);
             } else {
                 self.trace.add(at.as_nanos(), step);
@@ -158,7 +158,7 @@ impl State {
 
     /// Records the end of the leases that have expired by now.
     fn expire_leases(&mut self, now: Timestamp) {
-        self.end_leases(now, Ended::RanOut, |_, lease| lease.until <= now);
+        self.end_leases(now, Ended::Expired, |_, lease| lease.until <= now);
     }
 
     /// Records that a client sends the release of a lease now.
@@ -227,7 +227,9 @@ impl World {
         let now = self.now().as_nanos();
         let mut state = self.state();
         if let Some(lease) = state.leases.open.get(&id).map(|lease| lease.number) {
-            state.trace.add(now, Step::Believes { client, lease, until_ns: until.as_nanos() });
+            state
+                .trace
+                .add(now, Step::LeaseConfirmed { client, lease, until_ns: until.as_nanos() });
         }
     }
 }

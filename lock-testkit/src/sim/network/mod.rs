@@ -13,7 +13,7 @@ use self::{call::Call, message::Reply};
 use super::{
     faults::{messages::Delivery, triggers::TriggerEvent},
     outcome::{
-        summary::{About, CallOutcome},
+        summary::{CallOutcome, RequestSummary},
         trace::Step,
     },
     plan::{Change, Leg, LineAction, RedisFault},
@@ -85,10 +85,10 @@ impl World {
         call: u64,
         request: &Request,
         max_wait: Duration,
-    ) -> Arc<About> {
+    ) -> Arc<RequestSummary> {
         let operation = request.operation();
         let now = self.now();
-        let about = Arc::new(About::of(request, max_wait));
+        let about = Arc::new(RequestSummary::of(request, max_wait));
         let step = Step::Sends { client, call, operation, about: Arc::clone(&about) };
         state.trace.add(now.as_nanos(), step);
 
@@ -183,7 +183,7 @@ impl World {
         let now = self.now();
         let mut state = self.state();
         state.record_response(envelope, requested_at, &mut reply, now);
-        state.trace.add(now.as_nanos(), Step::Answers { call: envelope.call });
+        state.trace.add(now.as_nanos(), Step::Responds { call: envelope.call });
 
         let at = now + state.random_latency(self.settings.latency);
         let Some(host) = state.client_host(envelope.client) else { return };
@@ -223,11 +223,11 @@ impl World {
         state: &mut State,
         client: u32,
         call: u64,
-        about: Arc<About>,
+        about: Arc<RequestSummary>,
         reply: &Reply,
     ) {
         let token = reply.token();
-        let step = Step::Hears { client, call, about, said: CallOutcome::of(reply) };
+        let step = Step::Receives { client, call, about, outcome: CallOutcome::of(reply) };
         state.trace.add(self.now().as_nanos(), step);
 
         if token.is_some() {

@@ -96,7 +96,7 @@ impl Node {
 
         if reply.lost {
             self.runtime.sleep(timeout).await;
-            self.world.trace(Step::Unheard { client: self.client, name: name.into() });
+            self.world.trace(Step::AccessResponseLost { client: self.client, name: name.into() });
         } else if !reply.delay.is_zero() {
             self.runtime.sleep(reply.delay).await;
         }
@@ -171,7 +171,8 @@ impl Node {
             let lease = held.last().copied();
             let live = lease.is_some_and(|lease| state.is_live(lease, now));
             let shows = shows.map(Arc::from);
-            let step = Step::Does { client, name: point, origin, held, shared, lease, live, shows };
+            let step =
+                Step::Access { client, name: point, origin, held, shared, lease, live, shows };
             state.trace.add(now.as_nanos(), step);
             response
         };
@@ -225,7 +226,7 @@ impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         let Node { world, client, life, .. } = self.node;
         if self.is_waiting && world.state().is_alive(*client, *life) {
-            world.trace(Step::Abandons { client: *client, name: self.name.into() });
+            world.trace(Step::AccessDropped { client: *client, name: self.name.into() });
         }
     }
 }

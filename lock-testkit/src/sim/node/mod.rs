@@ -203,7 +203,7 @@ impl Node {
     /// Writes a message to the trace.
     #[doc(alias = "log")]
     pub fn say(&self, message: impl Into<Arc<str>>) {
-        self.world.trace(Step::Words { client: self.client, words: message.into() });
+        self.world.trace(Step::Log { client: self.client, words: message.into() });
     }
 
     /// Returns the true time since the run began, for histories and final checks. A real client

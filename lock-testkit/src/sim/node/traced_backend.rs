@@ -13,7 +13,7 @@ use crate::{
     sim::{
         network::message::Reply,
         outcome::{
-            summary::About,
+            summary::RequestSummary,
             trace::{Ended, Step},
         },
         world::{Envelope, World},
@@ -39,7 +39,7 @@ struct InFlight<'a> {
     world: &'a World,
     envelope: Envelope,
     /// `None` once the response is recorded, or if the process had already ended.
-    about: Option<Arc<About>>,
+    about: Option<Arc<RequestSummary>>,
 }
 
 impl TracedBackend {

@@ -17,31 +17,31 @@ use crate::{
 /// What a request to the lock server is about. It displays as a phrase such as `acquire of "job"
 /// (exclusive)`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct About {
+pub(crate) struct RequestSummary {
     verb: &'static str,
     pub(crate) keys: KeyList,
     /// The mode and the number of permits, if it requests a lease.
     terms: Option<(Mode, u32)>,
     /// How long the client waits for the keys.
-    pub(crate) within: Duration,
+    pub(crate) max_wait: Duration,
     /// Whether it asks for a lease that sets or checks the mark of a job.
     pub(crate) is_for_mark: bool,
 }
 
-impl About {
-    pub(in crate::sim) fn of(request: &Request, within: Duration) -> Self {
+impl RequestSummary {
+    pub(in crate::sim) fn of(request: &Request, max_wait: Duration) -> Self {
         let keys = KeyList(request.keys().into_iter().cloned().collect());
         let terms = request.acquire_request().map(|acquire| (acquire.mode(), acquire.permits()));
         let is_for_mark = request.acquire_request().is_some_and(is_for_job_mark);
-        Self { verb: request.verb(), keys, terms, within, is_for_mark }
+        Self { verb: request.verb(), keys, terms, max_wait, is_for_mark }
     }
 
-    pub(crate) const fn asks_for_a_lease(&self) -> bool {
+    pub(crate) const fn requests_lease(&self) -> bool {
         self.terms.is_some()
     }
 }
 
-impl fmt::Display for About {
+impl fmt::Display for RequestSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.verb)?;
         if !self.keys.0.is_empty() {

@@ -4,7 +4,7 @@ use std::{fmt, panic::Location, sync::Arc, time::Duration};
 
 use leasehold::{LockKey, Mode};
 
-use super::summary::{About, CallOutcome};
+use super::summary::{CallOutcome, RequestSummary};
 use crate::sim::plan::{Change, Leg, Operation};
 
 /// The log of everything that happened in a run, in order.
@@ -23,7 +23,7 @@ struct Line {
 /// How the server ended a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ended {
-    RanOut,
+    Expired,
     Released,
     Revoked,
     HandedOver,
@@ -34,7 +34,7 @@ pub(crate) enum Ended {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::RanOut => "expired",
+            Self::Expired => "expired",
             Self::Released => "was released",
             Self::Revoked => "was revoked",
             Self::HandedOver => "was handed over",
@@ -47,24 +47,24 @@ impl fmt::Display for Ended {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
     /// A client process starts.
-    Begins {
+    Starts {
         client: u32,
         life: u32,
         /// How far its clocks were ahead of the server's at the start of the run.
         ahead: Duration,
     },
     /// A client's main task finishes.
-    Ends { client: u32 },
+    Finishes { client: u32 },
     /// A client sends a request to the lock server.
-    Sends { client: u32, call: u64, operation: Operation, about: Arc<About> },
+    Sends { client: u32, call: u64, operation: Operation, about: Arc<RequestSummary> },
     /// The server receives a request.
     Arrives { call: u64 },
     /// The server sends a response.
-    Answers { call: u64 },
+    Responds { call: u64 },
     /// A client receives a response.
-    Hears { client: u32, call: u64, about: Arc<About>, said: CallOutcome },
+    Receives { client: u32, call: u64, about: Arc<RequestSummary>, outcome: CallOutcome },
     /// A client stops waiting for a response, because the call timed out or was dropped.
-    GivesUp { client: u32, call: u64, about: Arc<About> },
+    GivesUp { client: u32, call: u64, about: Arc<RequestSummary> },
     /// A client uses a feature that the simulator does not support.
     Unsupported { client: u32, what: &'static str },
     /// A request or a response is lost.
@@ -74,7 +74,7 @@ pub(crate) enum Step {
     /// A client reaches a named point or access.
     Point { client: u32, name: Arc<str> },
     /// A delayed request of a client reaches a store.
-    Errand { client: u32, name: Arc<str> },
+    DelayedAccess { client: u32, name: Arc<str> },
     /// The server grants a lease. Later steps refer to it by the number `lease`.
     Granted {
         lease: u32,
@@ -88,11 +88,11 @@ pub(crate) enum Step {
     /// The server ends a lease.
     Ended { lease: u32, how: Ended },
     /// A client has received a grant or an extension of a lease.
-    Believes { client: u32, lease: u32, until_ns: u64 },
+    LeaseConfirmed { client: u32, lease: u32, until_ns: u64 },
     /// A client is told that it can't rely on a lease, which the server still has.
     Unconfirmed { client: u32, lease: u32 },
     /// A store executes an access.
-    Does {
+    Access {
         client: u32,
         name: Arc<str>,
         origin: Origin,
@@ -108,24 +108,24 @@ pub(crate) enum Step {
         shows: Option<Arc<str>>,
     },
     /// A store's response is lost.
-    Unheard { client: u32, name: Arc<str> },
+    AccessResponseLost { client: u32, name: Arc<str> },
     /// A client drops an access that it has sent.
-    Abandons { client: u32, name: Arc<str> },
+    AccessDropped { client: u32, name: Arc<str> },
     /// A request to the service of a client is dropped.
-    HangsUp { client: u32 },
+    RequestDropped { client: u32 },
     /// The fault with this description is injected.
     Fault(Arc<str>),
     /// The fault with this description ends.
-    Over(Arc<str>),
+    FaultEnded(Arc<str>),
     /// A storm changes a message of the call that this client has just sent.
     Storm { client: u32, leg: Leg, change: Change },
     /// The fault phase ends.
-    Calm,
+    FaultPhaseEnded,
     /// Something happens to the servers of a deployment.
     #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
     Servers(Arc<str>),
     /// A client logs a message.
-    Words { client: u32, words: Arc<str> },
+    Log { client: u32, words: Arc<str> },
 }
 
 /// The line of the user's code that makes an access, or that has opened its connection.
@@ -253,7 +253,7 @@ impl fmt::Display for Trace {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Begins { client, life, ahead } => {
+            Self::Starts { client, life, ahead } => {
                 let verb = if *life == 0 { "starts" } else { "restarts" };
                 write!(f, "client {client} {verb}")?;
                 if ahead.is_zero() || *life > 0 {
@@ -262,17 +262,17 @@ impl fmt::Display for Step {
                     write!(f, ", with its clock {ahead:?} ahead")
                 }
             }
-            Self::Ends { client } => write!(f, "client {client} finishes"),
+            Self::Finishes { client } => write!(f, "client {client} finishes"),
             Self::Sends { client, call, operation, about } => {
                 write!(f, "client {client} sends {} #{call}: {about}", operation.word())
             }
             Self::Arrives { call } => write!(f, "server receives #{call}"),
-            Self::Answers { call } => write!(f, "server responds to #{call}"),
-            Self::Hears { client, call, about, said: CallOutcome::Granted(token) } => {
+            Self::Responds { call } => write!(f, "server responds to #{call}"),
+            Self::Receives { client, call, about, outcome: CallOutcome::Granted(token) } => {
                 write!(f, "client {client} is granted token {token} by #{call}: {about}")
             }
-            Self::Hears { client, call, about, said } => {
-                write!(f, "client {client} receives the response to #{call}, {about}: {said}")
+            Self::Receives { client, call, about, outcome } => {
+                write!(f, "client {client} receives the response to #{call}, {about}: {outcome}")
             }
             Self::GivesUp { client, call, about } => {
                 write!(f, "client {client} stops waiting for #{call}, {about}")
@@ -285,21 +285,21 @@ impl fmt::Display for Step {
             Self::Point { client, name } => {
                 write!(f, "client {client} reaches {}", quote_name(name))
             }
-            Self::Errand { client, name } => {
+            Self::DelayedAccess { client, name } => {
                 write!(f, "store receives client {client}'s delayed {}", quote_name(name))
             }
             Self::Granted { lease, client, keys, token, .. } => {
                 write!(f, "server grants client {client} lease {lease} on {keys}, token {token}")
             }
             Self::Ended { lease, how } => write!(f, "lease {lease} {how}"),
-            Self::Believes { client, lease, until_ns } => {
+            Self::LeaseConfirmed { client, lease, until_ns } => {
                 let until = Duration::from_nanos(*until_ns);
                 write!(f, "client {client} considers lease {lease} valid until {until:?}")
             }
             Self::Unconfirmed { client, lease } => {
                 write!(f, "client {client} is told that lease {lease} is unconfirmed")
             }
-            Self::Does { client, name, lease, live, shows, .. } => {
+            Self::Access { client, name, lease, live, shows, .. } => {
                 write!(f, "store executes {} for client {client}, ", quote_name(name))?;
                 match lease {
                     Some(lease) if *live => write!(f, "which holds lease {lease}")?,
@@ -308,17 +308,17 @@ impl fmt::Display for Step {
                 }
                 shows.as_ref().map_or(Ok(()), |shows| write!(f, ": {shows}"))
             }
-            Self::Unheard { client, name } => {
+            Self::AccessResponseLost { client, name } => {
                 write!(f, "client {client} gets no response to its {}", quote_name(name))
             }
-            Self::Abandons { client, name } => {
+            Self::AccessDropped { client, name } => {
                 write!(f, "client {client} stops waiting for its {}", quote_name(name))
             }
-            Self::HangsUp { client } => {
+            Self::RequestDropped { client } => {
                 write!(f, "client {client}: a request is cancelled")
             }
             Self::Fault(what) => write!(f, "fault: {}", escape_controls(what)),
-            Self::Over(what) => write!(f, "fault ends: {}", escape_controls(what)),
+            Self::FaultEnded(what) => write!(f, "fault ends: {}", escape_controls(what)),
             Self::Storm { client, leg, change } => {
                 let message = match leg {
                     Leg::Request => format!("client {client}'s request to the lock server"),
@@ -334,8 +334,8 @@ impl fmt::Display for Step {
                 }
             }
             Self::Servers(words) => f.write_str(words),
-            Self::Calm => f.write_str("fault injection ends"),
-            Self::Words { client, words } => write!(f, "client {client}: {words}"),
+            Self::FaultPhaseEnded => f.write_str("fault injection ends"),
+            Self::Log { client, words } => write!(f, "client {client}: {words}"),
         }
     }
 }

@@ -18,7 +18,11 @@ pub(crate) async fn g2_a_downgraded_lease_keeps_its_token_and_age(trial: &Trial)
 
 /// Reduces `lease` to `permits`. If the backend does not support that, asserts that the call had no
 /// effect and returns `None`.
-async fn try_keep_permits(trial: &Trial, lease: &Lease, permits: u32) -> Option<Result<Downgrade>> {
+async fn keep_or_assert_unsupported(
+    trial: &Trial,
+    lease: &Lease,
+    permits: u32,
+) -> Option<Result<Downgrade>> {
     let leases_before = trial.inspect(&lease.key).await.leases.len();
     let result = trial.downgrader().keep_permits(&lease.key, lease.id, permits).await;
 
@@ -37,7 +41,7 @@ pub(crate) async fn g1_permits_given_back_are_free_and_no_others(trial: &Trial) 
     let [two, three] = [2, 3].map(|permits| trial.shared_request(&lease.key, 4, permits));
     trial.expect_held(&two).await;
 
-    let Some(result) = try_keep_permits(trial, &lease, 2).await else { return };
+    let Some(result) = keep_or_assert_unsupported(trial, &lease, 2).await else { return };
     assert_eq!(result.ok(), Some(Downgrade::Downgraded));
 
     trial.expect_held(&three).await;
@@ -53,7 +57,7 @@ pub(crate) async fn g7_who_waits_is_granted_permits_that_are_given_back(trial: &
     let waiter = trial.shared_request(&lease.key, 4, 2);
     let waiting = trial.expect_queued(&waiter, 1).await;
 
-    let Some(result) = try_keep_permits(trial, &lease, 2).await else { return };
+    let Some(result) = keep_or_assert_unsupported(trial, &lease, 2).await else { return };
     assert_eq!(result.ok(), Some(Downgrade::Downgraded));
     trial.expect_wait_granted(waiting, &waiter).await;
 }
@@ -63,13 +67,13 @@ pub(crate) async fn g8_permits_can_only_be_given_back(trial: &Trial) {
     let writer = trial.expect_lock(&trial.key("b")).await;
 
     for (lease, permits) in [(&permit, 2), (&writer, 1)] {
-        let Some(result) = try_keep_permits(trial, lease, permits).await else { return };
+        let Some(result) = keep_or_assert_unsupported(trial, lease, permits).await else { return };
         let rejection = result.map_err(|error| (error.kind(), error.effect()));
         assert_eq!(rejection, Err((ErrorKind::IdReused, Effect::None)), "{permits} of {lease:?}");
     }
 
     // Keeping all permits succeeds, because the call may be a retry after a lost response.
-    let retry = try_keep_permits(trial, &permit, 1).await.and_then(Result::ok);
+    let retry = keep_or_assert_unsupported(trial, &permit, 1).await.and_then(Result::ok);
     assert_eq!(retry, Some(Downgrade::Downgraded));
     trial.expect_granted(&trial.shared_request(&permit.key, 4, 3)).await;
 }

@@ -36,7 +36,7 @@ pub(crate) async fn g2_tokens_grow_over_a_long_idle_time(trial: &Trial) {
 }
 
 /// Keeps `lease` alive for ten long TTLs. In real time, renews it only once.
-async fn keep_renewing(trial: &Trial, lease: &Lease) {
+async fn assert_stays_renewable(trial: &Trial, lease: &Lease) {
     let is_simulated = trial.has_simulated_time();
     let renewals = if is_simulated { 30 } else { 1 };
     let interval = if is_simulated { trial.long_ttl().get() / 3 } else { trial.short_ttl().get() };
@@ -51,7 +51,7 @@ async fn keep_renewing(trial: &Trial, lease: &Lease) {
 pub(crate) async fn g3_a_lease_can_be_renewed_for_long(trial: &Trial) {
     let request = trial.request(&trial.key("a"), trial.long_ttl());
     let lease = trial.expect_granted(&request).await;
-    keep_renewing(trial, &lease).await;
+    assert_stays_renewable(trial, &lease).await;
 
     let leases = trial.inspect(&lease.key).await.leases;
     let leases: Vec<_> = leases.iter().map(|info| (info.token, &info.holder)).collect();
@@ -71,7 +71,7 @@ pub(crate) async fn g6_waiters_keep_their_places_for_long(trial: &Trial) {
         queue.push((trial.spawn_acquire_until(&request, deadline), request));
         trial.expect_waiters(&holder.key, position).await;
         if position == 2 {
-            keep_renewing(trial, &holder).await;
+            assert_stays_renewable(trial, &holder).await;
         }
     }
 

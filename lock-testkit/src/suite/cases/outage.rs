@@ -11,7 +11,7 @@ use leasehold::{
     backend::{Acquire, TryAcquire},
 };
 
-use crate::suite::{sequence::restart_and_recover, trial::Trial};
+use crate::suite::{sequence::restart_and_expect_recovery, trial::Trial};
 
 /// The minimum time between two probes. The interval grows, since a quarantine can take a minute.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
@@ -32,7 +32,7 @@ pub(crate) async fn g8_a_restart_makes_no_free_key_look_held(trial: &Trial) {
     }
 
     let start = trial.now();
-    let restart = restart_and_recover(trial).boxed().shared();
+    let restart = restart_and_expect_recovery(trial).boxed().shared();
 
     let mut probers = Vec::new();
     for client in &trial.clients {

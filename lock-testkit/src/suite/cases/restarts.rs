@@ -9,7 +9,7 @@ use leasehold::{
 use crate::{
     call::{Request, Response},
     suite::{
-        sequence::{had_no_effect, restart_and_recover, suspend_across_restart},
+        sequence::{had_no_effect, restart_and_expect_recovery, suspend_across_restart},
         trial::{Lease, Trial, expect_ok, ttl, with_min_hold, with_mode},
     },
 };
@@ -55,7 +55,7 @@ pub(crate) async fn g7_a_wait_outlasts_a_restart(trial: &Trial) {
     }
     trial.settle_fully().await;
 
-    restart_and_recover(trial).await;
+    restart_and_expect_recovery(trial).await;
     trial.settle().await;
 
     for (holder, wait) in holders.iter().zip(&mut waits) {
@@ -88,7 +88,7 @@ pub(crate) async fn g8_a_wait_keeps_its_deadline_over_a_restart(trial: &Trial) {
         trial.spawn_acquire_until(&trial.request(&holder.key, trial.long_ttl()), deadline);
 
     trial.sleep(timeout * 3 / 4).await;
-    restart_and_recover(trial).await;
+    restart_and_expect_recovery(trial).await;
     trial.wait_out(deadline.since(trial.now())).await;
 
     let due = trial.now();
@@ -243,7 +243,7 @@ pub(crate) async fn g4_a_revocation_is_not_repeated_after_a_restart(trial: &Tria
 
 /// Starts all calls, restarts the server while they are suspended, and returns their results.
 async fn send_across_restart(trial: &Trial, calls: &[InterruptedCall]) -> Vec<Result<Response>> {
-    let restart = restart_and_recover(trial).boxed().shared();
+    let restart = restart_and_expect_recovery(trial).boxed().shared();
     let mut sent = Vec::new();
     for InterruptedCall { call, polls } in calls {
         let call = call.send_to(&*trial.backend).boxed();

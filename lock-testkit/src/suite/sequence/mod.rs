@@ -30,7 +30,7 @@ use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
 pub(super) use self::{
     names::similar_names,
-    restart::{restart_and_recover, suspend_across_restart},
+    restart::{restart_and_expect_recovery, suspend_across_restart},
     send::had_no_effect,
     step::Mix,
 };
@@ -137,7 +137,7 @@ async fn play_batch(trial: &Trial, sequences: &[Sequence]) -> Result<(), Stop> {
             return Ok(());
         }
 
-        let restart = restart_and_recover(trial).boxed().shared();
+        let restart = restart_and_expect_recovery(trial).boxed().shared();
         try_join_woken(runs.iter_mut().map(|run| run.play_next(Some(restart.clone()))).collect())
             .await?;
 

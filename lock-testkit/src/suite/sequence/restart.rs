@@ -27,7 +27,7 @@ pub(in crate::suite) type Restart<'a> = Shared<BoxFuture<'a, Duration>>;
 
 /// Restarts the server, waits until every client can acquire a free key, and returns how long that
 /// took. A quarantine may last as long as the longest lease.
-pub(in crate::suite) async fn restart_and_recover(trial: &Trial) -> Duration {
+pub(in crate::suite) async fn restart_and_expect_recovery(trial: &Trial) -> Duration {
     // Let concurrent sequences send their calls first.
     trial.settle_briefly().await;
     let started_at = trial.now();
