@@ -20,7 +20,9 @@ IF lost_claims THEN
     UPDATE leasehold.meta SET floor = greatest(floor, leasehold.clock()) + 60000000,
         closed_until = leasehold.clock() + (date_part('epoch', failover_wait) * 1000000)::bigint;
     RAISE WARNING '% was missing: new locks wait for failover_wait', 'leasehold.claims' USING
-        HINT = format('If nobody holds a lock: UPDATE %s SET closed_until = 0', 'leasehold.meta');
+        HINT = format(
+            'Only if no process is still working under a lock: UPDATE %s SET closed_until = 0',
+            'leasehold.meta');
 END IF;
 
 -- Only of what is new: the rest keeps the grants that it was given. The other functions run with

@@ -41,8 +41,9 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
     if primaries.len() > 1 {
         let names = primaries.into_values().collect::<Vec<_>>().join(" and ");
         let reason = format!("{names} are primaries at once: two processes can hold one key");
-        let remedy = "stop the old primary. If it must keep running, stop all processes that take \
-                      locks, and remove it from their URLs";
+        let remedy = "stop all processes that take locks, then stop the old primary or remove it \
+                      from their URLs. The new primary lacks its locks and other writes since the \
+                      promotion";
         findings.push(Finding::new("hosts", Refuse, &reason, remedy));
     }
     findings

@@ -13,8 +13,10 @@ const PERSIST_WRITES: &str = "enable `appendfsync always`, which makes every wri
     If the server is configured by arguments or a generated file, add both settings there before \
     its next restart. Enabling `appendonly` without `CONFIG SET` makes Redis restart empty";
 
-pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine()` in all processes and the CLI \
-    (by default, it limits TTLs to 60 s and pauses new locks for 73 s after a restart or failover)";
+pub(super) const USE_FULL_QUARANTINE: &str = "use `full_quarantine()` in all processes \
+    (by default, it limits TTLs to 60 s, and pauses new locks for 73 s after a restart, a failover \
+    or a day without clients; the CLI needs LEASEHOLD_REDIS_FULL_QUARANTINE=on, and its cron jobs \
+    `--server-wait 90`)";
 
 /// Whether new locks wait until every lost lease has ended. Any other quarantine can end after
 /// `SHORTEST_QUARANTINE`.
