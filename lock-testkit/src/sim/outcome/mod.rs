@@ -273,23 +273,23 @@ impl fmt::Display for Finding {
             Self::Backend(finding) => write!(f, "the backend: {finding}"),
             Self::NotHeld { client, key, token, at_ns } => write!(
                 f,
-                "client {client} still relied on its lease on {key:?} with token {token} at {:?}, but the server had ended it",
+                "G3 client {client} still relied on its lease on {key:?} with token {token} at {:?}, but the server had ended it",
                 Duration::from_nanos(*at_ns)
             ),
             Self::TwoHolders { key, clients: (one, other), tokens: (old, new), at_ns } => write!(
                 f,
-                "clients {one} and {other} both relied on an exclusive lease on {key:?} at {:?}, with tokens {old} and {new}",
+                "G1 clients {one} and {other} both relied on an exclusive lease on {key:?} at {:?}, with tokens {old} and {new}",
                 Duration::from_nanos(*at_ns)
             ),
             Self::Orphan { client, key, token } => write!(
                 f,
-                "client {client} has finished, but its lease on {key:?} with token {token} is still on the server: a guard was \
+                "G5 client {client} has finished, but its lease on {key:?} with token {token} is still on the server: a guard was \
                  forgotten, or a task still has it. If that is intended, stop the task when the service is dropped, or in \
                  `Subject::stop`"
             ),
             Self::Stuck { clients, at_ns } => write!(
                 f,
-                "{} hangs: it was still running at the time limit of {:?}, after all faults had ended. If it only \
+                "G7 {} hangs: it was still running at the time limit of {:?}, after all faults had ended. If it only \
                  needs more time, shorten its sleeps and periods, or set `Sim::phases`",
                 describe_clients(clients), Duration::from_nanos(*at_ns)
             ),
@@ -301,7 +301,7 @@ impl fmt::Display for Finding {
             ),
             Self::Foreign { clients, at_ns } => write!(
                 f,
-                "{} hangs: since {:?}, it has been waiting for something that the simulation never delivers, such as a message \
+                "{} hangs: since {:?}, it has been waiting for something that did not come within the simulation, such as a message \
                  that nobody sends, a thread, a connection made outside the run, or a timer beyond `Sim::phases`",
                 describe_clients(clients), Duration::from_nanos(*at_ns)
             ),

@@ -122,7 +122,7 @@ fn a_service_that_never_answers_is_reported_as_stuck() {
 #[test]
 fn a_service_that_waits_for_something_foreign_is_told_so() {
     let told = finding(Counting::Foreign).to_string();
-    assert!(told.contains("the simulation never delivers"), "{told}");
+    assert!(told.contains("did not come within the simulation"), "{told}");
 }
 
 #[test]
