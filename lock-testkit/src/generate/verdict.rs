@@ -85,7 +85,7 @@ impl Criteria {
         match &ran.finding {
             // The linearizability report does not cover these findings.
             Some(finding @ (Finding::Broken(_) | Finding::Stuck(_))) => {
-                format!("{finding}\n{report}")
+                format!("{finding}\n\nthe separate check for linearizability:\n{report}")
             }
             _ => report.to_string(),
         }
