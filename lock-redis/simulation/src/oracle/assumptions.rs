@@ -20,6 +20,8 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 /// How long before and after an outage a process must be in contact.
 const CONTACT_MARGIN: Duration = Duration::from_secs(2);
+/// The guarantees allow a failover to lose a revocation that is "only seconds old".
+const RECENT_REVOCATION: Duration = Duration::from_secs(10);
 /// Replaces [`COPY_TIME`] in a fleet, whose processes take turns to read the registry.
 const FLEET_COPY_TIME: Duration = Duration::from_secs(7);
 /// How many seconds of writes a restart may lose without forgetting an absent holder's leases.
@@ -65,6 +67,7 @@ impl Facts<'_> {
                 beat.client == revoker.client && beat.at >= outage.back && beat.at + SECOND <= until
             });
             outage.kept_until <= revoked
+                && outage.down <= revoked + RECENT_REVOCATION
                 && (outage.back..=demoted).contains(&until)
                 && !has_switched
         };
