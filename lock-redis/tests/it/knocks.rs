@@ -27,6 +27,7 @@ async fn front(server: &RedisServer, least: usize) -> RedisConfig {
     let identity = authority.issue(&["localhost"]);
     let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
+    #[expect(deprecated, reason = "naming the `ring` provider is deprecated too")]
     let tls = ServerConfig::builder().with_no_client_auth();
     let acceptor =
         TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![certificate], key).unwrap()));
