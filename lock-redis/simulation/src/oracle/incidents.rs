@@ -240,10 +240,10 @@ fn exceeds_handshakes(facts: &Facts<'_>, incident: &Incident) -> Option<String> 
     // A sweep may need a connection of the pool, and a probe if an earlier incident has muted that.
     let allowed = needed + facts.deployment.shards() + 1;
 
-    // A stall can make the sweep repeat that probe, and a flush can also replace a lane.
-    let may_need_another = matches!(incident.kind, Kind::Stall | Kind::Flush);
+    // Such a sweep can need one more: the pool may have a second muted connection, a stall can
+    // repeat the probe, and a flush can also replace a lane.
     HOLDERS.into_iter().find_map(|client| {
-        let extra = may_need_another && sweeps_on_a_muted_connection(facts, client, incident);
+        let extra = sweeps_on_a_muted_connection(facts, client, incident);
         let allowed = allowed + u32::from(extra);
         let made = count(&facts.observed.dials, client, incident);
         (made > allowed).then(|| format!("{made} of one process, which needs {allowed}"))
