@@ -230,6 +230,8 @@ pub(crate) struct Revocation {
     pub(crate) requested_at: Time,
     /// `None` unless the call has succeeded.
     pub(crate) responded_at: Option<Time>,
+    /// Whether it succeeded without ending a lease, as when a concurrent call came first.
+    pub(crate) found_nothing: bool,
 }
 
 impl fmt::Debug for Process {

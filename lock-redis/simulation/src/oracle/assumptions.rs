@@ -38,6 +38,7 @@ impl Facts<'_> {
         let Some(revoked) = self.observed.leases[index].revoked else { return false };
         let ended_this_lease = |revocation: &&Revocation| {
             revocation.key == self.log.acquisitions[index].key
+                && !revocation.found_nothing
                 && (revocation.requested_at..=revocation.responded_at.unwrap_or(Time::MAX))
                     .contains(&revoked)
         };

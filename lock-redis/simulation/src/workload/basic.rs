@@ -129,13 +129,21 @@ impl Worker {
     }
 
     pub(super) async fn revoke_key(&self, key: usize) {
-        let revocation =
-            Revocation { key, by: self.process, requested_at: self.now(), responded_at: None };
+        let revocation = Revocation {
+            key,
+            by: self.process,
+            requested_at: self.now(),
+            responded_at: None,
+            found_nothing: false,
+        };
         let index = self.log.lock().revocations.len();
         self.log.lock().revocations.push(revocation);
 
-        if self.locker.revoke(self.key(key)).await.is_ok() {
-            self.log.lock().revocations[index].responded_at = Some(self.now());
+        if let Ok(revoked) = self.locker.revoke(self.key(key)).await {
+            let responded_at = Some(self.now());
+            let found_nothing = revoked.leases == 0;
+            self.log.lock().revocations[index] =
+                Revocation { responded_at, found_nothing, ..revocation };
         }
     }
 }
