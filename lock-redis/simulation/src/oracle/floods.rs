@@ -39,6 +39,9 @@ fn starves_waiters(facts: &Facts<'_>) -> Option<String> {
     };
     let waits: Vec<_> =
         facts.log.waits_among_tries.iter().filter(|wait| !overlaps_upload(wait)).collect();
+    if waits.is_empty() && !facts.log.waits_among_tries.is_empty() {
+        return Some("every wait overlaps the upload of a script, so none was checked".to_owned());
+    }
 
     let starved = waits.iter().filter(|wait| !wait.is_granted).count();
     (starved > waits.len() / 10)
