@@ -1,6 +1,6 @@
 //! The server's memory follows the locks that are held, not those that once were.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use futures::future::join_all;
 use leasehold::{Capability, Downgrade, LockBackend, Locker, wrap::QuorumBackend};
@@ -95,7 +95,8 @@ async fn the_manifest_of_a_process_goes_when_its_entries_have_ended() {
     let server = RedisServer::start();
     let gone = Locker::new(config(server.url()).connect().await.unwrap());
     gone.lock("k").ttl(Duration::from_secs(2)).await.unwrap().finish().await.unwrap();
-    drop(gone);
+    // If a background task still uses the backend, the thread waits at its exit, not in `drop`.
+    thread::spawn(|| drop(gone)).join().unwrap();
     assert_eq!(server.command(&["ZCARD", "lh:here"]).int(), 0, "it has signed off");
     assert_eq!(server.command(&["HLEN", "lh:notes"]).int(), 1, "and that outranks older copies");
     eventually("the next heartbeat removes it", async || {
