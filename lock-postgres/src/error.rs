@@ -35,7 +35,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ),
 ];
 
-const ENCRYPT: &str = if cfg!(feature = "tls") {
+const ENCRYPT: &str = if cfg!(feature = "__tls") {
     "for TLS, put `sslmode=require` into the url"
 } else {
     "TLS needs the feature `tls`"

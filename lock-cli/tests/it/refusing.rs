@@ -52,7 +52,7 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 #[test]
 fn certificates_are_given_by_flags_and_a_missing_one_is_named_at_once() {
     use leasehold_test_servers::secured::{Authority, Secured};
@@ -94,7 +94,7 @@ fn the_password_of_sentinels_comes_from_a_variable() {
     assert_eq!(running.ended().status, 0);
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(any(feature = "tls", feature = "tls-aws-lc-rs")))]
 #[test]
 fn without_tls_it_says_how_to_get_it() {
     let ended = Place::new().run(&["run", "--url", "rediss://127.0.0.1:1", "k", "true"]);

@@ -174,7 +174,7 @@ impl PostgresConfig {
     ///
     /// This enables verified TLS unless the URL sets `sslmode`. Defaults to the system's roots and
     /// the bundled web PKI roots.
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificate = Some(Pem::or_path("root_certificate", pem.into()));
         self
@@ -183,7 +183,7 @@ impl PostgresConfig {
     /// Sets the certificate and private key for mutual TLS, each as PEM data or a file path.
     ///
     /// Files are read for every new connection, so you can rotate them.
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn client_certificate(
         mut self,
         certificate: impl Into<Vec<u8>>,

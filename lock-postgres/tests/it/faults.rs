@@ -190,7 +190,7 @@ async fn a_cancellation_stays_open_for_pgbouncer_after_its_statement_has_ended()
     // The pool keeps this connection to the server.
     connect(pooler.url()).await;
     let mut urls = vec![pooler.socket_url(), format!("{}?sslmode=disable", pooler.url())];
-    urls.extend(cfg!(feature = "tls").then(|| format!("{}?sslmode=no-verify", pooler.url())));
+    urls.extend(cfg!(feature = "__tls").then(|| format!("{}?sslmode=no-verify", pooler.url())));
     // The server reads a cancellation a second after `lock_timeout` has ended the statement.
     server.sql("ALTER SYSTEM SET pre_auth_delay = 2");
     server.sql("SELECT pg_reload_conf()");

@@ -1,6 +1,6 @@
 //! Servers with TLS, as hosted services set them up.
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "__tls"))]
 #[test]
 fn tls_is_refused_with_the_name_of_its_feature() {
     let error =
@@ -9,7 +9,7 @@ fn tls_is_refused_with_the_name_of_its_feature() {
     assert!(error.to_string().contains("feature `tls`"), "{error}");
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod with_the_feature {
     use leasehold::ErrorKind;
     use leasehold_postgres::{PostgresConfig, Severity};

@@ -2,7 +2,8 @@
 
 mod address_map;
 mod builder;
-#[cfg(feature = "tls")]
+// Not `__tls`, because the API docs show this condition.
+#[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 mod certificates;
 mod credentials;
 mod machine;
@@ -12,7 +13,7 @@ mod unsafe_settings;
 mod url;
 mod url_options;
 mod validate;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod verifier;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -20,7 +21,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use leasehold::{__internal::Timeout, Runtime};
 
 pub(crate) use address_map::AddressMap;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 pub(crate) use certificates::Certificates;
 pub use credentials::Credentials;
 pub(crate) use credentials::Provider;
@@ -79,7 +80,7 @@ pub struct RedisConfig {
     pub(crate) runtime: Runtime,
     /// `None` outside of a simulation.
     pub(crate) machine: Option<Arc<dyn Machine>>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) certificates: Certificates,
     pub(crate) stores: Stores,
     clock: Option<String>,

@@ -40,11 +40,11 @@ struct Given {
     #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     quarantine_margin: Option<Duration>,
     unsafe_settings: Option<UnsafeSettings>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     root_certificate: Option<String>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     client_certificate: Option<String>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     client_key: Option<String>,
 }
 
@@ -74,7 +74,7 @@ impl Given {
         set(&mut config.quarantine_margin, self.quarantine_margin);
         set(&mut config.unsafe_settings, self.unsafe_settings);
 
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         {
             let pem = |given: Option<String>| given.map(|pem| Some(pem.into_bytes()));
             set(&mut config.certificates.root, pem(self.root_certificate));
@@ -107,11 +107,11 @@ impl Given {
             full_quarantine: read("full_quarantine", lookup)?,
             quarantine_margin: read("quarantine_margin", lookup)?,
             unsafe_settings: read("unsafe_settings", lookup)?,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             root_certificate: read("root_certificate", lookup)?,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             client_certificate: read("client_certificate", lookup)?,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             client_key: read("client_key", lookup)?,
         })
     }

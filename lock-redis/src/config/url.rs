@@ -64,7 +64,7 @@ impl Endpoints {
     }
 
     /// Whether connections have TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) fn is_tls(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
@@ -194,7 +194,7 @@ fn is_cut(url: &str) -> bool {
 }
 
 fn check_tls(url: &str) -> Result<()> {
-    if !cfg!(feature = "tls") {
+    if !cfg!(feature = "__tls") {
         return Err(Error::unsupported("rediss:// needs the feature `tls` of leasehold-redis"));
     }
     if url.contains('#') {

@@ -75,7 +75,7 @@ impl RedisConfig {
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
         self.sentinel_credentials()?;
         let endpoints = self.server.endpoints();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if let Ok(endpoints) = &endpoints {
             self.certificates.check(endpoints.is_tls())?;
         }

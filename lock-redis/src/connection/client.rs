@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::stream::Stream;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use super::tls::Tls;
 use crate::config::{Machine, RedisConfig, Socket};
 
@@ -60,7 +60,7 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
 pub(super) struct Transport {
     machine: Option<Arc<dyn Machine>>,
     user_timeout: Timeout,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     tls: Option<Tls>,
 }
 
@@ -69,13 +69,13 @@ impl Transport {
         Ok(Self {
             machine: config.machine.clone(),
             user_timeout: config.user_timeout,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             tls: Self::tls(config)?,
         })
     }
 
     /// `None` without TLS, or if that is left to the `redis` crate.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     fn tls(config: &RedisConfig) -> Result<Option<Tls>> {
         let certificates = &config.certificates;
         let is_ours = match config.server.endpoints()?.info.addr() {
@@ -159,7 +159,7 @@ impl Transport {
             (ConnectionAddr::Tcp(host, port), _) => {
                 Stream::new(self.open_tcp(host, *port, settings).await?, false)
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls), .. }) => {
                 Stream::new(
                     tls.secure(host, self.open_tcp(host, *port, settings).await?).await?,

@@ -11,7 +11,7 @@ mod probing;
 mod scan;
 mod socket;
 mod stream;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod tls;
 mod uploads;
 

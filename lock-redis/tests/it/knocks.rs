@@ -28,7 +28,7 @@ async fn front(server: &RedisServer, least: usize) -> RedisConfig {
     let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
     // `ServerConfig::builder` would install a provider for all other tests in this process.
-    #[allow(deprecated, reason = "`ring` is the only provider in this build")]
+    #[allow(deprecated, reason = "`ring` is the provider of the `tls` feature")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let tls = tls.unwrap().with_no_client_auth();

@@ -1,5 +1,5 @@
 //! `rediss://`: whom this process trusts, and how it shows who it is.
-#![cfg(feature = "tls")]
+#![cfg(feature = "__tls")]
 
 use std::{collections::BTreeMap, env, error::Error as _, fs, process::Command, time::Duration};
 

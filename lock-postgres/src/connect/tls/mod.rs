@@ -1,18 +1,18 @@
 //! TLS settings, backed by rustls or by a stub if the `tls` feature is disabled.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod verifier;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod with;
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "__tls"))]
 mod without;
 
 use std::sync::{Arc, OnceLock};
 
 use leasehold::{Error, Result};
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 pub(crate) use with::{Connector, Tls, is_refused_certificate};
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "__tls"))]
 pub(crate) use without::{Connector, Tls, is_refused_certificate};
 
 /// What `sslmode` asks for.
@@ -29,7 +29,7 @@ pub(crate) enum Mode {
 
 /// How a connection is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "nothing is encrypted"))]
+#[cfg_attr(not(feature = "__tls"), expect(dead_code, reason = "nothing is encrypted"))]
 pub(crate) enum Encryption {
     None,
     /// A socket of this host.
@@ -53,7 +53,7 @@ impl Pem {
     }
 
     /// The PEM text itself, or the path of a file with it.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) fn or_path(field: &'static str, given: Vec<u8>) -> Self {
         let file = str::from_utf8(&given).ok().and_then(|file| Self::read(field, file).ok());
         file.unwrap_or(Self::new(field, given))
@@ -72,7 +72,7 @@ impl Pem {
     }
 
     /// The error for a content that is not what it must be.
-    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "nothing is parsed"))]
+    #[cfg_attr(not(feature = "__tls"), expect(dead_code, reason = "nothing is parsed"))]
     fn refused(&self, bound: &str) -> Error {
         let unshown = || format!("{} bytes, not shown", self.content.len());
         let value = self.file.as_ref().map_or_else(unshown, |file| file.escape_debug().to_string());

@@ -7,7 +7,7 @@ mod planned;
 mod servers;
 mod sidecar;
 mod silence;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod unhealthy;
 mod versions;
 

@@ -155,7 +155,7 @@ async fn a_process_without_quarantine_leaves_a_hung_primary_when_it_is_replaced(
     assert!(pause < SECOND * 4, "{pause:?}");
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_try_waits_for_a_far_server_with_tls() {
     let secured = crate::support::secured::secured();

@@ -1,6 +1,6 @@
 //! What processes cost a server that has little processor time, or has just come back.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod secured;
 
 use std::sync::Arc;
