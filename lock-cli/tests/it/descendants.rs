@@ -81,6 +81,70 @@ fn the_key_is_kept_for_the_background_if_asked_or_if_the_command_was_cut_off() {
 }
 
 #[test]
+fn kill_remaining_lets_a_standby_replace_a_killed_service() {
+    let place = Place::new();
+    let elect = |service| {
+        place.start(&[
+            "elect",
+            "--signal-first",
+            "--kill-remaining",
+            "-k",
+            "0.5",
+            "k",
+            "-c",
+            service,
+        ])
+    };
+    let leader = elect("trap '' TERM; setsid sleep 60 & echo $! > worker; echo $$ > main; wait");
+    let main = place.line("main");
+    let standby = elect("[ -e /proc/$(cat worker) ] && echo overlap; echo elected");
+    until("the standby is queued", || place.in_use("k") == (1, 1));
+
+    signal(&main, "KILL");
+    let output = leader.ended();
+    assert_eq!((output.status, output.signal), (137, None), "{output:?}");
+    assert_eq!(standby.ended().out, "elected\n");
+}
+
+#[test]
+fn kill_remaining_holds_the_lock_during_cleanup_and_keeps_the_status() {
+    let worker = "trap 'echo TERM >> signals' TERM; echo $$ > worker
+        while [ -e work -a ! -e go ]; do sleep 0.1; done";
+
+    for (terminal, status) in [(false, "0"), (true, "3")] {
+        let place = Place::new();
+        fs::write(place.file("work"), worker).unwrap();
+        let job = format!("sh work & until [ -s worker ]; do sleep 0.1; done; exit {status}");
+        let line = format!("$L run --kill-remaining --ttl 4m -k 1m k -c '{job}'; echo $? > status");
+
+        let _shell = place.script(terminal, &line);
+        place.line("signals");
+        assert_eq!(place.in_use("k"), (1, 0));
+        assert!(runs(&place.line("worker")));
+
+        fs::write(place.file("go"), "").unwrap();
+        assert_eq!(place.line("status"), status);
+        assert_eq!(place.read("signals"), "TERM\n");
+        assert_eq!(place.in_use("k"), (0, 0));
+    }
+}
+
+#[test]
+fn elect_suggests_kill_remaining_and_spares_workers_by_default() {
+    let place = Place::new();
+
+    let leader = place.start(&["elect", "k", "-c", "sleep 60 & echo $! > worker; kill -9 $$"]);
+    let worker = place.line("worker");
+    until("the worker is reported", || leader.err().contains("the command has ended: "));
+    assert!(leader.err().contains(&format!("({worker}); --kill-remaining")), "{}", leader.err());
+    assert!(runs(&worker));
+    assert_eq!(place.in_use("k"), (1, 0));
+
+    signal(&worker, "KILL");
+    assert_eq!(leader.ended().status, 137);
+}
+
+#[test]
 fn orphans_that_end_do_not_stay_as_zombies() {
     let place = Place::new();
     let script = "(true & echo $! > orphan); echo > ready; sleep 60";

@@ -43,6 +43,7 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
         (&["run", "--ttl", "4", "-k", "2", "k", "true"], "1s"),
         (&["run", "--ttl", "31d", "k", "true"], "2592000s at most"),
         (&["run", "--limit", "0", "k", "true"], "limit"),
+        (&["run", "--kill-remaining", "--wait-for-all", "k", "true"], "cannot be used with"),
     ] {
         let ended = place.run(args);
         assert_eq!(ended.status, 64, "{args:?}: {}", ended.err);
