@@ -29,11 +29,14 @@ use crate::{
     status::{self, Failure, print_stderr},
 };
 use options::LockOptions;
-use supervisor::{CommandOutcome, Supervisor};
-use system::Signals;
+use supervisor::{CommandOutcome, POLL_INTERVAL, Supervisor};
 #[cfg(unix)]
 pub(crate) use system::run_watchdog;
+use system::{ProcessTree, Signals};
 use waiting::{Acquisition, WaitDeadline};
+
+/// How long helpers such as `tee` may take to follow the main process before they are reported.
+const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Runs a command while no other host does.
 pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
@@ -175,7 +178,9 @@ async fn run_under_lease(
 
     match outcome? {
         (CommandOutcome::Exited { status, left }, exit_signal) => {
-            report_background_processes(&left, key);
+            if let Some(mut processes) = left {
+                report_background_processes(&mut processes, key, runtime).await;
+            }
             let status = status::of(status);
             let cause = exit_signal.filter(|signal| signal.has_caused(status));
 
@@ -257,7 +262,20 @@ async fn deregister(
     signal
 }
 
-fn report_background_processes(left: &[String], key: &LockKey) {
+/// Warns of processes that outlast the grace period. The lock is already released, so neither
+/// signals nor the lease affect them.
+async fn report_background_processes(
+    processes: &mut ProcessTree,
+    key: &LockKey,
+    runtime: &Runtime,
+) {
+    let deadline = runtime.now() + HELPER_GRACE_PERIOD;
+    let mut left = processes.still_running();
+    while !left.is_empty() && runtime.now() < deadline {
+        runtime.sleep(POLL_INTERVAL).await;
+        left = processes.still_running();
+    }
+
     if !left.is_empty() {
         let left = left.join(", ");
         print_stderr(format_args!(

@@ -145,6 +145,32 @@ fn elect_suggests_kill_remaining_and_spares_workers_by_default() {
 }
 
 #[test]
+fn helper_that_exits_just_after_the_job_causes_no_warning() {
+    let place = Place::new();
+    // Like `tee`, the helper exits after the end of its input. The timed `read` delays that exit
+    // without starting a process.
+    let job = "mkfifo idle; exec > >(read line; read; read -t 0.1 <> idle; echo $line); echo done";
+
+    let output = place.run(&["run", "k", "bash", "-c", job]);
+    assert_eq!((output.status, &*output.out, &*output.err), (0, "done\n", ""));
+}
+
+#[test]
+fn watchdog_is_gone_once_a_daemon_runs_without_the_lock() {
+    let place = Place::new();
+
+    let cli = place.start(&["run", "k", "-c", "sleep 60 & echo $! > daemon; echo $PPID > wrapper"]);
+    let wrapper = place.line("wrapper");
+    let daemon = place.line("daemon");
+    until("the key is released", || place.in_use("k") == (0, 0));
+    assert!(children(&wrapper).iter().all(|child| child.contains(&format!("\nPid:\t{daemon}\n"))));
+
+    assert_eq!(cli.ended().status, 0);
+    assert!(runs(&daemon));
+    signal(&daemon, "KILL");
+}
+
+#[test]
 fn orphans_that_end_do_not_stay_as_zombies() {
     let place = Place::new();
     let script = "(true & echo $! > orphan); echo > ready; sleep 60";

@@ -138,6 +138,11 @@ impl ProcessTree {
         Vec::new()
     }
 
+    /// Always `None`, since dropping the job object ends its processes.
+    pub(in crate::run) fn into_remaining(self) -> Option<Box<Self>> {
+        None
+    }
+
     /// The job object has every process that the command has started.
     pub(in crate::run) const fn knows_all(&self) -> bool {
         true

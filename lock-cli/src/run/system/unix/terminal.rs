@@ -88,10 +88,15 @@ impl StopRequests {
         self.stops.by_key.store(false, SeqCst);
         self.stops.by_access.store(false, SeqCst);
     }
+
+    /// Lets the terminal suspend this process again.
+    pub(super) fn stop_deferring(&self) {
+        self.stops.obeyed.store(true, SeqCst);
+    }
 }
 
 impl Drop for StopRequests {
     fn drop(&mut self) {
-        self.stops.obeyed.store(true, SeqCst);
+        self.stop_deferring();
     }
 }
