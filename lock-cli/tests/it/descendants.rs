@@ -208,6 +208,54 @@ fn ctrl_c_ends_the_calling_script_unless_the_command_goes_on_well() {
 }
 
 #[test]
+fn ctrl_c_reaches_a_command_outside_the_foreground_group() {
+    for command in [
+        "timeout 60 sh job",
+        "-c 'timeout 60 sh job; true'",
+        "bash -c 'timeout 60 sh job | cat'",
+        "$L run inner timeout 60 sh job",
+        "setsid bash -c 'sh job; true'",
+    ] {
+        let place = Place::new();
+        let job = "trap 'echo > interrupted; exit 1' INT; echo > ready
+            while [ -e job ]; do sleep 0.1; done";
+        fs::write(place.file("job"), job).unwrap();
+        let mut shell = place.script(true, &format!("$L run k {command}; true"));
+        place.line("ready");
+
+        shell.types("\x03");
+        shell.ended();
+        assert!(place.file("interrupted").exists(), "{command}");
+        assert_eq!(place.in_use("k"), (0, 0), "{command}");
+    }
+}
+
+#[test]
+fn ctrl_c_arrives_once_and_spares_shielded_workers() {
+    let place = Place::new();
+    let work = "trap 'echo $1 >> interrupted' INT; echo > $1
+        while [ -e work -a ! -e go ]; do sleep 0.1; done";
+    fs::write(place.file("work"), work).unwrap();
+    let job = "set -m; sh work group & set +m; setsid -f timeout 60 sh work session
+        trap 'echo > forwarded' USR1; echo $PPID > wrapper; . ./work main";
+    fs::write(place.file("job"), job).unwrap();
+    let mut shell = place.script(true, "$L run k bash job; true");
+    for name in ["group", "session", "main"] {
+        place.line(name);
+    }
+
+    shell.types("\x03");
+    place.line("interrupted");
+    // Once this later signal is forwarded, `leasehold` has handled Ctrl-C.
+    signal(&place.line("wrapper"), "USR1");
+    place.line("forwarded");
+
+    fs::write(place.file("go"), "").unwrap();
+    shell.ended();
+    assert_eq!(place.read("interrupted"), "main\n");
+}
+
+#[test]
 fn ctrl_c_during_the_wait_ends_the_calling_script() {
     let place = Place::new();
     let _holder = place.start(&["run", "k", "-c", "echo > held; sleep 60"]);

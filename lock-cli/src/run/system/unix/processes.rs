@@ -15,7 +15,7 @@ pub(super) struct Process {
     /// Whether it has ended, and only waits for its parent to take note.
     pub(super) ended: bool,
     pub(super) stopped: bool,
-    name: String,
+    pub(super) name: String,
 }
 
 impl Process {
