@@ -121,7 +121,7 @@ impl Server {
         let has_url = self.url.is_some() || self.url_file.is_some();
 
         if error.kind() == ErrorKind::Unsupported && text.contains("feature `tls`") {
-            let how = "build this command with it, as `cargo install --features tls` does";
+            let how = "reinstall the CLI with TLS, by passing `--features tls-aws-lc-rs` to `cargo install`";
             return Failure::new(CONFIG, format!("{error}: {how}"));
         }
         if has_url && alone.is_err_and(|alone| alone.to_string() == text) {

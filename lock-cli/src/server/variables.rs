@@ -78,7 +78,7 @@ fn why(kind: Kind, proper: Option<&str>, name: &str) -> String {
 
 /// The names of the settings of a backend, or with `None` of the locker: those that it asks for.
 fn names(of: Option<Kind>) -> BTreeSet<String> {
-    // Redis has these only with the feature `tls`.
+    // Redis has these only with a TLS feature.
     let certificates = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map(str::to_owned);
     let names = RefCell::new(certificates.into_iter().filter(|_| of.is_some()).collect());
     let note = |name: &str| {
