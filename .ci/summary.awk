@@ -2,6 +2,8 @@
 #
 # An ignored case of the conformance suite (`g1_...`) needs a capability that its backend does not
 # declare, so it can never run there. Any other ignored test is skipped, unless a step ran it.
+#
+# The variable `linearizability` is the part of a test's name that precedes the backend it checks.
 
 # A case that found at run time that it does not apply. The runner counts it as passed.
 /not applicable: g[0-9]+_/ {
@@ -25,6 +27,10 @@
     if (verdict !~ /^ignored/) {
         ran[name] = 1
         if (verdict ~ /^FAILED/) failures = failures "  " substr(name, 6) "\n"
+        if (verdict ~ /^(ok|FAILED)/ && split(name, parts, linearizability) == 2) {
+            gsub(/_/, " ", parts[2])
+            checks = checks "linearizability " parts[2] ": " verdict "\n"
+        }
     } else if (name ~ /( |::)g[0-9]+_[^:]*$/) {
         not_applicable++
     } else {
@@ -39,6 +45,7 @@ END {
         skipped++
         reasons[ignored[name]]++
     }
+    printf "%s", checks
     if (not_applicable) {
         printf "not applicable: %d conformance cases need what their backend or fixture lacks\n",
             not_applicable
