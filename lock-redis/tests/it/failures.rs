@@ -175,6 +175,7 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
         unanswered(&server, async {
             let error = backend.try_acquire(&request).await.unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+            assert!(error.to_string().contains("the server is slow or unreachable"), "{error}");
             if is_long {
                 // Longer than a connection may be silent, even with its whole server.
                 backend.runtime().sleep(Duration::from_secs(32)).await;

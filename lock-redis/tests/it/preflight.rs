@@ -9,7 +9,8 @@ use leasehold_redis::{
 };
 
 use crate::support::{
-    RedisServer, Relay, builder, defaults, exclusive, granted, stand_in::StandIn,
+    RedisServer, Relay, builder, defaults, exclusive, granted, sentinels::watched,
+    stand_in::StandIn,
 };
 
 /// Settings of a server in which nothing is to be found.
@@ -125,6 +126,49 @@ async fn replicas_without_a_minimum_are_warned_of() {
     let failover = only(&usual, Check::Replicas);
     assert_eq!(failover.severity, Severity::Note);
     assert!(failover.reason.contains("two processes can then hold one key"), "{failover}");
+}
+
+/// With either kind of quarantine, a grant counts only if the Sentinels confirm its primary.
+#[tokio::test]
+async fn split_brain_with_sentinel_is_a_warning_only_without_quarantine() {
+    let (_primary, _replica, sentinels) = watched();
+    let config = defaults(sentinels.url());
+
+    for (config, severity) in [
+        (config.clone(), Severity::Note),
+        (config.clone().full_quarantine(), Severity::Note),
+        (config.without_quarantine(), Severity::Warn),
+    ] {
+        let report = config.connect().await.unwrap().preflight().await.unwrap();
+        let mut findings = report.findings().iter();
+        let split_brain = findings.find(|finding| finding.reason.contains("a partitioned primary"));
+        assert_eq!(split_brain.map(|finding| finding.severity), Some(severity), "{report}");
+    }
+}
+
+/// A procedure is safe only together with its caveats, which don't fit into one line.
+#[tokio::test]
+async fn persistence_finding_names_remedies_and_sections_but_no_procedure() {
+    let server = RedisServer::start();
+    let report = defaults(server.url()).connect().await.unwrap().preflight().await.unwrap();
+    let remedy = only(&report, Check::Persistence).remedy;
+
+    for name in ["fencing tokens", "`full_quarantine()`", "`appendfsync always`"] {
+        assert!(remedy.contains(name), "{remedy}");
+    }
+    for step in ["CONFIG", "appendonly", "--server-wait"] {
+        assert!(!remedy.contains(step), "{remedy}");
+    }
+
+    for (section, page) in
+        [("Persistence", "docs/redis.md"), ("The full quarantine", "docs/redis-failovers.md")]
+    {
+        assert!(remedy.contains(&format!("\"{section}\" in {page}")), "{remedy}");
+
+        let path = format!("{}/../{page}", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).unwrap();
+        assert!(text.contains(&format!("# {section}\n")), "{page} has no section {section:?}");
+    }
 }
 
 #[tokio::test]
