@@ -10,7 +10,7 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
     (
         UNTRUSTED,
         "not valid for name",
-        "the server's certificate is for another name: connect by a name that it has, or give that very certificate as `root_certificate`",
+        "the server's certificate is for another name: connect by a name that it has, or give that very certificate as `root_certificate`. Sentinel and Cluster announce IP addresses by default; see \"TLS and authentication\" in docs/redis.md",
     ),
     (
         UNTRUSTED,
