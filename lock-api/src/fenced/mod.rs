@@ -92,7 +92,9 @@ impl From<StaleFence> for crate::Error {
 /// assert_eq!(stock.read("apples", second.fence()).await?, FencedAccess::Done(None));
 /// assert!(matches!(stock.write("apples", stale, b"10").await?, FencedAccess::Stale(_)));
 /// assert_eq!(stock.write("apples", second.fence(), b"9").await?, FencedAccess::Done(()));
-/// second.finish().await?;
+///
+/// // The write is valid even if the lease has ended since, so don't fail with `finish`.
+/// drop(second);
 /// # Ok(()) }
 /// ```
 // With `track_caller` here, the testkit's store can name its caller also behind a `dyn`.

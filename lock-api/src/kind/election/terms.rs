@@ -21,21 +21,25 @@ pub(super) struct Terms {
     /// The current term. Its end is logged before its guard is dropped.
     current: Option<(Term, Guard)>,
     election: Election,
+    /// Whether the body has run in any term.
+    has_led: bool,
 }
 
 impl Terms {
     pub(super) const fn new(election: Election) -> Self {
-        Self { current: None, election }
+        Self { current: None, election, has_led: false }
     }
 
     /// Campaigns until this candidate leads, and returns the lease for the body.
     pub(super) fn begin(&mut self) -> BoxFuture<'_, Result<Lease>> {
         Box::pin(async move {
-            let guard = campaign(&self.election).await.inspect_err(|error| {
+            let result = campaign(&self.election).await.inspect_err(|error| {
                 if !self.election.locker.is_closing() {
                     self.report_end(&error.to_string());
                 }
-            })?;
+            });
+            let guard = result.map_err(|error| error.unknown_if(self.has_led))?;
+            self.has_led = true;
 
             let lease = guard.lease().clone();
             *self.election.owner.running.lock() = Some(lease.clone());

@@ -145,7 +145,7 @@ impl<B: ?Sized> Job<B> {
         async move {
             let mut schedule = Schedule::new(settings)?;
             while let Some((mut run, start)) = schedule.next().await? {
-                while let Some(lease) = run.next_attempt().await? {
+                while let Some(lease) = schedule.next_attempt(&mut run).await? {
                     // The output is not kept, so it need not be `Send`.
                     let failure = {
                         let loss = schedule.watch(&run, &lease);
@@ -279,6 +279,10 @@ impl<B: ?Sized> Job<B> {
     /// - [`LeaseLost`](crate::ErrorKind::LeaseLost) if the work was dropped for a lost lease.
     /// - [`Closed`](crate::ErrorKind::Closed) after a stop or a shutdown.
     /// - [`Internal`](crate::ErrorKind::Internal) for a [caught](Self::catch_panics) panic.
+    ///
+    /// The effect is [`Unknown`](crate::Effect::Unknown) if the work has begun, or if this call may
+    /// have set the mark. In that case, a retry can return `DoneElsewhere` although no work was
+    /// completed, unless the job uses [`until_done`](Self::until_done).
     ///
     /// # Cancellation safety
     /// The same as for [`run`](Self::run).
