@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use leasehold::{Guard, Locker, Loss, with_lock};
 use leasehold_memory::MemoryBackend;
 
-#[with_lock(locker = locker, key = "import:{file}", wait = "0s")]
+#[with_lock(locker = locker, key = "import:{file}", wait = "0s", keep_alive)]
 async fn import(locker: &Locker, file: &str) -> Result<usize> {
     if file.is_empty() {
         bail!("no file");
@@ -27,10 +27,10 @@ async fn anyhow_takes_every_error() -> Result<()> {
     assert_eq!(import(&locker, "12").await?, 12);
     assert_eq!(import(&locker, "").await.unwrap_err().to_string(), "no file");
 
-    let guard = locker.acquire("import:12").await.context("the first lock")?;
+    let guard = locker.lock("import:12").keep_alive().await.context("the first lock")?;
     let busy = import(&locker, "12").await.unwrap_err();
     assert!(busy.downcast_ref::<leasehold::Error>().is_some_and(leasehold::Error::is_contended));
     write_while_locked(&guard).await?;
-    guard.release().await?.or_lost()?;
+    guard.finish().await?;
     Ok(())
 }

@@ -17,7 +17,7 @@ struct Bank {
 
 #[async_trait]
 impl Payments for Bank {
-    #[with_lock(locker = self.locker, key = "payment:{order}", lease = lease)]
+    #[with_lock(locker = self.locker, key = "payment:{order}", keep_alive, lease = lease)]
     async fn pay(&self, order: u64, cents: u32) -> Result<String> {
         if cents == 0 {
             return Ok("nothing to pay".to_owned());

@@ -18,9 +18,12 @@ struct Arguments {
 
 async fn run(locker: &Locker, arguments: Arguments) -> leasehold::Result<&'static str> {
     let Arguments { key, ttl } = arguments;
-    let Some(_guard) = locker.lock(key).ttl(ttl.into()).keep_alive().try_acquire().await? else {
+    let Some(guard) = locker.lock(key).ttl(ttl.into()).keep_alive().try_acquire().await? else {
         return Ok("runs elsewhere");
     };
+
+    // The work goes here. `finish` fails if the lease was lost meanwhile.
+    guard.finish().await?;
     Ok("done")
 }
 

@@ -4,7 +4,7 @@ use eyre::{Result, WrapErr as _, ensure};
 use leasehold::{Locker, with_lock};
 use leasehold_memory::MemoryBackend;
 
-#[with_lock(locker = locker, key = "backup", wait = "0s")]
+#[with_lock(locker = locker, key = "backup", wait = "0s", keep_alive)]
 async fn back_up(locker: &Locker, free: u64) -> Result<()> {
     ensure!(free > 10, "only {free} GB free");
     Ok(())

@@ -8,13 +8,14 @@ use thiserror::Error;
 enum PayError {
     #[error("the card was declined")]
     Declined,
-    #[error("the payment could not be locked")]
+    /// Includes `LeaseLost`, after which the payment may have been made.
+    #[error("the payment's lock failed")]
     Lock(#[from] leasehold::Error),
     #[error("the lock was lost on the way")]
     Lost(#[from] Loss),
 }
 
-#[with_lock(locker = locker, key = "payment:{order}", wait = "0s", lease = lease)]
+#[with_lock(locker = locker, key = "payment:{order}", wait = "0s", keep_alive, lease = lease)]
 async fn pay(locker: &Locker, order: u64, cents: u32) -> Result<u32, PayError> {
     if cents > 10_000 {
         return Err(PayError::Declined);

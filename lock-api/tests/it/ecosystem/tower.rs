@@ -5,11 +5,12 @@ use std::{
     future::Future,
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
-use leasehold::{Error, Locker};
+use leasehold::Locker;
 use leasehold_memory::MemoryBackend;
-use tower::{Service, ServiceBuilder, ServiceExt as _, layer::layer_fn, service_fn};
+use tower::{BoxError, Service, ServiceBuilder, ServiceExt as _, layer::layer_fn, service_fn};
 
 #[derive(Clone)]
 struct OneAtATime<S> {
@@ -24,19 +25,22 @@ where
     S::Response: Send,
 {
     type Response = S::Response;
-    type Error = Error;
-    type Future = Pin<Box<dyn Future<Output = Result<S::Response, Error>> + Send>>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, BoxError>> + Send>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         self.inner.poll_ready(context).map_err(|never| match never {})
     }
 
     fn call(&mut self, customer: String) -> Self::Future {
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
-        let key = format!("customer:{customer}");
-        let answer = self.locker.with(key, async move |_lease| inner.call(customer).await);
-        Box::pin(async move { answer.await?.map_err(|never| match never {}) })
+        let lock = self.locker.lock(format!("customer:{customer}"));
+        let lock = lock.keep_alive().max_lifetime(Duration::from_secs(60));
+
+        // A task keeps the lock until the work ends, even if the caller drops this future.
+        let work = lock.with(async move |_lease| inner.call(customer).await);
+        Box::pin(async move { tokio::spawn(work).await??.map_err(|never| match never {}) })
     }
 }
 

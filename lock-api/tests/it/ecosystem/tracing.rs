@@ -13,7 +13,7 @@ async fn report(locker: &Locker, day: u32) -> Result<Option<u32>> {
     Ok(Some(day))
 }
 
-#[with_lock(locker = locker, key = "mail:{day}")]
+#[with_lock(locker = locker, key = "mail:{day}", keep_alive)]
 #[instrument(skip_all, fields(day))]
 async fn mail(locker: &Locker, day: u32) -> Result<bool> {
     locker.is_locked(format!("mail:{day}")).await
@@ -24,8 +24,8 @@ async fn spans_and_locks_go_together() -> Result<()> {
     let locker = Locker::new(MemoryBackend::new());
     assert_eq!(report(&locker, 1).await?, Some(1));
     assert!(mail(&locker, 1).await?);
-    let held = locker.lock("report:2").instrument(info_span!("by hand")).await?;
+    let held = locker.lock("report:2").keep_alive().instrument(info_span!("by hand")).await?;
     assert_eq!(report(&locker, 2).await?, None);
-    held.release().await?;
+    held.finish().await?;
     Ok(())
 }
