@@ -91,7 +91,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let left = stock.read("apples", next.fence())?;
     println!("left: {left:?}");
-    next.finish().await?;
+
+    // The fenced write is valid even if the lease has ended since, so don't fail with `finish`.
+    drop(next);
 
     if sold && !overwritten && left == Some(9) {
         Ok(())

@@ -7,7 +7,7 @@
 //! | Operation | During an outage |
 //! |---|---|
 //! | Writes | Fail closed, and never run without the lock. The error tells the caller to retry, and whether the write may have happened. |
-//! | Reads | Return the last known value and its age. |
+//! | Reads | Return the last known value, flagged as stale. |
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_degradation
@@ -63,7 +63,10 @@ impl From<Error> for ChangeError {
     fn from(error: Error) -> Self {
         if error.is_contended() {
             Self::Busy
-        } else if error.is_retryable() || error.is_lease_lost() {
+        } else if error.is_lease_lost() {
+            // Even if the failed call had no effect, earlier steps of the change remain.
+            Self::Later(Effect::Unknown)
+        } else if error.is_retryable() {
             Self::Later(error.effect())
         } else {
             Self::Failed(error)

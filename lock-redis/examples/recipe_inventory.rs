@@ -43,6 +43,7 @@ async fn write(store: &dyn FencedStore, fence: Fence, stock: u32) -> leasehold::
     store.write(ITEM, fence, stock.to_string().as_bytes()).await?.or_lost()
 }
 
+/// Returns whether an item was sold. After an error, the sale may still have been made.
 async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, Problem> {
     let request = locker.lock(format!("stock:{ITEM}")).wait(Duration::from_secs(30));
     let bought = async |lease: Lease| {
@@ -64,7 +65,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
 
     let stocking = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
     write(&*store, stocking.fence(), STOCK).await?;
-    stocking.finish().await?;
+    // The store has accepted the token, so the write is valid even if the lease has ended since.
+    drop(stocking);
 
     // A seller reads the stock and is paused. Then its lease is revoked, as if its ttl had run out.
     let paused = owner.acquire(format!("stock:{ITEM}")).await?;
@@ -87,7 +89,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
 
     let counting = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
     let left = read(&*store, counting.fence()).await?;
-    counting.finish().await?;
+    drop(counting);
     ensure(
         (sold, left) == (STOCK, 0),
         format_args!("sold {sold} of {STOCK}, and {left} are left"),

@@ -41,11 +41,13 @@ enum Outcome {
 
 #[derive(Clone, Copy)]
 struct Transfer {
-    /// Chosen and saved before the first attempt, and the same for each.
+    /// Chosen and saved before the first attempt, and reused by each retry. Numbers start at 1,
+    /// because entry 0 is the opening balance.
     number: usize,
     from: usize,
     to: usize,
-    amount: i64,
+    /// Unsigned, because a negative amount would debit `to` without checking its balance.
+    amount: u32,
 }
 
 /// The accounts. Each is a table of entries, by the number of their transfer.
@@ -62,6 +64,7 @@ impl Bank {
     /// stopped anywhere, and repeated.
     async fn shift(&self, locker: &Locker, transfer: Transfer) -> Result<Outcome, Problem> {
         let Transfer { number, from, to, amount } = transfer;
+        let amount = i64::from(amount);
         let giver = self.0.read(&format!("account:{from}")).await?;
         if !giver.contains_key(&number) && giver.values().sum::<i64>() < amount {
             return Ok(Outcome::TooLittle);
@@ -130,9 +133,9 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     // This transfer was cut off after the debit. Another process repeats it.
     let locker = place.locker("repeats").await?;
     let cut = Transfer { number: 100, from: 0, to: 1, amount: 1 };
-    bank.enter(cut.from, cut.number, -cut.amount).await?;
+    bank.enter(cut.from, cut.number, -i64::from(cut.amount)).await?;
     let missing = OPENING_BALANCE * 4 - bank.balances().await?.iter().sum::<i64>();
-    ensure(missing == cut.amount, format_args!("{missing} are missing halfway"))?;
+    ensure(missing == i64::from(cut.amount), format_args!("{missing} are missing halfway"))?;
     let repeated = transfer(&locker, &bank, cut).await?;
     ensure(repeated == Outcome::Done, format_args!("repeated: {repeated:?}"))?;
 

@@ -68,22 +68,22 @@ async fn withdraw_twice(redis: &str, postgres: &str) -> Result<i64, Error> {
     let first = locker.lock("account:1").keep_alive().await?;
     let paused = first.lease().clone();
     let seen_by_first = balance(&pool, &first).await?;
-    first.finish().await?;
+    drop(first);
 
-    let withdraw = async |second: Lease| {
-        let seen_by_second = balance(&pool, &second).await?;
+    let second = locker.lock("account:1").keep_alive().await?;
+    let seen_by_second = balance(&pool, &second).await?;
 
-        // The first holder wakes up, and writes as if it still had the lock.
-        match set_balance(&pool, &paused, seen_by_first - 30).await {
-            Err(error) if is_stale(&error) => println!("the first holder is refused: {error}"),
-            Err(error) => return Err(error),
-            Ok(()) => return Err("the first holder has written after its lease".into()),
-        }
+    // The first holder wakes up, and writes as if it still had the lock.
+    match set_balance(&pool, &paused, seen_by_first - 30).await {
+        Err(error) if is_stale(&error) => println!("the first holder is refused: {error}"),
+        Err(error) => return Err(error),
+        Ok(()) => return Err("the first holder has written after its lease".into()),
+    }
 
-        set_balance(&pool, &second, seen_by_second - 50).await?;
-        balance(&pool, &second).await
-    };
-    locker.lock("account:1").keep_alive().with(withdraw).await?
+    // Nothing may fail after this commit, or the caller might withdraw again.
+    let left = seen_by_second - 50;
+    set_balance(&pool, &second, left).await?;
+    Ok(left)
 }
 
 #[tokio::main]
@@ -104,5 +104,6 @@ mod tests {
         let redis = RedisServer::start();
         let postgres = PostgresServer::start();
         assert_eq!(super::withdraw_twice(&redis.url(), &postgres.url()).await.unwrap(), 50);
+        assert_eq!(postgres.sql("SELECT balance FROM example_accounts"), "50");
     }
 }
