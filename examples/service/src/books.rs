@@ -1,5 +1,7 @@
 //! The shop's data. PostgreSQL refuses a holder whose lease has passed to another.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use bb8_postgres::{
     PostgresConnectionManager,
@@ -29,12 +31,17 @@ impl Database {
         let manager = PostgresConnectionManager::new(url.parse()?, NoTls);
         let pool = Pool::builder().build(manager).await?;
 
+        // Connects before locking, so that an instance with a wrong URL blocks no others. Unlike
+        // `get`, this fails immediately and reports the cause.
+        let connection = pool.dedicated_connection().await?;
         let migrate = async |_| {
-            let connection = pool.get().await?;
             connection.batch_execute(leasehold_postgres::FENCE_SQL).await?;
             anyhow::Ok(connection.batch_execute(TABLES).await?)
         };
-        locker.lock("migration").keep_alive().with(migrate).await??;
+
+        // The wait outlasts a slow migration, and the lease of an instance that crashed in one.
+        let lock = locker.lock("migration").wait(Duration::from_secs(300));
+        lock.keep_alive().with(migrate).await??;
         Ok(Self(pool))
     }
 

@@ -7,7 +7,7 @@ mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use axum::{
     Router,
     extract::{Path, State},
@@ -20,6 +20,9 @@ use leasehold_redis::RedisBackend;
 use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{books::Database, shop::Shop};
+
+/// The time limit of a payment, including the wait for its lock.
+const PAYMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -55,7 +58,8 @@ async fn main() -> anyhow::Result<()> {
         () = locker.runtime().sleep(Duration::from_secs(10)) => tracing::warn!("work was cut off"),
     }
 
-    let report = locker.shutdown(Duration::from_secs(5)).await;
+    // This also waits for the payments whose clients have disconnected.
+    let report = locker.shutdown(PAYMENT_TIMEOUT).await;
     if !report.is_clean() {
         tracing::warn!(?report, "not all locks were released");
     }
@@ -73,7 +77,18 @@ async fn locker(url: &str) -> leasehold::Result<Locker> {
 }
 
 async fn pay(State(shop): State<Shop>, Path(order): Path<i64>) -> (StatusCode, &'static str) {
-    let error = match shop.pay(order).await {
+    // axum drops a handler when its client disconnects. A task continues, and records the charge.
+    let task = tokio::spawn(pay_with_timeout(shop, order));
+    task.await.unwrap_or((StatusCode::INTERNAL_SERVER_ERROR, "internal error"))
+}
+
+async fn pay_with_timeout(shop: Shop, order: i64) -> (StatusCode, &'static str) {
+    let result = tokio::select! {
+        result = shop.pay(order) => result,
+        // Releases the lock of a hung payment. The fence covers a write that is still running.
+        () = shop.locker.runtime().sleep(PAYMENT_TIMEOUT) => Err(anyhow!("timed out")),
+    };
+    let error = match result {
         Ok(true) => return (StatusCode::OK, "paid"),
         Ok(false) => return (StatusCode::OK, "paid before"),
         Err(error) => error,
@@ -82,7 +97,12 @@ async fn pay(State(shop): State<Shop>, Path(order): Path<i64>) -> (StatusCode, &
     tracing::warn!(order, "payment failed: {error:#}");
     match error.downcast_ref().map(leasehold::Error::kind) {
         Some(ErrorKind::Contended) => (StatusCode::CONFLICT, "another payment is under way"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "try again"),
+        // After a lost lease, a timeout or a database error, the order may be paid. A retry is safe
+        // only because `Shop::pay` is idempotent.
+        Some(ErrorKind::Unavailable | ErrorKind::LeaseLost) | None => {
+            (StatusCode::SERVICE_UNAVAILABLE, "try again")
+        }
+        Some(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
     }
 }
 
@@ -97,11 +117,24 @@ async fn ready(State(shop): State<Shop>) -> (StatusCode, String) {
     }
 }
 
-/// Ready at SIGTERM, or on Windows at Ctrl-C.
+/// Completes on SIGTERM or Ctrl-C.
+#[cfg(unix)]
 fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    #[cfg(unix)]
-    let mut signal = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    #[cfg(windows)]
+    use tokio::signal::unix::{SignalKind, signal};
+
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// Completes on Ctrl-C.
+#[cfg(windows)]
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     let mut signal = tokio::signal::windows::ctrl_c()?;
     Ok(async move { signal.recv().await.unwrap_or_default() })
 }

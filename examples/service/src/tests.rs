@@ -6,10 +6,11 @@ use std::{
 };
 
 use anyhow::Result;
-use leasehold::{Lease, Locker, VirtualClock, async_trait};
+use axum::http::StatusCode;
+use leasehold::{Effect, Error, ErrorKind, Lease, Locker, VirtualClock, async_trait};
 use leasehold_memory::MemoryBackend;
 
-use crate::{books::Books, shop::Shop};
+use crate::{books::Books, pay_with_timeout, shop::Shop};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -68,6 +69,19 @@ async fn an_order_is_paid_once() {
     let (first, second) = tokio::try_join!(one.pay(7), other.pay(7)).unwrap();
     assert_ne!(first, second);
     assert_eq!(books.all(), ["payment 7"]);
+}
+
+#[tokio::test]
+async fn permanent_lock_error_does_not_suggest_a_retry() {
+    let (server, clock) = MemoryBackend::manual(1);
+    let books = Arc::new(Entries { written: Mutex::default(), clock, report_time: SECOND });
+    let shop = Shop::new(Locker::new(server.clone()), books);
+
+    server.fail_next(Error::new(ErrorKind::Denied, Effect::None, "no permission"));
+    assert_eq!(pay_with_timeout(shop.clone(), 7).await.0, StatusCode::INTERNAL_SERVER_ERROR);
+
+    server.set_down(true);
+    assert_eq!(pay_with_timeout(shop, 7).await.0, StatusCode::SERVICE_UNAVAILABLE);
 }
 
 #[tokio::test]

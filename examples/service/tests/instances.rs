@@ -18,11 +18,20 @@ struct Instance {
 
 impl Instance {
     fn start(locks: &str, data: &PostgresServer) -> Self {
+        Self::spawn(Self::command(locks, &data.url()))
+    }
+
+    fn command(locks: &str, database: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_shop"));
-        command.env("LOCKS_URL", locks).env("DATABASE_URL", data.url());
+        command.env("LOCKS_URL", locks).env("DATABASE_URL", database);
         command.envs([("SHOP_LISTEN", "127.0.0.1:0"), ("SHOP_REPORT_EVERY", "1s")]);
         // On a busy machine, an answer may take longer than the default allows.
         command.env("LEASEHOLD_OP_TIMEOUT", "10s").stdout(Stdio::piped());
+        command
+    }
+
+    /// Starts the process, and waits until it listens.
+    fn spawn(mut command: Command) -> Self {
         let mut instance = Self { process: command.spawn().unwrap(), address: String::new() };
         let log = BufReader::new(instance.process.stdout.take().unwrap());
         let mut lines = log.lines().map_while(Result::ok).inspect(|line| show(line));
@@ -32,11 +41,16 @@ impl Instance {
         instance
     }
 
+    fn send(&self, request: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        write!(stream, "{request} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").unwrap();
+        stream
+    }
+
     /// The status and the body of the answer.
     fn ask(&self, request: &str) -> String {
-        let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
-        write!(stream, "{request} HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n").unwrap();
-        stream.read_to_string(&mut answer).unwrap();
+        let mut answer = String::new();
+        self.send(request).read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         format!("{} {body}", head.split(' ').nth(1).unwrap())
     }
@@ -45,10 +59,14 @@ impl Instance {
         self.ask("GET /ready") == "200 leader"
     }
 
+    fn signal(&self, name: &str) {
+        let kill = format!("kill -{name} {}", self.process.id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    }
+
     fn terminate(mut self) {
-        let pid = self.process.id().to_string();
-        let sent = Command::new("sh").args(["-c", "kill -TERM $0", &pid]).status().unwrap();
-        assert!(sent.success() && self.process.wait().unwrap().success());
+        self.signal("TERM");
+        assert!(self.process.wait().unwrap().success());
     }
 }
 
@@ -130,4 +148,135 @@ fn on_postgres_alone_the_shop_works_too_and_the_fence_refuses_a_late_holder() {
     assert_eq!(instances[0].ask("POST /orders/99/pay"), "503 try again");
     assert_eq!(data.sql("SELECT count(*) FROM payments"), "10");
     instances.into_iter().for_each(Instance::terminate);
+}
+
+/// Startup, client disconnects and shutdown, with locks and data on one PostgreSQL.
+#[cfg(feature = "__slow_tests")]
+mod lifecycle {
+    use std::{io::read_to_string, net::Shutdown};
+
+    use bb8_postgres::tokio_postgres::{self, Client, NoTls};
+    use leasehold::{Config, Guard, KeyState, Locker};
+    use leasehold_postgres::PostgresBackend;
+    use tokio::runtime::Runtime;
+
+    use super::{Instance, PostgresServer, TcpStream, thread, until};
+
+    const BLOCK_INSERTS: &str = "
+        CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+        CREATE TRIGGER delay BEFORE INSERT ON payments EXECUTE FUNCTION delay();
+        SELECT pg_advisory_lock(1)";
+
+    struct TestEnv {
+        locker: Locker,
+        runtime: Runtime,
+        data: PostgresServer,
+    }
+
+    impl TestEnv {
+        fn new() -> Self {
+            let data = PostgresServer::start();
+            let runtime = Runtime::new().unwrap();
+            let backend = runtime.block_on(PostgresBackend::connect(data.url())).unwrap();
+            let config = Config::builder().op_timeout(std::time::Duration::from_secs(10));
+            Self { locker: Locker::with_config(backend, config.build().unwrap()), runtime, data }
+        }
+
+        fn start_instance(&self) -> Instance {
+            Instance::start(&self.data.url(), &self.data)
+        }
+
+        fn lock(&self, key: &str) -> Guard {
+            self.runtime.block_on(self.locker.lock(key).keep_alive()).unwrap()
+        }
+
+        fn inspect(&self, key: &str) -> KeyState {
+            self.runtime.block_on(self.locker.inspect(key)).unwrap()
+        }
+
+        /// Requests the payment of order 7, and disconnects during its `INSERT`. That statement
+        /// stays blocked until the returned client is dropped.
+        fn disconnect_during_payment(&self, instance: &Instance) -> Client {
+            let (blocker, connection) =
+                self.runtime.block_on(tokio_postgres::connect(&self.data.url(), NoTls)).unwrap();
+            self.runtime.spawn(connection);
+            self.runtime.block_on(blocker.batch_execute(BLOCK_INSERTS)).unwrap();
+
+            let stream = instance.send("POST /orders/7/pay");
+            let blocked = "SELECT count(*) FROM pg_locks WHERE objid = 1 AND NOT granted";
+            until("the insert is blocked", || self.data.sql(blocked) == "1");
+
+            // The server closes its side when it drops the handler.
+            stream.shutdown(Shutdown::Write).unwrap();
+            assert_eq!(read_to_string(stream).unwrap(), "");
+            blocker
+        }
+    }
+
+    #[test]
+    fn payment_is_recorded_once_if_its_client_disconnects() {
+        let env = TestEnv::new();
+        let first = env.start_instance();
+        let second = env.start_instance();
+
+        let blocker = env.disconnect_during_payment(&first);
+        assert!(env.inspect("order:7").is_locked());
+
+        drop(blocker);
+        assert_eq!(second.ask("POST /orders/7/pay"), "200 paid before");
+        assert_eq!(env.data.sql("SELECT order_id FROM payments"), "7");
+    }
+
+    #[test]
+    fn shutdown_waits_for_a_payment_whose_client_has_disconnected() {
+        let env = TestEnv::new();
+        let mut instance = env.start_instance();
+        let blocker = env.disconnect_during_payment(&instance);
+
+        instance.signal("TERM");
+        until("the listener is closed", || TcpStream::connect(&instance.address).is_err());
+        until("the leader has resigned", || !env.inspect("shipping").is_locked());
+
+        drop(blocker);
+        assert!(instance.process.wait().unwrap().success());
+        assert_eq!(env.data.sql("SELECT order_id FROM payments"), "7");
+    }
+
+    #[test]
+    fn ctrl_c_releases_the_leadership() {
+        let env = TestEnv::new();
+        let mut instance = env.start_instance();
+        until("the instance is the leader", || instance.leads());
+
+        instance.signal("INT");
+        assert!(instance.process.wait().unwrap().success());
+        assert!(!env.inspect("shipping").is_locked());
+    }
+
+    #[test]
+    fn wrong_database_is_reported_without_the_migration_lock() {
+        let env = TestEnv::new();
+        let _migration = env.lock("migration");
+        let wrong_url = env.data.url_of("postgres", "misspelled");
+
+        let output = Instance::command(&env.data.url(), &wrong_url).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success());
+        assert!(stderr.contains(r#"database "misspelled" does not exist"#), "{stderr}");
+    }
+
+    #[test]
+    fn startup_waits_for_a_migration_beyond_the_default_wait() {
+        let env = TestEnv::new();
+        let migration = env.lock("migration");
+        let mut command = Instance::command(&env.data.url(), &env.data.url());
+        command.env("LEASEHOLD_WAIT", "0s");
+
+        let starting = thread::spawn(|| Instance::spawn(command));
+        until("the instance is queued", || !env.inspect("migration").waiters.is_empty());
+
+        drop(migration);
+        assert_eq!(starting.join().unwrap().ask("POST /orders/7/pay"), "200 paid");
+    }
 }
