@@ -7,9 +7,11 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod cluster;
+mod folder;
 #[cfg(feature = "log")]
 mod log;
 pub mod postgres;
+mod process;
 mod relay;
 pub mod resp;
 #[cfg(feature = "tls")]

@@ -1,17 +1,13 @@
 //! Servers that speak TLS, and their certificates.
 
-use std::{
-    fs,
-    path::Path,
-    process::{Child, Command, Stdio},
-};
+use std::process::Command;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
-use tempfile::TempDir;
 
 use crate::{
-    resp::Client,
-    server::{RedisServer, binary, free_port, until},
+    folder::Folder,
+    process::{RedisProcess, SOCKET},
+    server::{RedisServer, binary, free_port},
 };
 
 /// A certificate and its key, in PEM form.
@@ -70,7 +66,7 @@ fn authority_params() -> CertificateParams {
 pub struct Secured {
     /// The server, which also listens on a socket without TLS.
     pub server: RedisServer,
-    _files: TempDir,
+    _files: Folder,
     /// Its port for TLS.
     pub port: u16,
     /// The url, by the name `localhost`.
@@ -88,8 +84,8 @@ pub fn secured() -> Secured {
 impl Secured {
     /// Starts a server that shows `identity`, and asks its clients for certificates of `authority`.
     pub fn start(identity: &Identity, authority: &Authority, options: &[&str]) -> Self {
-        let (files, port) = (tempfile::tempdir().unwrap(), free_port());
-        let settings = tls_settings(files.path(), port, identity, authority);
+        let (files, port) = (Folder::for_redis(), free_port());
+        let settings = tls_settings(&files, port, identity, authority);
         let settings = settings.map(|(name, value)| [format!("--{name}"), value]);
         let all = settings.iter().flatten().map(String::as_str).chain(options.iter().copied());
         let server = RedisServer::start_with(&all.collect::<Vec<_>>());
@@ -101,15 +97,12 @@ impl Secured {
 
 /// Writes the files into the folder, and returns the settings that name them.
 fn tls_settings(
-    folder: &Path,
+    folder: &Folder,
     port: u16,
     identity: &Identity,
     authority: &Authority,
 ) -> [(&'static str, String); 4] {
-    let file = |setting: &'static str, pem: &str| {
-        fs::write(folder.join(setting), pem).unwrap();
-        (setting, folder.join(setting).display().to_string())
-    };
+    let file = |setting, pem| (setting, folder.write(setting, pem).display().to_string());
     [
         ("tls-port", port.to_string()),
         file("tls-cert-file", &identity.certificate),
@@ -121,8 +114,7 @@ fn tls_settings(
 /// One Sentinel that asks for a password. It ends with the value.
 #[derive(Debug)]
 pub struct SecuredSentinel {
-    child: Child,
-    _files: TempDir,
+    _process: RedisProcess,
     /// Its port on the loopback.
     pub port: u16,
 }
@@ -130,36 +122,23 @@ pub struct SecuredSentinel {
 impl SecuredSentinel {
     /// Watches the primary on this port under the name `lease`. With `tls`, it speaks only TLS.
     pub fn start(primary: u16, password: &str, tls: Option<(&Identity, &Authority)>) -> Self {
-        let (files, port) = (tempfile::tempdir().unwrap(), free_port());
-        let [file, socket] = ["conf", "s"].map(|name| files.path().join(name));
+        let (files, port) = (Folder::for_redis(), free_port());
         let mut settings = format!(
             "bind 127.0.0.1\nunixsocket {}\nrequirepass {password}\n\
              sentinel monitor lease 127.0.0.1 {primary} 1\n",
-            socket.display()
+            files.join(SOCKET).display()
         );
         match tls {
             Some((identity, authority)) => {
                 settings += "port 0\ntls-replication yes\n";
-                for (name, value) in tls_settings(files.path(), port, identity, authority) {
+                for (name, value) in tls_settings(&files, port, identity, authority) {
                     settings += &format!("{name} {value}\n");
                 }
             }
             None => settings += &format!("port {port}\n"),
         }
-        fs::write(&file, settings).unwrap();
         let mut command = Command::new(binary());
-        command.arg(file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
-        let sentinel = Self { child: command.spawn().unwrap(), _files: files, port };
-        until("the Sentinel answers", || {
-            Client::connect(&socket).and_then(|mut client| client.call(&["PING"])).is_ok()
-        });
-        sentinel
-    }
-}
-
-impl Drop for SecuredSentinel {
-    fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _gone = self.child.wait();
+        command.arg(files.write("conf", &settings)).arg("--sentinel");
+        Self { _process: RedisProcess::start(files, command), port }
     }
 }

@@ -1,20 +1,24 @@
 //! A real `redis-server` (or `valkey-server`) of a test's own: started on a socket of its own,
-//! ended with the value, also by a panic.
+//! ended with the value, or with the process.
 
 use std::{
     env,
     ffi::OsString,
     fs,
     net::TcpListener,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    path::PathBuf,
+    process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
 use leasehold::{Clock as _, runtime::SystemClock};
 
-use crate::resp::{Client, Reply};
+use crate::{
+    folder::Folder,
+    process::{RedisProcess, SOCKET},
+    resp::{Client, Reply},
+};
 
 /// Which binary to start; its name on the path if it is not given.
 pub const BINARY: &str = "LEASEHOLD_REDIS_SERVER";
@@ -22,10 +26,9 @@ pub const BINARY: &str = "LEASEHOLD_REDIS_SERVER";
 /// A running server.
 #[derive(Debug)]
 pub struct RedisServer {
-    dir: PathBuf,
+    process: RedisProcess,
     options: Vec<String>,
     variables: Vec<(OsString, OsString)>,
-    child: Child,
 }
 
 impl RedisServer {
@@ -41,14 +44,10 @@ impl RedisServer {
 
     /// Starts a server with more options, and with more variables in its environment.
     pub fn start_with_env(options: &[&str], variables: Vec<(OsString, OsString)>) -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        // Short: a socket's path holds some hundred bytes at most.
-        let dir = env::temp_dir().join(format!("lh-{}-{number}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
+        let folder = Folder::for_redis();
         let options: Vec<_> = options.iter().map(|&option| option.to_owned()).collect();
-        let child = spawn(&dir, &options, &variables);
-        Self { dir, options, variables, child }
+        let command = server_command(&folder, &options, &variables);
+        Self { process: RedisProcess::start(folder, command), options, variables }
     }
 
     /// Starts a server that replicates `primary`, and waits until it has caught up.
@@ -73,7 +72,11 @@ impl RedisServer {
         format!("{}?user={user}&pass={password}", self.url())
     }
 
-    /// Opens a TCP port on the loopback, and says which.
+    /// Opens a TCP port on the loopback interface, and returns it.
+    ///
+    /// A restart closes the port. So does the next call of this method, of
+    /// [`tcp_url`](Self::tcp_url), or of [`replica_of`](Self::replica_of) with this primary.
+    /// [`url`](Self::url) always stays valid.
     pub fn listen(&self) -> u16 {
         let port = free_port();
         self.command(&["CONFIG", "SET", "protected-mode", "no"]);
@@ -81,14 +84,16 @@ impl RedisServer {
         port
     }
 
-    /// The url of a TCP port on the loopback, which it opens.
+    /// Opens a TCP port with [`listen`](Self::listen), and returns its URL.
+    ///
+    /// The URL stops working after a restart, a second call or [`replica_of`](Self::replica_of).
     pub fn tcp_url(&self) -> String {
         format!("redis://127.0.0.1:{}/", self.listen())
     }
 
     /// The number of the process.
     pub fn pid(&self) -> String {
-        self.child.id().to_string()
+        self.process.pid()
     }
 
     /// One command, over a connection of its own; an error is a panic.
@@ -153,13 +158,12 @@ impl RedisServer {
 
     /// Ends the process without a word (SIGKILL).
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.process.kill();
     }
 
     /// Starts it again after [`kill`](Self::kill), with what was last saved.
     pub fn start_again(&mut self) {
-        self.child = spawn(&self.dir, &self.options, &self.variables);
+        self.process.restart(server_command(&self.process.folder, &self.options, &self.variables));
     }
 
     /// As [`start_again`](Self::start_again), with more options from now on.
@@ -171,7 +175,7 @@ impl RedisServer {
     /// Kills and restarts the server; all data is lost.
     pub fn restart_empty(&mut self) {
         self.kill();
-        let _none = fs::remove_file(self.dir.join("dump.rdb"));
+        self.remove_data();
         self.start_again();
     }
 
@@ -184,16 +188,35 @@ impl RedisServer {
 
     /// The path of its unix socket.
     pub fn socket(&self) -> PathBuf {
-        self.dir.join("s")
+        self.process.folder.join(SOCKET)
     }
-}
 
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        // SIGKILL ends a stopped process too.
-        let _gone = self.child.kill();
-        let _gone = self.child.wait();
-        let _gone = fs::remove_dir_all(&self.dir);
+    /// Removes the snapshot and the append-only files that the next start would load.
+    fn remove_data(&self) {
+        let dir = self.option("--dir").map_or_else(|| self.process.folder.join(""), PathBuf::from);
+        let snapshot = self.option("--dbfilename").unwrap_or("dump.rdb");
+        let aof = self.option("--appendfilename").unwrap_or("appendonly.aof");
+
+        // Since Redis 7, the AOF consists of several files in a subdirectory.
+        let aof_dir = dir.join(self.option("--appenddirname").unwrap_or("appendonlydir"));
+        let aof_parts = fs::read_dir(aof_dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{aof}.")))
+            .map(|entry| entry.path());
+
+        for file in aof_parts.chain([dir.join(snapshot), dir.join(aof)]) {
+            if file.is_file() {
+                fs::remove_file(file).unwrap();
+            }
+        }
+    }
+
+    /// Returns the value of a command-line option. As in Redis, the last occurrence wins.
+    fn option(&self, name: &str) -> Option<&str> {
+        let pair = self.options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(name))?;
+        Some(&pair[1])
     }
 }
 
@@ -232,33 +255,17 @@ pub fn free_port() -> u16 {
     ports.find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()).unwrap()
 }
 
-fn spawn(dir: &Path, options: &[String], variables: &[(OsString, OsString)]) -> Child {
-    let socket = dir.join("s");
-    let _none = fs::remove_file(&socket);
-    let log = fs::File::create(dir.join("log")).unwrap();
-    let child = Command::new(binary())
-        .args(["--port", "0", "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"])
-        .args(["--unixsocket".as_ref(), socket.as_os_str()])
-        .args(["--dir".as_ref(), dir.as_os_str()])
-        .args(options)
-        .envs(variables.iter().cloned())
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().unwrap())
-        .stderr(log)
-        .spawn()
-        .unwrap_or_else(|error| {
-            panic!(
-                "can't start {}: {error}. Install redis-server (Debian: `apt-get install redis-server`) \
-                 or valkey-server, or name one in {BINARY}",
-                binary().display()
-            )
-        });
-    until("the server answers", || {
-        Client::connect(&socket)
-            .and_then(|mut client| client.call(&["PING"]))
-            .is_ok_and(|reply| reply != Reply::Nil)
-    });
-    child
+fn server_command(
+    folder: &Folder,
+    options: &[String],
+    variables: &[(OsString, OsString)],
+) -> Command {
+    let mut command = Command::new(binary());
+    command.args(["--port", "0", "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
+    command.arg("--unixsocket").arg(folder.join(SOCKET));
+    command.arg("--dir").arg(folder.join(""));
+    command.args(options).envs(variables.iter().cloned());
+    command
 }
 
 /// What is started: [`BINARY`], or the first server on the path.
@@ -275,15 +282,23 @@ pub fn binary() -> PathBuf {
 }
 
 /// Waits until something is true of another process, which tells nobody when it becomes so.
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, condition: impl FnMut() -> bool) {
+    assert!(poll_until(condition), "{what}: not within 20 s");
+}
+
+/// Polls `condition` for up to 20 s, and returns whether it became true.
+pub(crate) fn poll_until(mut condition: impl FnMut() -> bool) -> bool {
     let clock = SystemClock::new();
     let limit = clock.now() + Duration::from_secs(20);
-    while !is_so() {
-        assert!(clock.now() < limit, "{what}: not within 20 s");
+    while !condition() {
+        if clock.now() >= limit {
+            return false;
+        }
         #[allow(
             clippy::disallowed_methods,
             reason = "nothing but real time passes while another process starts"
         )]
         std::thread::sleep(Duration::from_millis(5));
     }
+    true
 }

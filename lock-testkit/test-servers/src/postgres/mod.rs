@@ -1,7 +1,6 @@
 //! A real PostgreSQL of a test's own, on a port of the loopback. It is stopped and removed with the
 //! value, or with the process.
 
-mod folder;
 mod pooler;
 mod programs;
 
@@ -12,12 +11,11 @@ use std::{
     sync::LazyLock,
 };
 
-use folder::Folder;
 pub use pooler::Pooler;
 pub use programs::{BINARY, POOLER};
 use programs::{output, program};
 
-use crate::{free_port, until};
+use crate::{folder::Folder, free_port, until};
 
 /// Small, and otherwise as it is installed: commits are flushed.
 const SETTINGS: [&str; 5] = [
@@ -48,13 +46,13 @@ impl PostgresServer {
     pub fn start_with(settings: &[&str]) -> Self {
         // A copy takes a tenth of the time of `initdb`.
         static EMPTY: LazyLock<Folder> = LazyLock::new(|| {
-            let folder = Folder::new();
+            let folder = Folder::for_postgres();
             let mut initdb = folder.command(program("initdb"));
             initdb.args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
             output(initdb.args(["--no-sync", "--wal-segsize=1", "data"])).unwrap();
             folder
         });
-        let folder = Folder::new();
+        let folder = Folder::for_postgres();
         output(folder.command("cp").arg("-Rp").arg(EMPTY.join("data")).arg("data")).unwrap();
         Self::start_in(folder, settings)
     }
@@ -67,7 +65,7 @@ impl PostgresServer {
 
     /// Starts a standby that streams from `primary`, asynchronously.
     pub fn standby_of(primary: &Self) -> Self {
-        let folder = Folder::new();
+        let folder = Folder::for_postgres();
         let mut backup = folder.command(program("pg_basebackup"));
         backup.args(["--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
         output(backup.args(["--dbname", &primary.url()])).unwrap();
@@ -157,6 +155,7 @@ impl PostgresServer {
         self.pause();
         let processes = self.processes();
         signal("-KILL", &processes);
+        self.folder.unregister();
         self.child.wait().unwrap();
         until("the server has ended", || states(&processes).iter().all(|state| *state == 'Z'));
     }
@@ -190,7 +189,7 @@ impl Drop for PostgresServer {
             self.resume();
             let _gone = self.child.wait();
         }
-        let _none = fs::remove_file(self.folder.join(folder::PID));
+        self.folder.unregister();
     }
 }
 
@@ -200,8 +199,7 @@ fn spawn(folder: &Folder, port: u16, settings: &[String]) -> Child {
     postgres.args(settings.iter().flat_map(|setting| ["-c", setting]));
     let mut child = folder.spawn(&mut postgres);
     let pid = child.id().to_string();
-    until("the server accepts connections", || {
-        assert!(child.try_wait().unwrap().is_none(), "postgres has ended: {}", folder.log());
+    folder.wait_until_ready("postgres", &mut child, || {
         // What `pg_ctl` reads: the process is in the first line, its state in the eighth.
         let file = fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
         let lines: Vec<_> = file.lines().map(str::trim).collect();

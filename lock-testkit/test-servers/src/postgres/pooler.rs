@@ -1,13 +1,9 @@
 //! A real PgBouncer in transaction mode.
 
-use std::{fs, net::TcpStream, process::Child};
+use std::{net::TcpStream, process::Child};
 
-use super::{
-    PostgresServer,
-    folder::{Folder, PID},
-    programs::pgbouncer,
-};
-use crate::{free_port, until};
+use super::{PostgresServer, programs::pgbouncer};
+use crate::{folder::Folder, free_port};
 
 /// A running PgBouncer. It is stopped with the value.
 #[derive(Debug)]
@@ -26,7 +22,7 @@ impl Pooler {
 
     /// The same with more lines for the section `[pgbouncer]`.
     pub fn with(server: &PostgresServer, more: &str) -> Self {
-        let (folder, port) = (Folder::new(), free_port());
+        let (folder, port) = (Folder::for_postgres(), free_port());
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={} user=postgres\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir = {}\n\
@@ -37,8 +33,7 @@ impl Pooler {
         );
         let file = folder.write("pgbouncer.ini", &settings);
         let mut child = folder.spawn(folder.command(pgbouncer()).arg(file));
-        until("PgBouncer accepts connections", || {
-            assert!(child.try_wait().unwrap().is_none(), "pgbouncer has ended: {}", folder.log());
+        folder.wait_until_ready("pgbouncer", &mut child, || {
             TcpStream::connect(("127.0.0.1", port)).is_ok()
         });
         Self { folder, port, child }
@@ -65,6 +60,6 @@ impl Drop for Pooler {
     fn drop(&mut self) {
         let _gone = self.child.kill();
         let _gone = self.child.wait();
-        let _none = fs::remove_file(self.folder.join(PID));
+        self.folder.unregister();
     }
 }
