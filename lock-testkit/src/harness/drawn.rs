@@ -185,6 +185,31 @@ impl Drawing {
         })
     }
 
+    /// Plans in which the store executes one access, and its response is lost.
+    ///
+    /// Most pick an access that changed the data, since a repeated read is harmless. The others
+    /// cover writes that the trace does not show, such as those to a real database.
+    pub(super) fn lost_responses(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+        let prefers_writes = select(vec![true, true, false]);
+        (prefers_writes, 0..PLACES, 0..PLACES).prop_map(move |(prefers_writes, name, place)| {
+            let pick = |only_writes| {
+                among(among(&self.fallible_accesses(only_writes), name)?, place).cloned()
+            };
+
+            let lose = LineAction::Message { leg: Leg::Reply, change: Change::Lose };
+            plan(pick(prefers_writes).or_else(|| pick(false)).map(|when| Line::new(lose, when)))
+        })
+    }
+
+    /// The triggers of the accesses that can lose a message, grouped by name.
+    fn fallible_accesses(&self, only_writes: bool) -> Vec<Vec<LineTrigger>> {
+        let triggers = |stops: &Vec<Stop>| -> Vec<_> {
+            let stops = stops.iter().filter(|stop| stop.changed || !only_writes);
+            stops.filter_map(|stop| Some(stop.trigger(false, stop.nth_fallible?))).collect()
+        };
+        self.survey.stops.values().map(triggers).filter(|group| !group.is_empty()).collect()
+    }
+
     /// Plans in which `terms` holders in a row lose their lease at a renewal. Candidates queue in
     /// FIFO order, so after one term for each client, the first leader leads again.
     pub(super) fn returning_leaders(terms: u32) -> impl Strategy<Value = Vec<Line>> {

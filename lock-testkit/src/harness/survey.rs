@@ -34,6 +34,9 @@ pub(super) struct Stop {
     pub(super) client: u32,
     /// Which arrival of this client at this point, from 1.
     pub(super) nth: u32,
+    /// Like `nth`, but counts only the accesses that can lose a message, as a `lose` fault does.
+    /// `None` for any other arrival.
+    pub(super) nth_fallible: Option<u32>,
     pub(super) at: Duration,
     /// Whether it sends an access, unlike a `Node::point`.
     pub(super) sends: bool,
@@ -75,6 +78,7 @@ impl Survey {
         let mut last = BTreeMap::new();
         let mut shown = None;
         let mut arrivals = Counts::default();
+        let mut fallible = Counts::default();
         let mut sent = Counts::default();
         let mut granted = Counts::default();
         let mut asked = BTreeMap::new();
@@ -82,11 +86,12 @@ impl Survey {
         let steps = ran.run.trace.steps().map(|(at_ns, step)| (time(at_ns), step));
         for (at, step) in steps.take_while(|(at, _)| *at < horizon) {
             match step {
-                Step::Point { client, name } if aims_at(name) => {
+                Step::Point { client, name, is_fallible } if aims_at(name) => {
                     survey.stops.entry(Arc::clone(name)).or_default().push(Stop {
                         name: Arc::clone(name),
                         client: *client,
                         nth: arrivals.next((*client, name)),
+                        nth_fallible: is_fallible.then(|| fallible.next((*client, name))),
                         at,
                         sends: false,
                         changed: false,
@@ -137,6 +142,11 @@ impl Survey {
             }
         }
         survey
+    }
+
+    /// Whether any access can lose its request or response.
+    pub(super) fn has_fallible_access(&self) -> bool {
+        self.stops.values().flatten().any(|stop| stop.nth_fallible.is_some())
     }
 
     /// The requests of this kind to the lock server.

@@ -24,6 +24,8 @@ mod on_redis;
 mod payment;
 #[cfg(feature = "__slow_tests")]
 mod relay;
+#[cfg(feature = "__slow_tests")]
+mod retries;
 #[path = "../../src/searches.rs"]
 mod searches;
 #[cfg(feature = "__slow_tests")]

@@ -152,7 +152,8 @@ impl Node {
         if !state.coverage.points.contains(&point) {
             state.coverage.points.insert(Arc::clone(&point));
         }
-        state.trace.add(now, Step::Point { client: self.client, name: point });
+        let is_fallible = sends == Sends::FallibleAccess;
+        state.trace.add(now, Step::Point { client: self.client, name: point, is_fallible });
 
         let faults = world.fire_triggers(
             &mut state,

@@ -72,7 +72,12 @@ pub(crate) enum Step {
     /// A call fails because its connection broke.
     Broken { call: u64 },
     /// A client reaches a named point or access.
-    Point { client: u32, name: Arc<str> },
+    Point {
+        client: u32,
+        name: Arc<str>,
+        /// Whether it is an access whose request or response can be lost.
+        is_fallible: bool,
+    },
     /// A delayed request of a client reaches a store.
     DelayedAccess { client: u32, name: Arc<str> },
     /// The server grants a lease. Later steps refer to it by the number `lease`.
@@ -282,7 +287,7 @@ impl fmt::Display for Step {
             }
             Self::Lost { call } => write!(f, "a message of #{call} is lost"),
             Self::Broken { call } => write!(f, "the connection of #{call} breaks"),
-            Self::Point { client, name } => {
+            Self::Point { client, name, .. } => {
                 write!(f, "client {client} reaches {}", quote_name(name))
             }
             Self::DelayedAccess { client, name } => {
