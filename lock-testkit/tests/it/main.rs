@@ -57,6 +57,7 @@ mod simulation;
 #[cfg(feature = "__slow_tests")]
 mod slow_backends;
 mod strict_mocks;
+mod suite_failures;
 mod suite_list;
 #[cfg(feature = "__slow_tests")]
 mod suite_mutants;

@@ -1,12 +1,20 @@
 //! Liveness (G7) and results (G8) of `acquire`, whether the backend queues or polls.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
-use futures::poll;
-use leasehold::{ContentionReason, ErrorKind, Release};
+use futures::{
+    StreamExt as _,
+    future::{Either, select},
+    poll,
+    stream::FuturesUnordered,
+};
+use leasehold::{Capability, ContentionReason, ErrorKind, Release};
 
 use crate::suite::trial::Trial;
 
@@ -90,8 +98,20 @@ pub(crate) async fn g3_a_waiter_that_hears_late_believes_no_longer(trial: &Trial
     let mut waiting = Box::pin(async move { backend.acquire(&owned_request, deadline).await });
     assert!(poll!(&mut waiting).is_pending(), "granted beside a live lease");
 
+    // One poll need not take the request to the server.
+    if trial.has(Capability::Queue) {
+        // This polls the waiter only when it is woken, so that a virtual clock can settle.
+        let mut waiting = FuturesUnordered::from_iter([&mut waiting]);
+        let queued = pin!(trial.expect_waiters(&holder.key, 1));
+        if let Either::Left((outcome, _)) = select(waiting.select_next_some(), queued).await {
+            panic!("a wait for a held key ended: {outcome:?}");
+        }
+    }
+
+    // The delay exceeds the 1% of the TTL that the last assertion tolerates. With the usual TTL in
+    // real time, it is still shorter than an offer.
     assert_eq!(trial.release(&holder).await, Release::Released);
-    trial.wait_out(trial.short_ttl().get()).await;
+    trial.wait_out(trial.short_ttl().get().max(request.ttl().get() / 70)).await;
 
     let lease = trial.expect_wait_granted(trial.spawn(waiting), &request).await;
     trial.assert_validity_within_lease(&lease).await;
