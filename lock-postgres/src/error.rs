@@ -14,6 +14,9 @@ const PERMANENT_POOLER_ERRORS: [&str; 5] = [
     "unsupported startup parameter",
 ];
 
+/// The SQLSTATE of a missing privilege.
+pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
 /// What to do about an error with these words.
 const REMEDIES: [(&str, &str); 11] = [
     ("no encryption", ENCRYPT),
@@ -68,7 +71,8 @@ pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
 
 /// Whether a login or a certificate was refused, as opposed to a missing privilege or database.
 fn refuses_login(error: &Error) -> bool {
-    error.kind() == ErrorKind::Denied && !matches!(error.code(), Some("42501" | "3D000"))
+    error.kind() == ErrorKind::Denied
+        && !matches!(error.code(), Some(INSUFFICIENT_PRIVILEGE | "3D000"))
 }
 
 /// The error for a refusal by the server, whose SQLSTATE decides kind and effect.
@@ -76,7 +80,9 @@ fn refused(error: &DbError) -> Error {
     let code = error.code().code();
     let kind = match (code, code.get(..2).unwrap_or_default()) {
         // A privilege is missing, or the database does not exist, or the login failed.
-        ("42501", _) | (_, "3D" | "28") => ErrorKind::Denied,
+        (INSUFFICIENT_PRIVILEGE, _) | (_, "3D" | "28") => ErrorKind::Denied,
+        // The user was dropped, but a pooler has accepted its login and reused one of its sessions.
+        ("42704", _) if error.routine() == Some("GetUserNameFromId") => ErrorKind::Denied,
         // The schema, or a part of it, was dropped.
         ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
@@ -96,7 +102,9 @@ fn refused(error: &DbError) -> Error {
     // are notified, and so can the end of the connection.
     let rolled_back = error.parsed_severity() == Some(Severity::Error)
         && matches!(code.get(..2), Some("22" | "23" | "25" | "3F" | "40" | "42" | "55" | "P0"));
-    let effect = if rolled_back { Effect::None } else { Effect::Unknown };
+    // A user can also lose its privileges inside the procedure, between two of its transactions.
+    let is_denied_midway = code == INSUFFICIENT_PRIVILEGE && error.where_().is_some();
+    let effect = if rolled_back && !is_denied_midway { Effect::None } else { Effect::Unknown };
     Error::new(kind, effect, with_remedy(error.message())).with_code(code)
 }
 

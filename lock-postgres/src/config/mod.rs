@@ -215,6 +215,9 @@ impl PostgresConfig {
     /// `provide` runs on a blocking thread of the backend's tokio runtime. The connection attempt
     /// fails if it returns an error or exceeds the connection timeout.
     ///
+    /// If the user name rotates too, a permanent role must own the schema. See the `postgres` page
+    /// of the [manual](leasehold::guide).
+    ///
     /// ```no_run
     /// use leasehold_postgres::{Credentials, PostgresConfig};
     ///

@@ -100,6 +100,11 @@ pub(crate) async fn admit(
     Ok(link)
 }
 
+/// Whether the session still has the privileges that [`admit`] requires.
+pub(crate) async fn has_privileges(link: &mut Link, settings: &ValidatedConfig) -> bool {
+    Facts::read(link, settings).await.is_ok_and(|facts| facts.may_lock == Some(true))
+}
+
 fn or_refuse(findings: &[Finding]) -> Result<()> {
     let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
     let Some(Finding { check, reason, remedy, .. }) = refusal else { return Ok(()) };

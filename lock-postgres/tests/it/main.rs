@@ -55,3 +55,5 @@ mod tls;
 #[cfg(feature = "__slow_tests")]
 mod unhealthy;
 mod upgrade;
+#[cfg(feature = "__slow_tests")]
+mod user_rotation;
