@@ -173,7 +173,7 @@ impl PostgresConfig {
     /// Sets the CA certificate that verifies the server, as PEM data or the path of a PEM file.
     ///
     /// This enables verified TLS unless the URL sets `sslmode`. Defaults to the system's roots and
-    /// the bundled web PKI roots.
+    /// the bundled web PKI roots. A file is read for every new connection, so you can rotate it.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificate = Some(Pem::or_path("root_certificate", pem.into()));

@@ -11,7 +11,9 @@ fn tls_is_refused_with_the_name_of_its_feature() {
 
 #[cfg(feature = "__tls")]
 mod with_the_feature {
-    use leasehold::ErrorKind;
+    use std::{fs, process::Command, thread};
+
+    use leasehold::{ErrorKind, LockBackend as _, Runtime};
     use leasehold_postgres::{PostgresConfig, Severity};
     use leasehold_test_servers::{
         PostgresServer,
@@ -21,7 +23,7 @@ mod with_the_feature {
 
     use crate::{
         login::with_variables,
-        support::{LONG, granted, patient, request},
+        support::{LONG, granted, patient, request, until},
     };
 
     /// Shows `identity`, and trusts clients of `authority`. Also returns the file with that.
@@ -299,5 +301,88 @@ mod with_the_feature {
         backend.health().await.unwrap_err();
         write(&own);
         backend.health().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn lease_survives_rotation_of_root_certificate() {
+        let old_ca = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust";
+        let (mut server, root) = secured(&old_ca.issue(&["127.0.0.1"]), &old_ca.certificate, rules);
+        let backends = [
+            patient(format!("{}?sslrootcert={root}", server.url())).connect().await.unwrap(),
+            patient(server.url()).root_certificate(&*root).connect().await.unwrap(),
+        ];
+        let held = request("a", LONG * 4);
+        granted(&backends[0], &held).await;
+
+        let new_ca = Authority::default();
+        let identity = new_ca.issue(&["127.0.0.1"]);
+        fs::write(&root, [old_ca.certificate, new_ca.certificate].concat()).unwrap();
+        server.write("data/server.crt", &identity.certificate);
+        server.write("data/server.key", &identity.key);
+        server.restart();
+
+        for backend in &backends {
+            until("the backend reconnects", || async { backend.health().await.is_ok() }).await;
+            backend.extend(held.key(), held.id(), held.ttl()).await.unwrap().or_lost().unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn root_certificate_file_replaces_first_content_only_if_usable() {
+        let authority = Authority::default();
+        let trusted = &*authority.certificate;
+        let other = &*Authority::default().certificate;
+        let malformed = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let rules = "hostssl all all 127.0.0.1/32 trust";
+        let (server, root) = secured(&authority.issue(&["127.0.0.1"]), trusted, rules);
+
+        for (first, later, expected) in [
+            (trusted, None, Ok(())),
+            (trusted, Some(""), Ok(())),
+            (trusted, Some(malformed), Ok(())),
+            (other, None, Err(ErrorKind::Denied)),
+            (trusted, Some(other), Err(ErrorKind::Denied)),
+        ] {
+            fs::write(&root, first).unwrap();
+            let backend = patient(server.url()).root_certificate(&*root).connect_lazy().unwrap();
+
+            match later {
+                Some(content) => fs::write(&root, content).unwrap(),
+                None => fs::remove_file(&root).unwrap(),
+            }
+            let outcome = backend.health().await.map(drop).map_err(|error| error.kind());
+            assert_eq!(outcome, expected, "{later:?}");
+        }
+    }
+
+    #[test]
+    fn certificates_and_key_are_read_once_from_named_pipes() {
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
+        let (server, root) =
+            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+        let client = authority.issue(&["shop"]);
+
+        let mut url = format!("{}?sslmode=verify-full", server.url());
+        for (option, pem) in [
+            ("sslrootcert", authority.certificate),
+            ("sslcert", client.certificate),
+            ("sslkey", client.key),
+        ] {
+            let pipe = format!("{root}.{option}");
+            assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+            url = format!("{url}&{option}={pipe}");
+            thread::spawn(move || fs::write(pipe, pem).unwrap());
+        }
+
+        // A second read would block forever, so the backend gets a thread of its own.
+        let (sender, connected) = std::sync::mpsc::channel();
+        thread::spawn(move || {
+            let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let connecting = async { patient(url).runtime(Runtime::tokio()).connect().await };
+            sender.send(executor.unwrap().block_on(connecting)).unwrap();
+        });
+        connected.recv_timeout(LONG).expect("connecting must not block").unwrap();
     }
 }
