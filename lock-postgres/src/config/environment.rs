@@ -6,7 +6,11 @@ use leasehold::{
     setting::{self, read},
 };
 
-use super::{PostgresConfig, address::Address, libpq::Libpq};
+use super::{
+    PostgresConfig,
+    address::Address,
+    libpq::{EnvUsage, Libpq},
+};
 use crate::connect::Pem;
 
 impl PostgresConfig {
@@ -80,7 +84,7 @@ impl PostgresConfig {
     #[must_use]
     pub fn unused_variables(&self) -> Vec<String> {
         let url = Address::parse("url", &self.url);
-        let filled = url.map(|mut url| self.libpq.fill(&mut url, self.root_certificate.is_some()));
+        let filled = url.map(|mut url| self.fill_from_libpq(&mut url));
         filled.unwrap_or_default().unused
     }
 
@@ -92,5 +96,9 @@ impl PostgresConfig {
     pub fn has_complete_url(&self) -> bool {
         let url = Address::parse("url", &self.url);
         url.is_ok_and(|url| url.has_host() && url.get("dbname").is_some())
+    }
+
+    pub(super) fn fill_from_libpq(&self, url: &mut Address<'_>) -> EnvUsage {
+        self.libpq.fill(url, self.root_certificate.is_some(), self.client_certificate.is_some())
     }
 }

@@ -1,8 +1,15 @@
 //! Fills in missing URL options from libpq's environment variables and password file.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs,
+    io::ErrorKind::{NotADirectory, NotFound},
+    path::{Path, PathBuf},
+};
 
-use super::{address::Address, options::is_harmless};
+use super::{
+    address::Address,
+    options::{is_harmless, pem_path},
+};
 use crate::connect::{EnvHints, is_private};
 
 /// When a variable applies, provided that the URL does not set its option.
@@ -72,14 +79,21 @@ impl Libpq {
         }
     }
 
-    /// Adds to an address what it leaves open. `has_root` says whether a root certificate is set
-    /// beside it.
-    pub(super) fn fill(&self, url: &mut Address<'_>, has_root: bool) -> EnvUsage {
+    /// Adds to an address what it leaves open. The flags say whether a root certificate and a
+    /// client certificate are set beside it.
+    pub(super) fn fill(
+        &self,
+        url: &mut Address<'_>,
+        has_root: bool,
+        has_certificate: bool,
+    ) -> EnvUsage {
         let has_host = url.has_host();
         let mut filled = EnvUsage::default();
         // A root certificate or `ssl` asks for verified TLS, which no variable weakens.
         let verifies = has_root || url.get("sslrootcert").or(url.get("ssl")).is_some();
         let is_plain = url.get("sslmode").is_some_and(|mode| mode.eq_ignore_ascii_case("disable"));
+        let omits_certificate =
+            !has_certificate && url.get("sslcert").is_none() && self.is_certificate_missing();
 
         for (name, option, usage, value) in &self.values {
             let changes_nothing = is_harmless(option, value)
@@ -87,6 +101,7 @@ impl Libpq {
                 || *option == "host" && has_host
                 || *option == "sslmode" && verifies
                 || option.starts_with("ssl") && is_plain
+                || matches!(*option, "sslcert" | "sslkey") && omits_certificate
                 || *name == "PGREQUIRESSL" && value != "1";
             if url.get(option).is_some() || changes_nothing {
                 continue;
@@ -116,6 +131,14 @@ impl Libpq {
 
         self.fill_password(url, &mut filled);
         filled
+    }
+
+    /// Whether `PGSSLCERT` names a missing file. libpq then ignores it and the key, which container
+    /// images use to keep libpq out of an unreadable home directory.
+    fn is_certificate_missing(&self) -> bool {
+        let variable = self.values.iter().find(|(name, ..)| *name == "PGSSLCERT");
+        let error = variable.and_then(|(.., value)| fs::metadata(pem_path(value)?).err());
+        error.is_some_and(|error| matches!(error.kind(), NotFound | NotADirectory))
     }
 
     fn fill_password(&self, url: &mut Address<'_>, EnvUsage { env_hints, unused }: &mut EnvUsage) {

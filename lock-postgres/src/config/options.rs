@@ -229,12 +229,16 @@ fn parsed<'a>(
     format!("postgres://?{}", each.collect::<Vec<_>>().join("&")).parse()
 }
 
-/// A path, or as sqlx writes them: `file: PATH`, or the PEM text itself.
 fn pem_of(option: &'static str, value: String) -> Result<Pem> {
-    if value.contains("-----BEGIN") {
-        return Ok(Pem::new(option, value.into_bytes()));
+    match pem_path(&value) {
+        Some(path) => Pem::read(option, path),
+        None => Ok(Pem::new(option, value.into_bytes())),
     }
-    Pem::read(option, value.strip_prefix("file: ").unwrap_or(&value))
+}
+
+/// The path in a certificate option, which sqlx writes as `file: PATH`. `None` for PEM text.
+pub(super) fn pem_path(value: &str) -> Option<&str> {
+    (!value.contains("-----BEGIN")).then(|| value.strip_prefix("file: ").unwrap_or(value))
 }
 
 const TOGETHER: &str = "set too: a client's certificate (`sslcert`) needs its key (`sslkey`)";

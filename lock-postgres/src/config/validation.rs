@@ -35,7 +35,7 @@ impl PostgresConfig {
 
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
         let mut url = Address::parse(field, url)?;
-        let mut env_hints = self.libpq.fill(&mut url, self.root_certificate.is_some()).env_hints;
+        let mut env_hints = self.fill_from_libpq(&mut url).env_hints;
         if self.credentials.is_some() {
             env_hints
                 .variables

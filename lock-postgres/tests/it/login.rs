@@ -6,7 +6,7 @@ use leasehold::{ErrorKind, LockBackend as _};
 use leasehold_postgres::{Credentials, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, free_port};
 
-use crate::support::{LONG, granted, patient, request, until};
+use crate::support::{Database, LONG, granted, patient, request, until};
 
 /// A server whose user `shop` needs the password `first`.
 fn asking_for_a_password() -> PostgresServer {
@@ -91,6 +91,30 @@ async fn the_variables_of_libpq_fill_what_the_url_leaves_open() {
     assert!(error.to_string().contains("password missing -> put it"), "{error}");
 }
 
+#[tokio::test]
+async fn pgsslcert_is_ignored_if_its_file_is_missing() {
+    let url = Database::new().url();
+
+    for variables in [
+        &[("PGSSLCERT", "/no/such")][..],
+        &[("PGSSLCERT", "/dev/null/postgresql.crt")],
+        &[("PGSSLCERT", "/no/such"), ("PGSSLKEY", "/no/such")],
+    ] {
+        let config = with_variables(&url, variables);
+        assert_eq!(config.unused_variables(), [""; 0]);
+        config.connect().await.unwrap();
+    }
+
+    // Any other missing file is an error.
+    for (config, option) in [
+        (with_variables(&format!("{url}?sslcert=/no/such"), &[]), "sslcert"),
+        (with_variables(&url, &[("PGSSLROOTCERT", "/no/such")]), "sslrootcert"),
+        (with_variables(&url, &[("PGSSLCERT", "/dev/null"), ("PGSSLKEY", "/no/such")]), "sslkey"),
+    ] {
+        assert_eq!(config.validate().unwrap_err().argument(), Some(option));
+    }
+}
+
 #[test]
 fn a_variable_that_is_not_used_is_named_and_moves_no_lock() {
     for name in ["PGPORT", "PGDATABASE", "PGUSER", "PGHOSTADDR", "PGSERVICE", "PGSSLCRL"] {
@@ -124,7 +148,7 @@ async fn a_failure_to_connect_names_the_variable_that_has_caused_it_and_no_other
         (&url, [harmless, ("PGPASSFILE", file.to_str().unwrap())], "PGPASSFILE", "a password or"),
         (&url, [right, ("PGSSLMODE", "require")], "PGSSLMODE", "`sslmode=MODE`"),
         (&url, [right, ("PGCHANNELBINDING", "require")], "PGCHANNELBINDING", "`channel_binding="),
-        (&url, [right, ("PGSSLCERT", "/no/such")], "PGSSLCERT", "`sslcert=FILE`"),
+        (&url, [right, ("PGSSLCERT", "/")], "PGSSLCERT", "`sslcert=FILE`"),
         (&anybody, [right, ("PGUSER", "job")], "PGUSER", "`user=USER`"),
         ("user=shop", [("PGHOST", "127.0.0.1"), ("PGPORT", &nobody)], "PGHOST, PGPORT", "`host="),
     ] {

@@ -239,6 +239,31 @@ mod with_the_feature {
     }
 
     #[tokio::test]
+    async fn pgsslcert_and_pgsslkey_supply_the_client_certificate() {
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
+        let (server, _) = secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
+        let url = server.url();
+        let client = authority.issue(&["shop"]);
+        let certificate = server.write("crt", &client.certificate).display().to_string();
+        let key = server.write("key", &client.key).display().to_string();
+        let config = |url: &str, pgsslcert: &str| {
+            with_variables(url, &[("PGSSLCERT", pgsslcert), ("PGSSLKEY", &key)])
+        };
+
+        for pgsslcert in [&certificate, &format!("file: {certificate}"), &client.certificate] {
+            config(&url, pgsslcert).connect().await.unwrap();
+        }
+
+        // PGSSLKEY still applies to a certificate that overrides the missing file.
+        config(&format!("{url}?sslcert={certificate}"), "/no/such").connect().await.unwrap();
+        let setting = |name: &str| (name == "CLIENT_CERTIFICATE").then(|| certificate.clone());
+        config(&url, "/no/such").variables(setting).unwrap().connect().await.unwrap();
+
+        is_denied(config(&url, "/no/such"), "valid client certificate").await;
+    }
+
+    #[tokio::test]
     async fn clear_text_after_a_failed_handshake_is_a_warning_and_a_refusal_has_the_remedy() {
         let own = Identity::self_signed(2100);
         let (mut server, _) = secured(&own, &own.certificate, "host all all 127.0.0.1/32 trust");
