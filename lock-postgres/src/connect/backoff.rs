@@ -1,11 +1,17 @@
 //! Reconnection backoff, and the logs and metrics for connection failures.
 
+use std::time::Duration;
+
 use leasehold::{
     Backoff, Error, Timestamp,
     observe::{self, backend::Link as Purpose},
 };
 
 use super::Dialer;
+
+/// Waiters poll while the listener is down, so it retries less often than the main connection.
+const LISTENER_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(10), Duration::from_secs(2));
 
 pub(super) struct ReconnectBackoff<'a> {
     dialer: &'a Dialer,
@@ -47,7 +53,11 @@ impl<'a> ReconnectBackoff<'a> {
     /// Records a failure of an attempt or of a connection. Each new cause is logged.
     pub(super) fn failed(&mut self, error: &Error) {
         let Dialer { runtime, server, .. } = self.dialer;
-        self.next = runtime.now() + Backoff::default().delay(self.failures, runtime.entropy());
+        let backoff = match self.purpose {
+            Purpose::Commands => Backoff::default(),
+            Purpose::Subscription => LISTENER_BACKOFF,
+        };
+        self.next = runtime.now() + backoff.delay(self.failures, runtime.entropy());
         self.failures = self.failures.saturating_add(1);
 
         let cause = Some((error.kind(), error.code().map(str::to_owned)));

@@ -36,6 +36,8 @@ mod holding;
 mod hosts;
 mod install;
 #[cfg(feature = "__slow_tests")]
+mod listen;
+#[cfg(feature = "__slow_tests")]
 mod load;
 mod login;
 #[cfg(feature = "__slow_tests")]
