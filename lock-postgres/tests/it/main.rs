@@ -42,6 +42,8 @@ mod load;
 mod login;
 #[cfg(feature = "__slow_tests")]
 mod lost_updates;
+#[cfg(all(feature = "__slow_tests", feature = "metrics"))]
+mod metrics;
 mod preflight;
 mod schemas;
 #[cfg(feature = "__slow_tests")]
