@@ -41,7 +41,7 @@ const REMEDIES: [(&str, &str); 11] = [
 const ENCRYPT: &str = if cfg!(feature = "__tls") {
     "for TLS, put `sslmode=require` into the url"
 } else {
-    "TLS needs the feature `tls`"
+    "TLS needs the feature `tls` or `tls-aws-lc-rs`"
 };
 
 const TRUST: &str = "give the server's authority as `sslrootcert=FILE` in the url, or encrypt \

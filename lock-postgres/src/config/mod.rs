@@ -82,9 +82,9 @@ impl PostgresConfig {
     /// come back, but [`preflight`](Self::preflight) reports one.
     ///
     /// # TLS
-    /// With the `tls` feature, the default is unverified TLS if the server offers it. `sslmode`
-    /// works as in libpq, except that `require` verifies the certificate and hostname. Use
-    /// `no-verify` to skip that.
+    /// With the `tls-aws-lc-rs` or `tls` feature, the default is unverified TLS if the server
+    /// offers it. `sslmode` works as in libpq, except that `require` verifies the certificate and
+    /// hostname. Use `no-verify` to skip that.
     ///
     /// # Other options
     /// Other drivers' options that don't affect locks, such as `pgbouncer=true` or
@@ -289,8 +289,8 @@ impl PostgresConfig {
     ///
     /// # Errors
     /// - [`Invalid`](leasehold::ErrorKind::Invalid), naming the setting and its allowed values.
-    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if TLS is required but the `tls`
-    ///   feature is disabled.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if TLS is required, but neither the
+    ///   `tls-aws-lc-rs` nor the `tls` feature is enabled.
     pub fn validate(&self) -> Result<()> {
         self.checked().map(drop)
     }

@@ -132,7 +132,11 @@ pub(super) fn encryption(link: &Link) -> Option<Finding> {
         Encryption::Unverified => ("TLS is used, but the server is not verified", verify),
         Encryption::None => (
             "the connection is in clear text",
-            if cfg!(feature = "__tls") { verify } else { "for TLS, build with the feature `tls`" },
+            if cfg!(feature = "__tls") {
+                verify
+            } else {
+                "for TLS, build with the feature `tls` or `tls-aws-lc-rs`"
+            },
         ),
     };
     Some(Finding::new("encryption", Note, reason, remedy))

@@ -7,6 +7,7 @@ fn tls_is_refused_with_the_name_of_its_feature() {
         crate::support::patient("postgres://127.0.0.1?sslmode=require").validate().unwrap_err();
     assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
     assert!(error.to_string().contains("feature `tls`"), "{error}");
+    assert!(error.to_string().contains("`tls-aws-lc-rs`"), "{error}");
 }
 
 #[cfg(feature = "__tls")]

@@ -1,4 +1,4 @@
-//! TLS settings, backed by rustls or by a stub if the `tls` feature is disabled.
+//! TLS settings, backed by rustls or by a stub if no TLS feature is enabled.
 
 #[cfg(feature = "__tls")]
 mod verifier;

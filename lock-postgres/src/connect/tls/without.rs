@@ -1,4 +1,4 @@
-//! Without the feature `tls`, nothing is encrypted, and settings that insist on it are refused.
+//! Without a TLS feature, nothing is encrypted, and settings that insist on it are refused.
 
 use std::sync::Arc;
 
@@ -16,7 +16,9 @@ impl Tls {
         match settings {
             TlsSettings { mode: Mode::Disable, .. }
             | TlsSettings { mode: Mode::Prefer, identity: None, root: None | Some(_) } => Ok(Self),
-            _ => Err(Error::unsupported("TLS needs the feature `tls` of leasehold-postgres")),
+            _ => Err(Error::unsupported(
+                "TLS needs the feature `tls` of leasehold-postgres, or `tls-aws-lc-rs`",
+            )),
         }
     }
 
