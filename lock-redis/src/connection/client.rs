@@ -56,6 +56,14 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
     tcp
 }
 
+/// The reaction to a knock.
+pub(super) struct Reaction {
+    /// How long it took, without the time to resolve the name and connect.
+    pub(super) time: Duration,
+    /// Whether the peer sent data, rather than only closing the connection.
+    pub(super) has_data: bool,
+}
+
 /// Opens sockets. TLS whose settings come from the `redis` crate is left to that.
 pub(super) struct Transport {
     machine: Option<Arc<dyn Machine>>,
@@ -116,13 +124,11 @@ impl Transport {
     /// Sends a few bytes on a bare connection, and waits for a response or for its end. That costs
     /// a server no handshake. A half close would not do: some proxies respond to it, and some
     /// swallow it.
-    ///
-    /// Returns how long the reaction has taken, without the time to resolve the name and connect.
     pub(super) async fn knock(
         &self,
         at: &ConnectionAddr,
         clock: &dyn Clock,
-    ) -> io::Result<Duration> {
+    ) -> io::Result<Reaction> {
         let mut socket: Socket = match (at, &self.machine) {
             (ConnectionAddr::Tcp(host, port), Some(machine)) => {
                 machine.connect_to_knock(host, *port).await?
@@ -143,7 +149,9 @@ impl Transport {
         // A socket that is closed with unread bytes is reset, which proxies log as an error.
         match socket.read(&mut [0; 64]).await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
-            _answer_or_end => Ok(clock.now().since(sent)),
+            read => {
+                Ok(Reaction { time: clock.now().since(sent), has_data: matches!(read, Ok(1..)) })
+            }
         }
     }
 

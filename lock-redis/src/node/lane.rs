@@ -45,8 +45,8 @@ pub(super) struct Lane {
 struct Attempt {
     /// The sender is gone if the attempt was cut off by a panic, or with its executor.
     progress: watch::Receiver<Progress>,
-    /// Why the previous attempt failed.
-    last_error: Option<Error>,
+    /// Why the previous attempt failed, or the timeout that this one has outlasted.
+    last_error: Arc<Mutex<Option<Error>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ impl Lane {
         outage_log: Arc<OutageLog>,
         number: usize,
     ) -> Self {
-        let attempt = Attempt { progress: watch::channel(first).1, last_error: None };
+        let attempt = Attempt { progress: watch::channel(first).1, last_error: Arc::default() };
         Self {
             attempt: Mutex::new(attempt),
             backoff: Arc::default(),
@@ -169,7 +169,7 @@ impl Lane {
                     return Err(attempt.clone());
                 }
                 self.backoff.note_attempt(self.connector.runtime(), Outcome::Failed);
-                (attempt.last_error.clone(), Dialing::EachSecond)
+                (attempt.last_error.lock().clone(), Dialing::EachSecond)
             }
         };
 
@@ -186,22 +186,31 @@ impl Lane {
         let backoff = Arc::clone(&self.backoff);
         let outage_log = Arc::clone(&self.outage_log);
         let number = self.number;
+        let last_error = Arc::new(Mutex::new(last_error));
+        let attempt = Attempt { progress, last_error: Arc::clone(&last_error) };
 
         self.connector.runtime().spawn(Box::pin(async move {
             let runtime = connector.runtime();
-            let connecting = pin!(async {
-                backoff.wait(runtime).await;
-                let keep = |link| backoff.note_slow_loading(link);
-                let connected = connector.connect_or_keep(dialing, keep).await;
-                backoff.note_attempt(runtime, Outcome::of(&connected));
-
+            let report = |outcome, error: Option<&Error>| {
+                backoff.note_attempt(runtime, outcome);
                 if reconnects {
                     observe::backend::reconnected(
                         observe::backend::Link::Commands,
-                        connected.is_ok(),
+                        error.is_none(),
                     );
                 }
-                outage_log.report_attempt(number, &connector, connected.as_ref().err());
+                outage_log.report_attempt(number, &connector, error);
+            };
+            let on_timeout = |error: &Error| {
+                *last_error.lock() = Some(error.clone());
+                report(Outcome::Failed, Some(error));
+            };
+
+            let connecting = pin!(async {
+                backoff.wait(runtime).await;
+                let keep = |link| backoff.note_slow_loading(link);
+                let connected = connector.connect_or_keep(dialing, &on_timeout, keep).await;
+                report(Outcome::of(&connected), connected.as_ref().err());
                 connected
             });
 
@@ -212,7 +221,7 @@ impl Lane {
             }
         }));
 
-        Attempt { progress, last_error }
+        attempt
     }
 }
 
@@ -249,6 +258,6 @@ impl Attempt {
 
     /// The error of the previous attempt, or one with this message if there is none.
     fn error_or(&self, message: &'static str) -> Error {
-        self.last_error.clone().unwrap_or_else(|| unavailable(message))
+        self.last_error.lock().clone().unwrap_or_else(|| unavailable(message))
     }
 }

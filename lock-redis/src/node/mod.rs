@@ -11,6 +11,7 @@ mod link;
 mod outage;
 mod pool;
 mod probe;
+mod redial;
 mod resolver;
 mod send_queue;
 mod server;

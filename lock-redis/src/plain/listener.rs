@@ -106,19 +106,22 @@ impl Drop for Watch {
 
 /// Listens until the backend is gone.
 async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, runtime: Runtime) {
+    let mut is_reconnect = false;
     loop {
         if watched.wait_for(|watched| !watched.is_empty()).await.is_err() {
             return;
         }
 
         let channels = watched.borrow_and_update().keys().cloned().collect();
-        let pause = match listen_once(&mut watched, &connector, channels).boxed().await {
+        let listening = listen_once(&mut watched, &connector, channels, is_reconnect);
+        let pause = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 observe::debug!(%error, "this user may not listen for keys that become free");
                 DENIED_RETRY_DELAY
             }
             Ok(()) | Err(_) => RECONNECT_DELAY,
         };
+        is_reconnect = true;
         runtime.sleep(pause).await;
     }
 }
@@ -128,9 +131,16 @@ async fn listen_once(
     watched: &mut watch::Receiver<Watched>,
     connector: &Connector,
     mut channels: BTreeSet<String>,
+    is_reconnect: bool,
 ) -> Result<()> {
     let first: Vec<_> = channels.iter().cloned().collect();
-    let (connection, mut messages, _moved) = connector.listen(&first).await?;
+    let subscribing = connector.listen(&first, is_reconnect.then_some(&|_| {})).boxed();
+    let backend_dropped = until_closed(watched.clone()).boxed();
+    let Either::Left((subscribed, _)) = select(subscribing, backend_dropped).await else {
+        return Ok(());
+    };
+    let (connection, mut messages, _moved) = subscribed?;
+
     // Earlier events were missed, so the waiters try now.
     notify_waiters(watched, &first);
 
@@ -157,6 +167,10 @@ async fn listen_once(
         }
         channels = now;
     }
+}
+
+async fn until_closed(mut watched: watch::Receiver<Watched>) {
+    while watched.changed().await.is_ok() {}
 }
 
 /// The channel of the key that was freed, if one was.

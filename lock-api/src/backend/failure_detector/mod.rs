@@ -55,6 +55,7 @@ pub struct FailureDetector {
     held_leases: Option<Weak<dyn HeldLeases>>,
     /// Extra time for the reaction to a knock.
     knock_allowance: Duration,
+    earlier_round_trip: Option<Duration>,
     state: Mutex<State>,
     /// The responses whose callers may give up.
     overdue: Gauge,
@@ -102,6 +103,7 @@ impl FailureDetector {
             step: timeout.get() / timeout.steps(),
             held_leases: None,
             knock_allowance: Duration::ZERO,
+            earlier_round_trip: None,
             state: Mutex::default(),
             overdue: Gauge::default(),
             suspects: Gauge::default(),
@@ -120,6 +122,14 @@ impl FailureDetector {
     #[must_use]
     pub fn with_knock_allowance(self, knock_allowance: Duration) -> Self {
         Self { knock_allowance, ..self }
+    }
+
+    /// Bases the [knock limit](Self::knock_limit) on an earlier connection until this one is
+    /// established. After a slow handshake, a busy server would otherwise look like a distant one,
+    /// and get probes from a whole fleet.
+    #[must_use]
+    pub fn with_earlier_round_trip(self, earlier_round_trip: Option<Duration>) -> Self {
+        Self { earlier_round_trip, ..self }
     }
 
     /// Waits for a response. `None` if the connection is [silent](Timeout::silence), or if the

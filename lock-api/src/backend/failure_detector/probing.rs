@@ -173,7 +173,9 @@ impl FailureDetector {
     /// The slowest reaction to a knock with which the server does not count as busy.
     #[must_use]
     pub fn knock_limit(&self) -> Duration {
-        PROMPT_REACTION + self.knock_allowance + self.round_trip() * 2
+        let earlier = self.earlier_round_trip.filter(|_| !self.state().is_established);
+        let round_trip = self.round_trip().min(earlier.unwrap_or(Duration::MAX));
+        PROMPT_REACTION + self.knock_allowance + round_trip * 2
     }
 
     /// Whether the server responds to neither this connection nor a knock.
@@ -335,6 +337,16 @@ mod tests {
             let knock = async { SECOND / 4 };
             assert_eq!(detector.await_knock(runtime.clock(), knock).await, is_probed);
         }
+    }
+
+    #[test]
+    fn knock_limit_ignores_a_slow_handshake_until_established() {
+        let detector = FailureDetector::new(DEFAULT).with_earlier_round_trip(Some(SECOND / 100));
+        detector.note_latency(SECOND);
+        assert_eq!(detector.knock_limit(), PROMPT_REACTION + SECOND / 50);
+
+        detector.note_established();
+        assert_eq!(detector.knock_limit(), PROMPT_REACTION + SECOND * 2);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,8 @@
 //! One loss of a primary on each setup, while a holder stands still: nobody holds a key twice, new
 //! locks come in time, no process loses a lease, and what was released is free.
 
+#[cfg(feature = "tls-aws-lc-rs")]
+mod handshakes;
 mod load;
 mod partitions;
 mod planned;

@@ -1,6 +1,6 @@
 //! What processes cost a server that has little processor time, or has just come back.
 
-#[cfg(feature = "__tls")]
+#[cfg(all(feature = "tls", feature = "tls-aws-lc-rs"))]
 mod secured;
 
 use std::sync::Arc;

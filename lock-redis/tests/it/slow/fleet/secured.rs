@@ -60,9 +60,39 @@ fn named_connections(server: &RedisServer) -> u64 {
     server.calls("client|setname") + server.calls("client")
 }
 
-/// The server has half a core. `LEASEHOLD_FLEET` sets another number of processes.
+/// Reruns the current test in a new process, whose provider has rustls's own order of key
+/// exchanges. Returns whether this is that process. An installed provider would affect other tests.
+#[expect(clippy::print_stdout, reason = "it forwards the test's figures")]
+fn in_subprocess_with_provider() -> bool {
+    #[allow(deprecated, reason = "programs still install `ring`")]
+    let provider = match std::env::var("LEASEHOLD_FLEET_PROVIDER").as_deref() {
+        Ok("ring") => rustls::crypto::ring::default_provider(),
+        Ok("aws-lc-rs") => rustls::crypto::aws_lc_rs::default_provider(),
+        Ok(other) => panic!("LEASEHOLD_FLEET_PROVIDER must be `ring` or `aws-lc-rs`: {other}"),
+        Err(_) => {
+            let output = Command::new(std::env::current_exe().unwrap())
+                .args([std::thread::current().name().unwrap(), "--exact", "--nocapture"])
+                .env("LEASEHOLD_FLEET_PROVIDER", "ring")
+                .output()
+                .unwrap();
+            let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            println!("{output}");
+            assert!(output.contains("1 passed"));
+            return false;
+        }
+    };
+    provider.install_default().unwrap();
+    true
+}
+
+/// The server has half a core, and the key exchange is P-384. `LEASEHOLD_FLEET` sets another number
+/// of processes, and `LEASEHOLD_FLEET_PROVIDER=aws-lc-rs` another provider than `ring`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
+    if !in_subprocess_with_provider() {
+        return;
+    }
+
     let size = std::env::var("LEASEHOLD_FLEET").map_or(150, |size| size.parse().unwrap());
     let identity = rsa_identity();
     let mut secured =
