@@ -16,8 +16,8 @@ impl RedisConfig {
     /// - [`Invalid`](leasehold::ErrorKind::Invalid): a setting is out of bounds. The error names
     ///   the setting, its value and the bound. If [`env`](Self::env) read the setting, it also
     ///   names the environment variable.
-    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the URL requires TLS, but the `tls`
-    ///   feature is disabled.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the URL requires TLS, but no TLS
+    ///   feature is enabled.
     pub fn validate(&self) -> Result<()> {
         self.check().map_err(|error| self.with_variable(error))
     }
