@@ -30,3 +30,5 @@ mod starting;
 mod support;
 #[cfg(all(feature = "__slow_tests", target_os = "linux"))]
 mod terminal;
+#[cfg(all(feature = "__slow_tests", any(feature = "tls", feature = "tls-aws-lc-rs")))]
+mod tls_features;
