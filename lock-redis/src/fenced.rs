@@ -39,8 +39,8 @@ use crate::{
 /// let left = stock.read("apples", guard.fence()).await?.or_lost()?;
 /// stock.write("apples", guard.fence(), b"41").await?.or_lost()?;
 ///
-/// // Fails if the lease was lost meanwhile.
-/// guard.finish().await?;
+/// // The write is valid even if the lease has ended since, so don't fail with `finish`.
+/// drop(guard);
 /// # let _ = left;
 /// # Ok(()) }
 /// ```
