@@ -256,6 +256,30 @@ fn ctrl_c_arrives_once_and_spares_shielded_workers() {
 }
 
 #[test]
+fn ctrl_c_with_signal_first_spares_a_worker_behind_timeout() {
+    let place = Place::new();
+    let work = "trap 'echo $1 >> interrupted' INT; echo > $1
+        while [ -e work -a ! -e go ]; do sleep 0.1; done";
+    fs::write(place.file("work"), work).unwrap();
+    let job = "timeout 60 sh work worker &
+        trap 'echo > forwarded' USR1; echo $PPID > wrapper; . ./work main; wait";
+    fs::write(place.file("job"), job).unwrap();
+    let mut shell = place.script(true, "$L run --signal-first k bash job; true");
+    place.line("worker");
+    place.line("main");
+
+    shell.types("\x03");
+    place.line("interrupted");
+    // Once this later signal is forwarded, `leasehold` has handled Ctrl-C.
+    signal(&place.line("wrapper"), "USR1");
+    place.line("forwarded");
+
+    fs::write(place.file("go"), "").unwrap();
+    shell.ended();
+    assert_eq!(place.read("interrupted"), "main\n");
+}
+
+#[test]
 fn ctrl_c_during_the_wait_ends_the_calling_script() {
     let place = Place::new();
     let _holder = place.start(&["run", "k", "-c", "echo > held; sleep 60"]);
