@@ -47,6 +47,9 @@ impl Loss {
             (Self::Expired, Some(ttl)) => {
                 format!("{self}, and was not renewed: add `keep_alive()`, or set a TTL above {ttl}")
             }
+            (Self::Expired, None) => format!(
+                "{self}: no renewal succeeded in time, for example because the server was unreachable or this process was paused"
+            ),
             (Self::Refused, _) => format!(
                 "{self}: it was revoked or deleted, or the server lost data or its clock jumped"
             ),
@@ -87,5 +90,16 @@ impl From<Loss> for Error {
 impl From<(LockKey, Loss)> for Error {
     fn from((key, loss): (LockKey, Loss)) -> Self {
         Self::from(loss).with_key(&key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiry_keeps_its_opening_and_names_a_likely_cause() {
+        let message = Error::from(Loss::Expired).to_string();
+        assert!(message.starts_with("the lease ran out: ") && message.contains("unreachable"));
     }
 }
