@@ -1,4 +1,4 @@
-//! A real Redis Cluster of a test's own, on the loopback.
+//! A temporary Redis Cluster on the loopback interface, with failovers and slot migrations.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -9,143 +9,171 @@ use crate::{
 
 const SLOTS: usize = 16_384;
 
-/// The node timeout in ms, and whether replicas leave their primary alone. What a server is gets
-/// known by pings, two in each timeout: these are for a Cluster that starts.
-const EAGER: [&str; 2] = ["1000", "yes"];
+/// `cluster-node-timeout` in ms and `cluster-replica-no-failover` during startup. Nodes ping each
+/// other twice per timeout, so a short one makes them converge quickly.
+const STARTUP_FAILOVER: [&str; 2] = ["1000", "yes"];
 
-/// The defaults: on a busy machine a living server may not answer for seconds.
-const PATIENT: [&str; 2] = ["15000", "no"];
+/// The defaults of those settings. On a busy machine, a healthy node may not respond for seconds.
+const DEFAULT_FAILOVER: [&str; 2] = ["15000", "no"];
 
-/// A running Cluster.
+/// A Redis Cluster, whose servers are killed when it is dropped. It needs Redis 7 or Valkey.
+///
+/// Methods identify a node by its index in [`nodes`](Self::nodes), and block the calling thread.
+///
+/// # Panics
+///
+/// Methods panic if an index is out of range, or if a node that they query is down or paused.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The primaries, and behind them as many replicas if there are any.
+    /// The initial primaries, followed by their replicas, if any, in the same order.
     pub nodes: Vec<Node>,
     primaries: usize,
 }
 
-/// One of its servers.
+/// A member of a [`Cluster`].
 #[derive(Debug)]
 pub struct Node {
-    /// The server itself.
+    /// The node's server, for commands and fault injection.
     pub server: RedisServer,
-    /// Where it serves clients, on the loopback.
+    /// The port for clients, on the loopback interface.
     pub port: u16,
-    bus: u16,
-    /// Its name within the Cluster.
+    bus_port: u16,
+    /// The node's ID, as `CLUSTER MYID` returns it.
     pub id: String,
 }
 
 impl Node {
     fn start() -> Self {
-        let (port, bus) = (free_port(), free_port());
-        let (given_port, given_bus) = (port.to_string(), bus.to_string());
+        let port = free_port();
+        let bus_port = free_port();
+        let port_arg = port.to_string();
+        let bus_port_arg = bus_port.to_string();
+
         let server = RedisServer::start_with(&[
             "--port",
-            &given_port,
+            &port_arg,
             "--cluster-port",
-            &given_bus,
+            &bus_port_arg,
             "--cluster-enabled",
             "yes",
             "--repl-diskless-sync-delay",
             "0",
-            // A replica is announced once it has received something, and be it a ping.
+            // `CLUSTER SLOTS` lists a replica only after it has replicated at least a ping.
             "--repl-ping-replica-period",
             "1",
         ]);
+
         let id = server.command(&["CLUSTER", "MYID"]).text();
-        let node = Self { server, port, bus, id };
-        node.judges(EAGER);
+        let node = Self { server, port, bus_port, id };
+        node.configure_failover(STARTUP_FAILOVER);
         node
     }
 
-    /// How soon it takes others for dead, and whether it replaces them then.
-    fn judges(&self, [timeout, not_at_all]: [&str; 2]) {
+    /// Sets the node timeout, and whether automatic failover is disabled.
+    fn configure_failover(&self, [timeout, no_failover]: [&str; 2]) {
         self.server.command(&["CONFIG", "SET", "cluster-node-timeout", timeout]);
-        self.server.command(&["CONFIG", "SET", "cluster-replica-no-failover", not_at_all]);
+        self.server.command(&["CONFIG", "SET", "cluster-replica-no-failover", no_failover]);
     }
 
-    /// Tells it where a slot goes to, comes from or belongs.
+    /// Marks `slot` as migrating to, importing from, or owned by `other`.
     fn set_slot(&self, slot: usize, state: &str, other: &Self) {
         self.server.command(&["CLUSTER", "SETSLOT", &slot.to_string(), state, &other.id]);
     }
 
-    /// Its url.
+    /// Returns the node's `redis://` URL.
     pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
-    /// Its slot map: the first and last slot of each range, and the ids of the servers that have
-    /// it, the primary first.
+    /// Returns this node's slot map: the first and last slot of each range, and the IDs of the
+    /// nodes that serve it, starting with the primary.
     fn slots(&self) -> Vec<([usize; 2], Vec<String>)> {
         let ranges = self.server.command(&["CLUSTER", "SLOTS"]).list().into_iter();
         ranges
             .map(|range| {
                 let mut range = range.list().into_iter();
-                let ends = [(); 2].map(|()| usize::try_from(range.next().unwrap().int()).unwrap());
-                (ends, range.map(|server| server.list().remove(2).text()).collect())
+                let bounds =
+                    [(); 2].map(|()| usize::try_from(range.next().unwrap().int()).unwrap());
+                (bounds, range.map(|server| server.list().remove(2).text()).collect())
             })
             .collect()
     }
 
-    /// The epoch of another server's claims, as far as it knows.
+    /// Returns the config epoch of `other`, as this node sees it.
     fn epoch_of(&self, other: &Self) -> String {
         let nodes = self.server.command(&["CLUSTER", "NODES"]).text();
         let line = nodes.lines().find(|line| line.starts_with(&other.id)).unwrap();
         line.split(' ').nth(6).unwrap().to_owned()
     }
 
-    /// Whether it takes one server for a primary with slots, and the other one for its replica.
-    fn knows_the_pair(&self, primary: &Self, replica: &Self) -> bool {
+    /// Returns whether this node's slot map lists `replica` as the replica of `primary`.
+    fn sees_replication(&self, primary: &Self, replica: &Self) -> bool {
         self.slots().iter().any(|(_, ids)| *ids == [primary.id.as_str(), &replica.id])
     }
 
-    /// Whether it takes this server for the owner of all slots from the first to the last.
-    fn sees(&self, [first, last]: [usize; 2], owner: &str) -> bool {
+    /// Returns whether this node's slot map assigns all of `first..=last` to `owner`.
+    fn sees_owner(&self, [first, last]: [usize; 2], owner: &str) -> bool {
         let covers = |[from, to]: [usize; 2]| from <= first && last <= to;
-        self.slots().iter().any(|(ends, ids)| ids[0] == owner && covers(*ends))
+        self.slots().iter().any(|(bounds, ids)| ids[0] == owner && covers(*bounds))
     }
 }
 
 impl Cluster {
-    /// Starts so many primaries, each with a replica if there are to be any.
+    /// Starts a Cluster, and waits until all nodes are ready.
+    ///
+    /// The slots are split evenly among the primaries. If `replicated` is true, each has one
+    /// replica.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `primaries` is zero, a server fails to start, or the nodes don't converge within
+    /// 20 s.
     pub fn start(primaries: usize, replicated: bool) -> Self {
         let count = if replicated { primaries * 2 } else { primaries };
         let nodes: Vec<_> = (0..count).map(|_| Node::start()).collect();
+
         let first = &nodes[0];
-        for (number, node) in nodes.iter().enumerate() {
-            let epoch = (number + 1).to_string();
+        for (index, node) in nodes.iter().enumerate() {
+            let epoch = (index + 1).to_string();
             node.server.command(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch]);
-            if number < primaries {
-                let (from, to) = (number * SLOTS / primaries, (number + 1) * SLOTS / primaries - 1);
+
+            if index < primaries {
+                let from = index * SLOTS / primaries;
+                let to = (index + 1) * SLOTS / primaries - 1;
                 let range = [from.to_string(), to.to_string()];
                 node.server.command(&["CLUSTER", "ADDSLOTSRANGE", &range[0], &range[1]]);
             }
-            let (port, bus) = (first.port.to_string(), first.bus.to_string());
-            node.server.command(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus]);
+
+            let port = first.port.to_string();
+            let bus_port = first.bus_port.to_string();
+            node.server.command(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus_port]);
         }
+
         let cluster = Self { nodes, primaries };
-        for number in primaries..count {
-            let (node, primary) = (&cluster.nodes[number], &cluster.nodes[number - primaries]);
+        for index in primaries..count {
+            let node = &cluster.nodes[index];
+            let primary = &cluster.nodes[index - primaries];
             until("the replica knows its primary", || {
                 node.server.command(&["CLUSTER", "NODES"]).text().contains(&primary.id)
             });
             node.server.command(&["CLUSTER", "REPLICATE", &primary.id]);
         }
+
         until("all agree on who has what", || {
             cluster.nodes.iter().all(|node| {
-                let ready = node.server.info("replication", "master_link_status");
-                cluster.agrees(node) && ready.is_none_or(|status| status == "up")
+                let link_status = node.server.info("replication", "master_link_status");
+                cluster.is_ready(node) && link_status.is_none_or(|status| status == "up")
             })
         });
+
         for node in &cluster.nodes {
-            node.judges(PATIENT);
+            node.configure_failover(DEFAULT_FAILOVER);
         }
         cluster
     }
 
-    /// Whether the node serves, and knows of all the others.
-    fn agrees(&self, node: &Node) -> bool {
+    /// Returns whether `node` accepts commands, and has all nodes in its slot map.
+    fn is_ready(&self, node: &Node) -> bool {
         let slots = node.slots();
         let state = node.server.command(&["CLUSTER", "INFO"]).text();
         let replicas = usize::from(self.nodes.len() > self.primaries);
@@ -154,10 +182,17 @@ impl Cluster {
             && slots.iter().all(|(_, ids)| ids.len() == 1 + replicas)
     }
 
-    /// The one that other tests use, too: with three primaries, and no more than these need.
+    /// Returns a Cluster of three primaries without replicas, which concurrent tests share.
+    ///
+    /// It starts on demand, and stops when its last handle is dropped. Don't inject faults into it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the Cluster fails to [`start`](Self::start).
     pub fn shared() -> Arc<Self> {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+
         shared.upgrade().unwrap_or_else(|| {
             let started = Arc::new(Self::start(3, false));
             *shared = Arc::downgrade(&started);
@@ -165,64 +200,81 @@ impl Cluster {
         })
     }
 
-    /// The url of its first server.
+    /// Returns the URL of the first node, from which a client discovers the others.
     pub fn url(&self) -> String {
         self.nodes[0].url()
     }
 
-    /// The slot of a name.
+    /// Returns the hash slot of a Redis key.
     pub fn slot(&self, name: &str) -> usize {
         let slot = self.nodes[0].server.command(&["CLUSTER", "KEYSLOT", name]).int();
         usize::try_from(slot).unwrap()
     }
 
-    /// The number of the primary that has the slot. A server may lose one for a moment when an old
-    /// claim reaches it.
+    /// Returns the index of the primary that owns `slot`.
+    ///
+    /// Stale gossip can briefly leave a slot without an owner, in which case this waits.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no node claims the slot within 20 s.
     pub fn owner(&self, slot: usize) -> usize {
-        let has_it = |node: &Node| node.sees([slot, slot], &node.id);
+        let owns_slot = |node: &Node| node.sees_owner([slot, slot], &node.id);
         let mut owner = None;
         until("somebody has the slot", || {
-            owner = self.nodes.iter().position(has_it);
+            owner = self.nodes.iter().position(owns_slot);
             owner.is_some()
         });
         owner.unwrap()
     }
 
-    /// Any number of lock keys whose slots this primary has.
+    /// Returns an endless sequence of lock keys whose slots belong to `primary`.
     pub fn keys_of(&self, primary: usize) -> impl Iterator<Item = String> {
         let keys = (0..).map(|number| format!("key-{number}"));
         keys.filter(move |key| self.owner(self.slot(key)) == primary)
     }
 
-    /// From now on this primary has all slots from the first to the last. What lies in them stays
-    /// where it is.
+    /// Assigns the slots `first..=last` to the primary `to`, without migrating their keys.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node rejects the change, or the others don't see it within 20 s.
     pub fn give(&self, [first, last]: [usize; 2], to: usize) {
-        let (range, to) = ([first, last].map(|slot| slot.to_string()), &self.nodes[to]);
+        let range = [first, last].map(|slot| slot.to_string());
+        let to = &self.nodes[to];
+
         for node in &self.nodes {
-            // One that has lost all its slots would follow the new owner.
+            // Otherwise a primary that loses its last slot becomes a replica of the new owner.
             node.server.command(&["CONFIG", "SET", "cluster-allow-replica-migration", "no"]);
         }
-        // At once: in between, the last owner would claim them again.
+
+        // Without a transaction, the previous owner could reclaim the slots between these commands.
         let mut client = to.server.client();
-        for words in [
+        for command in [
             &["MULTI"][..],
             &["CLUSTER", "DELSLOTSRANGE", &range[0], &range[1]],
             &["CLUSTER", "ADDSLOTSRANGE", &range[0], &range[1]],
             &["CLUSTER", "BUMPEPOCH"],
         ] {
-            client.call(words).unwrap();
+            client.call(command).unwrap();
         }
-        let done = client.call(&["EXEC"]).unwrap().list();
-        assert!(!done.iter().any(|reply| matches!(reply, Reply::Error(_))), "{done:?}");
+        let responses = client.call(&["EXEC"]).unwrap().list();
+        assert!(!responses.iter().any(|reply| matches!(reply, Reply::Error(_))), "{responses:?}");
+
         until("all know of the new owner", || {
             self.nodes.iter().all(|node| {
                 let state = node.server.command(&["CLUSTER", "INFO"]).text();
-                state.contains("cluster_state:ok") && node.sees([first, last], &to.id)
+                state.contains("cluster_state:ok") && node.sees_owner([first, last], &to.id)
             })
         });
     }
 
-    /// Moves a slot with its keys, a few at a time, as `redis-cli --cluster reshard` does.
+    /// Migrates a slot to the primary `to`, a few keys at a time, like `redis-cli --cluster
+    /// reshard`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `to` already owns the slot, or if the migration fails.
     pub fn move_slot(&self, slot: usize, to: usize) {
         let moving = self.open(slot, to);
         loop {
@@ -234,53 +286,75 @@ impl Cluster {
         }
     }
 
-    /// Has a replica take over from its primary, and waits until all know what these two are now: a
-    /// server counts votes only of those that it takes for primaries. They vote against a successor
-    /// if they voted for another one of the same primary less than two node timeouts ago.
+    /// Performs a manual failover from `primary` to its `replica`.
+    ///
+    /// This waits until all nodes see the new roles, because a later election counts only the votes
+    /// of known primaries.
+    ///
+    /// # Panics
+    ///
+    /// Panics if that takes more than 20 s. Nodes refuse to vote twice on the same primary within
+    /// two node timeouts, so repeating a failover too soon can cause this.
     pub fn take_over(&self, replica: usize, primary: usize) {
-        let [next, last] = [replica, primary].map(|number| &self.nodes[number]);
-        next.server.command(&["CLUSTER", "FAILOVER"]);
+        let [new_primary, old_primary] = [replica, primary].map(|index| &self.nodes[index]);
+        new_primary.server.command(&["CLUSTER", "FAILOVER"]);
+
         until("all know that the last primary follows the new one", || {
-            let status = last.server.info("replication", "master_link_status");
+            let status = old_primary.server.info("replication", "master_link_status");
             status.is_some_and(|status| status == "up")
-                && self.nodes.iter().all(|node| node.knows_the_pair(next, last))
+                && self.nodes.iter().all(|node| node.sees_replication(new_primary, old_primary))
         });
     }
 
-    /// Kills a server, and has the others notice it within a second.
-    pub fn kill(&mut self, number: usize) {
+    /// Kills a node, and lowers the others' node timeout so that they detect it after a second.
+    pub fn kill(&mut self, index: usize) {
         for (other, node) in self.nodes.iter().enumerate() {
-            if other != number {
+            if other != index {
                 node.server.command(&["CONFIG", "SET", "cluster-node-timeout", "1000"]);
             }
         }
-        self.nodes[number].server.kill();
+
+        self.nodes[index].server.kill();
     }
 
-    /// Waits until all others know that this replica has taken over from a primary that was
-    /// [killed](Self::kill). From then on they are patient again.
+    /// Waits until all other nodes see that `replica` has replaced the [killed](Self::kill)
+    /// primary, and then restores their node timeout.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the failover takes more than 20 s.
     pub fn until_replaced(&self, replica: usize, killed: usize) {
         let others = || self.nodes.iter().filter(|node| node.id != self.nodes[killed].id);
+
         until("all know of the next primary", || {
             others().all(|node| {
                 let state = node.server.command(&["CLUSTER", "INFO"]).text();
-                let is_named = node.slots().iter().any(|(_, ids)| ids[0] == self.nodes[replica].id);
-                state.contains("cluster_state:ok") && is_named
+                let is_primary =
+                    node.slots().iter().any(|(_, ids)| ids[0] == self.nodes[replica].id);
+                state.contains("cluster_state:ok") && is_primary
             })
         });
-        others().for_each(|node| node.judges(PATIENT));
+
+        others().for_each(|node| node.configure_failover(DEFAULT_FAILOVER));
     }
 
-    /// Begins to move a slot.
+    /// Starts to migrate a slot to the primary `to`, without moving any keys yet.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `to` is a replica, or already owns the slot.
     pub fn open(&self, slot: usize, to: usize) -> Moving<'_> {
-        let (cluster, from, to) = (self, &self.nodes[self.owner(slot)], &self.nodes[to]);
+        let cluster = self;
+        let from = &self.nodes[self.owner(slot)];
+        let to = &self.nodes[to];
+
         to.set_slot(slot, "IMPORTING", from);
         from.set_slot(slot, "MIGRATING", to);
         Moving { cluster, slot, from, to }
     }
 }
 
-/// A slot on its way from one server to another.
+/// A slot migration in progress, from [`Cluster::open`]. Dropping it leaves the migration open.
 #[derive(Debug)]
 pub struct Moving<'a> {
     cluster: &'a Cluster,
@@ -290,36 +364,50 @@ pub struct Moving<'a> {
 }
 
 impl Moving<'_> {
-    /// Some of the names that are still to be carried over.
-    pub fn keys(&self, most: usize) -> Vec<String> {
-        let (slot, most) = (self.slot.to_string(), most.to_string());
-        let keys = self.from.server.command(&["CLUSTER", "GETKEYSINSLOT", &slot, &most]);
+    /// Returns up to `max` of the slot's Redis keys that are still on the source node.
+    pub fn keys(&self, max: usize) -> Vec<String> {
+        let slot = self.slot.to_string();
+        let max = max.to_string();
+        let keys = self.from.server.command(&["CLUSTER", "GETKEYSINSLOT", &slot, &max]);
         keys.list().into_iter().map(Reply::text).collect()
     }
 
-    /// Carries these over.
+    /// Moves the given Redis keys to the target node.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `MIGRATE` fails.
     pub fn carry(&self, keys: &[String]) {
-        // Redis 8 takes that for a question to the other server.
+        // Redis 8 redirects a `MIGRATE` without keys to another node.
         if keys.is_empty() {
             return;
         }
+
         let port = self.to.port.to_string();
         let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
         migrate.extend(keys.iter().map(String::as_str));
         self.from.server.command(&migrate);
     }
 
-    /// Ends the move, when all names are there.
+    /// Completes the slot migration. Call it after moving all keys.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the nodes don't agree on the new owner within 20 s.
     pub fn close(self) {
         let Self { cluster, slot, to, .. } = self;
         to.set_slot(slot, "NODE", to);
-        // The others must receive it by gossip first. In Redis 7.0, one that gets `SETSLOT` first
-        // can later give a slot of its own up to a stale claim, and then nobody has it.
+
+        // The other nodes must learn of the change by gossip first. In Redis 7.0, a node that gets
+        // `SETSLOT` first can later lose one of its own slots to a stale claim, leaving that slot
+        // without an owner.
         until("all know of the move", || {
             let epoch = to.epoch_of(to);
-            let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([slot; 2], &to.id);
-            cluster.nodes.iter().all(knows)
+            let is_up_to_date =
+                |node: &Node| node.epoch_of(to) == epoch && node.sees_owner([slot; 2], &to.id);
+            cluster.nodes.iter().all(is_up_to_date)
         });
+
         for node in cluster.nodes[..cluster.primaries].iter().filter(|node| node.id != to.id) {
             node.set_slot(slot, "NODE", to);
         }

@@ -1,4 +1,4 @@
-//! What the code under test writes through `tracing`.
+//! Captures the `tracing` output of the code under test.
 
 use std::{
     cell::RefCell,
@@ -15,36 +15,43 @@ thread_local! {
     static LINES: RefCell<Weak<Lines>> = const { RefCell::new(Weak::new()) };
 }
 
-/// What one thread logs, until this is dropped. An event is a line `LEVEL message field=value …`,
-/// a new span is `SPAN name field=value …`, and its later fields are `RECORD field=value …`.
+/// Captures one thread's `tracing` output as lines of text, until it is dropped.
+///
+/// An event becomes `LEVEL message field=value …`, a new span becomes `SPAN name field=value …`,
+/// and fields that a span records later become `RECORD field=value …`.
 #[derive(Debug)]
 pub struct Log(Arc<Lines>);
 
 impl Log {
-    /// Begins to capture the log of this thread. The first call sets the global subscriber, and
-    /// panics if there is one: with a subscriber for each thread, `tracing` would ask only the
-    /// first thread that comes to an event whether it is wanted.
+    /// Starts to capture the current thread's output. The first call installs a global subscriber.
+    ///
+    /// # Panics
+    ///
+    /// Panics if another global subscriber is already installed.
     pub fn start() -> Self {
+        // Per-thread subscribers would miss events, because `tracing` caches the interest of the
+        // first thread that reaches a call site.
         static SUBSCRIBED: Once = Once::new();
         SUBSCRIBED.call_once(|| tracing_subscriber::registry().with(Capture).init());
+
         let lines = Arc::default();
         LINES.set(Arc::downgrade(&lines));
         Self(lines)
     }
 
-    /// All lines so far.
+    /// Returns a copy of the captured lines.
     pub fn lines(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }
 
-    /// Removes the lines so far, and returns them.
+    /// Removes and returns the captured lines.
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 
-    /// How many lines contain these words.
-    pub fn count(&self, words: &str) -> usize {
-        self.0.lock().unwrap().iter().filter(|line| line.contains(words)).count()
+    /// Returns how many captured lines contain `text`.
+    pub fn count(&self, text: &str) -> usize {
+        self.0.lock().unwrap().iter().filter(|line| line.contains(text)).count()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A proxy in front of a server, on which connections can be slow, fall silent or break.
+//! A proxy that injects network faults between a client and its server.
 
 use std::{
     io::{Read as _, Write as _},
@@ -19,18 +19,20 @@ use redis::io::tcp::socket2::{SockAddr, Socket, Type};
 use crate::{PostgresServer, RedisServer, free_port};
 
 /// Makes the name of each socket unique.
-static NUMBER: AtomicUsize = AtomicUsize::new(1);
+static NEXT_SOCKET: AtomicUsize = AtomicUsize::new(1);
 
 static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
 
-/// Bytes that were read, and when they are to arrive.
+/// The delivery time and the bytes of one read.
 type Packet = (Timestamp, Vec<u8>);
 
-/// How many packets can be under way in one direction.
-const UNDER_WAY: usize = 1_024;
+/// How many packets can be in flight in each direction.
+const MAX_IN_FLIGHT: usize = 1_024;
 
-/// Connect a client to [`url`](Self::url) to put faults between it and the server. Other clients
-/// are not affected. Dropping the relay closes its connections.
+/// A proxy that delays, drops or interrupts the traffic to a Redis or PostgreSQL server.
+///
+/// Faults affect only the clients that connect to the relay's [`url`](Self::url). Dropping the
+/// relay closes its connections.
 #[derive(Debug)]
 pub struct Relay {
     address: SockAddr,
@@ -40,18 +42,18 @@ pub struct Relay {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Where new connections lead, if no longer to the first server.
-    successor: Mutex<Option<SockAddr>>,
+    /// The server for new connections, if it is not the original one.
+    redirect_target: Mutex<Option<SockAddr>>,
     connections: Mutex<Vec<Arc<Connection>>>,
-    /// How many answers are still to be cut.
-    cuts: AtomicUsize,
+    /// How many of the next responses will be truncated.
+    pending_cuts: AtomicUsize,
     accepted: AtomicUsize,
     round_trips: AtomicUsize,
     subscriptions: AtomicUsize,
     operations: AtomicUsize,
     delay: Mutex<Duration>,
     partitioned: AtomicBool,
-    /// What clients have sent into the current partition.
+    /// The requests that the current partition has discarded.
     lost: Mutex<String>,
     dropped: AtomicBool,
 }
@@ -62,36 +64,49 @@ struct Connection {
     server: Socket,
     silent: AtomicBool,
     subscribed: AtomicBool,
-    /// Whether the client has sent something since the last answer.
-    asked: AtomicBool,
+    /// Whether the client has sent data since the last response.
+    awaits_response: AtomicBool,
 }
 
 impl Relay {
-    /// Starts a relay to this server. It goes on working after the server was restarted.
+    /// Starts a relay to a Redis server. It keeps working across restarts of the server.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the relay's Unix socket can't be created.
     pub fn to(server: &RedisServer) -> Self {
         let target = server.socket();
-        let socket = target.with_file_name(format!("r{}", NUMBER.fetch_add(1, SeqCst)));
+        let socket = target.with_file_name(format!("r{}", NEXT_SOCKET.fetch_add(1, SeqCst)));
         let url = format!("redis+unix://{}", socket.display());
         Self::start(unix(&socket), url, unix(&target))
     }
 
-    /// As [`to`](Self::to), for the superuser and this database of a PostgreSQL.
+    /// Starts a relay to a PostgreSQL server. Its URL connects to `database` as the superuser.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the relay's Unix socket can't be created.
     pub fn to_postgres(server: &PostgresServer, database: &str) -> Self {
-        let port = NUMBER.fetch_add(1, SeqCst);
+        let port = NEXT_SOCKET.fetch_add(1, SeqCst);
         let socket = server.socket(port);
         let folder = socket.parent().unwrap().display();
         let url = format!("postgres://postgres@/{database}?host={folder}&port={port}");
         Self::start(unix(&socket), url, unix(&server.socket(server.port().into())))
     }
 
-    /// As [`to`](Self::to), for a Redis or a Sentinel on this port of the loopback.
+    /// Starts a TCP relay to a Redis server or Sentinel on a local port.
     #[doc(hidden)]
     pub fn to_port(port: u16) -> Self {
-        let (own, at) = (free_port(), |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into());
-        Self::start(at(own), format!("redis://127.0.0.1:{own}"), at(port))
+        let relay_port = free_port();
+        let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into();
+        Self::start(loopback(relay_port), format!("redis://127.0.0.1:{relay_port}"), loopback(port))
     }
 
-    /// The port of a relay [to a port](Self::to_port).
+    /// Returns the relay's TCP port.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless the relay was created by [`to_port`](Self::to_port).
     #[doc(hidden)]
     pub fn port(&self) -> u16 {
         self.address.as_socket().unwrap().port()
@@ -101,6 +116,7 @@ impl Relay {
         let listener = Socket::new(address.domain(), Type::STREAM, None).unwrap();
         listener.set_reuse_address(true).unwrap();
         listener.bind(&address).and_then(|()| listener.listen(1_024)).unwrap();
+
         let shared = Arc::<Shared>::default();
         let relay = Self { address, url, shared: Arc::clone(&shared) };
         thread::spawn(move || {
@@ -108,9 +124,10 @@ impl Relay {
                 if shared.dropped.load(SeqCst) {
                     break;
                 }
+
                 // While the server is down, the client's connection is closed.
-                let successor = shared.successor.lock().unwrap().clone();
-                if let Ok(server) = connect(successor.as_ref().unwrap_or(&target)) {
+                let redirect_target = shared.redirect_target.lock().unwrap().clone();
+                if let Ok(server) = connect(redirect_target.as_ref().unwrap_or(&target)) {
                     shared.serve(client, server);
                 }
             }
@@ -118,85 +135,95 @@ impl Relay {
         relay
     }
 
-    /// The url for clients.
+    /// Returns the URL with which a client connects through the relay.
     pub fn url(&self) -> String {
         self.url.clone()
     }
 
-    /// From now on, each request and each answer takes this much longer.
+    /// Sets the latency that is added in each direction, so a round trip takes twice `delay`
+    /// longer.
     pub fn delay(&self, delay: Duration) {
         *self.shared.delay.lock().unwrap() = delay;
     }
 
-    /// Closes every connection. New ones can be made.
+    /// Closes all current connections. Clients can reconnect immediately.
     pub fn disconnect(&self) {
-        self.shared.connections.lock().unwrap().iter().for_each(|it| it.close());
+        self.shared.connections.lock().unwrap().iter().for_each(|connection| connection.close());
     }
 
-    /// From now on nothing arrives on the open connections, and they stay open: as behind a proxy
-    /// that has lost its upstream. New connections work.
+    /// Discards all traffic on the current connections without closing them, like a proxy that has
+    /// lost its upstream. New connections work.
     #[doc(hidden)]
     pub fn silence(&self) {
-        self.shared.connections.lock().unwrap().iter().for_each(|it| it.silent.store(true, SeqCst));
+        self.shared
+            .connections
+            .lock()
+            .unwrap()
+            .iter()
+            .for_each(|connection| connection.silent.store(true, SeqCst));
     }
 
-    /// Leads new connections to this server. The open ones stay as they are.
+    /// Forwards new connections to `server`. Current connections are not affected.
     #[doc(hidden)]
     pub fn redirect(&self, server: &RedisServer) {
-        *self.shared.successor.lock().unwrap() = Some(unix(&server.socket()));
+        *self.shared.redirect_target.lock().unwrap() = Some(unix(&server.socket()));
     }
 
-    /// Lets nothing through on any connection, also on new ones, until [`heal`](Self::heal).
+    /// Discards all traffic on current and new connections, until [`heal`](Self::heal) is called.
     pub fn partition(&self) {
         self.shared.partitioned.store(true, SeqCst);
     }
 
-    /// Whether a client has sent this text into the current partition. For the tests of Leasehold.
+    /// Returns whether the current partition has discarded a request that contains `text`.
     #[doc(hidden)]
     pub fn has_lost(&self, text: &str) -> bool {
         self.shared.lost.lock().unwrap().contains(text)
     }
 
-    /// Ends a partition. Its connections are closed, because they have lost data.
+    /// Ends a partition, and closes all current connections because they may have lost data.
     pub fn heal(&self) {
         let connections = self.shared.connections.lock().unwrap();
-        connections.iter().for_each(|it| it.close());
+        connections.iter().for_each(|connection| connection.close());
         self.shared.partitioned.store(false, SeqCst);
         self.shared.lost.lock().unwrap().clear();
     }
 
-    /// The next answer is cut in half, and its connection ends there.
+    /// Delivers only the first half of the next response, and then closes its connection.
+    ///
+    /// The server has executed the request, but the client can't know that. Each call affects one
+    /// more response.
     pub fn cut_an_answer(&self) {
-        self.shared.cuts.fetch_add(1, SeqCst);
+        self.shared.pending_cuts.fetch_add(1, SeqCst);
     }
 
-    /// How many answers are still to be cut.
+    /// Returns how many calls of [`cut_an_answer`](Self::cut_an_answer) have yet to take effect.
     pub fn uncut(&self) -> usize {
-        self.shared.cuts.load(SeqCst)
+        self.shared.pending_cuts.load(SeqCst)
     }
 
-    /// How many connections were ever made.
+    /// Returns how many connections the relay has forwarded, including closed ones.
     pub fn connections(&self) -> usize {
         self.shared.accepted.load(SeqCst)
     }
 
-    /// How often an answer has followed a request.
+    /// Returns the number of round trips, counting one whenever a response follows a request.
     pub fn round_trips(&self) -> usize {
         self.shared.round_trips.load(SeqCst)
     }
 
-    /// How many operations were sent to a PostgreSQL, in all batches.
+    /// Returns how many lock operations Leasehold's PostgreSQL backend has sent, in all batches.
     pub fn operations(&self) -> usize {
         self.shared.operations.load(SeqCst)
     }
 
-    /// How many channels were ever subscribed to.
+    /// Returns how many subscribe or unsubscribe requests Redis clients have sent. Requests that
+    /// arrive together count as one.
     pub fn subscriptions(&self) -> usize {
         self.shared.subscriptions.load(SeqCst)
     }
 
-    /// From now on nothing arrives on the connections that have subscribed, either way, and they
-    /// stay open: as behind a router that forgot them.
+    /// Discards all traffic on the current Pub/Sub connections without closing them, like a NAT
+    /// that has expired its mapping. Other connections work.
     pub fn silence_subscriptions(&self) {
         for connection in &*self.shared.connections.lock().unwrap() {
             connection.silent.fetch_or(connection.subscribed.load(SeqCst), SeqCst);
@@ -207,7 +234,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.shared.dropped.store(true, SeqCst);
-        // Wakes the thread that accepts.
+        // Wake the listener thread, so that it exits.
         let _woken = connect(&self.address);
         self.disconnect();
     }
@@ -231,33 +258,50 @@ impl Connection {
 impl Shared {
     fn serve(self: &Arc<Self>, client: Socket, server: Socket) {
         self.accepted.fetch_add(1, SeqCst);
-        let (silent, subscribed, asked) = Default::default();
-        let connection = Arc::new(Connection { client, server, silent, subscribed, asked });
+        let connection = Arc::new(Connection {
+            client,
+            server,
+            silent: AtomicBool::new(false),
+            subscribed: AtomicBool::new(false),
+            awaits_response: AtomicBool::new(false),
+        });
         self.connections.lock().unwrap().push(Arc::clone(&connection));
-        for answers in [false, true] {
-            let (under_way, arriving) = mpsc::sync_channel(UNDER_WAY);
-            let (shared, reading) = (Arc::clone(self), Arc::clone(&connection));
-            thread::spawn(move || shared.read(&reading, answers, &under_way));
-            let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
+
+        for is_response in [false, true] {
+            let (in_flight, arriving) = mpsc::sync_channel(MAX_IN_FLIGHT);
+
+            let shared = Arc::clone(self);
+            let read_connection = Arc::clone(&connection);
+            thread::spawn(move || shared.read(&read_connection, is_response, &in_flight));
+
+            let shared = Arc::clone(self);
+            let connection = Arc::clone(&connection);
             thread::spawn(move || {
-                shared.write(&connection, answers, arriving);
+                shared.write(&connection, is_response, arriving);
                 connection.close();
-                shared.connections.lock().unwrap().retain(|it| !Arc::ptr_eq(it, &connection));
+                shared.connections.lock().unwrap().retain(|other| !Arc::ptr_eq(other, &connection));
             });
         }
     }
 
-    /// Reads the answers or the requests of a connection, until it ends.
-    fn read(&self, connection: &Connection, answers: bool, under_way: &mpsc::SyncSender<Packet>) {
-        let Connection { client, server, subscribed, asked, .. } = connection;
-        let mut from = if answers { server } else { client };
+    /// Reads one direction of a connection into `in_flight`, until the connection closes.
+    fn read(
+        &self,
+        connection: &Connection,
+        is_response: bool,
+        in_flight: &mpsc::SyncSender<Packet>,
+    ) {
+        let Connection { client, server, subscribed, awaits_response, .. } = connection;
+        let mut from = if is_response { server } else { client };
         let mut buffer = [0; 16_384];
+
         while let Ok(length @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..length];
-            if answers {
-                self.round_trips.fetch_add(asked.swap(false, SeqCst).into(), SeqCst);
+            if is_response {
+                self.round_trips.fetch_add(awaits_response.swap(false, SeqCst).into(), SeqCst);
             } else {
-                asked.store(true, SeqCst);
+                awaits_response.store(true, SeqCst);
+
                 let text = String::from_utf8_lossy(bytes);
                 self.operations.fetch_add(text.matches("\"op\":").count(), SeqCst);
                 if self.partitioned.load(SeqCst) {
@@ -268,24 +312,30 @@ impl Shared {
                     self.subscriptions.fetch_add(1, SeqCst);
                 }
             }
+
             let due = CLOCK.now() + *self.delay.lock().unwrap();
-            if under_way.send((due, bytes.to_vec())).is_err() {
+            if in_flight.send((due, bytes.to_vec())).is_err() {
                 break;
             }
         }
     }
 
-    /// Passes them on when they are due, until they end or an answer is cut.
-    fn write(&self, connection: &Connection, answers: bool, arriving: mpsc::Receiver<Packet>) {
-        let mut to = if answers { &connection.client } else { &connection.server };
+    /// Delivers each packet when it is due, until the connection closes or a response is truncated.
+    fn write(&self, connection: &Connection, is_response: bool, arriving: mpsc::Receiver<Packet>) {
+        let mut to = if is_response { &connection.client } else { &connection.server };
         for (due, bytes) in arriving {
             #[expect(clippy::disallowed_methods, reason = "a real connection takes real time")]
             thread::sleep(due.since(CLOCK.now()));
-            let cut =
-                answers && self.cuts.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
-            let bytes = if cut { &bytes[..bytes.len() / 2] } else { &bytes };
-            let lost = connection.silent.load(SeqCst) || self.partitioned.load(SeqCst);
-            if (!lost && to.write_all(bytes).is_err()) || cut {
+
+            let is_cut = is_response
+                && self
+                    .pending_cuts
+                    .fetch_update(SeqCst, SeqCst, |cuts| cuts.checked_sub(1))
+                    .is_ok();
+            let bytes = if is_cut { &bytes[..bytes.len() / 2] } else { &bytes };
+
+            let is_lost = connection.silent.load(SeqCst) || self.partitioned.load(SeqCst);
+            if (!is_lost && to.write_all(bytes).is_err()) || is_cut {
                 break;
             }
         }

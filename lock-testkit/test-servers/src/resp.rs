@@ -1,26 +1,26 @@
-//! What a test says to its server behind the backend's back, on a blocking connection.
+//! A minimal blocking Redis client, with which a test inspects or changes its server directly.
 
 use std::{fmt, io, panic::AssertUnwindSafe, path::Path, time::Duration};
 
 use redis::{ConnectionAddr, IntoConnectionInfo as _, RedisConnectionInfo, RedisError, Value};
 
-/// A server's answer.
+/// A RESP2 response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Nothing there.
+    /// A null value, as for a missing key.
     Nil,
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A line, or any bytes as text.
+    /// A simple or bulk string. Invalid UTF-8 is replaced with U+FFFD.
     Text(String),
-    /// What went wrong.
+    /// An error message, which starts with its code.
     Error(String),
-    /// Several answers.
+    /// An array of responses.
     Array(Vec<Self>),
 }
 
 impl Reply {
-    /// The text, or what else it is, for people.
+    /// Returns the string, or the `Debug` representation of any other response.
     pub fn text(self) -> String {
         match self {
             Self::Text(text) => text,
@@ -28,7 +28,11 @@ impl Reply {
         }
     }
 
-    /// The number.
+    /// Returns the integer.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the response is not [`Int`](Self::Int).
     pub fn int(self) -> i64 {
         match self {
             Self::Int(number) => number,
@@ -36,15 +40,19 @@ impl Reply {
         }
     }
 
-    /// The answers of a list.
+    /// Returns the elements of the array.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the response is not an [`Array`](Self::Array).
     pub fn list(self) -> Vec<Self> {
         match self {
-            Self::Array(parts) => parts,
+            Self::Array(elements) => elements,
             other => panic!("not a list: {other:?}"),
         }
     }
 
-    fn of(value: Value) -> Self {
+    fn from_value(value: Value) -> Self {
         match value {
             Value::Nil => Self::Nil,
             Value::Int(number) => Self::Int(number),
@@ -55,22 +63,25 @@ impl Reply {
                 Some(details) => format!("{} {details}", error.code()),
                 None => error.code().to_owned(),
             }),
-            Value::Array(parts) => Self::Array(parts.into_iter().map(Self::of).collect()),
+            Value::Array(elements) => {
+                Self::Array(elements.into_iter().map(Self::from_value).collect())
+            }
             other => panic!("not RESP2: {other:?}"),
         }
     }
 }
 
-/// One connection.
+/// A blocking connection to a Redis server.
 pub struct Client(AssertUnwindSafe<redis::Connection>);
 
 impl Client {
-    /// Connects to a unix socket.
+    /// Connects to a Unix socket.
     ///
     /// # Errors
-    /// Nobody listens there.
+    ///
+    /// Fails if no server listens on the socket.
     pub fn connect(socket: &Path) -> io::Result<Self> {
-        // So that it sends nothing by itself.
+        // Skip `CLIENT SETINFO`, so that the server sees only the test's commands.
         let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
         let connect = || {
             let info = ConnectionAddr::Unix(socket.to_owned()).into_connection_info()?;
@@ -79,34 +90,45 @@ impl Client {
             connection.set_read_timeout(Some(Duration::from_secs(20)))?;
             Ok(Self(AssertUnwindSafe(connection)))
         };
-        connect().map_err(to_io)
+        connect().map_err(to_io_error)
     }
 
-    /// Sends a command, and does not wait for the answer.
+    /// Sends a command without waiting for its response.
     ///
     /// # Errors
-    /// The connection is closed.
-    pub fn send(&mut self, words: &[&str]) -> io::Result<()> {
+    ///
+    /// Fails if the connection is closed.
+    pub fn send(&mut self, args: &[&str]) -> io::Result<()> {
         self.0
-            .send_packed_command(&redis::Cmd::new().arg(words).get_packed_command())
-            .map_err(to_io)
+            .send_packed_command(&redis::Cmd::new().arg(args).get_packed_command())
+            .map_err(to_io_error)
     }
 
-    /// Sends a command and waits for its answer.
+    /// Sends a command and returns its response, which may be a [`Reply::Error`].
     ///
     /// # Errors
-    /// The connection is closed, or there was no answer for 20 s.
-    pub fn call(&mut self, words: &[&str]) -> io::Result<Reply> {
-        self.send(words)?;
+    ///
+    /// Fails if the connection is closed, or if no response arrives within 20 s.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the response has a type that only RESP3 defines.
+    pub fn call(&mut self, args: &[&str]) -> io::Result<Reply> {
+        self.send(args)?;
         self.read()
     }
 
-    /// Waits for the next answer or message.
+    /// Waits for the next response or Pub/Sub message.
     ///
     /// # Errors
-    /// As [`call`](Self::call).
+    ///
+    /// Fails if the connection is closed, or if nothing arrives within 20 s.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the response has a type that only RESP3 defines.
     pub fn read(&mut self) -> io::Result<Reply> {
-        self.0.recv_response().map(Reply::of).map_err(to_io)
+        self.0.recv_response().map(Reply::from_value).map_err(to_io_error)
     }
 }
 
@@ -116,7 +138,7 @@ impl fmt::Debug for Client {
     }
 }
 
-fn to_io(error: RedisError) -> io::Error {
+fn to_io_error(error: RedisError) -> io::Error {
     let kind = match &error {
         error if error.is_timeout() => io::ErrorKind::WouldBlock,
         error if error.is_connection_refusal() => io::ErrorKind::ConnectionRefused,

@@ -1,4 +1,4 @@
-//! Servers that speak TLS, and their certificates.
+//! Redis servers and Sentinels with TLS, and generated certificates for them.
 
 use std::process::Command;
 
@@ -10,45 +10,58 @@ use crate::{
     server::{RedisServer, binary, free_port},
 };
 
-/// A certificate and its key, in PEM form.
+/// A certificate and its private key.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The certificate.
+    /// The certificate, in PEM format.
     pub certificate: String,
-    /// The private key.
+    /// The private key, in PEM format.
     pub key: String,
 }
 
 impl Identity {
-    /// As from `openssl req -x509`: it calls itself an authority, and names no host.
+    /// Generates a self-signed certificate that expires on 1 January of the given year.
+    ///
+    /// Like one from `openssl req -x509`, it is marked as a CA and has no host names.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the year is out of range for a certificate.
     pub fn self_signed(expires_in_year: i32) -> Self {
-        let (mut params, key) = (authority_params(), KeyPair::generate().unwrap());
+        let mut params = authority_params();
+        let key = KeyPair::generate().unwrap();
         params.not_after = date_time_ymd(expires_in_year, 1, 1);
         Self { certificate: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
     }
 }
 
-/// A certificate authority.
+/// A certificate authority (CA). Each call of `default` generates a new one.
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate, in PEM form.
+    /// The CA certificate, in PEM format.
     pub certificate: String,
 }
 
 impl Default for Authority {
     fn default() -> Self {
-        let (params, key) = (authority_params(), KeyPair::generate().unwrap());
+        let params = authority_params();
+        let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap().pem();
         Self { issuer: Issuer::new(params, key), certificate }
     }
 }
 
 impl Authority {
-    /// A certificate for these hosts.
+    /// Issues a certificate for the given host names or IP addresses.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a host name is not ASCII.
     pub fn issue(&self, hosts: &[&str]) -> Identity {
         let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
-        let (params, key) = (CertificateParams::new(hosts).unwrap(), KeyPair::generate().unwrap());
+        let params = CertificateParams::new(hosts).unwrap();
+        let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         Identity { certificate, key: key.serialize_pem() }
     }
@@ -57,45 +70,64 @@ impl Authority {
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
+    // The port only serves as a unique number.
     params.distinguished_name.push(DnType::CommonName, format!("authority {}", free_port()));
     params
 }
 
-/// A server that speaks TLS, with its files.
+/// A Redis server with a TLS port. It is killed when this value is dropped.
 #[derive(Debug)]
 pub struct Secured {
-    /// The server, which also listens on a socket without TLS.
+    /// The server, which also accepts plaintext connections on its Unix socket.
     pub server: RedisServer,
     _files: Folder,
-    /// Its port for TLS.
+    /// The TLS port on the loopback interface.
     pub port: u16,
-    /// The url, by the name `localhost`.
+    /// The `rediss://` URL of the TLS port, with the host name `localhost`.
     pub url: String,
-    /// The certificate of the authority whose clients it accepts, in PEM form.
+    /// The CA certificate against which the server verifies its clients, in PEM format.
     pub authority: String,
 }
 
-/// A server for the name `localhost`, which asks for no client certificate.
+/// Starts a TLS server for `localhost` that requires no client certificate.
+///
+/// Clients must trust [`Secured::authority`], which has issued the server's certificate.
+///
+/// # Panics
+///
+/// Panics in the same cases as [`Secured::start`].
 pub fn secured() -> Secured {
     let authority = Authority::default();
     Secured::start(&authority.issue(&["localhost"]), &authority, &["--tls-auth-clients", "no"])
 }
 
 impl Secured {
-    /// Starts a server that shows `identity`, and asks its clients for certificates of `authority`.
+    /// Starts a server that presents `identity`, with additional command-line `options`.
+    ///
+    /// By default, clients must present a certificate that `authority` has issued.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server fails to [start](RedisServer::start), for example because it was built
+    /// without TLS.
     pub fn start(identity: &Identity, authority: &Authority, options: &[&str]) -> Self {
-        let (files, port) = (Folder::for_redis(), free_port());
+        let files = Folder::for_redis();
+        let port = free_port();
         let settings = tls_settings(&files, port, identity, authority);
         let settings = settings.map(|(name, value)| [format!("--{name}"), value]);
-        let all = settings.iter().flatten().map(String::as_str).chain(options.iter().copied());
-        let server = RedisServer::start_with(&all.collect::<Vec<_>>());
-        let (url, authority) =
-            (format!("rediss://localhost:{port}/"), authority.certificate.clone());
+
+        let all_options =
+            settings.iter().flatten().map(String::as_str).chain(options.iter().copied());
+        let server = RedisServer::start_with(&all_options.collect::<Vec<_>>());
+
+        let url = format!("rediss://localhost:{port}/");
+        let authority = authority.certificate.clone();
         Self { server, _files: files, port, url, authority }
     }
 }
 
-/// Writes the files into the folder, and returns the settings that name them.
+/// Writes the certificates and the key into `folder`, and returns the Redis settings for TLS.
 fn tls_settings(
     folder: &Folder,
     port: u16,
@@ -111,18 +143,27 @@ fn tls_settings(
     ]
 }
 
-/// One Sentinel that asks for a password. It ends with the value.
+/// A single Sentinel that requires a password. It is killed when this value is dropped.
 #[derive(Debug)]
 pub struct SecuredSentinel {
     _process: RedisProcess,
-    /// Its port on the loopback.
+    /// The Sentinel's port on the loopback interface.
     pub port: u16,
 }
 
 impl SecuredSentinel {
-    /// Watches the primary on this port under the name `lease`. With `tls`, it speaks only TLS.
+    /// Starts a Sentinel that monitors the primary on the local port `primary`, under the name
+    /// `lease`.
+    ///
+    /// With `tls`, it uses TLS both for its clients and for its connection to the primary.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the Sentinel fails to [start](RedisServer::start).
     pub fn start(primary: u16, password: &str, tls: Option<(&Identity, &Authority)>) -> Self {
-        let (files, port) = (Folder::for_redis(), free_port());
+        let files = Folder::for_redis();
+        let port = free_port();
+
         let mut settings = format!(
             "bind 127.0.0.1\nunixsocket {}\nrequirepass {password}\n\
              sentinel monitor lease 127.0.0.1 {primary} 1\n",
@@ -137,6 +178,7 @@ impl SecuredSentinel {
             }
             None => settings += &format!("port {port}\n"),
         }
+
         let mut command = Command::new(binary());
         command.arg(files.write("conf", &settings)).arg("--sentinel");
         Self { _process: RedisProcess::start(files, command), port }

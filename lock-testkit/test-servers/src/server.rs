@@ -1,5 +1,4 @@
-//! A real `redis-server` (or `valkey-server`) of a test's own: started on a socket of its own,
-//! ended with the value, or with the process.
+//! A temporary Redis or Valkey server, and helpers for processes and ports.
 
 use std::{
     env,
@@ -20,10 +19,18 @@ use crate::{
     resp::{Client, Reply},
 };
 
-/// Which binary to start; its name on the path if it is not given.
+/// The environment variable that overrides the path of the Redis or Valkey [`binary`].
 pub const BINARY: &str = "LEASEHOLD_REDIS_SERVER";
 
-/// A running server.
+/// A Redis or Valkey server with its own Unix socket and temporary directory.
+///
+/// The server is killed and its directory is removed when this value is dropped, or when the test
+/// process ends. All methods block the calling thread.
+///
+/// # Panics
+///
+/// Methods that send a command panic if the server is down, or does not respond within 20 s. They
+/// connect as the default user without a password, so that user must be allowed to run the command.
 #[derive(Debug)]
 pub struct RedisServer {
     process: RedisProcess,
@@ -32,17 +39,30 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts a server without persistence on a unix socket.
+    /// Starts a server without persistence, and waits until it responds.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no server [`binary`] is found. Also panics, with the server's log, if it exits or
+    /// does not respond within 20 s.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// Starts a server with more options, such as `["--maxmemory", "10mb"]`.
+    /// Starts a server with additional command-line options, such as `["--maxmemory", "10mb"]`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server fails to [`start`](Self::start), for example due to an invalid option.
     pub fn start_with(options: &[&str]) -> Self {
         Self::start_with_env(options, Vec::new())
     }
 
-    /// Starts a server with more options, and with more variables in its environment.
+    /// Starts a server with additional command-line options and environment variables.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server fails to [`start`](Self::start).
     pub fn start_with_env(options: &[&str], variables: Vec<(OsString, OsString)>) -> Self {
         let folder = Folder::for_redis();
         let options: Vec<_> = options.iter().map(|&option| option.to_owned()).collect();
@@ -50,24 +70,34 @@ impl RedisServer {
         Self { process: RedisProcess::start(folder, command), options, variables }
     }
 
-    /// Starts a server that replicates `primary`, and waits until it has caught up.
+    /// Starts a replica of `primary`, and waits for its initial synchronization.
+    ///
+    /// This calls [`listen`](Self::listen) on the primary, which closes its previous TCP port.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the replica fails to start, or does not synchronize within 20 s.
     pub fn replica_of(primary: &Self) -> Self {
-        let (port, own) = (primary.listen(), free_port());
+        let primary_port = primary.listen();
+        let replica_port = free_port();
         primary.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
-        let [port, own] = [port, own].map(|port| port.to_string());
-        let replica = Self::start_with(&["--port", &own, "--replicaof", "127.0.0.1", &port]);
+
+        let [primary_port, replica_port] =
+            [primary_port, replica_port].map(|port| port.to_string());
+        let replica =
+            Self::start_with(&["--port", &replica_port, "--replicaof", "127.0.0.1", &primary_port]);
         until("the replica has caught up", || {
             replica.info("replication", "master_link_status").is_some_and(|status| status == "up")
         });
         replica
     }
 
-    /// The url of the socket.
+    /// Returns the URL of the server's Unix socket, which stays valid across restarts.
     pub fn url(&self) -> String {
         format!("redis+unix://{}", self.socket().display())
     }
 
-    /// The url of the socket, for this user and password.
+    /// Returns the [`url`](Self::url) with credentials. They are not percent-encoded.
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("{}?user={user}&pass={password}", self.url())
     }
@@ -91,30 +121,42 @@ impl RedisServer {
         format!("redis://127.0.0.1:{}/", self.listen())
     }
 
-    /// The number of the process.
+    /// Returns the server's process ID, which changes with each restart.
     pub fn pid(&self) -> String {
         self.process.pid()
     }
 
-    /// One command, over a connection of its own; an error is a panic.
-    pub fn command(&self, words: &[&str]) -> Reply {
-        match self.try_command(words) {
-            Reply::Error(error) => panic!("{words:?}: {error}"),
+    /// Runs a command, such as `["GET", "key"]`, on a new connection and returns its response.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server responds with an error, or does not respond.
+    pub fn command(&self, args: &[&str]) -> Reply {
+        match self.try_command(args) {
+            Reply::Error(error) => panic!("{args:?}: {error}"),
             reply => reply,
         }
     }
 
-    /// One command, over a connection of its own.
-    pub fn try_command(&self, words: &[&str]) -> Reply {
-        self.client().call(words).unwrap()
+    /// Like [`command`](Self::command), but returns an error response as [`Reply::Error`].
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server does not respond.
+    pub fn try_command(&self, args: &[&str]) -> Reply {
+        self.client().call(args).unwrap()
     }
 
-    /// A connection to say more over.
+    /// Opens a new connection to the server, for example for a transaction or a subscription.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server is down.
     pub fn client(&self) -> Client {
         Client::connect(&self.socket()).unwrap()
     }
 
-    /// One field of a section of `INFO`.
+    /// Returns the value of a field in a section of `INFO`, or `None` if there is no such field.
     pub fn info(&self, section: &str, field: &str) -> Option<String> {
         let info = self.command(&["INFO", section]).text();
         let mut values =
@@ -122,7 +164,7 @@ impl RedisServer {
         values.next().map(|value| value.trim().to_owned())
     }
 
-    /// How often a command was called by clients and scripts together.
+    /// Returns how often clients and scripts have called `command`, which must be in lower case.
     pub fn calls(&self, command: &str) -> u64 {
         let stats = self.info("commandstats", &format!("cmdstat_{command}"));
         let calls = stats.and_then(|stats| {
@@ -132,13 +174,13 @@ impl RedisServer {
         calls.unwrap_or(0)
     }
 
-    /// How often a command was refused with this code.
+    /// Returns how many errors with this code, such as `NOSCRIPT`, the server has sent.
     pub fn refusals(&self, code: &str) -> u64 {
         let stats = self.info("errorstats", &format!("errorstat_{code}"));
         stats.and_then(|stats| stats.strip_prefix("count=")?.parse().ok()).unwrap_or(0)
     }
 
-    /// Every name in the database.
+    /// Returns all Redis keys in database 0, sorted.
     pub fn names(&self) -> Vec<String> {
         let names = self.command(&["KEYS", "*"]).list();
         let mut names: Vec<_> = names.into_iter().map(Reply::text).collect();
@@ -146,47 +188,75 @@ impl RedisServer {
         names
     }
 
-    /// Stops the process (SIGSTOP); time goes on without it.
+    /// Suspends the server with SIGSTOP. Its connections stay open, and its clock keeps running.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server has been killed.
     pub fn pause(&self) {
         pause(&self.pid());
     }
 
-    /// Lets the process go on (SIGCONT).
+    /// Resumes a [paused](Self::pause) server with SIGCONT.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server has been killed.
     pub fn resume(&self) {
         resume(&self.pid());
     }
 
-    /// Ends the process without a word (SIGKILL).
+    /// Simulates a crash: kills the server with SIGKILL, and waits for it to exit.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Starts it again after [`kill`](Self::kill), with what was last saved.
+    /// Starts the server after a [`kill`](Self::kill), with the data that it had persisted.
+    ///
+    /// A server that is still running is killed first. Changes made with `CONFIG SET` are lost.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server fails to [`start`](Self::start).
     pub fn start_again(&mut self) {
         self.process.restart(server_command(&self.process.folder, &self.options, &self.variables));
     }
 
-    /// As [`start_again`](Self::start_again), with more options from now on.
+    /// Like [`start_again`](Self::start_again), but adds options for this and all later starts.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server fails to [`start`](Self::start).
     pub fn start_again_with(&mut self, options: &[&str]) {
         self.options.extend(options.iter().map(|&option| option.to_owned()));
         self.start_again();
     }
 
-    /// Kills and restarts the server; all data is lost.
+    /// Kills the server, deletes its snapshot and append-only files, and starts it again.
+    ///
+    /// A Cluster node keeps its ID and slots, and a replica synchronizes with its primary again.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a file can't be deleted, or if the server fails to [`start`](Self::start).
     pub fn restart_empty(&mut self) {
         self.kill();
         self.remove_data();
         self.start_again();
     }
 
-    /// Kills and restarts the server; its data stays.
+    /// Saves a snapshot, kills the server, and starts it again with its data.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `SAVE` fails, or if the server fails to [`start`](Self::start).
     pub fn restart_with_data(&mut self) {
         self.command(&["SAVE"]);
         self.kill();
         self.start_again();
     }
 
-    /// The path of its unix socket.
+    /// Returns the path of the server's Unix socket.
     pub fn socket(&self) -> PathBuf {
         self.process.folder.join(SOCKET)
     }
@@ -220,17 +290,26 @@ impl RedisServer {
     }
 }
 
-/// Stops a process (SIGSTOP), and waits until it stands still.
+/// Suspends a process with SIGSTOP, and waits until it has stopped.
+///
+/// # Panics
+///
+/// Panics if the process can't be signalled, or does not stop within 20 s.
 pub fn pause(pid: &str) {
     signal("-STOP", pid);
-    // It may go on for a moment on another processor.
+
+    // The process may keep running briefly on another core.
     until("the process stands still", || {
         let state = Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap();
         state.stdout.starts_with(b"T")
     });
 }
 
-/// Lets a process go on (SIGCONT).
+/// Resumes a suspended process with SIGCONT.
+///
+/// # Panics
+///
+/// Panics if the process can't be signalled.
 pub fn resume(pid: &str) {
     signal("-CONT", pid);
 }
@@ -240,16 +319,23 @@ pub(crate) fn signal(signal: &str, pid: &str) {
     assert!(status.success(), "kill {signal} {pid}");
 }
 
-/// A port that nobody uses, below those that systems give to outgoing connections: one of these
-/// could take it before its server does.
+/// Returns a TCP port that is currently free on the loopback interface.
+///
+/// The port is not reserved. It is below the ephemeral range, so that no outgoing connection takes
+/// it before your server binds it.
+///
+/// # Panics
+///
+/// Panics if all ports from 10,000 to 31,999 are in use.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 22_000;
-    // Processes that run side by side begin far from each other.
-    let first = std::process::id().wrapping_mul(397);
+
+    // Parallel test processes have similar PIDs, so spread their starting points.
+    let offset = std::process::id().wrapping_mul(397);
     let mut ports = (0..COUNT).map(|_| {
-        let next = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let next = offset.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         u16::try_from(FIRST + next % COUNT).unwrap()
     });
     ports.find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()).unwrap()
@@ -268,11 +354,15 @@ fn server_command(
     command
 }
 
-/// What is started: [`BINARY`], or the first server on the path.
+/// Returns the path of the server binary.
+///
+/// This is the value of the [`BINARY`] variable if that is set. Otherwise it is `redis-server` or,
+/// failing that, `valkey-server` on the `PATH`.
 pub fn binary() -> PathBuf {
-    if let Some(given) = env::var_os(BINARY) {
-        return given.into();
+    if let Some(configured) = env::var_os(BINARY) {
+        return configured.into();
     }
+
     let path = env::var_os("PATH").unwrap_or_default();
     let found = ["redis-server", "valkey-server"]
         .iter()
@@ -281,7 +371,11 @@ pub fn binary() -> PathBuf {
     found.unwrap_or_else(|| "redis-server".into())
 }
 
-/// Waits until something is true of another process, which tells nobody when it becomes so.
+/// Blocks the thread until `condition` returns `true`, polling it every 5 ms.
+///
+/// # Panics
+///
+/// Panics after 20 s. The message starts with `what`, which should describe the condition.
 pub fn until(what: &str, condition: impl FnMut() -> bool) {
     assert!(poll_until(condition), "{what}: not within 20 s");
 }
@@ -289,9 +383,10 @@ pub fn until(what: &str, condition: impl FnMut() -> bool) {
 /// Polls `condition` for up to 20 s, and returns whether it became true.
 pub(crate) fn poll_until(mut condition: impl FnMut() -> bool) -> bool {
     let clock = SystemClock::new();
-    let limit = clock.now() + Duration::from_secs(20);
+    let deadline = clock.now() + Duration::from_secs(20);
+
     while !condition() {
-        if clock.now() >= limit {
+        if clock.now() >= deadline {
             return false;
         }
         #[allow(

@@ -1,4 +1,4 @@
-//! A server that gets only a share of a core, as in a small container.
+//! CPU throttling for a Redis server, as in a container with a small CPU quota.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError::Timeout},
@@ -8,32 +8,35 @@ use std::{
 
 use crate::{RedisServer, server::signal};
 
-/// The server stands still for a part of each 100 ms, until this is dropped.
+/// Pauses a server for a part of every 100 ms, until this value is dropped.
 #[derive(Debug)]
 pub struct Starved(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl RedisServer {
-    /// Lets it run for so many `percent` of the time. For the tests of Leasehold.
+    /// Lets the server run for only `percent` of the time. For Leasehold's own tests.
     #[doc(hidden)]
     pub fn starve(&self, percent: u64) -> Starved {
-        let (pid, (going_on, ended)) = (self.pid(), mpsc::channel());
-        let lasts = move |millis| ended.recv_timeout(Duration::from_millis(millis)) == Err(Timeout);
-        let starving = thread::spawn(move || {
-            while lasts(percent) {
+        let pid = self.pid();
+        let (stop_sender, stop_receiver) = mpsc::channel();
+        let sleep_unless_stopped =
+            move |millis| stop_receiver.recv_timeout(Duration::from_millis(millis)) == Err(Timeout);
+
+        let throttler = thread::spawn(move || {
+            while sleep_unless_stopped(percent) {
                 signal("-STOP", &pid);
-                lasts(100 - percent);
+                sleep_unless_stopped(100 - percent);
                 signal("-CONT", &pid);
             }
         });
-        Starved(Some((going_on, starving)))
+        Starved(Some((stop_sender, throttler)))
     }
 }
 
 impl Drop for Starved {
     fn drop(&mut self) {
-        if let Some((going_on, starving)) = self.0.take() {
-            drop(going_on);
-            let _has_panicked = starving.join();
+        if let Some((stop_sender, throttler)) = self.0.take() {
+            drop(stop_sender);
+            let _has_panicked = throttler.join();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the programs of PostgreSQL and PgBouncer, and runs them.
+//! Locates and runs the PostgreSQL and PgBouncer binaries.
 
 use std::{
     env, fs,
@@ -6,18 +6,24 @@ use std::{
     process::Command,
 };
 
-/// Which `postgres` to start. The other programs are beside it.
+/// The environment variable that overrides the path of the `postgres` binary.
+///
+/// By default, it is looked up on the `PATH` and then under `/usr/lib/postgresql`. Tools such as
+/// `initdb` and `psql` must be in the same directory.
 pub const BINARY: &str = "LEASEHOLD_POSTGRES";
 
-/// Which `pgbouncer` to start.
+/// The environment variable that overrides the path of the `pgbouncer` binary.
+///
+/// By default, it is looked up on the `PATH` and then in `/usr/sbin`.
 pub const POOLER: &str = "LEASEHOLD_PGBOUNCER";
 
-/// A program beside [`BINARY`], or the `postgres` on the path, or the newest of Debian's.
+/// Returns the path of a PostgreSQL program. Among Debian's versions, the newest is preferred.
 pub(super) fn program(name: &str) -> PathBuf {
-    let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let mut debian: Vec<_> = debian.map(|version| version.path().join("bin")).collect();
-    debian.sort_by(|a, b| b.cmp(a));
-    let postgres = find(BINARY, "postgres", "postgresql", debian);
+    let debian_dirs = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut debian_dirs: Vec<_> = debian_dirs.map(|version| version.path().join("bin")).collect();
+    debian_dirs.sort_by(|a, b| b.cmp(a));
+
+    let postgres = find(BINARY, "postgres", "postgresql", debian_dirs);
     fs::canonicalize(&postgres).unwrap_or(postgres).with_file_name(name)
 }
 
@@ -25,11 +31,12 @@ pub(super) fn pgbouncer() -> PathBuf {
     find(POOLER, "pgbouncer", "pgbouncer", vec![Path::new("/usr/sbin").to_owned()])
 }
 
-fn find(variable: &str, name: &str, package: &str, elsewhere: Vec<PathBuf>) -> PathBuf {
+fn find(variable: &str, name: &str, package: &str, fallback_dirs: Vec<PathBuf>) -> PathBuf {
     let path = env::var_os("PATH").unwrap_or_default();
-    let mut files = env::split_paths(&path).chain(elsewhere).map(|folder| folder.join(name));
-    let given = env::var_os(variable).map(PathBuf::from);
-    given.or_else(|| files.find(|file| file.is_file())).unwrap_or_else(|| {
+    let mut files = env::split_paths(&path).chain(fallback_dirs).map(|folder| folder.join(name));
+
+    let configured = env::var_os(variable).map(PathBuf::from);
+    configured.or_else(|| files.find(|file| file.is_file())).unwrap_or_else(|| {
         panic!(
             "no {name} found. Install it (Debian: `apt-get install {package}`), or name one in \
              {variable}"
@@ -37,9 +44,9 @@ fn find(variable: &str, name: &str, package: &str, elsewhere: Vec<PathBuf>) -> P
     })
 }
 
-/// What a command printed; its error output if it failed.
+/// Runs `command`, and returns its stdout, or its stderr if it fails.
 pub(super) fn output(command: &mut Command) -> Result<String, String> {
-    let ended = command.output().unwrap_or_else(|error| panic!("can't run {command:?}: {error}"));
+    let output = command.output().unwrap_or_else(|error| panic!("can't run {command:?}: {error}"));
     let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
-    if ended.status.success() { Ok(text(&ended.stdout)) } else { Err(text(&ended.stderr)) }
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
