@@ -1,5 +1,5 @@
-//! A backend of somebody else, in one file: exclusive leases in one map, waiting by polling. The
-//! last lines enrol it.
+//! A complete third-party backend in one file. It keeps exclusive leases in a map, and waits by
+//! polling. The end of the file runs the conformance suite on it.
 
 use std::{
     collections::BTreeMap,
@@ -18,8 +18,8 @@ use leasehold::{
 };
 use leasehold_testkit::suite::{Fixture, Running};
 
-/// How long a given-up id is remembered.
-const MEMORY: Duration = Duration::from_secs(60);
+/// How long a released lease id is remembered, so that a delayed acquire can't reuse it.
+const TOMBSTONE_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct MapBackend {
@@ -27,11 +27,13 @@ pub(crate) struct MapBackend {
     keys: Mutex<BTreeMap<LockKey, Entry>>,
 }
 
+/// The state of one key. It outlives its leases, so that tokens keep increasing.
 #[derive(Debug, Default)]
 struct Entry {
     last_token: Option<FencingToken>,
     lease: Option<Lease>,
-    given_up: BTreeMap<LeaseId, Timestamp>,
+    /// The released lease ids, with the time of their release.
+    tombstones: BTreeMap<LeaseId, Timestamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -39,8 +41,8 @@ struct Lease {
     id: LeaseId,
     holder: Holder,
     token: FencingToken,
-    granted: Timestamp,
-    ends: Timestamp,
+    granted_at: Timestamp,
+    expires_at: Timestamp,
 }
 
 impl MapBackend {
@@ -48,48 +50,59 @@ impl MapBackend {
         Self { runtime, keys: Mutex::default() }
     }
 
-    /// Looks at a key as it is now: what has ended is gone.
-    fn at<T>(&self, key: &LockKey, look: impl FnOnce(&mut Entry, Timestamp) -> T) -> T {
+    /// Removes the key's expired lease and tombstones, and then runs `operation` on it atomically.
+    fn with_entry<T>(
+        &self,
+        key: &LockKey,
+        operation: impl FnOnce(&mut Entry, Timestamp) -> T,
+    ) -> T {
         let now = self.runtime.now();
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = keys.entry(key.clone()).or_default();
-        entry.lease.take_if(|lease| lease.ends <= now);
-        entry.given_up.retain(|_, since| *since + MEMORY > now);
-        look(entry, now)
+
+        entry.lease.take_if(|lease| lease.expires_at <= now);
+        entry.tombstones.retain(|_, released_at| *released_at + TOMBSTONE_TTL > now);
+        operation(entry, now)
     }
 }
 
 impl Entry {
-    fn mine(&mut self, id: LeaseId) -> Option<&mut Lease> {
+    /// Returns the live lease if it has this id.
+    fn lease_mut(&mut self, id: LeaseId) -> Option<&mut Lease> {
         self.lease.as_mut().filter(|lease| lease.id == id)
     }
 
     fn try_acquire(&mut self, request: &AcquireRequest, now: Timestamp) -> Result<TryAcquire> {
-        if self.given_up.contains_key(&request.id()) {
+        if self.tombstones.contains_key(&request.id()) {
             let error = Error::new(ErrorKind::IdReused, Effect::None, "the id was given up");
             return Err(error.with_key(request.key()));
         }
-        if let Some(lease) = self.mine(request.id()) {
-            lease.ends = lease.ends.max(now + request.ttl().get());
+
+        // A retry keeps its token. It renews the lease, but never shortens it.
+        if let Some(lease) = self.lease_mut(request.id()) {
+            lease.expires_at = lease.expires_at.max(now + request.ttl().get());
             return Ok(granted(lease, request, now));
         }
+
         if let Some(lease) = &self.lease {
             let mut held = Held::because(ContentionReason::Lease);
-            held.retry_after = Some(lease.ends.since(now));
+            held.retry_after = Some(lease.expires_at.since(now));
             held.holders = vec![lease.holder.clone()];
             return Ok(TryAcquire::Held(held));
         }
+
         let token = self.last_token.map_or(0, FencingToken::get) + 1;
         self.last_token = FencingToken::new(token);
         let token = self.last_token.ok_or_else(|| {
             Error::new(ErrorKind::Internal, Effect::None, "the tokens are used up")
         })?;
+
         let lease = self.lease.insert(Lease {
             id: request.id(),
             holder: request.holder().clone(),
             token,
-            granted: now,
-            ends: now + request.ttl().get(),
+            granted_at: now,
+            expires_at: now + request.ttl().get(),
         });
         Ok(granted(lease, request, now))
     }
@@ -102,6 +115,7 @@ fn granted(lease: &Lease, request: &AcquireRequest, now: Timestamp) -> TryAcquir
 #[async_trait]
 impl LockBackend for MapBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        // A backend must reject requests for capabilities that it does not declare.
         if !request.mode().is_exclusive() {
             return Err(Error::unsupported("shared leases"));
         }
@@ -111,7 +125,8 @@ impl LockBackend for MapBackend {
         if request.min_hold().is_some() {
             return Err(Error::unsupported("a minimum hold"));
         }
-        self.at(request.key(), |entry, now| entry.try_acquire(request, now))
+
+        self.with_entry(request.key(), |entry, now| entry.try_acquire(request, now))
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
@@ -119,9 +134,9 @@ impl LockBackend for MapBackend {
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        Ok(self.at(key, |entry, now| match entry.mine(id) {
+        Ok(self.with_entry(key, |entry, now| match entry.lease_mut(id) {
             Some(lease) => {
-                lease.ends = lease.ends.max(now + ttl.get());
+                lease.expires_at = lease.expires_at.max(now + ttl.get());
                 Extension::Extended
             }
             None => Extension::Lost,
@@ -129,8 +144,9 @@ impl LockBackend for MapBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        Ok(self.at(key, |entry, now| {
-            entry.given_up.insert(id, now);
+        Ok(self.with_entry(key, |entry, now| {
+            // Remember even an unknown id, because its acquire may still be in flight.
+            entry.tombstones.insert(id, now);
             match entry.lease.take_if(|lease| lease.id == id) {
                 Some(_) => Release::Released,
                 None => Release::NotHeld,
@@ -139,8 +155,9 @@ impl LockBackend for MapBackend {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        let leases =
-            self.at(key, |entry, now| entry.lease.iter().map(|lease| lease.info(now)).collect());
+        let leases = self.with_entry(key, |entry, now| {
+            entry.lease.iter().map(|lease| lease.info(now)).collect()
+        });
         Ok(KeyState { leases, waiters: Vec::new() })
     }
 
@@ -172,8 +189,8 @@ impl Lease {
             mode: Mode::Exclusive,
             permits: 1,
             token: self.token,
-            remaining: self.ends.since(now),
-            age: now.since(self.granted),
+            remaining: self.expires_at.since(now),
+            age: now.since(self.granted_at),
             released: false,
         }
     }

@@ -1,4 +1,4 @@
-//! What the connections to real databases can do besides.
+//! Tests services whose store is a real Redis or PostgreSQL server.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,12 +14,14 @@ use tokio_postgres::NoTls;
 
 use crate::session::Session;
 
-/// How a report names the code that has opened a connection.
-const CODE: &str = concat!("`db` at ", file!());
+/// How a report refers to a connection that was opened in this file.
+const CALL_SITE: &str = concat!("`db` at ", file!());
 
-/// Counts by `GET` and `SET`, with the lock or without it.
-fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = ()> + use<>> {
-    let (port, server) = (server.listen(), Arc::clone(server));
+/// A service that increments a counter with `GET` and `SET`.
+fn counter(server: &Arc<RedisServer>, uses_lock: bool) -> Harness<impl Subject<Op = ()> + use<>> {
+    let port = server.listen();
+    let server = Arc::clone(server);
+
     let start = move |node: Node, store: SimStore<()>| async move {
         static SETTINGS: LazyLock<RedisConnectionInfo> = LazyLock::new(Default::default);
         let connected = MultiplexedConnection::new(&SETTINGS, store.redis(port)).await;
@@ -27,36 +29,44 @@ fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = 
         tokio::spawn(driver);
         (node.locker(), connection)
     };
-    let empty = move || drop(server.command(&["SET", "count", "0"]));
-    let counter = Scenario::new(empty, start, Just(()), move |service, ()| async move {
-        let _guard = if locks { Some(service.0.acquire("count").await.ok()?) } else { None };
+
+    let reset = move || drop(server.command(&["SET", "count", "0"]));
+    let counter = Scenario::new(reset, start, Just(()), move |service, ()| async move {
+        let _guard = if uses_lock { Some(service.0.acquire("count").await.ok()?) } else { None };
         let mut redis = service.1.clone();
         let count: u32 = redis.get("count").await.ok()?;
         let () = redis.set("count", count + 1).await.ok()?;
         Some(count)
     })
-    .holds(|end| crate::once_each(&end.outputs().copied().collect::<Vec<_>>()));
+    .holds(|end| crate::check_unique(&end.outputs().copied().collect::<Vec<_>>()));
     Harness::new(counter).points(&["db"]).unfenced()
 }
 
 #[test]
-fn a_real_redis_is_the_store_and_its_runs_repeat() {
+fn redis_stream_finds_a_race_and_is_deterministic() {
     let server = Arc::new(RedisServer::start());
-    crate::is_caught(&counter(&server, false), &["done twice", "sent `db` without a lease", CODE]);
+
+    crate::assert_caught(
+        &counter(&server, false),
+        &["done twice", "sent `db` without a lease", CALL_SITE],
+    );
+
     let report = counter(&server, false).hunt(0, 200).failure.unwrap().to_string();
     assert!(report.contains("the driver of client 1 authenticates"), "{report}");
 
-    let right = counter(&server, true);
-    right.check(crate::seeds() / 5);
-    for case in (0..10).map(|seed| right.case(seed)) {
-        assert_eq!(right.run(&case).run.trace, right.run(&case).run.trace);
+    let correct = counter(&server, true);
+    correct.check(crate::seeds() / 5);
+
+    for case in (0..10).map(|seed| correct.case(seed)) {
+        assert_eq!(correct.run(&case).run.trace, correct.run(&case).run.trace);
     }
 }
 
 #[test]
-fn a_statement_waits_for_the_row_lock_of_a_client_that_is_paused_or_crashes() {
+fn statement_waits_for_row_lock_of_paused_or_crashed_client() {
     let server = PostgresServer::shared();
     server.sql("CREATE TABLE counts (count int); INSERT INTO counts VALUES (0)");
+
     let start = move |_, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();
         let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
@@ -64,22 +74,25 @@ fn a_statement_waits_for_the_row_lock_of_a_client_that_is_paused_or_crashes() {
         tokio::spawn(connection);
         client
     };
-    let empty = || drop(server.sql("UPDATE counts SET count = 0"));
-    let counter = Scenario::new(empty, start, Just(()), |client, ()| async move {
+
+    let reset = || drop(server.sql("UPDATE counts SET count = 0"));
+    let counter = Scenario::new(reset, start, Just(()), |client, ()| async move {
         client.batch_execute("BEGIN; UPDATE counts SET count = count + 1").await.unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         client.batch_execute("COMMIT").await.ok()
     });
     let harness = Harness::new(counter).clients(2);
+
     for (fault, count) in [
         ("pause client 1 for 2s at 50ms", "2"),
         ("crash client 1 at 50ms", "1"),
         ("crash client 2 at 50ms", "1"),
     ] {
         let plan = format!("delay request of ask 1 of client 2 by 10ms; {fault}").parse().unwrap();
-        let tried =
+        let result =
             harness.run(&Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] });
-        assert_eq!(tried.run.findings, [], "{fault}");
+
+        assert_eq!(result.run.findings, [], "{fault}");
         assert_eq!(server.sql("SELECT count FROM counts"), count, "{fault}");
     }
 }
@@ -91,9 +104,11 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         "WITH admitted AS (UPDATE fence SET token = $1 WHERE token <= $1 RETURNING 1)
         SELECT (SELECT coalesce(max(number), 0) + 1 FROM numbers) FROM admitted";
     const WRITE: &str = "INSERT INTO numbers SELECT $2 FROM fence WHERE token = $1 FOR SHARE";
-    let before = Session::open(server);
-    let after = before.clone();
-    let empty = move || drop(before.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
+
+    let reset_session = Session::open(server);
+    let check_session = reset_session.clone();
+    let reset = move || drop(reset_session.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
+
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();
         let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
@@ -101,7 +116,8 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         tokio::spawn(connection);
         (node.locker_with(Config::default()), client)
     };
-    let numbers = Scenario::new(empty, start, Just(()), move |service, ()| async move {
+
+    let numbers = Scenario::new(reset, start, Just(()), move |service, ()| async move {
         let (locker, db) = &*service;
         let work = async |lease: leasehold::Lease| {
             let token = if fenced { i64::try_from(lease.token().get()).unwrap() } else { 0 };
@@ -110,9 +126,11 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         };
         locker.with("numbers", work).await.ok()?
     });
+
     let numbers = numbers.holds(move |_| {
-        let twice = after.sql("SELECT number FROM numbers GROUP BY 1 HAVING count(*) > 1");
-        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice:?}")) }
+        let duplicates =
+            check_session.sql("SELECT number FROM numbers GROUP BY 1 HAVING count(*) > 1");
+        if duplicates.is_empty() { Ok(()) } else { Err(format!("used twice: {duplicates:?}")) }
     });
     Harness::new(numbers).points(&["db"]).ttl(crate::TTL)
 }
@@ -122,17 +140,23 @@ fn an_insert_after_many_round_trips_needs_a_fence() {
     let server = PostgresServer::shared();
     server
         .sql("CREATE TABLE numbers (number int); CREATE TABLE fence AS SELECT 0::bigint AS token");
-    crate::is_caught(&numbering(server, false), &["used twice", "'s `db` reached the store", CODE]);
+
+    crate::assert_caught(
+        &numbering(server, false),
+        &["used twice", "'s `db` reached the store", CALL_SITE],
+    );
+
     numbering(server, true).check(crate::seeds() / 20);
 }
 
 #[test]
-fn a_real_call_that_panics_or_has_no_real_runtime_fails_the_run() {
-    let real = tokio::runtime::Runtime::new().unwrap();
-    for (runtime, words) in
-        [(Some(real.handle().clone()), "no such table"), (None, "invalid runtime")]
+fn access_on_fails_the_run_on_a_panic_or_invalid_runtime() {
+    let real_runtime = tokio::runtime::Runtime::new().unwrap();
+    for (runtime, expected) in
+        [(Some(real_runtime.handle().clone()), "no such table"), (None, "invalid runtime")]
     {
         let start = |_, store: SimStore<()>| async { store };
+
         let scenario = Scenario::new(
             || (),
             start,
@@ -149,24 +173,27 @@ fn a_real_call_that_panics_or_has_no_real_runtime_fails_the_run() {
             },
         );
         let harness = Harness::new(scenario).faults(0);
+
         let finding = harness.run(&harness.case(0)).run.findings[0].to_string();
-        assert!(finding.contains(&format!("panicked: {words}")), "{finding}");
+        assert!(finding.contains(&format!("panicked: {expected}")), "{finding}");
     }
 }
 
-/// Records a refund, and repeats `insert` once after an error.
+/// A service that records a refund, and retries `insert` once after an error.
 fn refunds(
     server: &PostgresServer,
     insert: &'static str,
 ) -> Harness<impl Subject<Op = ()> + use<>> {
     let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
-    let [before, during, after] = [(); 3].map(|()| Session::open(server));
+    let reset_session = Session::open(server);
+    let write_session = Session::open(server);
+    let check_session = Session::open(server);
 
-    let empty = move || drop(before.sql("DELETE FROM refunds"));
+    let reset = move || drop(reset_session.sql("DELETE FROM refunds"));
     let start = |node: Node, store: SimStore<()>| async move { (node.locker(), store) };
-    let refunds = Scenario::new(empty, start, Just(()), move |service, ()| {
+    let refunds = Scenario::new(reset, start, Just(()), move |service, ()| {
         let runtime = runtime.handle().clone();
-        let session = during.clone();
+        let session = write_session.clone();
         async move {
             let (locker, store) = &*service;
             let _guard = locker.lock("refund").keep_alive().await.ok()?;
@@ -181,7 +208,7 @@ fn refunds(
         }
     });
 
-    let refunds = refunds.holds(move |_| match after.sql("SELECT id FROM refunds").len() {
+    let refunds = refunds.holds(move |_| match check_session.sql("SELECT id FROM refunds").len() {
         0 | 1 => Ok(()),
         _ => Err("refunded twice".to_owned()),
     });
@@ -189,21 +216,22 @@ fn refunds(
 }
 
 #[test]
-fn a_blind_retry_of_a_write_to_a_real_database_is_found() {
+fn try_access_on_finds_a_blind_retry() {
     let server = PostgresServer::shared();
     server.sql("CREATE UNLOGGED TABLE refunds (id int)");
 
     let blind = refunds(server, "INSERT INTO refunds VALUES (1)");
-    crate::is_caught(&blind, &["refunded twice", "lose reply of write", file!()]);
+    crate::assert_caught(&blind, &["refunded twice", "lose reply of write", file!()]);
 
     let idempotent = "INSERT INTO refunds SELECT 1 WHERE NOT EXISTS (SELECT FROM refunds)";
     refunds(server, idempotent).check(blind.hunt(0, 200).plans);
 }
 
 #[test]
-fn a_report_quotes_the_statement_without_a_lease_and_does_not_blame_the_driver() {
-    const EARLY: &str = "SELECT '<b>\u{1b}[2J'\n    AS early";
+fn report_blames_the_unlocked_statement_not_the_driver() {
+    const UNLOCKED_QUERY: &str = "SELECT '<b>\u{1b}[2J'\n    AS early";
     let server = PostgresServer::shared();
+
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();
         let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
@@ -212,13 +240,14 @@ fn a_report_quotes_the_statement_without_a_lease_and_does_not_blame_the_driver()
         let prepared = client.prepare(&format!("SELECT '{}'", "é".repeat(200))).await.unwrap();
         (node.locker(), client, prepared)
     };
+
     let scenario = Scenario::new(
         || (),
         start,
         Just(()),
         |service, ()| async move {
             let (locker, db, prepared) = &*service;
-            db.query(EARLY, &[]).await.ok()?;
+            db.query(UNLOCKED_QUERY, &[]).await.ok()?;
             let _guard = locker.acquire("room").await.ok()?;
             db.execute(prepared, &[]).await.ok()
         },

@@ -1,4 +1,4 @@
-//! A periodic job in the simulator, on the wall clocks of its clients.
+//! Tests periodic jobs in the simulator, where each client has its own wall clock.
 
 use std::{
     sync::{Arc, Mutex},
@@ -12,14 +12,13 @@ use leasehold_testkit::harness::{Harness, Kinds, Node, Scenario, Sim, SimStore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::{TTL, once_each};
+use crate::{TTL, check_unique};
 
 const PERIOD: Duration = Duration::from_secs(100);
 
-/// Three clients take part in three periods, of which the second begins at 100 s. The work takes
-/// 5 s. Each period must be completed once.
+/// Runs a job of 5 s on three clients, for the periods that start at 0 s, 100 s and 200 s.
 #[track_caller]
-fn completes_each_period(sim: Sim, until_done: bool, plan: &str) {
+fn assert_each_period_completes_once(sim: Sim, until_done: bool, plan: &str) {
     let completed = Arc::new(Mutex::new(Vec::new()));
     let client = |node: Node| {
         let completed = Arc::clone(&completed);
@@ -27,6 +26,7 @@ fn completes_each_period(sim: Sim, until_done: bool, plan: &str) {
             let stop = CancellationToken::new();
             let job = node.locker_with(Config::default()).job("report", PERIOD).stop_on(&stop);
             let job = if until_done { job.until_done() } else { job };
+
             let running = job.run(async |lease, start| {
                 node.watch(&lease);
                 node.point("work").await;
@@ -34,6 +34,7 @@ fn completes_each_period(sim: Sim, until_done: bool, plan: &str) {
                 let start = start.duration_since(UNIX_EPOCH);
                 start.map(|start| completed.lock().unwrap().push(start.as_secs() % 86_400))
             });
+
             let stopping = async {
                 sleep((Timestamp::ORIGIN + PERIOD * 5 / 2).since(node.true_time())).await;
                 stop.cancel();
@@ -41,14 +42,16 @@ fn completes_each_period(sim: Sim, until_done: bool, plan: &str) {
             tokio::join!(running, stopping).0.unwrap();
         }
     };
+
     let sim = sim.clients(3).ttl(TTL).clock_offset(Duration::from_secs(2));
     let run = sim.plan(plan.parse().unwrap()).run(client);
+
     assert_eq!((run.findings, run.missed), (vec![], vec![]), "{plan}");
     assert_eq!(*completed.lock().unwrap(), [0, 100, 200], "{plan}");
 }
 
 #[test]
-fn under_the_harness_no_run_begins_twice() {
+fn once_never_starts_a_run_twice() {
     let start = |node: Node, store| async move { (node.locker_with(Config::default()), store) };
     let call = |host: Arc<(Locker, SimStore<Vec<u32>>)>, id: u32| async move {
         let (locker, store) = &*host;
@@ -56,15 +59,17 @@ fn under_the_harness_no_run_begins_twice() {
         locker.job("report", PERIOD).once(&id.to_string(), work).await.ok().map(drop)
     };
     let scenario =
-        Scenario::new(Vec::new, start, 1..=3_u32, call).holds(|end| once_each(end.store));
+        Scenario::new(Vec::new, start, 1..=3_u32, call).holds(|end| check_unique(end.store));
     let harness = Harness::new(scenario).ttl(TTL).kinds(Kinds::Survivable).points(&["write"]);
+
     harness.check(30);
+
     #[cfg(feature = "redis")]
     harness.on_redis(SimRedis::one_server()).check(2);
 }
 
 #[test]
-fn the_summary_of_a_report_leaves_out_marks_but_no_key_of_the_service() {
+fn report_summary_omits_job_marks_but_not_other_keys() {
     let start = |node: Node, store| async move { (node.locker_with(Config::default()), store) };
     let call = |host: Arc<(Locker, SimStore<u32>)>, _: u8| async move {
         let (locker, store) = &*host;
@@ -76,6 +81,7 @@ fn the_summary_of_a_report_leaves_out_marks_but_no_key_of_the_service() {
         0 => Ok(()),
         _ => Err("ordered".to_owned()),
     });
+
     let report = Harness::new(scenario).ttl(TTL).faults(0).hunt(0, 1).failure.unwrap().to_string();
 
     let (summary, trace) = report.split_once("what happened:").unwrap();
@@ -85,36 +91,37 @@ fn the_summary_of_a_report_leaves_out_marks_but_no_key_of_the_service() {
 }
 
 #[test]
-fn a_job_outlasts_outages_clock_steps_and_on_request_a_crash() {
+fn job_survives_faults_and_with_until_done_a_crash() {
     for plan in [
         "restart server with data for 20s at 95s",
         "step clock of client 1 by -150s at 120s",
         "pause client 1 for 130s at 90s",
     ] {
-        completes_each_period(Sim::new(1), false, plan);
+        assert_each_period_completes_once(Sim::new(1), false, plan);
     }
-    completes_each_period(Sim::new(1), true, "crash holder for 10s before work 2");
+
+    assert_each_period_completes_once(Sim::new(1), true, "crash holder for 10s before work 2");
 }
 
 #[cfg(feature = "redis")]
 #[test]
-fn on_redis_a_mark_outlasts_its_author_and_the_data() {
-    // The author comes back as a new process, and asks for the same period.
+fn mark_survives_host_crash_and_redis_data_loss() {
+    // The host that wrote the mark restarts, and tries to run the same period again.
     let plan = "crash holder for 40s before work 2 plus 15s; restart server without data at 130s";
-    completes_each_period(Sim::new(1).on_redis(SimRedis::one_server()), false, plan);
+    assert_each_period_completes_once(Sim::new(1).on_redis(SimRedis::one_server()), false, plan);
 }
 
 #[cfg(feature = "redis")]
 #[test]
-fn on_redis_a_waiting_host_keeps_the_mark_of_one_that_dies_with_the_server() {
-    let begun = Arc::new(Mutex::new(0));
+fn waiting_host_restores_crashed_hosts_mark_on_redis() {
+    let starts = Arc::new(Mutex::new(0));
     let client = |node: Node| {
-        let begun = Arc::clone(&begun);
+        let starts = Arc::clone(&starts);
         async move {
             let job = node.locker_with(Config::default()).job("report", PERIOD * 3);
             let running = job.once("1", async |lease| {
                 node.watch(&lease);
-                *begun.lock().unwrap() += 1;
+                *starts.lock().unwrap() += 1;
                 node.point("work").await;
                 sleep(Duration::from_secs(60)).await;
                 Ok::<_, String>(())
@@ -126,13 +133,14 @@ fn on_redis_a_waiting_host_keeps_the_mark_of_one_that_dies_with_the_server() {
     let plan = "crash holder for 40s before work 1 plus 10s; restart server without data at 20s";
     let sim = Sim::new(1).on_redis(SimRedis::one_server()).clients(2).ttl(TTL);
     let run = sim.plan(plan.parse().unwrap()).run(client);
+
     assert_eq!((run.findings, run.missed), (vec![], vec![]));
-    assert_eq!(*begun.lock().unwrap(), 1);
+    assert_eq!(*starts.lock().unwrap(), 1);
 }
 
 #[cfg(feature = "redis")]
 #[test]
-fn a_job_runs_on_each_setup_of_redis() {
+fn job_survives_an_outage_on_each_redis_setup() {
     let restart = "restart server without data for 13s at 95s";
     for (redis, until_done, plan) in [
         (SimRedis::one_server().on_plain_keys(), true, restart),
@@ -140,17 +148,18 @@ fn a_job_runs_on_each_setup_of_redis() {
         (SimRedis::sentinels(), false, "stop server for 60s at 95s"),
         (SimRedis::cluster(), true, "stop server for 60s at 95s"),
     ] {
-        completes_each_period(Sim::new(1).on_redis(redis), until_done, plan);
+        assert_each_period_completes_once(Sim::new(1).on_redis(redis), until_done, plan);
     }
 }
 
 #[cfg(feature = "redis")]
 #[test]
-fn a_quorum_refuses_a_job_at_once() {
+fn job_fails_immediately_as_unsupported_on_a_quorum() {
     let run = Sim::new(1).ttl(TTL).on_redis(SimRedis::quorum()).run(|node: Node| async move {
         let running = node.locker().job("report", PERIOD).run(async |_, _| Err("it ran"));
         let error = futures::FutureExt::now_or_never(running).unwrap().unwrap_err();
         assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
     });
+
     assert_eq!(run.findings, []);
 }

@@ -1,4 +1,4 @@
-//! A fenced leader that numbers entries, and keeps the next number in memory.
+//! Tests a fenced leader that numbers entries, and caches the next number in memory.
 
 use std::sync::Mutex;
 
@@ -9,7 +9,7 @@ use leasehold::{
 use leasehold_testkit::harness::{Harness, Node, Scenario, SimStore, Subject};
 use tokio::time::sleep;
 
-use crate::{TTL, is_caught, once_each};
+use crate::{TTL, assert_caught, check_unique};
 
 #[derive(Debug, Default)]
 struct Journal {
@@ -20,7 +20,8 @@ struct Journal {
 async fn lead(lease: &Lease, store: &SimStore<Journal>, cache: &Mutex<Option<u32>>) -> ! {
     let fence = lease.fence();
     let read = move |journal: &mut Journal| {
-        let _a_stale_leader_cannot_write = journal.gate.admit(fence);
+        // This raises the fence. A stale leader may still read, since its writes are rejected.
+        let _admission = journal.gate.admit(fence);
         journal.numbers.last().map_or(0, |last| last + 1)
     };
     let stored = store.access("read", read).await;
@@ -40,6 +41,7 @@ async fn lead(lease: &Lease, store: &SimStore<Journal>, cache: &Mutex<Option<u32
     }
 }
 
+/// If `keeps_cache` is true, a re-elected leader reuses the number from its previous term.
 fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
     let start = move |node: Node, store| async move {
         let election = node.locker_with(Config::default()).election("journal");
@@ -54,23 +56,26 @@ fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
             election.run(term).await
         });
     };
-    let user = |_, _| async {
+    let request = |_, _| async {
         sleep(TTL).await;
         Some(())
     };
 
-    let scenario = Scenario::new(Journal::default, start, 0..1, user);
-    Harness::new(scenario.holds(|end| once_each(&end.store.numbers))).strict().ttl(TTL)
+    let scenario = Scenario::new(Journal::default, start, 0..1, request);
+    Harness::new(scenario.holds(|end| check_unique(&end.store.numbers))).strict().ttl(TTL)
 }
 
 #[test]
-fn state_from_an_earlier_term_is_found() {
+fn stale_cache_from_an_earlier_term_is_found() {
     for clients in [3, 5] {
-        is_caught(&harness(true).clients(clients), &["done twice", "unconfirm holder at renewal"]);
+        assert_caught(
+            &harness(true).clients(clients),
+            &["done twice", "unconfirm holder at renewal"],
+        );
     }
 }
 
 #[test]
-fn a_leader_that_reads_again_in_each_term_passes() {
+fn leader_that_reloads_in_each_term_passes() {
     harness(false).check(8);
 }

@@ -1,4 +1,4 @@
-//! The harness finds the mistake of each service, and passes the service without it.
+//! Tests that the harness finds the bug in each sample service, and passes the correct variant.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 #![allow(clippy::disallowed_methods, reason = "users take their time from tokio")]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
@@ -39,36 +39,43 @@ use std::{collections::BTreeSet, time::Duration};
 
 use leasehold_testkit::harness::{Harness, Subject};
 
-/// The ttl of `Config::default()`.
+/// The TTL of `Config::default()`.
 const TTL: Duration = Duration::from_secs(30);
 
-fn once_each(log: &[u32]) -> Result<(), String> {
+/// The invariant of most services: no entry occurs twice in `log`.
+fn check_unique(log: &[u32]) -> Result<(), String> {
     let mut seen = BTreeSet::new();
-    log.iter().find(|it| !seen.insert(**it)).map_or(Ok(()), |it| Err(format!("done twice: {it}")))
+    log.iter()
+        .find(|entry| !seen.insert(**entry))
+        .map_or(Ok(()), |entry| Err(format!("done twice: {entry}")))
 }
 
-/// The mistake is found within 200 seeds wherever the hunt begins, and the first report has these
-/// words.
+/// Asserts that each search finds a failure within 200 seeds, and that the summary of the first
+/// report contains all `phrases`.
 #[track_caller]
 #[expect(clippy::print_stdout, reason = "`--nocapture` shows what a user would read")]
-fn is_caught<S: Subject>(harness: &Harness<S>, words: &[&str]) {
-    for hunt in searches::seeds(1) {
-        let hunted = harness.hunt(hunt * 1_000_000, 200);
-        let report = hunted.failure.expect("the mistake is found").to_string();
-        let (told, _) = report.split_once("what happened:").unwrap();
-        println!("found with seed {} of 200: {told}", hunted.plans);
-        assert!(hunt > 0 || words.iter().all(|words| told.contains(words)), "{words:?}:\n{report}");
+fn assert_caught<S: Subject>(harness: &Harness<S>, phrases: &[&str]) {
+    for search in searches::seeds(1) {
+        let result = harness.hunt(search * 1_000_000, 200);
+        let report = result.failure.expect("the mistake is found").to_string();
+        let (summary, _) = report.split_once("what happened:").unwrap();
+
+        println!("found with seed {} of 200: {summary}", result.plans);
+        assert!(
+            search > 0 || phrases.iter().all(|phrase| summary.contains(phrase)),
+            "{phrases:?}:\n{report}"
+        );
     }
 }
 
-/// 200 seeds, and 1,000 before a release.
+/// Returns how many seeds a correct service must pass: 200, or 1,000 before a release.
 fn seeds() -> u64 {
     searches::seeds(200).end
 }
 
-/// The glue of a service is what its file has between the imports and the tests.
+/// A service's glue is the code between the imports and the first test of its file.
 #[test]
-fn no_service_needs_more_than_30_lines_of_glue() {
+fn services_need_at_most_30_lines_of_glue() {
     for file in [
         include_str!("bank.rs"),
         include_str!("invoices.rs"),
@@ -80,18 +87,20 @@ fn no_service_needs_more_than_30_lines_of_glue() {
         let (_, last_import) = file.split_once("\nuse crate::").unwrap();
         let (_, after_imports) = last_import.split_once(';').unwrap();
         let (glue, _) = after_imports.split_once("#[test]").unwrap();
-        let code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
-        let lines = glue.lines().filter(code).count();
+
+        let is_code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
+        let lines = glue.lines().filter(is_code).count();
         assert!((10..=30).contains(&lines), "{lines} lines:{glue}");
     }
 }
 
 #[test]
-fn the_guide_shows_code_that_is_tested() {
+fn simulator_guide_quotes_only_tested_code() {
     let guide = include_str!("../../../docs/simulator.md");
-    let (before, part) = guide.split_once("## Your own service").unwrap();
-    assert!(before.contains(include_str!("first.rs")), "the first example is a whole file");
-    let tested = [
+    let (introduction, rest) = guide.split_once("## Your own service").unwrap();
+    assert!(introduction.contains(include_str!("first.rs")), "the first example is a whole file");
+
+    let tested_files = [
         include_str!("code/shop.rs"),
         include_str!("shop.rs"),
         include_str!("invoices.rs"),
@@ -99,11 +108,16 @@ fn the_guide_shows_code_that_is_tested() {
         include_str!("../../../examples/service/tests/simulated.rs"),
         include_str!("../../../examples/sqlx/src/simulated.rs"),
     ];
-    let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
-    let pieces: Vec<_> = pieces.collect();
-    assert!(pieces.len() >= 2);
-    for piece in pieces {
-        assert!(tested.iter().any(|file| file.contains(piece)), "not in a tested file:\n{piece}");
+    let snippets =
+        rest.split("```rust\n").skip(1).map(|snippet| snippet.split("```").next().unwrap());
+    let snippets: Vec<_> = snippets.collect();
+    assert!(snippets.len() >= 2);
+
+    for snippet in snippets {
+        assert!(
+            tested_files.iter().any(|file| file.contains(snippet)),
+            "not in a tested file:\n{snippet}"
+        );
     }
 }
 
@@ -112,6 +126,7 @@ fn the_guide_shows_code_that_is_tested() {
 #[test]
 fn the_manual_quotes_a_real_report() {
     let report = first::harness().hunt(0, 200).failure.unwrap().to_string();
+
     for page in [include_str!("../../../README.md"), include_str!("../../../docs/simulator.md")] {
         let (_, quote) = page.split_once("```text\n").unwrap();
         let (quote, _) = quote.split_once("```").unwrap();

@@ -13,7 +13,7 @@ use leasehold_testkit::{
     proptest::strategy::Just,
 };
 
-use crate::{TTL, once_each};
+use crate::{TTL, check_unique};
 
 /// A tenth of the recommended 200 seeds, so that 200 are reliable rather than lucky.
 const SEEDS: u64 = 20;
@@ -64,7 +64,7 @@ fn harness(options: Options) -> Harness<impl Subject<Op = ()>> {
     };
 
     let scenario = Scenario::new(Orders::default, start, Just(()), call);
-    Harness::new(scenario.holds(|end| once_each(&end.store.published))).strict().ttl(TTL)
+    Harness::new(scenario.holds(|end| check_unique(&end.store.published))).strict().ttl(TTL)
 }
 
 #[track_caller]

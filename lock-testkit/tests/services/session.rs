@@ -1,5 +1,5 @@
-//! A connection for the statements before and after each run. Two `psql` would cost nearly as much
-//! as the run.
+//! A PostgreSQL connection that resets and checks the data of each run. Starting `psql` twice would
+//! take nearly as long as the run itself.
 
 use std::{sync::Arc, thread};
 
@@ -8,14 +8,15 @@ use leasehold_test_servers::PostgresServer;
 use tokio::runtime::Builder;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
-/// A session outside of the simulation, with a thread of its own.
+/// A blocking connection outside the simulation, driven by its own thread.
 #[derive(Clone)]
 pub(crate) struct Session(Arc<Client>);
 
 impl Session {
     pub(crate) fn open(server: &PostgresServer) -> Self {
-        let (runtime, url) = (Builder::new_current_thread().enable_all().build(), server.url());
-        let runtime = runtime.unwrap();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let url = server.url();
+
         let (client, connection) = runtime.block_on(tokio_postgres::connect(&url, NoTls)).unwrap();
         thread::spawn(move || runtime.block_on(connection));
         Self(Arc::new(client))
@@ -24,10 +25,10 @@ impl Session {
     /// Runs SQL, and returns the first column of its rows.
     pub(crate) fn sql(&self, sql: &str) -> Vec<String> {
         let messages = block_on(self.0.simple_query(sql)).unwrap();
-        let first = |message| match message {
+        let first_column = |message| match message {
             SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
             _ => None,
         };
-        messages.into_iter().filter_map(first).collect()
+        messages.into_iter().filter_map(first_column).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What a strict harness finds, and the right services that look alike.
+//! Tests the checks of `Harness::strict` on buggy services, and on correct ones that look similar.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use leasehold_testkit::harness::SimRedis;
 use leasehold_testkit::harness::{Case, Finding, Harness, Node, Scenario, Sim, SimStore, Subject};
 use tokio::time::sleep;
 
-use crate::{TTL, is_caught, once_each};
+use crate::{TTL, assert_caught, check_unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -59,6 +59,7 @@ async fn reads_twice_or_writes(service: Arc<Service>, request: u8) -> Option<()>
     let _outer = service.lock("prices", mode).await?;
     service.work().await?;
     sleep(TTL / 15).await;
+
     if mode == Mode::READ {
         let _inner = service.lock("prices", mode).await?;
     }
@@ -66,21 +67,23 @@ async fn reads_twice_or_writes(service: Arc<Service>, request: u8) -> Option<()>
 }
 
 #[test]
-fn a_reader_that_waits_for_itself_behind_a_writer_is_a_deadlock() {
-    let words = ["deadlock", r#"holds "prices" and waits for "prices""#, "waits to write"];
-    is_caught(&harness(reads_twice_or_writes).strict(), &words);
+fn recursive_read_lock_behind_a_writer_is_a_deadlock() {
+    let expected = ["deadlock", r#"holds "prices" and waits for "prices""#, "waits to write"];
+    assert_caught(&harness(reads_twice_or_writes).strict(), &expected);
 
-    // Several seeds, because the cycle is over if the reader's answer arrives before the writer's.
+    // Try several seeds, because there is no cycle if the reader gets its response before the
+    // writer.
     let plan = "start all clients at 3s; start client 2 at 4s";
-    let fails = |harness: Harness<_>| {
+    let deadlocks = |harness: Harness<_>| {
         (0..20).any(|seed| {
-            let ran = harness.run(&Case { seed, ..case(plan, &[&[0], &[2]]) });
-            matches!(ran.run.finding(), Some(Finding::Deadlock { .. }))
+            let result = harness.run(&Case { seed, ..case(plan, &[&[0], &[2]]) });
+            matches!(result.run.finding(), Some(Finding::Deadlock { .. }))
         })
     };
-    assert!(!fails(harness(reads_twice_or_writes)));
+
+    assert!(!deadlocks(harness(reads_twice_or_writes)));
     #[cfg(feature = "redis")]
-    assert!(fails(harness(reads_twice_or_writes).strict().on_redis(SimRedis::one_server())));
+    assert!(deadlocks(harness(reads_twice_or_writes).strict().on_redis(SimRedis::one_server())));
 }
 
 #[test]
@@ -106,54 +109,58 @@ fn readers_of_two_keys_in_either_order_deadlock_behind_writers() {
 }
 
 #[test]
-fn readers_that_wait_behind_a_writer_for_a_slow_reader_are_no_deadlock() {
+fn waiting_for_a_slow_reader_is_not_a_deadlock() {
     let slow = harness(|service, request| async move {
         let mode = if request < 2 { Mode::READ } else { Mode::Exclusive };
         let _guard = service.lock("prices", mode).await?;
         sleep(TTL / 2).await;
         service.work().await
     });
+
     slow.strict().faults(0).check(20);
 }
 
 async fn keeps_its_guard_in_a_map(service: Arc<Service>, request: u8) -> Option<()> {
     let guard = service.lock("export", Mode::Exclusive).await?;
     service.guards.lock().unwrap().insert(request, guard);
-    let done = service.work().await;
+    let outcome = service.work().await;
     service.guards.lock().unwrap().remove(&request);
-    done
+    outcome
 }
 
 #[test]
-fn a_guard_that_a_dropped_request_leaves_in_a_map_is_a_leak() {
+fn guard_left_by_a_cancelled_request_is_a_leak() {
     let leaky = || harness(keeps_its_guard_in_a_map);
-    is_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was cancelled"]);
+
+    assert_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was cancelled"]);
+
     leaky().strict().without_cancellations().check(10);
 
     let plan = "start all clients at 3s; delay reply of write by 2s; cancel ask after 1s";
-    let dropped = case(plan, &[&[0]]);
-    assert_eq!(leaky().run(&dropped).run.findings, []);
+    let cancelled = case(plan, &[&[0]]);
+    assert_eq!(leaky().run(&cancelled).run.findings, []);
     #[cfg(feature = "redis")]
     assert_eq!(
-        leaky().strict().on_redis(SimRedis::one_server()).run(&dropped).run.findings,
+        leaky().strict().on_redis(SimRedis::one_server()).run(&cancelled).run.findings,
         [Finding::Leak { client: 1, key: "export".to_owned() }]
     );
 }
 
 #[test]
-fn a_guard_that_an_early_return_leaves_in_a_map_is_a_leak() {
+fn guard_left_by_an_early_return_is_a_leak() {
     let leaky = harness(|service, request| async move {
         let guard = service.lock("export", Mode::READ).await?;
         service.guards.lock().unwrap().insert(request, guard);
         service.work().await?;
         service.guards.lock().unwrap().remove(&request).map(drop)
     });
-    is_caught(&leaky.strict().without_cancellations(), &["leak: client", "lose re"]);
+
+    assert_caught(&leaky.strict().without_cancellations(), &["leak: client", "lose re"]);
 }
 
 #[test]
-fn a_leader_a_session_and_a_task_that_goes_on_are_no_leaks() {
-    let right = harness(|service, request| async move {
+fn leaders_sessions_and_spawned_tasks_are_not_leaks() {
+    let correct = harness(|service, request| async move {
         match request {
             0 => drop(service.election.claim().await),
             1 => {
@@ -174,46 +181,53 @@ fn a_leader_a_session_and_a_task_that_goes_on_are_no_leaks() {
     .strict();
 
     for request in 0..4 {
-        let dropped = case("delay reply of write by 2s; cancel ask after 1s", &[&[request]]);
-        assert_eq!(right.run(&dropped).run.findings, [], "{request}");
+        let cancelled = case("delay reply of write by 2s; cancel ask after 1s", &[&[request]]);
+        assert_eq!(correct.run(&cancelled).run.findings, [], "{request}");
     }
-    right.check(3);
+
+    correct.check(3);
 }
 
-/// A job numbers its reports, while each user stays for `visit`. If it `caches`, a host reads the
-/// number only in its first run.
-fn reports(period: Duration, visit: Duration, caches: bool) -> Harness<impl Subject<Op = u8>> {
+/// A service whose job numbers its reports, while each request just sleeps for `request_time`. If
+/// `caches` is true, a host keeps using the number from its first run, which is a bug.
+fn reports(
+    period: Duration,
+    request_time: Duration,
+    caches: bool,
+) -> Harness<impl Subject<Op = u8>> {
     let start = move |node: Node, store: SimStore<Vec<u32>>| async move {
         let job = node.locker_with(Config::default()).job("report", period);
         tokio::spawn(async move {
             let cache = std::sync::OnceLock::new();
             job.run(async |_lease, _start| {
-                let next = store.access("read", |all| all.last().map_or(0, |last| last + 1)).await;
+                let next =
+                    store.access("read", |numbers| numbers.last().map_or(0, |last| last + 1)).await;
                 let number = if caches { *cache.get_or_init(|| next) } else { next };
-                store.try_access("write", move |all| all.push(number)).await
+                store.try_access("write", move |numbers| numbers.push(number)).await
             })
             .await
         });
     };
-    let user = move |_, _| async move {
-        sleep(visit).await;
+    let request = move |_, _| async move {
+        sleep(request_time).await;
         Some(())
     };
 
-    let scenario = Scenario::new(Vec::new, start, 0..1_u8, user).holds(|end| once_each(end.store));
+    let scenario =
+        Scenario::new(Vec::new, start, 0..1_u8, request).holds(|end| check_unique(end.store));
     Harness::new(scenario).ttl(TTL).unfenced().clients(2).operations(1)
 }
 
 #[test]
-fn an_hourly_job_gets_the_time_for_its_periods() {
-    let ran = reports(HOUR, HOUR * 2, false).clients(1).run(&case("nothing", &[&[0; 3]]));
-    assert_eq!(ran.run.findings, []);
+fn hourly_job_extends_the_run() {
+    let result = reports(HOUR, HOUR * 2, false).clients(1).run(&case("nothing", &[&[0; 3]]));
+    assert_eq!(result.run.findings, []);
 
     reports(HOUR, HOUR + MINUTE, false).strict().check(1);
 }
 
 #[test]
-fn only_under_a_strict_harness_do_faults_reach_the_second_hour() {
+fn strict_extends_the_fault_phase_to_the_second_period() {
     let case = case("lose reply of write 2", &[&[0]]);
     let hourly = || reports(HOUR, HOUR + MINUTE, false).clients(1);
 
@@ -237,9 +251,10 @@ fn a_job_that_never_reaches_its_second_period_is_a_gap() {
     let gaps = reports(HOUR, MINUTE, false).strict().hunt(0, 5).gaps;
     let gap = r#"the job "report" never reached its second period: shorten its period of 3600s"#;
     assert!(matches!(&gaps[..], [only] if only.starts_with(gap)), "{gaps:?}");
+
     reports(HOUR, MINUTE, false).check(5);
 
-    is_caught(&reports(MINUTE, MINUTE * 2, true).strict(), &["done twice"]);
+    assert_caught(&reports(MINUTE, MINUTE * 2, true).strict(), &["done twice"]);
 
     #[cfg(feature = "redis")]
     {
@@ -284,28 +299,29 @@ fn gaps_with_jobs(strict: bool, jobs: fn(&Locker) -> Vec<Job>) -> Vec<String> {
 
 #[test]
 fn a_job_that_is_rejected_and_never_runs_is_a_gap() {
-    let is_gap = |jobs, name: &str, cause: &str| {
+    let assert_gap = |jobs, name: &str, cause: &str| {
         let gaps = gaps_with_jobs(true, jobs);
-        let words = format!("{name} was rejected and never ran: invalid {cause}");
-        assert!(matches!(&gaps[..], [only] if only.contains(&words)), "{gaps:?}");
+        let expected = format!("{name} was rejected and never ran: invalid {cause}");
+        assert!(matches!(&gaps[..], [only] if only.contains(&expected)), "{gaps:?}");
         assert_eq!(gaps_with_jobs(false, jobs), [""; 0]);
     };
 
     let report = r#"the job "report""#;
-    is_gap(|locker| vec![locker.job("report", TTL).offset(HOUR * 3)], report, "offset");
-    is_gap(|locker| vec![locker.job("report", TTL / 100)], report, "period");
-    is_gap(|locker| vec![locker.job("report", TTL).calendar(Some)], report, "calendar");
-    is_gap(|locker| vec![locker.job("", TTL)], "a job", "key");
+    assert_gap(|locker| vec![locker.job("report", TTL).offset(HOUR * 3)], report, "offset");
+    assert_gap(|locker| vec![locker.job("report", TTL / 100)], report, "period");
+    assert_gap(|locker| vec![locker.job("report", TTL).calendar(Some)], report, "calendar");
+    assert_gap(|locker| vec![locker.job("", TTL)], "a job", "key");
 }
 
+/// The job's work always fails, and another job of the same name is rejected.
 #[test]
-fn a_job_that_runs_is_no_gap_although_its_work_fails_and_another_call_is_rejected() {
+fn job_that_runs_is_not_a_gap_despite_errors() {
     let jobs = |locker: &Locker| vec![locker.job("report", TTL / 100), locker.job("report", TTL)];
     assert_eq!(gaps_with_jobs(true, jobs), [""; 0]);
 }
 
 #[test]
-fn the_gap_of_a_nightly_calendar_does_not_blame_its_short_period() {
+fn gap_blames_the_calendar_rather_than_the_period() {
     let gaps = gaps_with_jobs(true, |locker| {
         let midnights = (0..).map(|day| std::time::UNIX_EPOCH + HOUR * 24 * day);
         let nightly = move |after| midnights.clone().find(|start| *start > after);
@@ -317,7 +333,7 @@ fn the_gap_of_a_nightly_calendar_does_not_blame_its_short_period() {
 }
 
 #[test]
-fn a_report_lists_the_answers_of_one_instant_in_the_order_of_the_trace() {
+fn report_lists_simultaneous_responses_in_trace_order() {
     let start = |node: Node, _: SimStore<()>| async move { node.locker() };
     let scenario = Scenario::new(
         || (),
@@ -332,9 +348,10 @@ fn a_report_lists_the_answers_of_one_instant_in_the_order_of_the_trace() {
     let failure = Harness::new(scenario).operations(1).faults(0).hunt(0, 1).failure.unwrap();
 
     let report = failure.to_string();
-    let are_grants = |is_answer: fn(&&str) -> bool| -> Vec<bool> {
-        report.lines().filter(is_answer).map(|line| line.contains("granted")).collect()
+    let are_grants = |is_response: fn(&&str) -> bool| -> Vec<bool> {
+        report.lines().filter(is_response).map(|line| line.contains("granted")).collect()
     };
+
     let summary = are_grants(|line| line.contains("0ns to client"));
     assert_eq!(summary, [true, false, true, false], "{report}");
     assert_eq!(

@@ -1,5 +1,5 @@
-//! Six services as people write them, which know nothing of the testkit. Each has one usual mistake
-//! that `wrong` switches on. The file of the same name one folder up has its tests.
+//! Six typical services, which don't depend on the testkit. Each has one common bug, which `buggy`
+//! enables. Their tests are in the files of the same names in the parent directory.
 #![expect(let_underscore_drop, reason = "one of the mistakes")]
 
 pub(crate) mod bank;

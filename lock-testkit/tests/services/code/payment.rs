@@ -1,5 +1,7 @@
-//! Pays an order, with retries. Wrong: each attempt has its own idempotency key, so a retry after
-//! `LeaseLost` charges again.
+//! Pays for an order, with retries.
+//!
+//! The bug: each attempt has its own idempotency key, so a retry after `LeaseLost` charges again.
+
 use leasehold::Locker;
 use std::{sync::Arc, time::Duration};
 
@@ -13,28 +15,30 @@ pub(crate) trait Billing: Send + Sync {
 pub(crate) struct Payments {
     pub(crate) locker: Locker,
     pub(crate) billing: Arc<dyn Billing>,
-    pub(crate) wrong: bool,
+    pub(crate) buggy: bool,
 }
 
 impl Payments {
     pub(crate) async fn pay(&self, order: u32) -> anyhow::Result<()> {
         for attempt in 0..4 {
-            let key = if self.wrong { format!("{order}-{attempt}") } else { order.to_string() };
+            let key = if self.buggy { format!("{order}-{attempt}") } else { order.to_string() };
             let lock = self.locker.lock(format!("order:{order}")).keep_alive();
-            let paid = lock.with(|_| async {
+            let payment = lock.with(|_| async {
                 if !self.billing.is_paid(order).await {
                     self.billing.charge(order, key).await;
                     self.billing.mark_paid(order).await;
                 }
             });
-            match paid.await {
+
+            match payment.await {
                 Ok(()) => return Ok(()),
-                Err(e) if e.is_retryable() || e.is_lease_lost() => {
+                Err(error) if error.is_retryable() || error.is_lease_lost() => {
                     tokio::time::sleep(Duration::from_millis(200 << attempt)).await;
                 }
-                Err(e) => return Err(e.into()),
+                Err(error) => return Err(error.into()),
             }
         }
+
         anyhow::bail!("order {order}: gave up")
     }
 }

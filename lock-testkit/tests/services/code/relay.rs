@@ -1,4 +1,7 @@
-//! The leader publishes numbered events. Wrong: the spawned loop outlives the leadership.
+//! Publishes numbered events while it is the leader.
+//!
+//! The bug: the spawned worker outlives the leadership.
+
 use leasehold::Locker;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -13,7 +16,7 @@ pub(crate) async fn run(
     locker: Locker,
     feed: Arc<dyn Feed>,
     stop: CancellationToken,
-    wrong: bool,
+    buggy: bool,
 ) -> anyhow::Result<()> {
     let election = locker.election("relay");
     loop {
@@ -22,20 +25,24 @@ pub(crate) async fn run(
             won = election.campaign() => won?,
             () = stop.cancelled() => return Ok(()),
         };
-        let (feed, stop) = (Arc::clone(&feed), stop.clone());
+
+        let feed = Arc::clone(&feed);
+        let stop = stop.clone();
         let mut worker = tokio::spawn(async move {
             let mut tick = tokio::time::interval(Duration::from_secs(2));
             for number in feed.next_number().await.. {
-                // Only between two writes: one on its way could land in the next leader's term.
+                // Stop only between writes, since one in flight could land in the next leader's
+                // term.
                 if stop.run_until_cancelled(tick.tick()).await.is_none() {
                     break;
                 }
                 feed.publish(number).await;
             }
         });
+
         tokio::select! {
             biased;
-            _ = leadership.lost() => if !wrong { worker.abort() },
+            _ = leadership.lost() => if !buggy { worker.abort() },
             stopped = &mut worker => return Ok(stopped?),
         }
     }
