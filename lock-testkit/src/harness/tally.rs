@@ -205,6 +205,7 @@ mod tests {
         let coverage = Coverage { granted: 1, outlived: 1, ..Coverage::default() };
         let limit = Some("1000000 configurations explored".to_owned());
         let tally = Tally { undecided: 3, limit, coverage, ..Tally::default() };
+
         let gap = "3 checks came to no verdict (1000000 configurations explored): use fewer clients or operations";
         assert_eq!(tally.gaps(&[], Duration::from_secs(1), true), [gap]);
     }

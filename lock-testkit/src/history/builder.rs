@@ -203,17 +203,20 @@ mod tests {
     }
 
     #[test]
-    fn time_never_runs_back() {
+    fn invoke_rejects_a_decreasing_time() {
         let mut builder = HistoryBuilder::new();
         builder.invoke(5, "c1", try_acquire()).unwrap();
+
         assert!(builder.invoke(4, "c2", try_acquire()).is_err());
     }
 
     #[test]
-    fn an_outcome_must_answer_its_call() {
+    fn returned_rejects_a_mismatched_or_second_outcome() {
         let mut builder = HistoryBuilder::new();
         let op = builder.invoke(0, "c1", try_acquire()).unwrap();
+
         assert!(builder.returned(0, op, Outcome::Released).is_err());
+
         builder.returned(0, op, Outcome::Held { reason: ContentionReason::Lease }).unwrap();
         assert!(
             builder.returned(0, op, Outcome::Held { reason: ContentionReason::Lease }).is_err()
@@ -221,12 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_effect_is_settled() {
+    fn settled_closes_an_unknown_outcome_only_once() {
         let mut builder = HistoryBuilder::new();
         let op = builder.invoke(0, "c1", try_acquire()).unwrap();
         builder.returned(0, op, Outcome::unknown()).unwrap();
+
         builder.settled(1, op).unwrap();
         assert!(builder.settled(1, op).is_err());
+
         let history = builder.finish();
         assert_eq!(history.operations()[0].closed().map(|stamp| stamp.at_ns), Some(1));
     }

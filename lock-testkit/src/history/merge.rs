@@ -106,7 +106,8 @@ mod tests {
     use super::*;
     use crate::history::{LeaseRequest, Outcome};
 
-    fn part(name: &str, times: [u64; 2]) -> History {
+    /// Returns the history of a process with one grant, which is invoked and returns at `times`.
+    fn single_grant(name: &str, times: [u64; 2]) -> History {
         let mut builder = HistoryBuilder::for_process(name);
         let call = Call::TryAcquire(LeaseRequest::exclusive("c1.1", "k", 10));
         let op = builder.invoke(times[0], "c1", call).unwrap();
@@ -115,8 +116,10 @@ mod tests {
     }
 
     #[test]
-    fn equal_times_of_two_processes_overlap() {
-        let merged = History::merge(&[part("a", [0, 5]), part("b", [5, 9])]).unwrap();
+    fn merge_treats_equal_times_as_concurrent() {
+        let merged =
+            History::merge(&[single_grant("a", [0, 5]), single_grant("b", [5, 9])]).unwrap();
+
         let ops = merged.operations();
         assert_eq!(&*ops[1].client, "b:c1");
         assert_eq!(ops[1].call.lease().map(|lease| &**lease), Some("b:c1.1"));
@@ -124,21 +127,25 @@ mod tests {
     }
 
     #[test]
-    fn equal_times_overlap_behind_an_answer_of_the_same_instant() {
+    fn merge_keeps_overlap_after_a_simultaneous_response() {
         let mut second = HistoryBuilder::for_process("b");
-        let read = || Call::Inspect { key: "k".into() };
+        let inspect = || Call::Inspect { key: "k".into() };
         let free = Outcome::State { leases: Vec::new(), waiters: None };
-        let first = second.invoke(0, "c1", read()).unwrap();
+        let first = second.invoke(0, "c1", inspect()).unwrap();
         second.returned(5, first, free).unwrap();
-        second.invoke(5, "c1", read()).unwrap();
-        let merged = History::merge(&[part("a", [0, 5]), second.finish()]).unwrap();
+        second.invoke(5, "c1", inspect()).unwrap();
+
+        let merged = History::merge(&[single_grant("a", [0, 5]), second.finish()]).unwrap();
+
         let ops = merged.operations();
         assert!(ops[2].invoked.index < ops[0].returned_at().unwrap().index);
     }
 
     #[test]
-    fn equal_process_names_become_numbers() {
-        let merged = History::merge(&[part("a", [0, 5]), part("a", [6, 9])]).unwrap();
+    fn merge_numbers_processes_with_equal_names() {
+        let merged =
+            History::merge(&[single_grant("a", [0, 5]), single_grant("a", [6, 9])]).unwrap();
+
         assert_eq!(&*merged.operations()[0].client, "p1:c1");
         assert_eq!(&*merged.operations()[1].client, "p2:c1");
     }

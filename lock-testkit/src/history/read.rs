@@ -198,9 +198,10 @@ mod tests {
     use super::History;
 
     #[test]
-    fn input_without_an_end_is_refused_with_the_limit() {
+    fn read_rejects_endless_input_and_names_the_limit() {
         let error = History::read_from(BufReader::new(repeat(0))).unwrap_err().to_string();
         assert_eq!(error, "line 1, column 1: the line is larger than the limit of 16 MiB");
+
         let error =
             History::read_at_most(BufReader::new(repeat(b'\n')), 1).unwrap_err().to_string();
         assert!(error.contains("the history is larger than the limit of 1 MiB"), "{error}");

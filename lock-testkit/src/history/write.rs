@@ -54,29 +54,35 @@ mod tests {
         request.keys.push("b".into());
         request.mode = Mode::Shared { limit: Some(3) };
         request.permits = 2;
-        let wait = builder
+
+        let acquire = builder
             .invoke(0, "c1", Call::Acquire { request: request.clone(), deadline_ns: 50 })
             .unwrap();
-        let read = builder.invoke(1, "c2", Call::Inspect { key: "a".into() }).unwrap();
-        builder.enqueued(2, wait).unwrap();
+        let inspect = builder.invoke(1, "c2", Call::Inspect { key: "a".into() }).unwrap();
+        builder.enqueued(2, acquire).unwrap();
+
         let view = LeaseView { token: 4, mode: Some(Mode::Exclusive), remaining_ns: Some(3) };
-        builder.returned(3, read, Outcome::State { leases: vec![view], waiters: Some(1) }).unwrap();
-        builder.returned(3, wait, Outcome::unknown()).unwrap();
-        builder.settled(9, wait).unwrap();
+        builder
+            .returned(3, inspect, Outcome::State { leases: vec![view], waiters: Some(1) })
+            .unwrap();
+        builder.returned(3, acquire, Outcome::unknown()).unwrap();
+        builder.settled(9, acquire).unwrap();
+
         builder.invoke(9, "c2", Call::Revoke { key: "b".into() }).unwrap();
         builder.finish()
     }
 
     #[test]
-    fn a_history_survives_writing_and_reading() {
+    fn history_round_trips_through_text() {
         let history = sample();
         let mut text = Vec::new();
         history.write_to(&mut text).unwrap();
+
         assert_eq!(History::read_from(text.as_slice()).unwrap(), history);
     }
 
     #[test]
-    fn unreadable_input_names_line_and_column() {
+    fn read_error_names_line_and_column() {
         let cases = [
             ("", "line 1, column 1: the header line is missing"),
             ("{\"leasehold_history\":7}", "line 1, column 2: format version 7, this reads 1"),
@@ -90,6 +96,7 @@ mod tests {
                 "line 2, column 1: a line has exactly one of",
             ),
         ];
+
         for (text, expected) in cases {
             let error = History::read_from(text.as_bytes()).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");

@@ -1,4 +1,4 @@
-//! Reports on small violations.
+//! Tests the text reports of small violations.
 
 use super::*;
 use crate::check::lock::check;
@@ -6,21 +6,23 @@ use crate::history::{Call, ContentionReason, HistoryBuilder, LeaseRequest, OpId,
 use crate::searches::seeds;
 use crate::selftest::differential::random_history;
 
-fn overlapping() -> History {
+/// Returns a history in which c1 is granted the key at 250 ns, although c2 holds it until 300 ns.
+fn double_grant_history() -> History {
     let mut builder = HistoryBuilder::new();
-    let mut say = |at, client: &str, call, outcome| {
+    let mut record = |at, client: &str, call, outcome| {
         let op = builder.invoke(at, client, call).unwrap();
         builder.returned(at + 1, op, outcome).unwrap();
     };
     let acquire = |lease: &str| Call::TryAcquire(LeaseRequest::exclusive(lease, "orders/42", 100));
     let granted = |token| Outcome::Granted { token, ttl_ns: 100 };
     let held = || Outcome::Held { reason: ContentionReason::Lease };
-    say(0, "c1", acquire("c1.1"), granted(1));
-    say(10, "c2", acquire("c2.1"), held());
-    say(200, "c2", acquire("c2.2"), granted(2));
-    say(210, "c3", acquire("c3.1"), held());
-    say(250, "c1", acquire("c1.2"), granted(3));
-    say(300, "c3", acquire("c3.2"), held());
+
+    record(0, "c1", acquire("c1.1"), granted(1));
+    record(10, "c2", acquire("c2.1"), held());
+    record(200, "c2", acquire("c2.2"), granted(2));
+    record(210, "c3", acquire("c3.1"), held());
+    record(250, "c1", acquire("c1.2"), granted(3));
+    record(300, "c3", acquire("c3.2"), held());
     builder.finish()
 }
 
@@ -32,9 +34,11 @@ fn report(history: &History) -> Report {
 
 #[test]
 fn the_core_of_a_double_grant_is_two_operations() {
-    let report = report(&overlapping());
+    let report = report(&double_grant_history());
+
     let core = report.core.as_ref().map(|core| core.operations.clone());
     assert_eq!(core, Some(vec![OpId(2), OpId(4)]));
+
     let text = report.to_string();
     let expected = "G1 mutual exclusion: c2.2 (token 2) and c1.2 (token 3) certainly held \"orders/42\" together in [251 ns, 300 ns)";
     assert!(text.contains(expected), "{text}");
@@ -49,7 +53,7 @@ fn the_core_of_a_double_grant_is_two_operations() {
     );
 }
 
-/// Returns a try for the key `k`, with a TTL of 100 ns.
+/// Returns a call that locks the key `k` with a TTL of 100 ns.
 fn try_acquire(lease: &str) -> Call {
     Call::TryAcquire(LeaseRequest::exclusive(lease, "k", 100))
 }
@@ -72,17 +76,17 @@ fn report_on(calls: impl IntoIterator<Item = (u64, Call, Outcome)>) -> Report {
 }
 
 #[track_caller]
-fn assert_says(report: &Report, expected: &str) {
+fn assert_contains(report: &Report, expected: &str) {
     assert!(report.to_string().contains(expected), "{expected:?} is missing from\n{report}");
 }
 
 #[test]
-fn false_contention_says_when_the_last_holder_was_gone() {
+fn false_contention_reports_when_the_key_became_free() {
     let late = report_on([(0, try_acquire("a"), GRANTED), (105, try_acquire("b"), HELD)]);
-    assert_says(&late, "its last possible holder was gone by 100 ns");
+    assert_contains(&late, "its last possible holder was gone by 100 ns");
 
     let early = report_on([(0, try_acquire("b"), HELD), (5, try_acquire("a"), GRANTED)]);
-    assert_says(&early, "nobody had acquired it yet");
+    assert_contains(&early, "nobody had acquired it yet");
 }
 
 #[test]
@@ -92,17 +96,17 @@ fn a_rejected_acquire_is_not_reported_as_missing() {
         (1, try_acquire("b"), HELD),
         (2, release("b"), Outcome::Released),
     ]);
-    assert_says(&rejected, "G8 invented outcome");
+    assert_contains(&rejected, "G8 invented outcome");
 
     let missing = report_on([(2, release("b"), Outcome::Released)]);
-    assert_says(&missing, "G4 release of b");
+    assert_contains(&missing, "G4 release of b");
 }
 
 #[test]
 fn the_possible_states_include_holders_outside_the_core() {
     let report = report_on([(0, try_acquire("a"), GRANTED), (2, release("b"), Outcome::Released)]);
 
-    assert_says(&report, "a (token 1) holds \"k\" until 100 ns");
+    assert_contains(&report, "a (token 1) holds \"k\" until 100 ns");
     assert_eq!(report.core.unwrap().operations, [OpId(1)]);
 }
 
@@ -110,13 +114,13 @@ fn the_possible_states_include_holders_outside_the_core() {
 fn a_slow_call_that_a_later_grant_explains_is_not_blamed() {
     let mut builder = HistoryBuilder::new();
     let slow = builder.invoke(0, "c1", try_acquire("a")).unwrap();
-    let wrong = builder.invoke(1, "c2", release("b")).unwrap();
-    builder.returned(2, wrong, Outcome::Released).unwrap();
+    let invalid_release = builder.invoke(1, "c2", release("b")).unwrap();
+    builder.returned(2, invalid_release, Outcome::Released).unwrap();
     let grant = builder.invoke(3, "c3", try_acquire("c")).unwrap();
     builder.returned(4, grant, GRANTED).unwrap();
     builder.returned(5, slow, HELD).unwrap();
 
-    assert_eq!(report(&builder.finish()).core.unwrap().operations, [wrong]);
+    assert_eq!(report(&builder.finish()).core.unwrap().operations, [invalid_release]);
 }
 
 #[test]
@@ -137,7 +141,7 @@ fn a_timeout_that_a_quarantine_explains_is_not_blamed() {
 }
 
 #[test]
-fn a_response_that_breaks_no_invariant_is_explained_by_its_real_obstacle() {
+fn violation_without_an_invariant_reports_its_cause() {
     let queued = Outcome::Held { reason: ContentionReason::Queue };
     let regranted = Outcome::Granted { token: 2, ttl_ns: 100 };
     let cases = [
@@ -148,7 +152,7 @@ fn a_response_that_breaks_no_invariant_is_explained_by_its_real_obstacle() {
 
     for (lease, outcome, expected) in cases {
         let report = report_on([(0, try_acquire("a"), GRANTED), (1, try_acquire(lease), outcome)]);
-        assert_says(&report, expected);
+        assert_contains(&report, expected);
     }
 }
 
@@ -177,23 +181,26 @@ fn a_report_states_only_what_is_true_of_the_whole_history() {
             assert!(true_of_core.contains(&sentence), "seed {seed}: {sentence}");
         }
     }
+
     assert!(named_guarantees > 50, "{named_guarantees}");
 }
 
 #[test]
-fn a_run_without_refusals_or_expiry_is_vacuous() {
+fn run_without_contention_or_expiry_is_vacuous() {
     let mut builder = HistoryBuilder::new();
     let call = Call::TryAcquire(LeaseRequest::exclusive("c1.1", "k", 100));
     let op = builder.invoke(0, "c1", call).unwrap();
     builder.returned(0, op, Outcome::Granted { token: 1, ttl_ns: 100 }).unwrap();
+
     let report = report(&builder.finish());
     assert_eq!(report.evidence.gaps().len(), 2);
     assert!(report.to_string().contains("VACUOUS: nobody was ever refused"));
-    assert!(!Evidence::of(&overlapping()).is_vacuous());
+
+    assert!(!Evidence::of(&double_grant_history()).is_vacuous());
 }
 
 #[test]
-fn a_core_is_small_and_wrong_by_itself() {
+fn core_is_small_and_a_violation_by_itself() {
     let mut sizes = Vec::new();
     for seed in seeds(400) {
         let case = random_history(seed, 9);
@@ -201,12 +208,15 @@ fn a_core_is_small_and_wrong_by_itself() {
         let Verdict::Violation(impasse) = &checked.verdict else {
             continue;
         };
+
         let core = core(&case.history, &case.options, impasse);
         assert!(check(&core.history, &case.options).verdict.is_violation(), "seed {seed}");
         sizes.push(core.operations.len());
+
         let report = Report::new(&case.history, &case.options, &checked, Replay::default());
         assert!(report.to_string().contains("more not shown"), "seed {seed}");
     }
+
     sizes.sort_unstable();
     assert!(sizes.len() > 50 && sizes[sizes.len() / 2] <= 3, "{}", sizes[sizes.len() / 2]);
 }

@@ -74,14 +74,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_check_tells_how_far_it_has_come() {
-        let (progress, mut lines) = (Progress::new(200, "programs"), Vec::new());
+    async fn progress_is_reported_at_each_interval() {
+        let progress = Progress::new(200, "programs");
+        let mut lines = Vec::new();
         let work = async {
             progress.clock.sleep_until(Timestamp::ORIGIN + INTERVAL * 3 / 2).await;
             progress.add(24);
             progress.clock.sleep_until(Timestamp::ORIGIN + INTERVAL * 5 / 2).await;
         };
+
         select(pin!(work), pin!(progress.show(|line| lines.push(line.to_owned())))).await;
+
         let expected = ["checked 0 of 200 programs in 20 s", "checked 24 of 200 programs in 40 s"];
         assert_eq!(lines, expected);
     }

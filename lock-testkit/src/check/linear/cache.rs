@@ -68,34 +68,40 @@ impl<S: Eq + Clone> Cache<S> {
 mod tests {
     use super::*;
 
-    fn done(operations: impl IntoIterator<Item = usize>) -> OpSet {
-        let mut done = OpSet::new(100_000);
-        operations.into_iter().for_each(|op| done.toggle(op));
-        done
+    fn op_set(operations: impl IntoIterator<Item = usize>) -> OpSet {
+        let mut set = OpSet::new(100_000);
+        operations.into_iter().for_each(|op| set.toggle(op));
+        set
     }
 
     #[test]
-    fn configurations_of_one_hash_are_told_apart() {
-        let mut seen = Cache::new();
-        assert!(seen.insert(7, &done([0]), &'a'));
-        assert!(seen.insert(7, &done([64]), &'a'));
-        assert!(seen.insert(7, &done(0..64), &'a'));
-        assert!(seen.insert(7, &done(0..128), &'a'));
-        assert!(seen.insert(7, &done([0]), &'b'));
-        assert!(!seen.insert(7, &done([0]), &'a'));
-        assert!(!seen.insert(7, &done([64]), &'a'));
-        assert!(!seen.insert(7, &done((0..65).chain([64])), &'a'));
-        assert!(!seen.insert(7, &done([0]), &'b'));
-        assert!(seen.insert(8, &done([0, 64]), &'a'));
+    fn insert_distinguishes_configurations_with_equal_hashes() {
+        let mut cache = Cache::new();
+
+        assert!(cache.insert(7, &op_set([0]), &'a'));
+        assert!(cache.insert(7, &op_set([64]), &'a'));
+        assert!(cache.insert(7, &op_set(0..64), &'a'));
+        assert!(cache.insert(7, &op_set(0..128), &'a'));
+        assert!(cache.insert(7, &op_set([0]), &'b'));
+
+        assert!(!cache.insert(7, &op_set([0]), &'a'));
+        assert!(!cache.insert(7, &op_set([64]), &'a'));
+        assert!(!cache.insert(7, &op_set((0..65).chain([64])), &'a'));
+        assert!(!cache.insert(7, &op_set([0]), &'b'));
+
+        assert!(cache.insert(8, &op_set([0, 64]), &'a'));
     }
 
     #[test]
-    fn a_long_history_costs_no_more_for_each_operation_than_a_short_one() {
-        let (mut seen, mut done) = (Cache::new(), done([]));
+    fn cache_stores_at_most_one_word_per_sequential_operation() {
+        let mut cache = Cache::new();
+        let mut done = op_set([]);
+
         for op in 0..100_000 {
             done.toggle(op);
-            assert!(seen.insert(done.hash(), &done, &()));
+            assert!(cache.insert(done.hash(), &done, &()));
         }
-        assert!(seen.words.len() <= 100_000, "{} words", seen.words.len());
+
+        assert!(cache.words.len() <= 100_000, "{} words", cache.words.len());
     }
 }

@@ -207,37 +207,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_its_ttl_after_an_uncertain_grant() {
+    fn expiry_bounds_follow_an_uncertain_grant_time() {
+        // Variable 2 is the expiry of a lease that is granted between 10 and 14, and lasts 5 or 6.
         let mut zone = Zone::at(10);
         zone.elapse(14);
         zone.insert(2, Span { lo: 5, hi: 6 });
         assert_eq!((zone.earliest(2), zone.latest(2)), (15, 20));
+
         zone.elapse(30);
-        let mut dead = zone.clone();
-        assert!(dead.constrain_expired(2));
-        assert_eq!((dead.earliest(NOW), dead.latest(NOW)), (15, 30));
+        let mut expired = zone.clone();
+        assert!(expired.constrain_expired(2));
+        assert_eq!((expired.earliest(NOW), expired.latest(NOW)), (15, 30));
+
         assert!(zone.constrain_now(19) && zone.constrain_live(2));
         assert_eq!((zone.earliest(2), zone.latest(2)), (20, 20));
     }
 
     #[test]
-    fn two_leases_of_one_ttl_end_in_grant_order() {
+    fn leases_with_equal_ttls_expire_in_grant_order() {
         let mut zone = Zone::at(0);
         zone.elapse(4);
         zone.insert(2, Span { lo: 5, hi: 5 });
         zone.elapse(4);
         zone.insert(3, Span { lo: 5, hi: 5 });
+
         assert!(!zone.constrain_gap(3, 2, 1), "the later grant cannot end before the earlier");
     }
 
     #[test]
-    fn only_convex_unions_are_joined() {
+    fn union_succeeds_only_if_it_is_convex() {
         let point = |at| {
             let mut zone = Zone::at(0);
             zone.insert(2, Span { lo: at, hi: at });
             zone
         };
+
         assert!(point(3).union(&point(5)).is_none());
+
         let joined = point(3).union(&point(4)).unwrap();
         assert_eq!((joined.earliest(2), joined.latest(2)), (3, 4));
         assert!(joined.includes(&point(4)) && !point(4).includes(&joined));

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_that_is_no_program_is_refused_with_the_place() {
+    fn parse_error_quotes_the_invalid_token() {
         let cases = [
             ("tri a x 20ms", "a step is expected, at `tri`"),
             ("try a x", "a ttl, at `try a x …`"),
@@ -240,6 +240,7 @@ mod tests {
             ("release 1 2", "nothing more is expected, at `2`"),
             ("speed 3 / try a x 20ms", "`link` or `order` is expected, at `speed`"),
         ];
+
         for (text, expected) in cases {
             let error = text.parse::<Program>().unwrap_err().to_string();
             assert!(error.ends_with(expected), "{error}");

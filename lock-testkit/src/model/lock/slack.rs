@@ -110,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exact_clock_leaves_no_room() {
+    fn exact_slack_gives_exact_bounds() {
         assert_eq!(Slack::EXACT.span(1_500), Span { lo: 1_500, hi: 1_500 });
         assert_eq!(Slack::EXACT.remaining(3), Span { lo: 3, hi: 3 });
     }
 
     #[test]
-    fn a_wait_may_be_over_at_once_and_a_lease_not() {
+    fn jitter_can_shorten_a_wait_to_zero_but_not_a_lease() {
         let slack = Slack { jitter_ns: 20, ..Slack::EXACT };
         assert_eq!((slack.shortest_wait(20), slack.span(20).lo), (0, 1));
         assert_eq!((slack.shortest_wait(25), Slack::EXACT.shortest_wait(25)), (5, 25));

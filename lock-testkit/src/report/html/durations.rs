@@ -59,7 +59,7 @@ mod tests {
     use super::humanize_durations;
 
     #[test]
-    fn long_times_are_written_in_a_greater_unit_and_stay_exact() {
+    fn humanize_durations_uses_larger_units_without_rounding() {
         let cases = [
             ("in [81000000 ns, 100000000 ns)", "in [81 ms, 100 ms)"),
             ("at 12345 ns", "at 12.345 µs"),
@@ -69,6 +69,7 @@ mod tests {
             ("c12345 ns, 12345 nsx", "c12345 ns, 12345 nsx"),
             ("é12345 ns é", "é12345 ns é"),
         ];
+
         for (text, expected) in cases {
             assert_eq!(humanize_durations(text), expected);
         }

@@ -109,7 +109,8 @@ fn returned(op: &KvOp, event: Event) -> Result<KvRet, String> {
 mod tests {
     use super::*;
 
-    fn error(text: &str) -> (usize, usize, String) {
+    /// Returns the line, column and message of the parse error.
+    fn expect_error(text: &str) -> (usize, usize, String) {
         let error = read_kv(text).unwrap_err();
         (error.line, error.column, error.message)
     }
@@ -122,15 +123,17 @@ mod tests {
              {:process 1, :type :ok, :f :get, :key \"k\", :value \"\"}\n",
         )
         .unwrap();
+
         let append = KvOp::Append("k".into(), "x 7 0 y".into());
-        let opened = Recorded { op: append, ret: None, invoked: Moment::event(0), closed: None };
+        let open_append =
+            Recorded { op: append, ret: None, invoked: Moment::event(0), closed: None };
         let read = Recorded {
             op: KvOp::Get("k".into()),
             ret: Some(KvRet::Value("".into())),
             invoked: Moment::event(1),
             closed: Some(Moment::event(2)),
         };
-        assert_eq!(history, [opened, read]);
+        assert_eq!(history, [open_append, read]);
     }
 
     #[test]
@@ -142,21 +145,29 @@ mod tests {
 
     #[test]
     fn errors_name_line_and_column() {
-        let good = "{:process 0, :type :invoke, :f :get, :key \"0\", :value nil}\n";
-        let second = |line: &str| error(&format!("{good}{line}"));
-        assert_eq!(second("nonsense").0, 2);
-        assert_eq!(second("  nonsense").1, 3);
-        assert_eq!(second("{:process -1}").1, 11);
-        assert_eq!(second("{:process 1, :type :maybe}").1, 20);
-        assert_eq!(second("{:process 1, :key \"abc").1, 19);
-        assert_eq!(second("{:process 1, :key \"\\q\"}").1, 20);
-        assert_eq!(second("{:process 1, :process 1}").1, 14);
-        assert!(second("{:process 1, :type :ok, :f :get, :key \"0\"}").2.contains("no operation"));
-        assert!(second(good).2.contains("open already"));
+        let valid_line = "{:process 0, :type :invoke, :f :get, :key \"0\", :value nil}\n";
+        let error_in_line_2 = |line: &str| expect_error(&format!("{valid_line}{line}"));
+
+        assert_eq!(error_in_line_2("nonsense").0, 2);
+        assert_eq!(error_in_line_2("  nonsense").1, 3);
+        assert_eq!(error_in_line_2("{:process -1}").1, 11);
+        assert_eq!(error_in_line_2("{:process 1, :type :maybe}").1, 20);
+        assert_eq!(error_in_line_2("{:process 1, :key \"abc").1, 19);
+        assert_eq!(error_in_line_2("{:process 1, :key \"\\q\"}").1, 20);
+        assert_eq!(error_in_line_2("{:process 1, :process 1}").1, 14);
+
+        assert!(
+            error_in_line_2("{:process 1, :type :ok, :f :get, :key \"0\"}")
+                .2
+                .contains("no operation")
+        );
+        assert!(error_in_line_2(valid_line).2.contains("open already"));
+
         let other_key = "{:process 0, :type :ok, :f :get, :key \"1\", :value \"\"}";
-        assert!(second(other_key).2.contains("another operation"));
-        let (_, column, message) = second("{:process 1, :type :ok, :f :get}");
+        assert!(error_in_line_2(other_key).2.contains("another operation"));
+
+        let (_, column, message) = error_in_line_2("{:process 1, :type :ok, :f :get}");
         assert_eq!((column, message.as_str()), (1, ":key is missing"));
-        assert_eq!(second("{:process 1} x").1, 14);
+        assert_eq!(error_in_line_2("{:process 1} x").1, 14);
     }
 }

@@ -208,42 +208,48 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_clock_reaches_its_instants_early_and_a_wait_ends_exactly_then() {
-        let truth = VirtualClock::new();
-        let clock = LocalClock::new(&truth, at(100), 1_000);
-        let mut wait = clock.sleep_until(at(1_101));
-        assert!((&mut wait).now_or_never().is_none());
-        assert_eq!(truth.next_deadline(), Some(at(1_000)));
-        truth.jump_to(at(1_000));
+    fn sleep_on_a_fast_clock_ends_early_in_true_time() {
+        let true_clock = VirtualClock::new();
+        let clock = LocalClock::new(&true_clock, at(100), 1_000);
+
+        // At 1,000 ppm, the local clock advances by 1,001 s in 1,000 s.
+        let mut sleep = clock.sleep_until(at(1_101));
+        assert!((&mut sleep).now_or_never().is_none());
+        assert_eq!(true_clock.next_deadline(), Some(at(1_000)));
+
+        true_clock.jump_to(at(1_000));
         assert_eq!(clock.now(), at(1_101));
-        assert!(wait.now_or_never().is_some());
+        assert!(sleep.now_or_never().is_some());
     }
 
     #[test]
-    fn a_wait_never_ends_before_its_deadline_whatever_the_rate() {
+    fn true_time_of_is_never_early_at_any_drift() {
         for ppm in [-999, -3, 0, 7, 10_000] {
-            let truth = VirtualClock::new();
-            truth.jump_to(Timestamp::from_nanos(17));
-            let clock = LocalClock::new(&truth, Timestamp::from_nanos(5), ppm);
+            let true_clock = VirtualClock::new();
+            true_clock.jump_to(Timestamp::from_nanos(17));
+            let clock = LocalClock::new(&true_clock, Timestamp::from_nanos(5), ppm);
+
             for nanos in [5, 6, 1_000, 1_000_003] {
                 let deadline = Timestamp::from_nanos(nanos);
                 let due = clock.true_time_of(deadline);
-                truth.jump_to(due);
+                true_clock.jump_to(due);
                 assert!(clock.now() >= deadline, "{ppm} {nanos}");
             }
         }
     }
 
     #[test]
-    fn a_clock_that_is_set_moves_the_waits_with_it() {
-        let truth = VirtualClock::new();
-        let clock = LocalClock::new(&truth, at(100), 0);
-        let mut wait = clock.sleep_until(at(110));
-        assert!((&mut wait).now_or_never().is_none());
+    fn step_moves_pending_sleeps() {
+        let true_clock = VirtualClock::new();
+        let clock = LocalClock::new(&true_clock, at(100), 0);
+        let mut sleep = clock.sleep_until(at(110));
+        assert!((&mut sleep).now_or_never().is_none());
+
         clock.step(-5_000_000_000);
-        truth.jump_to(at(10));
-        assert!((&mut wait).now_or_never().is_none(), "its clock shows 105 s");
+        true_clock.jump_to(at(10));
+        assert!((&mut sleep).now_or_never().is_none(), "its clock shows 105 s");
+
         clock.step(5_000_000_000);
-        assert!(wait.now_or_never().is_some());
+        assert!(sleep.now_or_never().is_some());
     }
 }

@@ -1,20 +1,20 @@
-//! Leases as bars: what the answers say of their ends.
+//! Tests how the responses in a history determine the start and end of each lease's bar.
 
 use crate::history::{Call, HistoryBuilder, LeaseRequest, Mode, OpId, Outcome};
 use crate::model::lock::Slack;
 use crate::report::html::leases::{End, LeaseBar, lease_bars};
 
-/// A history made of `(asked, answered, call, outcome)`, by one client.
-fn bars(said: Vec<(u64, u64, Call, Outcome)>, slack: Slack) -> Vec<LeaseBar> {
+/// Returns the bars of one client's history, given as rows of `(invoked, returned, call, outcome)`.
+fn bars(rows: Vec<(u64, u64, Call, Outcome)>, slack: Slack) -> Vec<LeaseBar> {
     let mut builder = HistoryBuilder::new();
-    for (asked, answered, call, outcome) in said {
-        let op = builder.invoke(asked, "c1", call).unwrap();
-        builder.returned(answered, op, outcome).unwrap();
+    for (invoked, returned, call, outcome) in rows {
+        let op = builder.invoke(invoked, "c1", call).unwrap();
+        builder.returned(returned, op, outcome).unwrap();
     }
     lease_bars(&builder.finish(), slack)
 }
 
-fn take(ttl_ns: u64) -> Call {
+fn try_acquire(ttl_ns: u64) -> Call {
     Call::TryAcquire(LeaseRequest::exclusive("c1.1", "k", ttl_ns))
 }
 
@@ -34,116 +34,131 @@ fn revoke() -> Call {
     Call::Revoke { key: "k".into() }
 }
 
-/// When the bar begins, when the lease ends at the earliest and at the latest, and what ended it.
-fn short(bar: &LeaseBar) -> (u64, u64, u64, End) {
+/// Returns the bar's start, its earliest and latest end, and the cause of that end.
+fn extent(bar: &LeaseBar) -> (u64, u64, u64, End) {
     (bar.from_ns, bar.surely_ns, bar.possibly_ns, bar.end)
 }
 
-fn one(said: Vec<(u64, u64, Call, Outcome)>) -> (u64, u64, u64, End) {
-    let bars = bars(said, Slack::EXACT);
+fn expect_one_bar(rows: Vec<(u64, u64, Call, Outcome)>) -> (u64, u64, u64, End) {
+    let bars = bars(rows, Slack::EXACT);
     assert_eq!(bars.len(), 1);
-    short(&bars[0])
+    extent(&bars[0])
 }
 
 #[test]
-fn a_lease_ends_a_ttl_after_request_or_answer_and_the_slack_later() {
-    let said = || vec![(10, 14, take(100), granted(100))];
-    assert_eq!(one(said()), (14, 110, 114, End::Expired));
-    let late = Slack { resolution_ns: 30, ..Slack::EXACT };
-    assert_eq!(short(&bars(said(), late)[0]), (14, 110, 144, End::Expired));
+fn expiry_is_bounded_by_request_response_and_slack() {
+    let rows = || vec![(10, 14, try_acquire(100), granted(100))];
+    assert_eq!(expect_one_bar(rows()), (14, 110, 114, End::Expired));
+
+    let coarse = Slack { resolution_ns: 30, ..Slack::EXACT };
+    assert_eq!(extent(&bars(rows(), coarse)[0]), (14, 110, 144, End::Expired));
 }
 
 #[test]
-fn a_refresh_moves_the_end_and_never_back() {
-    let grant = || (0, 2, take(100), granted(100));
+fn renewal_extends_a_bar_but_never_shortens_it() {
+    let grant = || (0, 2, try_acquire(100), granted(100));
+
     assert_eq!(
-        one(vec![grant(), (50, 53, extend(100), Outcome::Extended)]),
+        expect_one_bar(vec![grant(), (50, 53, extend(100), Outcome::Extended)]),
         (2, 150, 153, End::Expired)
     );
+
     assert_eq!(
-        one(vec![grant(), (50, 53, extend(10), Outcome::Extended)]),
+        expect_one_bar(vec![grant(), (50, 53, extend(10), Outcome::Extended)]),
         (2, 100, 102, End::Expired)
     );
+
     assert_eq!(
-        one(vec![grant(), (50, 53, extend(100), Outcome::Lost)]),
+        expect_one_bar(vec![grant(), (50, 53, extend(100), Outcome::Lost)]),
         (2, 100, 102, End::Expired)
     );
-    assert_eq!(one(vec![grant(), (60, 61, take(100), granted(100))]), (2, 160, 161, End::Expired));
+
+    assert_eq!(
+        expect_one_bar(vec![grant(), (60, 61, try_acquire(100), granted(100))]),
+        (2, 160, 161, End::Expired)
+    );
 }
 
 #[test]
-fn a_release_ends_a_lease_between_request_and_answer() {
-    let grant = || (0, 2, take(100), granted(100));
+fn release_ends_a_bar_between_request_and_response() {
+    let grant = || (0, 2, try_acquire(100), granted(100));
+
     assert_eq!(
-        one(vec![grant(), (50, 53, release(), Outcome::Released)]),
+        expect_one_bar(vec![grant(), (50, 53, release(), Outcome::Released)]),
         (2, 50, 53, End::Released)
     );
+
     assert_eq!(
-        one(vec![grant(), (500, 503, release(), Outcome::NotHeld)]),
+        expect_one_bar(vec![grant(), (500, 503, release(), Outcome::NotHeld)]),
         (2, 100, 102, End::Expired)
     );
+
     assert_eq!(
-        one(vec![grant(), (50, 53, release(), Outcome::unknown())]),
+        expect_one_bar(vec![grant(), (50, 53, release(), Outcome::unknown())]),
         (2, 50, 102, End::Unknown)
     );
 }
 
 #[test]
-fn a_revocation_ends_every_lease_of_its_key_alone() {
-    let other = |key: &str, lease: &str| {
+fn revoke_ends_all_bars_of_its_key_and_no_others() {
+    let read_lock = |key: &str, lease: &str| {
         let mode = Mode::Shared { limit: None };
         Call::TryAcquire(LeaseRequest { mode, ..LeaseRequest::exclusive(lease, key, 100) })
     };
-    let said = vec![
-        (0, 0, other("k", "c1.1"), granted(100)),
-        (0, 0, other("k", "c1.2"), granted(100)),
-        (0, 0, other("kk", "c1.3"), granted(100)),
-        (0, 0, other("j", "c1.4"), granted(100)),
+    let rows = vec![
+        (0, 0, read_lock("k", "c1.1"), granted(100)),
+        (0, 0, read_lock("k", "c1.2"), granted(100)),
+        (0, 0, read_lock("kk", "c1.3"), granted(100)),
+        (0, 0, read_lock("j", "c1.4"), granted(100)),
         (20, 30, revoke(), Outcome::Revoked { leases: 2 }),
     ];
-    let ends: Vec<End> = bars(said, Slack::EXACT).iter().map(|bar| bar.end).collect();
+
+    let ends: Vec<End> = bars(rows, Slack::EXACT).iter().map(|bar| bar.end).collect();
     assert_eq!(ends, [End::Revoked, End::Revoked, End::Expired, End::Expired]);
 }
 
 #[test]
-fn a_minimum_hold_keeps_the_key_after_the_release() {
-    let hold = |min_hold_ns| {
+fn min_hold_keeps_the_key_after_release() {
+    let with_min_hold = |min_hold_ns| {
         let request = LeaseRequest { min_hold_ns, ..LeaseRequest::exclusive("c1.1", "k", 100) };
         let grant = (10, 12, Call::TryAcquire(request), granted(100));
-        one(vec![grant, (20, 21, release(), Outcome::Released)])
+        expect_one_bar(vec![grant, (20, 21, release(), Outcome::Released)])
     };
-    assert_eq!(hold(60), (12, 70, 72, End::Held));
-    assert_eq!(hold(5), (12, 20, 21, End::Released));
+
+    assert_eq!(with_min_hold(60), (12, 70, 72, End::Held));
+    assert_eq!(with_min_hold(5), (12, 20, 21, End::Released));
 }
 
 #[test]
-fn an_extension_of_unknown_effect_only_adds_doubt() {
-    let grant = (0, 2, take(100), granted(100));
+fn extend_with_unknown_effect_moves_only_the_latest_end() {
+    let grant = (0, 2, try_acquire(100), granted(100));
+
     assert_eq!(
-        one(vec![grant, (50, 60, extend(200), Outcome::unknown())]),
+        expect_one_bar(vec![grant, (50, 60, extend(200), Outcome::unknown())]),
         (2, 100, 302, End::Expired)
     );
 }
 
 #[test]
-fn a_request_for_two_keys_is_two_bars_and_each_names_what_was_asked_of_it() {
+fn multi_key_lease_has_a_bar_with_operations_per_key() {
     let request = LeaseRequest {
         keys: vec!["j".into(), "k".into()],
         ..LeaseRequest::exclusive("c1.1", "k", 100)
     };
-    let said = vec![
+    let rows = vec![
         (0, 1, Call::TryAcquire(request), granted(100)),
         (5, 6, extend(100), Outcome::Extended),
         (7, 8, release(), Outcome::Released),
         (9, 9, release(), Outcome::NotHeld),
     ];
-    let bars = bars(said, Slack::EXACT);
-    let more: Vec<(&str, &[usize])> = bars.iter().map(|bar| (&*bar.key, &*bar.more)).collect();
-    assert_eq!(more, [("j", &[][..]), ("k", &[1, 2][..])]);
+
+    let bars = bars(rows, Slack::EXACT);
+    let later_ops: Vec<(&str, &[usize])> = bars.iter().map(|bar| (&*bar.key, &*bar.more)).collect();
+    assert_eq!(later_ops, [("j", &[][..]), ("k", &[1, 2][..])]);
     assert_eq!(OpId(bars[0].op), OpId(0));
 }
 
 #[test]
-fn an_acquire_whose_effect_is_unknown_is_no_bar() {
-    assert_eq!(bars(vec![(0, 1, take(100), Outcome::unknown())], Slack::EXACT), []);
+fn acquire_with_unknown_effect_has_no_bar() {
+    assert_eq!(bars(vec![(0, 1, try_acquire(100), Outcome::unknown())], Slack::EXACT), []);
 }

@@ -1,4 +1,4 @@
-//! Pages: self-contained, true to the history, safe whatever the labels say, bounded.
+//! Tests that HTML reports are self-contained, accurate, escaped and bounded in size.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -12,38 +12,40 @@ use crate::selftest::differential::{Shape, busy_history, random_history};
 
 mod bars;
 
-const OPENING: &str = "<script type=\"application/json\" id=\"data\">";
+const DATA_TAG: &str = "<script type=\"application/json\" id=\"data\">";
 
 fn page_of(history: &History, options: &Options, faults: &[FaultBand]) -> (String, Report) {
     let report = Report::new(history, options, &check(history, options), Replay::default());
     (html(history, &report, faults), report)
 }
 
-fn embedded(page: &str) -> Data {
-    let (_, after) = page.split_once(OPENING).unwrap();
+fn embedded_data(page: &str) -> Data {
+    let (_, after) = page.split_once(DATA_TAG).unwrap();
     serde_json::from_str(after.split_once("</script>").unwrap().0).unwrap()
 }
 
-/// The history that the page carries, read as a history file is.
-fn carried(data: &Data) -> History {
+/// Converts a page's data to the history file format, and parses it.
+fn embedded_history(data: &Data) -> History {
     let mut lines: Vec<(usize, serde_json::Value)> = Vec::new();
     for (number, op) in data.ops.iter().enumerate() {
-        let mut say = |moment: (usize, u64), extra: serde_json::Value| {
+        let mut push_line = |moment: (usize, u64), extra: serde_json::Value| {
             let mut line = serde_json::json!({ "t": moment.1, "op": number });
             line.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
             lines.push((moment.0, line));
         };
-        say(op.invoked, serde_json::json!({ "client": op.client, "invoke": op.call }));
+
+        push_line(op.invoked, serde_json::json!({ "client": op.client, "invoke": op.call }));
         if let Some(moment) = op.enqueued {
-            say(moment, serde_json::json!({ "enqueued": true }));
+            push_line(moment, serde_json::json!({ "enqueued": true }));
         }
         if let Some(moment) = op.returned {
-            say(moment, serde_json::json!({ "return": op.outcome }));
+            push_line(moment, serde_json::json!({ "return": op.outcome }));
         }
         if let Some(moment) = op.settled {
-            say(moment, serde_json::json!({ "settled": true }));
+            push_line(moment, serde_json::json!({ "settled": true }));
         }
     }
+
     lines.sort_by_key(|(index, _)| *index);
     let mut text = String::from("{\"leasehold_history\":1}\n");
     for (_, line) in lines {
@@ -66,15 +68,17 @@ const SAMPLES: [&str; 6] = [
     "violation-order.jsonl",
 ];
 
-/// Two clients on one key, both granted, with this text wherever a text can be.
-fn named(text: &str) -> History {
+/// Returns a double grant with `text` in every client, lease id, key and error kind.
+fn history_labelled(text: &str) -> History {
     let mut builder = HistoryBuilder::new();
     for token in 1..=2 {
-        let (client, lease) = (format!("{text}{token}"), format!("{text}.{token}"));
+        let client = format!("{text}{token}");
+        let lease = format!("{text}.{token}");
         let call = Call::TryAcquire(LeaseRequest::exclusive(lease, text, 1_000));
         let op = builder.invoke(token, client.as_str(), call).unwrap();
         builder.returned(token, op, Outcome::Granted { token, ttl_ns: 1_000 }).unwrap();
     }
+
     let op = builder.invoke(9, text, Call::Revoke { key: text.into() }).unwrap();
     let kind = Some(text.into());
     let effect = crate::history::Effect::Unknown;
@@ -83,56 +87,63 @@ fn named(text: &str) -> History {
 }
 
 #[test]
-fn a_page_asks_nothing_of_the_network() {
+fn page_loads_no_external_resources() {
     for name in SAMPLES {
         let (page, _) = page_of(&sample(name), &Options::default(), &[]);
         let page = page.to_lowercase();
-        let outside =
+
+        let external_references =
             ["http:", "https:", "//www", "src=", "@import", "url(", "<link", "fetch(", "import("];
-        for outside in outside {
-            assert!(!page.contains(outside), "{name}: {outside}");
+        for reference in external_references {
+            assert!(!page.contains(reference), "{name}: {reference}");
         }
+
         assert!(page.contains("content-security-policy\" content=\"default-src 'none'"), "{name}");
         assert!(!page.contains("{{"), "{name}: something was not filled in");
     }
 }
 
 #[test]
-fn a_page_carries_the_whole_history() {
-    let mut seen = 0;
+fn page_embeds_the_whole_history() {
+    let mut with_unknown_outcomes = 0;
     for name in SAMPLES {
         let history = sample(name);
         let (page, report) = page_of(&history, &Options::default(), &[]);
-        let data = embedded(&page);
-        assert_eq!(carried(&data), history, "{name}");
+        let data = embedded_data(&page);
+        assert_eq!(embedded_history(&data), history, "{name}");
         assert_eq!(data.word, report.word, "{name}");
     }
+
     for seed in 0..400 {
         let case = random_history(seed, 9);
         let (page, _) = page_of(&case.history, &case.options, &[]);
-        assert_eq!(carried(&embedded(&page)), case.history, "seed {seed}");
-        seen += usize::from(case.history.operations().iter().any(|op| op.settled.is_some()));
+        assert_eq!(embedded_history(&embedded_data(&page)), case.history, "seed {seed}");
+        with_unknown_outcomes +=
+            usize::from(case.history.operations().iter().any(|op| op.settled.is_some()));
     }
-    assert!(seen > 50, "{seen} with unknown outcomes");
+    assert!(with_unknown_outcomes > 50, "{with_unknown_outcomes} with unknown outcomes");
 }
 
 #[test]
-fn a_page_marks_the_operations_of_the_core_and_says_what_is_wrong() {
+fn page_marks_the_core_and_states_the_violation() {
     for name in SAMPLES {
         let (page, report) = page_of(&sample(name), &Options::default(), &[]);
-        let data = embedded(&page);
-        let marked: Vec<usize> = data.core.iter().map(|told| told.op).collect();
+        let data = embedded_data(&page);
+
+        let marked: Vec<usize> = data.core.iter().map(|entry| entry.op).collect();
         let core = report.core.as_ref().map(|core| &core.operations);
         let core: Vec<usize> = core.into_iter().flatten().map(|op| op.0).collect();
         assert_eq!(marked, core, "{name}");
         assert_eq!(marked.is_empty(), !name.starts_with("violation"), "{name}");
+
         let headline = report.sentence.as_deref().map_or_else(
             || "<h1>The specification of leases allows this history</h1>".to_owned(),
             |sentence| format!("<h1>{}</h1>", escape(&humanize_durations(sentence))),
         );
         assert!(page.contains(&headline), "{name}: {headline}");
+
         if let Some(impasse) = data.impasse {
-            assert!(data.core.iter().any(|told| told.op == impasse.op), "{name}");
+            assert!(data.core.iter().any(|entry| entry.op == impasse.op), "{name}");
         }
     }
 }
@@ -147,9 +158,10 @@ fn a_headline_from_the_caller_is_not_rewritten() {
 }
 
 #[test]
-fn a_limit_that_was_reached_is_said() {
+fn headline_reports_a_reached_limit() {
     let mut options = Options::default();
     options.limits.explored = 1;
+
     let (page, report) = page_of(&sample("queue.jsonl"), &options, &[]);
     assert_eq!(report.word, "unknown");
     assert!(page.contains("<h1>No verdict: the limit was reached ("), "no headline");
@@ -168,21 +180,24 @@ fn labels_never_become_markup() {
         "${hit()}`",
         "<\u{0}\u{1b}[31m\n\r\t",
     ];
-    let tags = |page: &str| [page.matches('<').count(), page.matches('>').count()];
-    let told = |text: &str| {
+
+    let count_brackets = |page: &str| [page.matches('<').count(), page.matches('>').count()];
+    let checked_page = |text: &str| {
         let faults = [FaultBand::new(0, 9, text).on(text)];
-        let history = named(text);
+        let history = history_labelled(text);
         let (page, _) = page_of(&history, &Options::default(), &faults);
-        let data = embedded(&page);
-        assert_eq!(carried(&data), history, "{text:?}");
+        let data = embedded_data(&page);
+        assert_eq!(embedded_history(&data), history, "{text:?}");
         assert_eq!(data.faults, faults, "{text:?}");
         page
     };
-    let harmless = tags(&told("harmless"));
+
+    let harmless = count_brackets(&checked_page("harmless"));
     for text in hostile {
-        let page = told(text);
-        assert_eq!(tags(&page), harmless, "{text:?}");
-        let (_, json) = page.split_once(OPENING).unwrap();
+        let page = checked_page(text);
+        assert_eq!(count_brackets(&page), harmless, "{text:?}");
+
+        let (_, json) = page.split_once(DATA_TAG).unwrap();
         let json = json.split_once("</script>").unwrap().0;
         assert!(!json.contains(['<', '>', '&', '\u{2028}', '\u{2029}']), "{text:?}");
     }
@@ -193,8 +208,10 @@ fn a_page_of_ten_thousand_operations_is_bounded_in_size() {
     let shape = Shape { operations: 10_000, clients: 12, ttl_ns: 2_000, lost: 10, waits: true };
     let history = busy_history(shape, 1).unwrap();
     let (page, _) = page_of(&history, &Options::default(), &[]);
-    let empty = page_of(&HistoryBuilder::new().finish(), &Options::default(), &[]).0.len();
-    assert!(empty < 64 << 10, "{empty} bytes of page");
-    let each = (page.len() - empty) / history.len();
-    assert!(each < 400, "{each} bytes for each operation");
+
+    let empty_size = page_of(&HistoryBuilder::new().finish(), &Options::default(), &[]).0.len();
+    assert!(empty_size < 64 << 10, "{empty_size} bytes of page");
+
+    let bytes_per_op = (page.len() - empty_size) / history.len();
+    assert!(bytes_per_op < 400, "{bytes_per_op} bytes for each operation");
 }
