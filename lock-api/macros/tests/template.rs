@@ -1,4 +1,4 @@
-//! What a template can be, and where a mistake in it is.
+//! Parsing of key templates, and the positions of their errors.
 
 #[path = "../src/template.rs"]
 mod template;
@@ -9,15 +9,16 @@ fn text(text: &str) -> Piece<'_> {
     Piece::Text(text.to_owned())
 }
 
-fn flaw(template: &str) -> (usize, FlawKind<'_>) {
+/// Returns the byte offset and the kind of the template's error.
+fn expect_error(template: &str) -> (usize, FlawKind<'_>) {
     match parse(template) {
         Ok(pieces) => panic!("no flaw: {pieces:?}"),
-        Err(flaw) => (flaw.at, flaw.kind),
+        Err(error) => (error.at, error.kind),
     }
 }
 
 #[test]
-fn places_and_braces_stand_where_they_were_written() {
+fn parse_splits_text_placeholders_and_escaped_braces() {
     assert_eq!(parse("report:daily"), Ok(vec![text("report:daily")]));
     assert_eq!(
         parse("a:{order.id}:{pair.0.r_1}}}{{b"),
@@ -33,20 +34,21 @@ fn places_and_braces_stand_where_they_were_written() {
 }
 
 #[test]
-fn what_is_no_template_is_refused_where_it_goes_wrong() {
-    assert_eq!(flaw(""), (0, FlawKind::Empty));
-    assert_eq!(flaw("ä{order"), (2, FlawKind::Unclosed));
-    assert_eq!(flaw("{order:{id}"), (0, FlawKind::Unclosed));
-    assert_eq!(flaw("order}"), (5, FlawKind::Unopened));
-    assert_eq!(flaw("{{order}"), (7, FlawKind::Unopened));
-    assert_eq!(flaw("a:{}"), (2, FlawKind::EmptyPlace));
-    assert_eq!(flaw("{ }"), (0, FlawKind::EmptyPlace));
-    assert_eq!(flaw("{0.id}"), (0, FlawKind::Position("0.id")));
-    assert_eq!(flaw("{id:?}"), (0, FlawKind::Format("id:?")));
-    for place in
+fn parse_reports_kind_and_offset_of_errors() {
+    assert_eq!(expect_error(""), (0, FlawKind::Empty));
+    assert_eq!(expect_error("ä{order"), (2, FlawKind::Unclosed));
+    assert_eq!(expect_error("{order:{id}"), (0, FlawKind::Unclosed));
+    assert_eq!(expect_error("order}"), (5, FlawKind::Unopened));
+    assert_eq!(expect_error("{{order}"), (7, FlawKind::Unopened));
+    assert_eq!(expect_error("a:{}"), (2, FlawKind::EmptyPlace));
+    assert_eq!(expect_error("{ }"), (0, FlawKind::EmptyPlace));
+    assert_eq!(expect_error("{0.id}"), (0, FlawKind::Position("0.id")));
+    assert_eq!(expect_error("{id:?}"), (0, FlawKind::Format("id:?")));
+
+    for placeholder in
         ["order.id()", "order.", ".id", "a b", "order.01", "order.4294967296", "a-b", "_", "1a"]
     {
-        let template = format!("{{{place}}}");
-        assert_eq!(flaw(&template), (0, FlawKind::NoPath(place)));
+        let template = format!("{{{placeholder}}}");
+        assert_eq!(expect_error(&template), (0, FlawKind::NoPath(placeholder)));
     }
 }

@@ -146,47 +146,53 @@ fn at_least(passed: Duration) -> Duration {
 mod tests {
     use super::*;
 
-    fn at(millis: u64) -> Timestamp {
+    fn at_ms(millis: u64) -> Timestamp {
         Timestamp::from_nanos(millis * 1_000_000)
     }
 
-    fn after(server: u64, local: u64) -> Option<Step> {
+    /// Records a server time of 50 s, and then `server_micros` after `elapsed_ms` of local time.
+    fn detect_step(server_micros: u64, elapsed_ms: u64) -> Option<Step> {
         let clock = ServerClock::default();
-        assert_eq!(clock.record(at(1_000), at(1_002), 50_000_000), None);
-        clock.record(at(1_000 + local), at(1_002 + local), server)
+        assert_eq!(clock.record(at_ms(1_000), at_ms(1_002), 50_000_000), None);
+        clock.record(at_ms(1_000 + elapsed_ms), at_ms(1_002 + elapsed_ms), server_micros)
     }
 
     #[test]
-    fn clocks_that_run_alike_or_drift_do_not_step() {
-        assert_eq!(after(51_000_000, 1_000), None);
-        assert_eq!(after(51_009_000, 1_000), None);
-        assert_eq!(after(50_991_000, 1_000), None);
+    fn record_reports_no_step_for_drift() {
+        assert_eq!(detect_step(51_000_000, 1_000), None);
+        assert_eq!(detect_step(51_009_000, 1_000), None);
+        assert_eq!(detect_step(50_991_000, 1_000), None);
     }
 
     #[test]
-    fn a_step_is_told_with_its_direction_and_no_forward_step_too_small() {
-        let forward = after(50_000_000 + 61_000_000, 1_000);
+    fn record_reports_direction_and_size_of_a_step() {
+        // A forward step must never be underestimated.
+        let forward = detect_step(50_000_000 + 61_000_000, 1_000);
         assert!(matches!(forward, Some(Step::Forward(by)) if by >= Duration::from_secs(60)));
-        let back = after(0, 1_000);
+
+        let back = detect_step(0, 1_000);
         assert!(matches!(back, Some(Step::Back(by)) if by > Duration::from_secs(50)));
-        let still = after(50_000_000, 1_000);
-        assert!(matches!(still, Some(Step::Back(by)) if by > Duration::from_millis(900)));
+
+        let stopped = detect_step(50_000_000, 1_000);
+        assert!(matches!(stopped, Some(Step::Back(by)) if by > Duration::from_millis(900)));
     }
 
     #[test]
-    fn the_servers_time_is_known_from_its_last_answer() {
+    fn certainly_extrapolates_from_the_last_response() {
         let clock = ServerClock::default();
-        assert_eq!(clock.certainly(at(1_000)), None);
-        clock.record(at(1_000), at(1_002), 50_000_000);
-        assert_eq!(clock.certainly(at(1_002)), Some(50_000_000));
-        assert_eq!(clock.certainly(at(61_002)), Some(50_000_000 + 59_390_000));
+        assert_eq!(clock.certainly(at_ms(1_000)), None);
+
+        clock.record(at_ms(1_000), at_ms(1_002), 50_000_000);
+        assert_eq!(clock.certainly(at_ms(1_002)), Some(50_000_000));
+        // One minute later, less the allowance for drift.
+        assert_eq!(clock.certainly(at_ms(61_002)), Some(50_000_000 + 59_390_000));
     }
 
     #[test]
-    fn a_slow_answer_or_one_out_of_order_is_no_step() {
+    fn record_reports_no_step_for_slow_or_reordered_response() {
         let clock = ServerClock::default();
-        assert_eq!(clock.record(at(1_000), at(3_000), 52_000_000), None);
-        assert_eq!(clock.record(at(1_500), at(3_100), 50_500_000), None);
-        assert_eq!(clock.record(at(3_050), at(3_060), 52_050_000), None);
+        assert_eq!(clock.record(at_ms(1_000), at_ms(3_000), 52_000_000), None);
+        assert_eq!(clock.record(at_ms(1_500), at_ms(3_100), 50_500_000), None);
+        assert_eq!(clock.record(at_ms(3_050), at_ms(3_060), 52_050_000), None);
     }
 }

@@ -322,7 +322,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn at(seconds: u32) -> Timestamp {
+    fn at_secs(seconds: u32) -> Timestamp {
         Timestamp::ORIGIN + SECOND * seconds
     }
 
@@ -338,7 +338,7 @@ mod tests {
 
     /// Grants a lease from 100 s to 130 s.
     fn grant(life: &mut Life) {
-        let grant = Grant { token: FencingToken::LEAST, ttl: life.terms.ttl, since: at(100) };
+        let grant = Grant { token: FencingToken::LEAST, ttl: life.terms.ttl, since: at_secs(100) };
         life.granted(&grant, || 0.0);
     }
 
@@ -349,41 +349,46 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_from_before_a_clock_step_is_renewed_before_its_new_end() {
+    fn clock_step_during_acquire_triggers_early_renewal() {
         let mut life = requested(Some(every_ten_seconds()));
-        life.clock_stepped(SECOND * 25, at(101));
+
+        life.clock_stepped(SECOND * 25, at_secs(101));
         grant(&mut life);
-        assert_eq!(life.next_event(), Some(at(101)));
-        assert!(life.tick(at(101), Duration::ZERO).renew);
+        assert_eq!(life.next_event(), Some(at_secs(101)));
+        assert!(life.tick(at_secs(101), Duration::ZERO).renew);
     }
 
     #[test]
-    fn a_keep_alive_that_begins_after_a_clock_step_renews_before_the_new_end() {
+    fn keep_alive_renews_early_after_a_clock_step() {
         let mut life = requested(None);
         grant(&mut life);
-        life.clock_stepped(SECOND * 25, at(101));
-        life.keep_alive(every_ten_seconds(), at(102));
-        assert_eq!(life.next_event(), Some(at(102)));
-        assert!(life.tick(at(102), Duration::ZERO).renew);
+
+        life.clock_stepped(SECOND * 25, at_secs(101));
+        life.keep_alive(every_ten_seconds(), at_secs(102));
+        assert_eq!(life.next_event(), Some(at_secs(102)));
+        assert!(life.tick(at_secs(102), Duration::ZERO).renew);
     }
 
     #[test]
-    fn a_lease_that_a_clock_step_shortens_is_renewed_before_its_new_end() {
+    fn clock_step_triggers_one_early_renewal() {
         let mut life = kept_alive();
-        life.clock_stepped(SECOND * 25, at(101));
-        assert_eq!(life.next_event(), Some(at(101)));
-        assert!(life.tick(at(101), Duration::ZERO).renew);
-        life.renewed(at(101));
-        assert_eq!(life.next_event(), Some(at(111)));
+
+        life.clock_stepped(SECOND * 25, at_secs(101));
+        assert_eq!(life.next_event(), Some(at_secs(101)));
+        assert!(life.tick(at_secs(101), Duration::ZERO).renew);
+
+        life.renewed(at_secs(101));
+        assert_eq!(life.next_event(), Some(at_secs(111)));
     }
 
     #[test]
-    fn a_renewal_from_before_a_clock_step_is_repeated_before_the_new_end() {
+    fn clock_step_during_renewal_triggers_another_renewal() {
         let mut life = kept_alive();
-        assert!(life.tick(at(110), Duration::ZERO).renew);
-        life.clock_stepped(SECOND * 25, at(111));
-        life.renewed(at(110));
-        assert_eq!(life.next_event(), Some(at(111)));
-        assert!(life.tick(at(111), Duration::ZERO).renew);
+        assert!(life.tick(at_secs(110), Duration::ZERO).renew);
+
+        life.clock_stepped(SECOND * 25, at_secs(111));
+        life.renewed(at_secs(110));
+        assert_eq!(life.next_event(), Some(at_secs(111)));
+        assert!(life.tick(at_secs(111), Duration::ZERO).renew);
     }
 }

@@ -196,10 +196,10 @@ mod tests {
 
     /// Panics at its first extension, and has no leases.
     #[derive(Debug)]
-    struct Panicking(Runtime, AtomicBool);
+    struct PanickingBackend(Runtime, AtomicBool);
 
     #[async_trait]
-    impl LockBackend for Panicking {
+    impl LockBackend for PanickingBackend {
         async fn try_acquire(&self, _: &AcquireRequest) -> Result<TryAcquire> {
             Err(Error::unsupported("it only extends"))
         }
@@ -243,14 +243,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backend_that_panics_at_a_confirmation_is_asked_again() {
+    async fn confirm_retries_after_a_backend_panic() {
         let runtime = Runtime::tokio();
         let ttl = Ttl::MAX;
         let drift = DriftAllowance::default();
         let request = AcquireRequest::new(LockKey::new("k").unwrap(), runtime.lease_id(), ttl);
         let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive: None };
         let lease = Arc::new(Record::new(request, terms, None, 1));
-        let backend = Arc::new(Panicking(runtime.clone(), AtomicBool::new(false)));
+        let backend = Arc::new(PanickingBackend(runtime.clone(), AtomicBool::new(false)));
+
         confirm(backend, &runtime, vec![Arc::clone(&lease)], false).await;
         assert_eq!(lease.loss(), Some(Loss::Refused));
     }

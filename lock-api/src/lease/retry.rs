@@ -63,33 +63,38 @@ impl<T> Default for Retries<T> {
 mod tests {
     use super::*;
 
-    const TRIES: u32 = 9;
-    const FIRST_PAUSE: Duration = Duration::from_millis(50);
-    const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+    const ATTEMPTS: u32 = 9;
+    const INITIAL_DELAY: Duration = Duration::from_millis(50);
+    const MAX_DELAY: Duration = Duration::from_secs(2);
 
     #[test]
-    fn what_fails_together_is_tried_again_together_and_ever_more_slowly() {
+    fn retries_share_one_exponential_backoff() {
         let mut retries = Retries::default();
-        let mut now = Timestamp::ORIGIN + LONGEST_PAUSE;
-        let mut pauses = Vec::new();
+        let mut now = Timestamp::ORIGIN + MAX_DELAY;
+        let mut delays = Vec::new();
         retries.push('a', now);
         retries.push('b', now);
-        for _ in 0..TRIES {
+
+        for _ in 0..ATTEMPTS {
             assert_eq!(retries.next(|| now), None);
-            pauses.push(retries.at.since(now));
+            delays.push(retries.at.since(now));
+
             now = retries.at;
-            // One fails before the other is sent: neither is tried at once.
+            // One release fails again before the other is sent, which delays both.
             let first = retries.next(|| now).unwrap();
             retries.push(first, now);
         }
-        assert_eq!((pauses[0], pauses[1]), (FIRST_PAUSE, FIRST_PAUSE * 2));
-        assert_eq!(pauses.last(), Some(&LONGEST_PAUSE));
+        assert_eq!((delays[0], delays[1]), (INITIAL_DELAY, INITIAL_DELAY * 2));
+        assert_eq!(delays.last(), Some(&MAX_DELAY));
+
         now = retries.at;
         assert!(
             retries.next(|| now).is_some() && retries.next(|| now).is_some() && retries.len() == 0
         );
+
+        // A response resets the backoff once the queue is empty.
         retries.answered();
         retries.push('c', now);
-        assert_eq!(retries.at.since(now), FIRST_PAUSE);
+        assert_eq!(retries.at.since(now), INITIAL_DELAY);
     }
 }

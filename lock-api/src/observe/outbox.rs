@@ -201,7 +201,7 @@ mod tests {
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// Its pause outlasts any test.
+    /// A report whose batch delay outlasts any test.
     struct Signal(SyncSender<()>);
 
     impl Report for Signal {
@@ -216,15 +216,17 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_or_a_queue_that_fills_up_ends_the_pause() {
+    fn flush_or_high_water_mark_ends_the_batch_delay() {
         static OUTBOX: Outbox<Signal> = Outbox::new();
         let (sender, delivered) = sync_channel(CAPACITY);
         let post = || assert!(OUTBOX.post(Signal(sender.clone())));
+
         for _ in 0..3 {
             post();
             assert!(OUTBOX.flush(TEST_TIMEOUT));
             delivered.try_recv().unwrap();
         }
+
         for _ in 0..2 * CAPACITY / HIGH_WATER {
             (0..HIGH_WATER).for_each(|_| post());
             (0..HIGH_WATER).for_each(|_| delivered.recv_timeout(TEST_TIMEOUT).unwrap());

@@ -75,16 +75,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sleepers_share_one_task_and_are_woken_only_by_a_suspension() {
-        static SECONDS: AtomicU64 = AtomicU64::new(7);
-        let watchers = SuspendWatchers::new(|| Duration::from_secs(SECONDS.load(SeqCst)));
-        let (here, soon) = (Handle::current(), SUSPEND_CHECK_INTERVAL * 3 / 2);
-        let all = [(); 3].map(|()| watchers.on(&here));
-        assert_eq!(here.metrics().num_alive_tasks(), 1);
-        assert!(timeout(soon * 100, all[2].notified()).await.is_err());
-        SECONDS.fetch_add(1, SeqCst);
-        assert!(timeout(soon, all[2].notified()).await.is_ok());
-        drop(all);
-        sleep(soon).await;
-        assert_eq!(here.metrics().num_alive_tasks(), 0);
+        static SUSPENDED_SECS: AtomicU64 = AtomicU64::new(7);
+        let watchers = SuspendWatchers::new(|| Duration::from_secs(SUSPENDED_SECS.load(SeqCst)));
+        let handle = Handle::current();
+        let one_check = SUSPEND_CHECK_INTERVAL * 3 / 2;
+
+        let sleepers = [(); 3].map(|()| watchers.on(&handle));
+        assert_eq!(handle.metrics().num_alive_tasks(), 1);
+        assert!(timeout(one_check * 100, sleepers[2].notified()).await.is_err());
+
+        SUSPENDED_SECS.fetch_add(1, SeqCst);
+        assert!(timeout(one_check, sleepers[2].notified()).await.is_ok());
+
+        drop(sleepers);
+        sleep(one_check).await;
+        assert_eq!(handle.metrics().num_alive_tasks(), 0);
     }
 }

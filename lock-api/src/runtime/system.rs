@@ -323,7 +323,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// The boot-time clock showed 100 s, and was 5 s ahead because of earlier suspensions.
-    fn first() -> Suspension {
+    fn baseline() -> Suspension {
         Suspension {
             boot_at_first: Some(Timestamp::ORIGIN + SECOND * 100),
             ahead_at_first: SECOND * 5,
@@ -333,18 +333,20 @@ mod tests {
     }
 
     #[test]
-    fn what_tokios_clock_accounts_for_is_no_suspension_and_is_not_measured() {
-        let total = first()
+    fn suspension_is_not_measured_while_the_clocks_agree() {
+        let total = baseline()
             .total(Some(Timestamp::ORIGIN + SECOND * 103), SECOND * 3, || unreachable!("measured"));
         assert_eq!(total, Duration::ZERO);
     }
 
     #[test]
-    fn a_suspension_is_seen_at_the_first_look_and_stays_counted() {
-        let suspension = first();
+    fn suspension_is_detected_immediately_and_stays_counted() {
+        let suspension = baseline();
+
         let total =
             suspension.total(Some(Timestamp::ORIGIN + SECOND * 113), SECOND * 3, || SECOND * 15);
         assert_eq!(total, SECOND * 10);
+
         let total = suspension
             .total(Some(Timestamp::ORIGIN + SECOND * 114), SECOND * 4, || unreachable!("measured"));
         assert_eq!(total, SECOND * 10);
@@ -352,34 +354,39 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_sleep_is_woken_once_before_its_end() {
-        let (clock, mut polls) = (SystemClock::new(), 0);
+        let clock = SystemClock::new();
+        let mut polls = 0;
         let mut sleep = clock.sleep_until(Timestamp::ORIGIN + SECOND * 600);
+
         poll_fn(|context| {
             polls += 1;
             sleep.as_mut().poll(context)
         })
         .await;
+        // The initial poll, one early wakeup, and the deadline.
         assert_eq!(polls, 3);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_sleep_ends_soon_after_a_suspension_that_has_used_it_up() {
-        static SECONDS: AtomicU64 = AtomicU64::new(0);
-        let suspended = || Duration::from_secs(SECONDS.load(Ordering::SeqCst));
-        let (began, watchers) = (tokio::time::Instant::now(), SuspendWatchers::new(suspended));
-        let left = || (SECOND * 600).saturating_sub(began.elapsed() + suspended());
+    async fn sleep_ends_soon_after_a_suspension_past_its_deadline() {
+        static SUSPENDED_SECS: AtomicU64 = AtomicU64::new(0);
+        let suspended = || Duration::from_secs(SUSPENDED_SECS.load(Ordering::SeqCst));
+        let started = tokio::time::Instant::now();
+        let watchers = SuspendWatchers::new(suspended);
+        let remaining = || (SECOND * 600).saturating_sub(started.elapsed() + suspended());
+
         let suspending = async {
             tokio::time::sleep(SECOND * 10).await;
-            SECONDS.store(590, Ordering::SeqCst);
+            SUSPENDED_SECS.store(590, Ordering::SeqCst);
         };
-        tokio::join!(sleep(left, &watchers, Handle::current, sleep_here), suspending);
-        assert!(began.elapsed() < SECOND * 12, "{:?}", began.elapsed());
+        tokio::join!(sleep(remaining, &watchers, Handle::current, sleep_here), suspending);
+        assert!(started.elapsed() < SECOND * 12, "{:?}", started.elapsed());
     }
 
     #[test]
-    fn time_that_passes_while_tokios_clock_is_paused_is_no_suspension() {
+    fn paused_tokio_clock_does_not_count_as_suspension() {
         let total =
-            first().total(Some(Timestamp::ORIGIN + SECOND * 113), Duration::ZERO, || SECOND * 5);
+            baseline().total(Some(Timestamp::ORIGIN + SECOND * 113), Duration::ZERO, || SECOND * 5);
         assert_eq!(total, Duration::ZERO);
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of all kinds behind one `?`; what the lock said can still be asked for.
+//! anyhow: `?` propagates lock errors, and `downcast_ref` recovers them.
 
 use anyhow::{Context as _, Result, bail};
 use leasehold::{Guard, Locker, Loss, with_lock};
@@ -22,14 +22,16 @@ async fn write_while_locked(guard: &Guard) -> Result<(), Loss> {
 }
 
 #[tokio::test]
-async fn anyhow_takes_every_error() -> Result<()> {
+async fn lock_errors_convert_to_anyhow() -> Result<()> {
     let locker = Locker::new(MemoryBackend::new());
+
     assert_eq!(import(&locker, "12").await?, 12);
     assert_eq!(import(&locker, "").await.unwrap_err().to_string(), "no file");
 
     let guard = locker.lock("import:12").keep_alive().await.context("the first lock")?;
-    let busy = import(&locker, "12").await.unwrap_err();
-    assert!(busy.downcast_ref::<leasehold::Error>().is_some_and(leasehold::Error::is_contended));
+    let error = import(&locker, "12").await.unwrap_err();
+    assert!(error.downcast_ref::<leasehold::Error>().is_some_and(leasehold::Error::is_contended));
+
     write_while_locked(&guard).await?;
     guard.finish().await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! A service behind a trait object: its methods can be locked where they are implemented.
+//! async-trait: `#[with_lock]` goes on the implementation of a trait's method.
 
 use std::sync::Arc;
 
@@ -27,13 +27,15 @@ impl Payments for Bank {
 }
 
 #[tokio::test]
-async fn a_method_of_an_async_trait_can_be_locked() -> Result<()> {
+async fn with_lock_works_on_async_trait_methods() -> Result<()> {
     let bank: Arc<dyn Payments> = Arc::new(Bank { locker: Locker::new(MemoryBackend::new()) });
-    let paying = tokio::spawn({
+
+    let payment = tokio::spawn({
         let bank = Arc::clone(&bank);
         async move { bank.pay(7, 100).await }
     });
-    assert!(paying.await.expect("no panic")?.starts_with("100 paid"));
+    assert!(payment.await.expect("no panic")?.starts_with("100 paid"));
+
     assert_eq!(bank.pay(7, 0).await?, "nothing to pay");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A command that runs once at a time, on whatever machine it is started.
+//! clap: a command that parses a key and a TTL, and runs on one machine at a time.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use leasehold_memory::MemoryBackend;
 /// Runs a job unless it runs elsewhere.
 #[derive(Parser)]
 struct Arguments {
-    /// What must not run twice.
+    /// The key to lock.
     key: LockKey,
     /// How long the lock lasts if this machine fails.
     #[arg(long, default_value = "30s")]
@@ -28,17 +28,19 @@ async fn run(locker: &Locker, arguments: Arguments) -> leasehold::Result<&'stati
 }
 
 #[tokio::test]
-async fn a_command_reads_keys_and_times() -> Result<(), Box<dyn std::error::Error>> {
+async fn lock_key_and_ttl_parse_as_arguments() -> Result<(), Box<dyn std::error::Error>> {
     let locker = Locker::new(MemoryBackend::new());
+
     let arguments = Arguments::try_parse_from(["job", "cleanup", "--ttl", "20s"])?;
     assert_eq!((arguments.key.as_str(), arguments.ttl.get()), ("cleanup", Duration::from_secs(20)));
     assert_eq!(run(&locker, arguments).await?, "done");
 
-    let _elsewhere = locker.acquire("cleanup").await?;
+    let _other_holder = locker.acquire("cleanup").await?;
     assert_eq!(
         run(&locker, Arguments::try_parse_from(["job", "cleanup"])?).await?,
         "runs elsewhere"
     );
+
     assert!(Arguments::try_parse_from(["job", "cleanup", "--ttl", "soon"]).is_err());
     Ok(())
 }

@@ -1,6 +1,5 @@
-//! Programs as people write them in their first month with Leasehold: one for each crate that they
-//! use beside it. Each is compiled and run as a test; in a program of your own the backend is
-//! `RedisBackend::connect(url).await?`.
+//! Examples that combine Leasehold with popular crates, one per file. They run as tests on the
+//! memory backend. In your own program, use `RedisBackend::connect(url).await?` instead.
 #![cfg(feature = "macros")]
 
 mod anyhow;

@@ -1,4 +1,4 @@
-//! Locks in a program's settings, and in the answers of its status page.
+//! serde: `Config` in a program's settings, and keys and tokens in a JSON response.
 
 use leasehold::{Config, FencingToken, LockKey, Locker};
 use leasehold_memory::MemoryBackend;
@@ -18,15 +18,17 @@ struct Status {
 }
 
 #[tokio::test]
-async fn settings_and_answers_can_have_locks_in_them() -> Result<(), Box<dyn std::error::Error>> {
+async fn config_deserializes_and_key_and_token_serialize() -> Result<(), Box<dyn std::error::Error>>
+{
     let text = r#"{ "port": 80, "locks": { "ttl": "20s", "keep_alive": true } }"#;
     let settings: Settings = serde_json::from_str(text)?;
     assert_eq!(settings.port, 80);
 
     let locker = Locker::with_config(MemoryBackend::new(), settings.locks);
     let guard = locker.acquire("report").await?;
+
     let status = Status { key: guard.key().clone(), token: guard.token() };
-    let said = serde_json::to_string(&status)?;
-    assert_eq!(said, format!(r#"{{"key":"report","token":{}}}"#, guard.token()));
+    let json = serde_json::to_string(&status)?;
+    assert_eq!(json, format!(r#"{{"key":"report","token":{}}}"#, guard.token()));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! An error type of one's own: `#[from]` is all that the attribute needs.
+//! thiserror: `#[with_lock]` works with any error type that has a `#[from] leasehold::Error`.
 
 use leasehold::{Locker, Loss, with_lock};
 use leasehold_memory::MemoryBackend;
@@ -27,11 +27,13 @@ async fn pay(locker: &Locker, order: u64, cents: u32) -> Result<u32, PayError> {
 }
 
 #[tokio::test]
-async fn an_own_error_has_a_variant_for_the_lock() -> Result<(), PayError> {
+async fn with_lock_converts_errors_with_from() -> Result<(), PayError> {
     let locker = Locker::new(MemoryBackend::new());
+
     assert_eq!(pay(&locker, 7, 100).await?, 100);
     assert!(matches!(pay(&locker, 7, 20_000).await, Err(PayError::Declined)));
-    let _elsewhere = locker.acquire("payment:7").await?;
+
+    let _other_holder = locker.acquire("payment:7").await?;
     assert!(
         matches!(pay(&locker, 7, 100).await, Err(PayError::Lock(error)) if error.is_contended())
     );

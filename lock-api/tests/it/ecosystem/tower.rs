@@ -1,4 +1,4 @@
-//! A layer that answers one request a customer at a time, whatever service is below it.
+//! tower: a layer that serves one request at a time for each customer.
 
 use std::{
     convert::Infallible,
@@ -33,8 +33,8 @@ where
     }
 
     fn call(&mut self, customer: String) -> Self::Future {
-        let ready = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, ready);
+        let replacement = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, replacement);
         let lock = self.locker.lock(format!("customer:{customer}"));
         let lock = lock.keep_alive().max_lifetime(Duration::from_secs(60));
 
@@ -45,17 +45,18 @@ where
 }
 
 #[tokio::test]
-async fn a_layer_can_lock() {
+async fn layer_holds_the_lock_during_the_inner_call() {
     let locker = Locker::new(MemoryBackend::new());
-    let asked = locker.clone();
+    let observer = locker.clone();
     let service = ServiceBuilder::new()
         .layer(layer_fn(|inner| OneAtATime { inner, locker: locker.clone() }))
         .service(service_fn(move |customer: String| {
-            let locker = asked.clone();
+            let locker = observer.clone();
             async move {
                 let locked = locker.is_locked(format!("customer:{customer}")).await;
                 Ok::<_, Infallible>(locked.is_ok_and(|locked| locked))
             }
         }));
+
     assert!(service.oneshot("ann".to_owned()).await.expect("an answer"));
 }

@@ -1,11 +1,10 @@
-//! A nightly job with spans: the lock's events are in the span of the function, and a request can
-//! have its own.
+//! tracing: lock events appear in the function's span, and a request can have its own span.
 
 use leasehold::{Locker, Result, with_lock};
 use leasehold_memory::MemoryBackend;
 use tracing::{Instrument as _, info_span, instrument};
 
-/// The attributes can be in either order: with the lock below, the span has the wait in it too.
+/// The attributes work in either order. With `#[instrument]` first, the span includes the wait.
 #[instrument(skip(locker), err)]
 #[with_lock(locker = locker, key = "report:{day}", keep_alive, on_contention = skip)]
 async fn report(locker: &Locker, day: u32) -> Result<Option<u32>> {
@@ -20,12 +19,14 @@ async fn mail(locker: &Locker, day: u32) -> Result<bool> {
 }
 
 #[tokio::test]
-async fn spans_and_locks_go_together() -> Result<()> {
+async fn with_lock_combines_with_instrument_in_either_order() -> Result<()> {
     let locker = Locker::new(MemoryBackend::new());
+
     assert_eq!(report(&locker, 1).await?, Some(1));
     assert!(mail(&locker, 1).await?);
-    let held = locker.lock("report:2").keep_alive().instrument(info_span!("by hand")).await?;
+
+    let guard = locker.lock("report:2").keep_alive().instrument(info_span!("by hand")).await?;
     assert_eq!(report(&locker, 2).await?, None);
-    held.finish().await?;
+    guard.finish().await?;
     Ok(())
 }
