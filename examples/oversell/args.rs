@@ -2,7 +2,7 @@
 
 use clap::{CommandFactory, Parser, error::ErrorKind, value_parser};
 
-use crate::play::Demand;
+use crate::demo::Demand;
 
 /// Sells a few items to a crowd, first without a lock and then with one, and shows what each did.
 #[derive(Debug, Parser)]
@@ -17,11 +17,11 @@ pub(crate) struct Args {
     pub(crate) redis: Option<String>,
 
     /// How many people buy at the same time
-    #[arg(long, value_name = "N", default_value_t = Demand::USUAL.buyers, value_parser = value_parser!(u32).range(2..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = Demand::DEFAULT.buyers, value_parser = value_parser!(u32).range(2..=1_000))]
     pub(crate) buyers: u32,
 
     /// How many items there are; fewer than buyers
-    #[arg(long, value_name = "N", default_value_t = Demand::USUAL.items, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = Demand::DEFAULT.items, value_parser = value_parser!(u32).range(1..))]
     pub(crate) items: u32,
 
     /// Serves a share of the buyers; what it needs to know comes on its standard input
@@ -30,7 +30,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Reads the command line; on wrong usage it says what is wrong and exits with 2.
+    /// Parses the command line. On a usage error, it prints the error and exits with status 2.
     pub(crate) fn read() -> Self {
         let args = Self::parse();
         if args.items >= args.buyers {

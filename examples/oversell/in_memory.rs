@@ -1,4 +1,4 @@
-//! Everything in this process: the stock, the lock, and several worker tasks that serve the buyers.
+//! The demo in one process, with the stock and the lock in memory.
 
 use std::sync::{
     Arc,
@@ -10,65 +10,65 @@ use leasehold_memory::MemoryBackend;
 use tokio::task::JoinSet;
 
 use crate::{
-    crowd::{self, Tally},
-    play::{Demand, Problem, WORKERS, play, shares},
+    buyers::{self, Tally},
+    demo::{BoxError, Demand, WORKERS, run_demo, shares},
     report::Round,
     shop::{Shop, Stock},
 };
 
-/// Where the shop runs, in the words of the report.
-const PLACE: &str = "4 worker tasks of one process, stock and lock in memory";
+/// The report's description of where the shop runs.
+const SETUP: &str = "4 worker tasks of one process, stock and lock in memory";
 
-/// A stock in memory that behaves as one behind a network: every request lets others run.
+/// An in-memory stock that yields on every request, as a remote database would.
 #[derive(Debug)]
 struct MemoryStock(AtomicU32);
 
 #[async_trait]
 impl Stock for MemoryStock {
-    async fn read(&self) -> Result<u32, Problem> {
+    async fn read(&self) -> Result<u32, BoxError> {
         tokio::task::yield_now().await;
         Ok(self.0.load(Ordering::SeqCst))
     }
 
-    async fn write(&self, left: u32) -> Result<(), Problem> {
+    async fn write(&self, left: u32) -> Result<(), BoxError> {
         tokio::task::yield_now().await;
         self.0.store(left, Ordering::SeqCst);
         Ok(())
     }
 }
 
-/// Plays both rounds and prints them. Returns whether the lock made the difference.
-pub(crate) fn present(demand: Demand) -> Result<bool, Problem> {
-    play(demand, PLACE.to_owned(), round)
+/// Runs both rounds and prints the report. Returns whether the lock prevented overselling.
+pub(crate) fn run(demand: Demand) -> Result<bool, BoxError> {
+    run_demo(demand, SETUP.to_owned(), run_round)
 }
 
-/// Opens the shop for one crowd.
-fn round(demand: Demand, locked: bool) -> Result<Round, Problem> {
-    let threads = tokio::runtime::Builder::new_multi_thread()
+/// Serves all buyers once, starting with a full stock.
+fn run_round(demand: Demand, locked: bool) -> Result<Round, BoxError> {
+    let executor = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS as usize)
         .enable_time()
         .build()?;
-    threads.block_on(serve(demand, locked))
+    executor.block_on(serve(demand, locked))
 }
 
-async fn serve(demand: Demand, locked: bool) -> Result<Round, Problem> {
+async fn serve(demand: Demand, locked: bool) -> Result<Round, BoxError> {
     let backend = MemoryBackend::new();
     let runtime = backend.runtime().clone();
     let locker = locked.then(|| Locker::new(backend));
     let stock = Arc::new(MemoryStock(AtomicU32::new(demand.items)));
     let shop = Shop { stock, runtime: runtime.clone() };
 
-    let opened = runtime.now();
+    let started = runtime.now();
     let mut workers = JoinSet::new();
     for buyers in shares(demand.buyers) {
         let shop = shop.clone();
         let locker = locker.clone();
-        workers.spawn(async move { crowd::serve(&shop, locker.as_ref(), buyers).await });
+        workers.spawn(async move { buyers::serve(&shop, locker.as_ref(), buyers).await });
     }
 
     let mut tally = Tally::default();
     while let Some(worker) = workers.join_next().await {
         tally.add(worker?);
     }
-    Ok(Round { tally, left: shop.stock.read().await?, took: runtime.now().since(opened) })
+    Ok(Round { tally, left: shop.stock.read().await?, elapsed: runtime.now().since(started) })
 }

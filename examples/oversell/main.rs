@@ -10,28 +10,28 @@
 //! ```
 
 mod args;
-mod crowd;
+mod buyers;
+mod demo;
 mod in_memory;
 mod in_redis;
-mod play;
 mod report;
 mod shop;
 
 use std::process::ExitCode;
 
 use args::Args;
-use play::{Demand, Problem, play};
+use demo::{BoxError, Demand, run_demo};
 
 fn main() -> ExitCode {
     let args = Args::read();
-    play::exit_code(if args.worker { in_redis::work().map(|()| true) } else { present(&args) })
+    demo::exit_code(if args.worker { in_redis::work().map(|()| true) } else { run(&args) })
 }
 
-fn present(args: &Args) -> Result<bool, Problem> {
+fn run(args: &Args) -> Result<bool, BoxError> {
     let demand = Demand { buyers: args.buyers, items: args.items };
     let Some(url) = &args.redis else {
-        return in_memory::present(demand);
+        return in_memory::run(demand);
     };
-    let market = in_redis::Market::open(url)?;
-    play(demand, market.place(), |demand, locked| market.round(demand, locked))
+    let redis = in_redis::RedisDemo::open(url)?;
+    run_demo(demand, redis.setup(), |demand, locked| redis.run_round(demand, locked))
 }

@@ -1,18 +1,17 @@
-//! What both rounds did, side by side.
+//! Formats the results of both rounds side by side.
 
 use std::{fmt, time::Duration};
 
-use crate::crowd::Tally;
+use crate::buyers::Tally;
 
-/// What one crowd did to the shop.
+/// The result of one round.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// What became of the buyers.
     pub(crate) tally: Tally,
-    /// How many items the stock says are left.
+    /// The recorded stock after the round.
     pub(crate) left: u32,
     /// From the first buyer to the last.
-    pub(crate) took: Duration,
+    pub(crate) elapsed: Duration,
 }
 
 impl Round {
@@ -22,20 +21,20 @@ impl Round {
     }
 }
 
-/// Both rounds.
+/// The results without and with the lock.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) items: u32,
     pub(crate) buyers: u32,
-    pub(crate) place: String,
+    pub(crate) setup: String,
     pub(crate) without: Round,
     pub(crate) with: Round,
 }
 
 impl Report {
-    /// Whether it oversold without the lock, and with it sold exactly what there was and told
-    /// everyone else.
-    pub(crate) fn is_right(&self) -> bool {
+    /// Whether the shop oversold without the lock, and with it sold exactly its stock and rejected
+    /// all other buyers.
+    pub(crate) fn is_as_expected(&self) -> bool {
         let Tally { accepted, sold_out, .. } = self.with.tally;
         self.without.oversold(self.items) > 0
             && accepted == self.items
@@ -46,15 +45,15 @@ impl Report {
         &self,
         f: &mut fmt::Formatter<'_>,
         name: &str,
-        of: impl Fn(&Round) -> String,
+        cell: impl Fn(&Round) -> String,
     ) -> fmt::Result {
-        writeln!(f, "{name:<16}{:>14}{:>12}", of(&self.without), of(&self.with))
+        writeln!(f, "{name:<16}{:>14}{:>12}", cell(&self.without), cell(&self.with))
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} items, {} buyers; {}\n", self.items, self.buyers, self.place)?;
+        writeln!(f, "{} items, {} buyers; {}\n", self.items, self.buyers, self.setup)?;
         writeln!(f, "{:<16}{:>14}{:>12}", "", "without lock", "with lock")?;
 
         self.row(f, "orders accepted", |round| round.tally.accepted.to_string())?;
@@ -64,7 +63,7 @@ impl fmt::Display for Report {
         }
         self.row(f, "left in stock", |round| round.left.to_string())?;
         self.row(f, "oversold", |round| round.oversold(self.items).to_string())?;
-        self.row(f, "time", |round| format!("{} ms", round.took.as_millis()))?;
+        self.row(f, "time", |round| format!("{} ms", round.elapsed.as_millis()))?;
 
         for (name, round) in [("without", &self.without), ("with", &self.with)] {
             if let Some(reason) = &round.tally.reason {

@@ -59,8 +59,8 @@ impl Stock {
     }
 }
 
-/// Tokens fit SQL's signed integers: they are microseconds, on Redis since 1970. In memory they
-/// begin again with the process, which only suits a database that does so, too.
+/// Tokens are microseconds, on Redis since 1970, so they fit SQL's signed integers. The memory
+/// backend's tokens restart with the process, which only suits an in-memory database.
 fn columns(fence: Fence) -> (i64, String) {
     (i64::try_from(fence.token.get()).unwrap_or(i64::MAX), fence.owner.expose_hex())
 }
@@ -76,13 +76,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seen = stock.read("apples", stale)?.ok_or("the first read is not stale")?;
     locker.revoke("apples").await?;
 
-    // … meanwhile another one sells an apple …
+    // … meanwhile another holder sells an apple …
     let next = locker.lock("apples").keep_alive().await?;
     let left = stock.read("apples", next.fence())?.ok_or("the newest read is not stale")?;
     let sold = stock.write("apples", next.fence(), left - 1)?;
     println!("the new holder read {left} and wrote {}: {sold}", left - 1);
 
-    // … and the paused one wakes up and writes what it had computed.
+    // … and the paused holder wakes up and writes what it had computed.
     let overwritten = stock.write("apples", stale, seen - 1)?;
     println!("the paused holder wanted to write {}: {overwritten}", seen - 1);
     if let Err(error) = paused.finish().await {

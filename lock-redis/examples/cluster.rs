@@ -22,33 +22,33 @@ use leasehold_test_servers::cluster::Cluster;
 
 const PRODUCTS: [&str; 4] = ["apples", "pears", "plums", "figs"];
 const CLERKS: usize = 12;
-const MOVES: usize = 24;
+const MIGRATIONS: usize = 24;
 
-/// The sales, by the clerks' own count and by the list that they all write.
+/// Counts sales twice: atomically in `sold`, and under the product's lock in `recorded`.
 #[derive(Default)]
 struct Books {
     sold: AtomicU64,
-    listed: [AtomicU64; PRODUCTS.len()],
-    longest_wait: AtomicU64,
+    recorded: [AtomicU64; PRODUCTS.len()],
+    max_wait_ms: AtomicU64,
     closed: AtomicBool,
 }
 
 async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Result<()> {
     let product = clerk % PRODUCTS.len();
-    let clock = locker.runtime().clone();
+    let runtime = locker.runtime().clone();
 
     while !books.closed.load(SeqCst) {
-        let asked = clock.now();
+        let requested_at = runtime.now();
         let guard =
             locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).keep_alive().await?;
-        let waited = u64::try_from(clock.now().since(asked).as_millis()).unwrap_or(u64::MAX);
-        books.longest_wait.fetch_max(waited, SeqCst);
+        let waited =
+            u64::try_from(runtime.now().since(requested_at).as_millis()).unwrap_or(u64::MAX);
+        books.max_wait_ms.fetch_max(waited, SeqCst);
 
-        // Reads the list, and writes it a moment later. Without the lock, another clerk's sale
-        // between the two is lost.
-        let listed = books.listed[product].load(SeqCst);
+        // Without the lock, this read-modify-write would lose another clerk's concurrent sale.
+        let recorded = books.recorded[product].load(SeqCst);
         tokio::task::yield_now().await;
-        books.listed[product].store(listed + 1, SeqCst);
+        books.recorded[product].store(recorded + 1, SeqCst);
         books.sold.fetch_add(1, SeqCst);
         guard.finish().await?;
     }
@@ -64,8 +64,8 @@ async fn main() -> leasehold::Result<ExitCode> {
         .map(|clerk| tokio::spawn(sell(locker.clone(), Arc::clone(&books), clerk)))
         .collect();
 
-    for turn in 0..MOVES {
-        let product = PRODUCTS[turn % PRODUCTS.len()];
+    for round in 0..MIGRATIONS {
+        let product = PRODUCTS[round % PRODUCTS.len()];
         let slot = cluster.slot(product);
         let from = cluster.owner(slot);
         let to = (cluster.owner(slot) + 1) % 3;
@@ -81,9 +81,9 @@ async fn main() -> leasehold::Result<ExitCode> {
         clerk.await.unwrap()?;
     }
 
-    let listed: u64 = books.listed.iter().map(|listed| listed.load(SeqCst)).sum();
+    let recorded: u64 = books.recorded.iter().map(|recorded| recorded.load(SeqCst)).sum();
     let sold = books.sold.load(SeqCst);
-    let waited = books.longest_wait.load(SeqCst);
-    println!("{sold} sold, {listed} in the books; the longest wait took {waited} ms");
-    Ok(if sold == listed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let waited = books.max_wait_ms.load(SeqCst);
+    println!("{sold} sold, {recorded} in the books; the longest wait took {waited} ms");
+    Ok(if sold == recorded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -23,7 +23,7 @@ use leasehold_test_servers::RedisServer;
 const PROCESSES: usize = 6;
 const PHASE: Duration = Duration::from_secs(4);
 
-/// What the lock protects: an account that is read, and written a moment later.
+/// The protected resource: an account that is updated by a read-modify-write.
 #[derive(Default)]
 struct Account {
     balance: AtomicU64,
@@ -50,11 +50,11 @@ async fn start(urls: &[String]) -> Result<Locker> {
 }
 
 async fn deposit(locker: &Locker, account: &Account) -> Result<()> {
-    let asked = locker.runtime().now();
+    let requested_at = locker.runtime().now();
     let request =
         locker.lock("account:7").ttl(Duration::from_secs(5)).wait(Duration::from_secs(30));
     let work = async |_lease| {
-        account.waits.lock().unwrap().push(locker.runtime().now().since(asked));
+        account.waits.lock().unwrap().push(locker.runtime().now().since(requested_at));
 
         let balance = account.balance.load(Ordering::SeqCst);
         locker.runtime().sleep(Duration::from_millis(2)).await;
@@ -66,12 +66,12 @@ async fn deposit(locker: &Locker, account: &Account) -> Result<()> {
     Ok(())
 }
 
-fn report(what: &str, account: &Account) {
+fn report(phase: &str, account: &Account) {
     let mut waits = std::mem::take(&mut *account.waits.lock().unwrap());
     waits.sort_unstable();
     let percentile =
         |percent: usize| waits.get(waits.len() * percent / 100).copied().unwrap_or_default();
-    println!("| {what} | {} | {:.1?} | {:.1?} |", waits.len(), percentile(50), percentile(99));
+    println!("| {phase} | {} | {:.1?} | {:.1?} |", waits.len(), percentile(50), percentile(99));
 }
 
 #[tokio::main]
@@ -93,21 +93,21 @@ async fn main() -> ExitCode {
         }));
     }
 
-    let clock = Runtime::tokio();
+    let runtime = Runtime::tokio();
     println!(
         "| {PROCESSES} processes, one account | deposits | waited: median | 99 % |\n|---|---|---|---|"
     );
-    clock.sleep(PHASE).await;
+    runtime.sleep(PHASE).await;
     report("five servers", &account);
 
     servers[0].kill();
     servers[3].pause();
-    clock.sleep(PHASE).await;
+    runtime.sleep(PHASE).await;
     report("one killed, one standing still", &account);
 
     servers[0].start_again();
     servers[3].resume();
-    clock.sleep(PHASE).await;
+    runtime.sleep(PHASE).await;
     report("both are back", &account);
 
     processes.iter().for_each(tokio::task::JoinHandle::abort);
@@ -115,7 +115,7 @@ async fn main() -> ExitCode {
 
     let balance = account.balance.load(Ordering::SeqCst);
     let deposits = account.deposits.load(Ordering::SeqCst);
-    // A deposit that was cut off at the end may be in the balance, but not counted.
+    // A deposit that was cancelled at the end may be in the balance, but not counted.
     let lost = deposits.saturating_sub(balance);
     println!("\n{deposits} deposits, {lost} lost");
     if lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

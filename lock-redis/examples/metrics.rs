@@ -35,13 +35,13 @@ struct Args {
 async fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
 
-    // The recorder comes first, since earlier counts are lost.
+    // Install the recorder first, since earlier metrics are lost.
     let (recorder, exporter) = PrometheusBuilder::new()
         .with_http_listener(args.listen)
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), observe::SECONDS_BUCKETS)?
         .set_buckets_for_metric(Matcher::Suffix("_ahead".into()), observe::COUNT_BUCKETS)?
         .build()?;
-    let page = recorder.handle();
+    let handle = recorder.handle();
     metrics::set_global_recorder(recorder)?;
     tokio::spawn(exporter);
     println!("serving http://{}/metrics", args.listen);
@@ -60,24 +60,24 @@ async fn main() -> Result<(), Box<dyn Error>> {
         None => std::future::pending().await,
     }
 
-    let left = locker.shutdown(Duration::from_secs(1)).await;
-    println!("{}", page.render());
-    println!("shut down {}", if left.is_clean() { "cleanly" } else { "with leases left" });
+    let report = locker.shutdown(Duration::from_secs(1)).await;
+    println!("{}", handle.render());
+    println!("shut down {}", if report.is_clean() { "cleanly" } else { "with leases left" });
     Ok(())
 }
 
-/// Takes one of four keys, again and again, so that some of the tasks always have to wait.
+/// Repeatedly locks one of four keys, so that some tasks always have to wait.
 async fn work(locker: Locker, runtime: Runtime) {
     let millis_up_to =
-        |most: u32| Duration::from_millis(1).mul_f64(runtime.entropy().unit() * f64::from(most));
+        |max: u32| Duration::from_millis(1).mul_f64(runtime.entropy().unit() * f64::from(max));
 
     loop {
         let key = format!("demo:{}", millis_up_to(4).as_micros() / 1_000);
         let timeout = millis_up_to(200);
         let body = async |_lease| runtime.sleep(millis_up_to(50)).await;
-        let done = locker.lock(key).wait(timeout).keep_alive().with(body).await;
+        let result = locker.lock(key).wait(timeout).keep_alive().with(body).await;
 
-        match done {
+        match result {
             Err(error) if error.kind() == leasehold::ErrorKind::Closed => return,
             // The library has counted the timeout.
             Ok(()) | Err(_) => runtime.sleep(millis_up_to(20)).await,

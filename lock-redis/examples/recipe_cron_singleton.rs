@@ -18,7 +18,7 @@ mod common;
 
 use std::{process::ExitCode, time::Duration};
 
-use common::{Place, Problem, ensure, work};
+use common::{BoxError, Environment, ensure, simulate_work};
 use futures::future::try_join_all;
 use leasehold::{JobOutcome, Locker};
 
@@ -29,13 +29,13 @@ fn main() -> ExitCode {
     common::run(recipe)
 }
 
-async fn write_report(pod: &Locker) -> Result<(), Problem> {
-    work(pod, 5).await;
+async fn write_report(pod: &Locker) -> Result<(), BoxError> {
+    simulate_work(pod, 5).await;
     Ok(())
 }
 
 /// Returns whether this pod wrote the report.
-async fn report(pod: &Locker, period: &str) -> Result<bool, Problem> {
+async fn report(pod: &Locker, period: &str) -> Result<bool, BoxError> {
     let job = pod.job("cron:report", Duration::from_secs(3_600));
     match job.once(period, |_lease| write_report(pod)).await? {
         JobOutcome::Ran(written) => written.map(|()| true),
@@ -44,18 +44,18 @@ async fn report(pod: &Locker, period: &str) -> Result<bool, Problem> {
     }
 }
 
-/// The usual recipe, to compare with.
-async fn report_and_release(pod: &Locker) -> Result<bool, Problem> {
+/// The common mistake, for comparison.
+async fn report_and_release(pod: &Locker) -> Result<bool, BoxError> {
     let Some(guard) = pod.try_acquire("cron:released").await? else { return Ok(false) };
     write_report(pod).await?;
     guard.finish().await?;
     Ok(true)
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let mut pods = Vec::new();
     for number in 0..PODS {
-        pods.push(place.locker(&format!("pod-{number}")).await?);
+        pods.push(env.locker(&format!("pod-{number}")).await?);
     }
 
     for period in PERIODS {
@@ -63,19 +63,22 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         let runs = written.into_iter().filter(|written| *written).count();
         ensure(runs == 1, format_args!("{period} had {runs} runs"))?;
 
-        // A pod whose clock is behind comes when the others are done.
+        // A pod whose clock is behind starts after the others have finished.
         let late = report(&pods[0], period).await?;
         ensure(!late, format_args!("the late pod did {period} again"))?;
     }
 
-    let mut usual = 0;
+    let mut unmarked_runs = 0;
     for pod in &pods {
-        usual += usize::from(report_and_release(pod).await?);
+        unmarked_runs += usize::from(report_and_release(pod).await?);
     }
-    ensure(usual == PODS, format_args!("released at the end, it ran {usual} times"))?;
+    ensure(
+        unmarked_runs == PODS,
+        format_args!("released at the end, it ran {unmarked_runs} times"),
+    )?;
 
     Ok(format!(
-        "{} periods, one run each; without a mark {usual} runs in one period",
+        "{} periods, one run each; without a mark {unmarked_runs} runs in one period",
         PERIODS.len()
     ))
 }

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use common::{Place, Problem, ensure, locked};
+use common::{BoxError, Environment, ensure, locked};
 use leasehold::{Effect, Error, Locker, with_lock};
 use outage::Outage;
 
@@ -40,9 +40,9 @@ fn main() -> ExitCode {
 enum ChangeError {
     /// Try again later. With `Effect::Unknown`, first check whether the change was made.
     Later(Effect),
-    /// Somebody else is changing it.
+    /// Another process is changing the price.
     Busy,
-    /// Trying again does not help.
+    /// A retry would fail too.
     Failed(Error),
 }
 
@@ -74,37 +74,36 @@ impl From<Error> for ChangeError {
     }
 }
 
-/// What a reader gets.
+/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Price {
     cents: u32,
-    /// Whether the price may have changed without our knowing.
+    /// Whether the price may have changed since it was cached.
     stale: bool,
 }
 
 struct Prices {
     locker: Locker,
-    away: Arc<AtomicBool>,
+    is_down: Arc<AtomicBool>,
     cents: AtomicU32,
     last_known: Mutex<Option<u32>>,
     /// How often the body of `change` has run, and how often without a valid lease.
-    bodies: AtomicU32,
+    body_runs: AtomicU32,
     without_lock: AtomicU32,
 }
 
 impl Prices {
     #[with_lock(locker = self.locker, key = "price:umbrella", ttl = "10s", wait = "1s", keep_alive, lease = lease)]
     async fn change(&self, cents: u32) -> Result<(), ChangeError> {
-        self.bodies.fetch_add(1, Ordering::SeqCst);
-        if self.away.load(Ordering::SeqCst) || !lease.is_valid() {
+        self.body_runs.fetch_add(1, Ordering::SeqCst);
+        if self.is_down.load(Ordering::SeqCst) || !lease.is_valid() {
             self.without_lock.fetch_add(1, Ordering::SeqCst);
         }
         self.cents.store(cents, Ordering::SeqCst);
         Ok(())
     }
 
-    /// Reads under the lock if possible. During an outage it returns the last known price, and says
-    /// that it is stale.
+    /// Reads under the lock if possible. During an outage, returns the last known price as stale.
     async fn read(&self) -> Result<Price, Error> {
         let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1)).keep_alive();
         match request.with(async |_lease| self.cents.load(Ordering::SeqCst)).await {
@@ -120,15 +119,15 @@ impl Prices {
     }
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
-    let away = Arc::new(AtomicBool::new(false));
-    let backend = Outage { inner: place.backend().await?, away: Arc::clone(&away) };
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
+    let is_down = Arc::new(AtomicBool::new(false));
+    let backend = Outage { inner: env.backend().await?, is_down: Arc::clone(&is_down) };
     let prices = Prices {
-        locker: place.locker_on(Arc::new(backend), "shop")?,
-        away: Arc::clone(&away),
+        locker: env.locker_on(Arc::new(backend), "shop")?,
+        is_down: Arc::clone(&is_down),
         cents: AtomicU32::new(0),
         last_known: Mutex::default(),
-        bodies: AtomicU32::new(0),
+        body_runs: AtomicU32::new(0),
         without_lock: AtomicU32::new(0),
     };
 
@@ -136,30 +135,30 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let fresh = prices.read().await?;
     ensure(fresh == Price { cents: 900, stale: false }, format_args!("{fresh:?}"))?;
 
-    away.store(true, Ordering::SeqCst);
-    let mut refused = 0;
+    is_down.store(true, Ordering::SeqCst);
+    let mut rejected = 0;
     for cents in 901..911 {
         let outcome = prices.change(cents).await;
-        let is_refused = matches!(outcome, Err(ChangeError::Later(Effect::None)));
-        ensure(is_refused, format_args!("a change during the outage: {outcome:?}"))?;
-        refused += 1;
+        let is_rejected = matches!(outcome, Err(ChangeError::Later(Effect::None)));
+        ensure(is_rejected, format_args!("a change during the outage: {outcome:?}"))?;
+        rejected += 1;
     }
-    let old = prices.read().await?;
-    ensure(old == Price { cents: 900, stale: true }, format_args!("{old:?}"))?;
+    let cached = prices.read().await?;
+    ensure(cached == Price { cents: 900, stale: true }, format_args!("{cached:?}"))?;
 
-    away.store(false, Ordering::SeqCst);
+    is_down.store(false, Ordering::SeqCst);
     prices.change(950).await?;
     let fresh = prices.read().await?;
     ensure(fresh == Price { cents: 950, stale: false }, format_args!("{fresh:?}"))?;
 
-    let bodies = prices.bodies.load(Ordering::SeqCst);
+    let body_runs = prices.body_runs.load(Ordering::SeqCst);
     let without_lock = prices.without_lock.load(Ordering::SeqCst);
     ensure(
-        (bodies, without_lock) == (2, 0),
-        format_args!("{bodies} bodies, {without_lock} without a lock"),
+        (body_runs, without_lock) == (2, 0),
+        format_args!("{body_runs} bodies, {without_lock} without a lock"),
     )?;
 
     Ok(format!(
-        "{refused} changes refused and a stale price served during the outage, none made without the lock"
+        "{rejected} changes refused and a stale price served during the outage, none made without the lock"
     ))
 }

@@ -16,7 +16,7 @@ mod common;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use common::{Place, Problem, ensure, work};
+use common::{BoxError, Environment, ensure, simulate_work};
 use leasehold::{
     Lease, Locker,
     fenced::{Fence, FencedAccess, FencedStore},
@@ -31,8 +31,8 @@ fn main() -> ExitCode {
     common::run(recipe)
 }
 
-/// Reads the stock. A holder that comes too late gets an error.
-async fn read(store: &dyn FencedStore, fence: Fence) -> Result<u32, Problem> {
+/// Reads the stock. A stale holder gets an error.
+async fn read(store: &dyn FencedStore, fence: Fence) -> Result<u32, BoxError> {
     match store.read(ITEM, fence).await?.or_lost()? {
         Some(bytes) => Ok(String::from_utf8(bytes)?.parse()?),
         None => Ok(0),
@@ -44,38 +44,38 @@ async fn write(store: &dyn FencedStore, fence: Fence, stock: u32) -> leasehold::
 }
 
 /// Returns whether an item was sold. After an error, the sale may still have been made.
-async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, Problem> {
+async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, BoxError> {
     let request = locker.lock(format!("stock:{ITEM}")).wait(Duration::from_secs(30));
-    let bought = async |lease: Lease| {
+    let purchase = async |lease: Lease| {
         let stock = read(&*store, lease.fence()).await?;
         if stock == 0 {
             return Ok(false);
         }
 
-        work(&locker, 1).await;
+        simulate_work(&locker, 1).await;
         write(&*store, lease.fence(), stock - 1).await?;
         Ok(true)
     };
-    request.keep_alive().with(bought).await?
+    request.keep_alive().with(purchase).await?
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
-    let store = place.store().await?;
-    let owner = place.locker("warehouse").await?;
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
+    let store = env.store().await?;
+    let owner = env.locker("warehouse").await?;
 
     let stocking = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
     write(&*store, stocking.fence(), STOCK).await?;
     // The store has accepted the token, so the write is valid even if the lease has ended since.
     drop(stocking);
 
-    // A seller reads the stock and is paused. Then its lease is revoked, as if its ttl had run out.
+    // A seller reads the stock and is paused. Then its lease is revoked, as if its TTL had expired.
     let paused = owner.acquire(format!("stock:{ITEM}")).await?;
     let seen = read(&*store, paused.fence()).await?;
     owner.revoke(format!("stock:{ITEM}")).await?;
 
     let mut buyers = JoinSet::new();
     for buyer in 0..BUYERS {
-        let locker = place.locker(&format!("shop-{buyer}")).await?;
+        let locker = env.locker(&format!("shop-{buyer}")).await?;
         buyers.spawn(buy(locker, Arc::clone(&store)));
     }
     let mut sold = 0;
@@ -83,7 +83,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         sold += u32::from(bought??);
     }
 
-    // Now the paused seller goes on, and writes what it has computed from the old stock.
+    // The paused seller resumes, and writes a value computed from the old stock.
     let late = store.write(ITEM, paused.fence(), (seen - 1).to_string().as_bytes()).await?;
     ensure(matches!(late, FencedAccess::Stale(_)), "the late write was let through")?;
 

@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use common::{Database, Place, Problem, ensure, locked, work};
+use common::{BoxError, Database, Environment, ensure, locked, simulate_work};
 use leasehold::Locker;
 use tokio::task::JoinSet;
 
@@ -37,30 +37,30 @@ struct Jobs {
 }
 
 impl Jobs {
-    async fn open(&self) -> Result<Vec<usize>, Problem> {
+    async fn pending(&self) -> Result<Vec<usize>, BoxError> {
         let done = self.database.read("done").await?;
         Ok((0..JOBS).filter(|id| !done.contains_key(id)).collect())
     }
 }
 
-/// What came of the jobs that a worker had seen.
+/// The outcome of one pass over a list of jobs.
 #[derive(Default)]
 struct Pass {
     ran: usize,
     /// The lock was free, but the job was already done.
-    too_late: usize,
+    already_done: usize,
 }
 
-async fn go_through(locker: &Locker, jobs: &Jobs, seen: &[usize]) -> Result<Pass, Problem> {
+async fn claim_each(locker: &Locker, jobs: &Jobs, listed: &[usize]) -> Result<Pass, BoxError> {
     let mut pass = Pass::default();
-    for &id in seen {
+    for &id in listed {
         let claim = locker.lock(format!("job:{id}")).keep_alive().fail_fast();
-        match claim.with(async |_lease| do_if_open(locker, jobs, id).await).await {
+        match claim.with(async |_lease| run_if_pending(locker, jobs, id).await).await {
             Ok(Ok(true)) => pass.ran += 1,
-            Ok(Ok(false)) => pass.too_late += 1,
-            Ok(Err(of_the_database)) => return Err(of_the_database),
-            // Another worker has the lock, the lease was lost, or the server is away. The job is
-            // still open.
+            Ok(Ok(false)) => pass.already_done += 1,
+            Ok(Err(database_error)) => return Err(database_error),
+            // Another worker has the lock, the lease was lost, or the server is down. The next
+            // listing shows whether the job is still pending.
             Err(error) if error.is_retryable() || error.is_lease_lost() => {}
             Err(error) => return Err(error.into()),
         }
@@ -68,51 +68,52 @@ async fn go_through(locker: &Locker, jobs: &Jobs, seen: &[usize]) -> Result<Pass
     Ok(pass)
 }
 
-/// Checks again under the lock whether the job is open.
-async fn do_if_open(locker: &Locker, jobs: &Jobs, id: usize) -> Result<bool, Problem> {
-    if !jobs.open().await?.contains(&id) {
+/// Checks again under the lock whether the job is pending.
+async fn run_if_pending(locker: &Locker, jobs: &Jobs, id: usize) -> Result<bool, BoxError> {
+    if !jobs.pending().await?.contains(&id) {
         return Ok(false);
     }
 
     locked(&jobs.runs)[id] += 1;
-    work(locker, 2).await;
+    simulate_work(locker, 2).await;
     jobs.database.write("done", id, 1).await?;
     Ok(true)
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
-    let jobs = Arc::new(Jobs { database: Arc::clone(&place.database), runs: Mutex::default() });
-    let peeked_early = jobs.open().await?;
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
+    let jobs = Arc::new(Jobs { database: Arc::clone(&env.database), runs: Mutex::default() });
+    let stale_list = jobs.pending().await?;
 
     let mut workers = JoinSet::new();
     for number in 0..WORKERS {
-        let locker = place.locker(&format!("worker-{number}")).await?;
+        let locker = env.locker(&format!("worker-{number}")).await?;
         let jobs = Arc::clone(&jobs);
         workers.spawn(async move {
-            while let open @ [_, ..] = jobs.open().await?.as_slice() {
-                if go_through(&locker, &jobs, open).await?.ran == 0 {
-                    // All open jobs are claimed, so this worker looks again a little later.
-                    work(&locker, 100).await;
+            while let pending @ [_, ..] = jobs.pending().await?.as_slice() {
+                if claim_each(&locker, &jobs, pending).await?.ran == 0 {
+                    // All pending jobs are claimed, so back off before the next listing.
+                    simulate_work(&locker, 100).await;
                 }
             }
-            Ok::<_, Problem>(())
+            Ok::<_, BoxError>(())
         });
     }
-    while let Some(ended) = workers.join_next().await {
-        ended??;
+    while let Some(result) = workers.join_next().await {
+        result??;
     }
 
-    // This worker saw the list when all jobs were open, and tries them only now. Every lock is
-    // free.
-    let late = place.locker("late-worker").await?;
-    let too_late = go_through(&late, &jobs, &peeked_early).await?.too_late;
+    // This worker's list is from before any job ran. By now, every lock is free again.
+    let late = env.locker("late-worker").await?;
+    let already_done = claim_each(&late, &jobs, &stale_list).await?.already_done;
 
     let runs = *locked(&jobs.runs);
     ensure(runs.iter().all(|&runs| runs == 1), format_args!("the jobs ran {runs:?} times"))?;
     ensure(
-        too_late == JOBS,
-        format_args!("{too_late} of {JOBS} locks were free for the late worker"),
+        already_done == JOBS,
+        format_args!("{already_done} of {JOBS} locks were free for the late worker"),
     )?;
 
-    Ok(format!("{JOBS} jobs ran once each; {too_late} would have run again without a second look"))
+    Ok(format!(
+        "{JOBS} jobs ran once each; {already_done} would have run again without a second look"
+    ))
 }

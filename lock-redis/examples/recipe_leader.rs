@@ -17,7 +17,7 @@ mod common;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use common::{Place, Problem, ensure, work};
+use common::{BoxError, Environment, ensure, simulate_work};
 use leasehold::{FencingToken, Lease, Locker};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -29,18 +29,18 @@ fn main() -> ExitCode {
     common::run(recipe)
 }
 
-/// What the leader writes to. It refuses an older term.
+/// The resource that the leader writes to. It rejects older terms.
 #[derive(Default)]
 struct Log(watch::Sender<Vec<FencingToken>>);
 
 impl Log {
     fn append(&self, term: FencingToken) -> bool {
         self.0.send_if_modified(|steps| {
-            let taken = steps.last().is_none_or(|&newest| newest <= term);
-            if taken {
+            let is_accepted = steps.last().is_none_or(|&newest| newest <= term);
+            if is_accepted {
                 steps.push(term);
             }
-            taken
+            is_accepted
         })
     }
 }
@@ -59,27 +59,27 @@ async fn candidate(
 ) -> leasehold::Result<()> {
     let lead = async |lease: Lease| {
         while !stop.is_cancelled() {
-            // The log refuses this if a newer leader has written before this one knows of its loss.
+            // The log rejects this if a newer leader has written before this one knows of its loss.
             log.append(lease.token());
-            work(&locker, 1).await;
+            simulate_work(&locker, 1).await;
         }
     };
     locker.election("leader:scheduler").run_until(&stop, lead).await.map(drop)
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let log = Arc::<Log>::default();
     let mut candidates = JoinSet::new();
     let mut lockers = Vec::new();
     let stop = CancellationToken::new();
     for number in 0..CANDIDATES {
-        let locker = place.locker(&format!("candidate-{number}")).await?;
+        let locker = env.locker(&format!("candidate-{number}")).await?;
         lockers.push(locker.clone());
         candidates.spawn(candidate(locker, Arc::clone(&log), stop.clone()));
     }
 
-    // The leader is deposed again and again. Each time, a new term must begin.
-    let admin = place.locker("admin").await?;
+    // Each revocation of the leader's lease must start a new term.
+    let admin = env.locker("admin").await?;
     let mut steps = log.0.subscribe();
     for term in 1..=TERMS {
         steps.wait_for(|steps| terms(steps).len() >= term).await?;
@@ -90,12 +90,12 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
 
     // The loops stop first, and then the lockers.
     stop.cancel();
-    while let Some(ended) = candidates.join_next().await {
-        ended??;
+    while let Some(result) = candidates.join_next().await {
+        result??;
     }
     for locker in &lockers {
-        let ended = locker.shutdown(Duration::from_secs(5)).await;
-        ensure(ended.is_clean(), format_args!("not clean: {ended:?}"))?;
+        let report = locker.shutdown(Duration::from_secs(5)).await;
+        ensure(report.is_clean(), format_args!("not clean: {report:?}"))?;
     }
 
     let steps = steps.borrow();

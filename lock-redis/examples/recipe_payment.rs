@@ -31,7 +31,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use common::{Place, Problem, ensure, locked, work};
+use common::{BoxError, Environment, ensure, locked, simulate_work};
 use leasehold::{Locker, with_lock};
 use rusqlite::{Connection, params};
 use tokio::task::JoinSet;
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
 
 #[derive(Debug)]
 enum PayError {
-    /// Somebody paid this order under another idempotency key.
+    /// The order was paid under another idempotency key.
     AlreadyPaid,
     Lock(leasehold::Error),
     Database(rusqlite::Error),
@@ -73,11 +73,11 @@ struct Provider {
 impl Provider {
     fn charge(&self, order: u32, idempotency_key: &str) -> String {
         let mut receipts = locked(&self.receipts);
-        let new = || {
+        let charge_card = || {
             *locked(&self.charges).entry(order).or_default() += 1;
             format!("receipt-{order}")
         };
-        receipts.entry(idempotency_key.to_owned()).or_insert_with(new).clone()
+        receipts.entry(idempotency_key.to_owned()).or_insert_with(charge_card).clone()
     }
 }
 
@@ -102,38 +102,38 @@ impl Payments {
             ON CONFLICT (order_id) DO NOTHING";
         locked(&self.database).execute(begin, params![order, idempotency_key])?;
 
-        let (begun_under, receipt) = self.find(order).await?;
+        let (original_key, receipt) = self.find(order).await?;
         let receipt = match receipt {
             Some(receipt) => receipt,
-            // The payment was begun just now, or by an attempt that did not finish it. It is
-            // finished under the key with which it was begun.
-            None => self.finish(order, &begun_under).await?,
+            // The payment is new, or an earlier attempt was interrupted. Either way, the charge
+            // uses the first attempt's key.
+            None => self.finish(order, &original_key).await?,
         };
 
-        if begun_under == idempotency_key { Ok(receipt) } else { Err(PayError::AlreadyPaid) }
+        if original_key == idempotency_key { Ok(receipt) } else { Err(PayError::AlreadyPaid) }
     }
 
-    async fn finish(&self, order: u32, begun_under: &str) -> rusqlite::Result<String> {
-        work(&self.locker, 3).await;
-        let receipt = self.provider.charge(order, begun_under);
+    async fn finish(&self, order: u32, original_key: &str) -> rusqlite::Result<String> {
+        simulate_work(&self.locker, 3).await;
+        let receipt = self.provider.charge(order, original_key);
 
         let finish = "UPDATE payments SET receipt = ?2 WHERE order_id = ?1";
         locked(&self.database).execute(finish, params![order, receipt])?;
         Ok(receipt)
     }
 
-    /// Returns the payment's idempotency key, and its receipt if it is finished. The answer takes a
-    /// while, and may be old when it arrives.
+    /// Returns the payment's idempotency key, and its receipt if it is finished. The response is
+    /// delayed, so it may be stale.
     async fn find(&self, order: u32) -> rusqlite::Result<(String, Option<String>)> {
         let query = "SELECT idempotency_key, receipt FROM payments WHERE order_id = ?1";
         let found = locked(&self.database)
             .query_row(query, [order], |row| Ok((row.get(0)?, row.get(1)?)))?;
-        work(&self.locker, 2).await;
+        simulate_work(&self.locker, 2).await;
         Ok(found)
     }
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let database = Connection::open_in_memory()?;
     database.execute_batch(
         "CREATE TABLE payments (order_id INTEGER PRIMARY KEY, idempotency_key TEXT NOT NULL UNIQUE, receipt TEXT)",
@@ -144,11 +144,10 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let shop = async |name: &str| {
         let database = Arc::clone(&database);
         let provider = Arc::clone(&provider);
-        Ok::<_, Problem>(Payments { locker: place.locker(name).await?, database, provider })
+        Ok::<_, BoxError>(Payments { locker: env.locker(name).await?, database, provider })
     };
 
-    // Two clicks on every order, each sent twice because the client lost patience, to four
-    // processes.
+    // Each order gets two clicks and one retry of each, spread over four processes.
     let mut attempts = JoinSet::new();
     for process in 0..4 {
         let shop = shop(&format!("shop-{process}")).await?;
@@ -160,11 +159,11 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     }
 
     let mut receipts = BTreeMap::<u32, Vec<String>>::new();
-    let mut refused = 0;
+    let mut rejected = 0;
     while let Some(attempt) = attempts.join_next().await {
         match attempt? {
             (order, Ok(receipt)) => receipts.entry(order).or_default().push(receipt),
-            (_, Err(PayError::AlreadyPaid)) => refused += 1,
+            (_, Err(PayError::AlreadyPaid)) => rejected += 1,
             (order, Err(PayError::Lock(error))) => {
                 return Err(format!("order {order}: {error}").into());
             }
@@ -176,7 +175,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
             && receipts.values().all(|both| both.len() == 2 && both[0] == both[1]),
         format_args!("a click and its retry got different answers: {receipts:?}"),
     )?;
-    ensure(refused == 2 * ORDERS, format_args!("{refused} second clicks were refused"))?;
+    ensure(rejected == 2 * ORDERS, format_args!("{rejected} second clicks were refused"))?;
 
     // Two processes both believe that they have the lease. A lock can't rule that out.
     let paused = shop("paused").await?;
@@ -187,11 +186,11 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         format_args!("two at once: {both:?}"),
     )?;
 
-    // A process has died before the charge, and the customer clicks again.
-    let begun = "INSERT INTO payments (order_id, idempotency_key) VALUES (?1, 'died')";
-    locked(&database).execute(begun, [ORDERS + 2])?;
-    let again = newer.pay(ORDERS + 2, "again").await;
-    ensure(matches!(again, Err(PayError::AlreadyPaid)), format_args!("after a crash: {again:?}"))?;
+    // A process has crashed before the charge, and the customer clicks again.
+    let insert_pending = "INSERT INTO payments (order_id, idempotency_key) VALUES (?1, 'died')";
+    locked(&database).execute(insert_pending, [ORDERS + 2])?;
+    let retry = newer.pay(ORDERS + 2, "again").await;
+    ensure(matches!(retry, Err(PayError::AlreadyPaid)), format_args!("after a crash: {retry:?}"))?;
 
     let charges = locked(&provider.charges);
     ensure(

@@ -22,72 +22,75 @@ use std::{
     time::Duration,
 };
 
-use common::{Place, Problem, ensure, work};
+use common::{BoxError, Environment, ensure, simulate_work};
 use leasehold::{Guard, Locker, Result, Semaphore};
 use tokio::task::JoinSet;
 
-const PLACES: u32 = 3;
+const PERMITS: u32 = 3;
 const TASKS: usize = 12;
 
 fn main() -> ExitCode {
     common::run(recipe)
 }
 
-/// All users of the pool must give the same limit, since another one is refused. So a new limit
-/// needs a new name, or a moment in which nobody uses the pool.
+/// All users of the pool must pass the same limit, since a different one is rejected. To change it,
+/// use a new name or wait until the pool is idle.
 fn pool(locker: &Locker) -> Semaphore {
-    locker.semaphore("pool:gpu", PLACES)
+    locker.semaphore("pool:gpu", PERMITS)
 }
 
-/// Waits for a place whose lease is not renewed.
-async fn place_in_pool(locker: &Locker, ttl: Duration) -> Result<Guard> {
+/// Waits for a permit whose lease is not renewed.
+async fn acquire_permit(locker: &Locker, ttl: Duration) -> Result<Guard> {
     pool(locker).permits(1).ttl(ttl).wait(Duration::from_secs(30)).await
 }
 
-async fn recipe(place: &Place) -> std::result::Result<String, Problem> {
-    let inside = Arc::new(AtomicUsize::new(0));
-    let most = Arc::new(AtomicUsize::new(0));
+async fn recipe(env: &Environment) -> std::result::Result<String, BoxError> {
+    let active = Arc::new(AtomicUsize::new(0));
+    let max_active = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for number in 0..TASKS {
-        let locker = place.locker(&format!("task-{number}")).await?;
-        let inside = Arc::clone(&inside);
-        let most = Arc::clone(&most);
+        let locker = env.locker(&format!("task-{number}")).await?;
+        let active = Arc::clone(&active);
+        let max_active = Arc::clone(&max_active);
         tasks.spawn(async move {
             // The lease is renewed while the task works, and the task is stopped if the lease is
-            // lost. Otherwise a long task could be one too many.
-            let working = pool(&locker).permits(1).wait(Duration::from_secs(30)).keep_alive();
+            // lost. Otherwise a long task could outlive its permit and exceed the limit.
+            let request = pool(&locker).permits(1).wait(Duration::from_secs(30)).keep_alive();
             let body = async |_lease| {
-                let now_inside = inside.fetch_add(1, Ordering::SeqCst) + 1;
-                most.fetch_max(now_inside, Ordering::SeqCst);
-                work(&locker, 10).await;
-                inside.fetch_sub(1, Ordering::SeqCst);
+                let now_active = active.fetch_add(1, Ordering::SeqCst) + 1;
+                max_active.fetch_max(now_active, Ordering::SeqCst);
+                simulate_work(&locker, 10).await;
+                active.fetch_sub(1, Ordering::SeqCst);
             };
-            working.with(body).await
+            request.with(body).await
         });
     }
 
     while let Some(task) = tasks.join_next().await {
         task??;
     }
-    let most = most.load(Ordering::SeqCst);
-    ensure(most <= PLACES as usize, format_args!("{most} at once in {PLACES} places"))?;
+    let max_active = max_active.load(Ordering::SeqCst);
+    ensure(
+        max_active <= PERMITS as usize,
+        format_args!("{max_active} at once in {PERMITS} places"),
+    )?;
 
-    // A process dies with all places. Nobody releases them, but they are free after their ttl.
-    let dying = place.locker("dying").await?;
-    for _ in 0..PLACES {
-        std::mem::forget(place_in_pool(&dying, Duration::from_millis(300)).await?);
+    // A process crashes while it holds all permits. They expire after their TTL.
+    let crashed = env.locker("dying").await?;
+    for _ in 0..PERMITS {
+        std::mem::forget(acquire_permit(&crashed, Duration::from_millis(300)).await?);
     }
 
-    let next = place.locker("next").await?;
+    let next = env.locker("next").await?;
     let mut held = Vec::new();
-    for _ in 0..PLACES {
-        held.push(place_in_pool(&next, Duration::from_secs(30)).await?);
+    for _ in 0..PERMITS {
+        held.push(acquire_permit(&next, Duration::from_secs(30)).await?);
     }
-    let one_more = pool(&next).try_acquire().await?;
-    ensure(one_more.is_none(), format_args!("a place more than {PLACES}"))?;
+    let extra = pool(&next).try_acquire().await?;
+    ensure(extra.is_none(), format_args!("a place more than {PERMITS}"))?;
 
     Ok(format!(
-        "{TASKS} tasks, at most {most} at once; {} places came back from the dead",
+        "{TASKS} tasks, at most {max_active} at once; {} places came back from the dead",
         held.len()
     ))
 }

@@ -21,7 +21,7 @@ mod common;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use common::{Database, Place, Problem, ensure, work};
+use common::{BoxError, Database, Environment, ensure, simulate_work};
 use leasehold::Locker;
 use tokio::task::JoinSet;
 
@@ -56,28 +56,33 @@ struct Bank(Arc<Database>);
 
 impl Bank {
     /// Writes an entry. Writing the same one again changes nothing.
-    async fn enter(&self, account: usize, number: usize, change: i64) -> Result<(), Problem> {
+    async fn write_entry(
+        &self,
+        account: usize,
+        number: usize,
+        change: i64,
+    ) -> Result<(), BoxError> {
         self.0.write(&format!("account:{account}"), number, change).await
     }
 
-    /// Moves the money, which is correct only while nobody else changes the two accounts. It can be
-    /// stopped anywhere, and repeated.
-    async fn shift(&self, locker: &Locker, transfer: Transfer) -> Result<Outcome, Problem> {
+    /// Moves the money. The caller must hold the locks of both accounts. This can be cancelled at
+    /// any point and retried.
+    async fn apply(&self, locker: &Locker, transfer: Transfer) -> Result<Outcome, BoxError> {
         let Transfer { number, from, to, amount } = transfer;
         let amount = i64::from(amount);
-        let giver = self.0.read(&format!("account:{from}")).await?;
-        if !giver.contains_key(&number) && giver.values().sum::<i64>() < amount {
+        let source_entries = self.0.read(&format!("account:{from}")).await?;
+        if !source_entries.contains_key(&number) && source_entries.values().sum::<i64>() < amount {
             return Ok(Outcome::TooLittle);
         }
 
         for (account, change) in [(from, -amount), (to, amount)] {
-            work(locker, 1).await;
-            self.enter(account, number, change).await?;
+            simulate_work(locker, 1).await;
+            self.write_entry(account, number, change).await?;
         }
         Ok(Outcome::Done)
     }
 
-    async fn balances(&self) -> Result<Vec<i64>, Problem> {
+    async fn balances(&self) -> Result<Vec<i64>, BoxError> {
         let mut balances = Vec::new();
         for account in 0..ACCOUNTS {
             balances.push(self.0.read(&format!("account:{account}")).await?.values().sum());
@@ -86,58 +91,59 @@ impl Bank {
     }
 }
 
-/// After an error, the transfer may be half done. Repeat it with the same number until there is no
-/// error.
-async fn transfer(locker: &Locker, bank: &Bank, transfer: Transfer) -> Result<Outcome, Problem> {
+/// After an error, the transfer may be half done. Retry it with the same number until it succeeds.
+async fn transfer(locker: &Locker, bank: &Bank, transfer: Transfer) -> Result<Outcome, BoxError> {
     let Transfer { from, to, .. } = transfer;
     if from == to {
         return Ok(Outcome::SameAccount);
     }
 
-    // Takes both locks or neither: at once if the server can do that, otherwise in the same order
-    // for everybody. So nobody waits for a lower account while holding a higher one. `with` stops
-    // its body when either lease is lost.
+    // Acquires both locks or neither: atomically if the server can, and otherwise in sorted order,
+    // which prevents deadlocks. `with` cancels its body when either lease is lost.
     let accounts = [from, to].map(|account| format!("account:{account}"));
     let both = locker.lock_all(accounts).wait(Duration::from_secs(30)).keep_alive();
-    both.with(async |_lease| bank.shift(locker, transfer).await).await?
+    both.with(async |_lease| bank.apply(locker, transfer).await).await?
 }
 
-async fn recipe(place: &Place) -> Result<String, Problem> {
-    let bank = Bank(Arc::clone(&place.database));
+async fn recipe(env: &Environment) -> Result<String, BoxError> {
+    let bank = Bank(Arc::clone(&env.database));
     for account in 0..ACCOUNTS {
-        bank.enter(account, 0, OPENING_BALANCE).await?;
+        bank.write_entry(account, 0, OPENING_BALANCE).await?;
     }
 
     let mut transfers = JoinSet::new();
     for from in 0..ACCOUNTS {
         for to in 0..ACCOUNTS {
-            let locker = place.locker(&format!("{from}-to-{to}")).await?;
+            let locker = env.locker(&format!("{from}-to-{to}")).await?;
             let bank = bank.clone();
             let number = 1 + from * ACCOUNTS + to;
-            let asked = Transfer { number, from, to, amount: 40 };
-            transfers.spawn(async move { transfer(&locker, &bank, asked).await });
+            let request = Transfer { number, from, to, amount: 40 };
+            transfers.spawn(async move { transfer(&locker, &bank, request).await });
         }
     }
 
     let mut done = 0;
-    let mut same = 0;
-    let mut too_little = 0;
+    let mut self_transfers = 0;
+    let mut underfunded = 0;
     while let Some(transfer) = transfers.join_next().await {
         match transfer?? {
             Outcome::Done => done += 1,
-            Outcome::SameAccount => same += 1,
-            Outcome::TooLittle => too_little += 1,
+            Outcome::SameAccount => self_transfers += 1,
+            Outcome::TooLittle => underfunded += 1,
         }
     }
 
-    // This transfer was cut off after the debit. Another process repeats it.
-    let locker = place.locker("repeats").await?;
-    let cut = Transfer { number: 100, from: 0, to: 1, amount: 1 };
-    bank.enter(cut.from, cut.number, -i64::from(cut.amount)).await?;
+    // This transfer was interrupted after the debit, and another process retries it.
+    let locker = env.locker("repeats").await?;
+    let interrupted = Transfer { number: 100, from: 0, to: 1, amount: 1 };
+    bank.write_entry(interrupted.from, interrupted.number, -i64::from(interrupted.amount)).await?;
     let missing = OPENING_BALANCE * 4 - bank.balances().await?.iter().sum::<i64>();
-    ensure(missing == i64::from(cut.amount), format_args!("{missing} are missing halfway"))?;
-    let repeated = transfer(&locker, &bank, cut).await?;
-    ensure(repeated == Outcome::Done, format_args!("repeated: {repeated:?}"))?;
+    ensure(
+        missing == i64::from(interrupted.amount),
+        format_args!("{missing} are missing halfway"),
+    )?;
+    let retried = transfer(&locker, &bank, interrupted).await?;
+    ensure(retried == Outcome::Done, format_args!("repeated: {retried:?}"))?;
 
     let balances = bank.balances().await?;
     let total: i64 = balances.iter().sum();
@@ -147,11 +153,11 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         format_args!("{total} are left of {}: {balances:?}", OPENING_BALANCE * 4),
     )?;
     ensure(
-        same == ACCOUNTS,
-        format_args!("{same} of {ACCOUNTS} to the same account were refused"),
+        self_transfers == ACCOUNTS,
+        format_args!("{self_transfers} of {ACCOUNTS} to the same account were refused"),
     )?;
 
     Ok(format!(
-        "{done} transfers, {too_little} refused for lack of money, the total is still {total}"
+        "{done} transfers, {underfunded} refused for lack of money, the total is still {total}"
     ))
 }

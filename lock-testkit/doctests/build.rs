@@ -24,7 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             // Without its attribute, `main` is an `async fn` like the others.
             let lines: Vec<_> = lines.filter(|line| !line.starts_with("#[tokio::")).collect();
             let functions =
-                lines.iter().filter_map(|it| it.strip_prefix("async fn ")?.split('(').next());
+                lines.iter().filter_map(|line| line.strip_prefix("async fn ")?.split('(').next());
             if let Some(name) = functions.clone().next() {
                 let without_stubs: Vec<_> =
                     lines.iter().copied().filter(|line| !line.contains("/* … */")).collect();

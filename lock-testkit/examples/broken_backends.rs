@@ -21,7 +21,8 @@ use leasehold_testkit::{
     suite::{Fixture, Running, Suite},
 };
 
-const HUNTS: u64 = 11;
+/// The number of searches per bug, over which the median is taken.
+const SEARCHES: u64 = 11;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -38,19 +39,19 @@ fn main() -> ExitCode {
     println!("{:32} {:9} {:46} {:>6}", "name", "guarantee", "caught_by", "median");
     let mut caught = 0;
     for bug in Bug::ALL {
-        let trial = put_to_the_test(*bug, programs, HUNTS);
+        let trial = put_to_the_test(*bug, programs, SEARCHES);
         println!("{trial}");
         caught += usize::from(trial.caught_by.is_some());
     }
 
-    let alarms = alarms("memory", programs, MemoryBackend::with_runtime)
-        + alarms("correct", programs, BrokenBackend::correct);
+    let alarms = count_false_alarms("memory", programs, MemoryBackend::with_runtime)
+        + count_false_alarms("correct", programs, BrokenBackend::correct);
     println!("caught {caught}/{}, false alarms {alarms}", Bug::ALL.len());
     if caught == Bug::ALL.len() && alarms == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// How often a correct backend is rejected.
-fn alarms<B: LockBackend>(name: &str, programs: u64, start: fn(Runtime) -> B) -> usize {
+fn count_false_alarms<B: LockBackend>(name: &str, programs: u64, start: fn(Runtime) -> B) -> usize {
     let rejected = |number: &u64| {
         let (profile, program) = nth_program(0, *number);
         let finding = on_virtual_time(&program, start).finding;
@@ -60,7 +61,7 @@ fn alarms<B: LockBackend>(name: &str, programs: u64, start: fn(Runtime) -> B) ->
         finding.is_some()
     };
 
-    let failed = Suite::run_all(&Started(start)).failed;
+    let failed = Suite::run_all(&VirtualTimeFixture(start)).failed;
     for (case, message) in &failed {
         eprintln!("{name} fails {case}: {message}");
     }
@@ -69,9 +70,9 @@ fn alarms<B: LockBackend>(name: &str, programs: u64, start: fn(Runtime) -> B) ->
 }
 
 /// Starts a backend on a virtual clock.
-struct Started<B>(fn(Runtime) -> B);
+struct VirtualTimeFixture<B>(fn(Runtime) -> B);
 
-impl<B: LockBackend> Fixture for Started<B> {
+impl<B: LockBackend> Fixture for VirtualTimeFixture<B> {
     type Backend = B;
 
     async fn start(&self) -> Running<B> {

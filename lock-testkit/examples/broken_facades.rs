@@ -18,7 +18,8 @@ use leasehold_testkit::{
     sim::{PlanHunt, hunt_plans},
 };
 
-const HUNTS: u64 = 11;
+/// The number of searches per bug, over which the median is taken.
+const SEARCHES: u64 = 11;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
     println!("{:32} {:9} {:46} {:>6}", "name", "guarantee", "caught_by", "median");
     let mut caught = 0;
     for bug in FacadeBug::ALL {
-        let trial = put_facade_to_the_test(*bug, plans, HUNTS);
+        let trial = put_facade_to_the_test(*bug, plans, SEARCHES);
         println!("{trial}");
         caught += usize::from(trial.caught.is_some());
     }

@@ -30,7 +30,7 @@ struct Arguments {
     html: Option<String>,
 }
 
-fn arguments() -> Result<Arguments, String> {
+fn parse_arguments() -> Result<Arguments, String> {
     let mut files = Vec::new();
     let mut slack = Slack::EXACT;
     let mut policy = Policy::STRICT;
@@ -39,7 +39,8 @@ fn arguments() -> Result<Arguments, String> {
 
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
-        let mut value = |what| arguments.next().ok_or_else(|| format!("{argument} needs a {what}"));
+        let mut value =
+            |expected| arguments.next().ok_or_else(|| format!("{argument} needs a {expected}"));
         let mut number = || {
             let text = value("number")?;
             text.parse::<u64>().map_err(|error| format!("{argument} {text}: {error}"))
@@ -68,7 +69,7 @@ fn rate(ppm: u64) -> Result<u32, String> {
     rate.ok_or_else(|| format!("--rate-ppm {ppm}: must be below 1000000"))
 }
 
-fn read(files: &[String]) -> Result<History, String> {
+fn read_history(files: &[String]) -> Result<History, String> {
     let mut parts = Vec::new();
     for file in files {
         let describe = |error: HistoryError| match error {
@@ -88,7 +89,7 @@ fn read(files: &[String]) -> Result<History, String> {
 
 fn main() -> ExitCode {
     let usage = "usage: check_history FILE… [--slack-us N] [--rate-ppm N] [--jitter-us N] [--any-order] [--limit N] [--html FILE]";
-    let arguments = match arguments() {
+    let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(message) => {
             eprintln!("{message}\n{usage}");
@@ -96,7 +97,7 @@ fn main() -> ExitCode {
         }
     };
 
-    let history = match read(&arguments.files) {
+    let history = match read_history(&arguments.files) {
         Ok(history) => history,
         Err(message) => {
             eprintln!("{message}");

@@ -27,22 +27,23 @@ struct Arguments {
     limits: Limits,
 }
 
-fn arguments() -> Result<Arguments, String> {
-    let mut read = Arguments { files: Vec::new(), whole: false, limits: Limits::default() };
+fn parse_arguments() -> Result<Arguments, String> {
+    let mut parsed = Arguments { files: Vec::new(), whole: false, limits: Limits::default() };
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
-            "--whole" => read.whole = true,
+            "--whole" => parsed.whole = true,
             "--limit" => {
                 let text = arguments.next().ok_or("--limit needs a number")?;
-                read.limits.explored = text.parse().map_err(|error| format!("{text}: {error}"))?;
+                parsed.limits.explored =
+                    text.parse().map_err(|error| format!("{text}: {error}"))?;
             }
             option if option.starts_with("--") => return Err(format!("unknown option {option}")),
-            _ => read.files.push(argument),
+            _ => parsed.files.push(argument),
         }
     }
 
-    if read.files.is_empty() { Err("no file given".to_owned()) } else { Ok(read) }
+    if parsed.files.is_empty() { Err("no file given".to_owned()) } else { Ok(parsed) }
 }
 
 /// Prints a line for each file. Returns the worst exit status.
@@ -61,27 +62,27 @@ fn run(arguments: &Arguments) -> Result<u8, String> {
         };
         let time = started.elapsed();
 
-        let (word, of_file) = match checked.verdict {
+        let (label, file_status) = match checked.verdict {
             Verdict::Ok => ("ok", 0),
             Verdict::Violation(_) => ("violation", 1),
             Verdict::Unknown(_) => ("unknown", 3),
         };
         println!(
-            "{word} ops={} keys={} in {time:.2?} ({} configurations, {file})",
+            "{label} ops={} keys={} in {time:.2?} ({} configurations, {file})",
             history.len(),
             keys.len(),
             checked.explored
         );
 
         // A violation is worse than an unknown verdict, although its number is lower.
-        status = if status == 1 || of_file == 1 { 1 } else { status.max(of_file) };
+        status = if status == 1 || file_status == 1 { 1 } else { status.max(file_status) };
     }
     Ok(status)
 }
 
 fn main() -> ExitCode {
     let usage = "usage: check_kv FILE… [--whole] [--limit N]";
-    let arguments = match arguments() {
+    let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(message) => {
             eprintln!("{message}\n{usage}");

@@ -15,12 +15,12 @@ use leasehold_testkit::selftest::differential::{compare, random_history};
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let value = |name: &str, default: u64| {
-        let place = arguments.iter().position(|argument| argument == name);
-        place
-            .and_then(|place| arguments.get(place + 1))
+        let index = arguments.iter().position(|argument| argument == name);
+        index
+            .and_then(|index| arguments.get(index + 1))
             .map_or(Some(default), |text| text.parse().ok())
     };
-    let (Some(histories), Some(seed), Some(most), Some(every)) = (
+    let (Some(histories), Some(seed), Some(max_operations), Some(general_interval)) = (
         value("--histories", 100_000),
         value("--seed", 1),
         value("--operations", 7),
@@ -29,21 +29,21 @@ fn main() -> ExitCode {
         eprintln!("usage: differential [--histories N] [--seed S] [--operations N] [--general N]");
         return ExitCode::from(2);
     };
-    let most = usize::try_from(most).unwrap_or(7);
+    let max_operations = usize::try_from(max_operations).unwrap_or(7);
 
     let mut mismatches = 0_u64;
-    let mut allowed = 0_u64;
-    let mut refused = 0_u64;
-    let mut given_up = 0_u64;
+    let mut accepted = 0_u64;
+    let mut rejected = 0_u64;
+    let mut undecided = 0_u64;
     let mut general = 0_u64;
     for number in seed..seed.saturating_add(histories) {
-        let case = random_history(number, most);
-        let compared = compare(&case, number.is_multiple_of(every));
+        let case = random_history(number, max_operations);
+        let compared = compare(&case, number.is_multiple_of(general_interval));
         general += u64::from(compared.linear.is_some());
         match compared.brute {
-            Some(true) => allowed += 1,
-            Some(false) => refused += 1,
-            None => given_up += 1,
+            Some(true) => accepted += 1,
+            Some(false) => rejected += 1,
+            None => undecided += 1,
         }
 
         if compared.disagree() || histories == 1 {
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
         }
     }
 
-    println!("allowed {allowed}, refused {refused}, brute force gave up on {given_up}");
+    println!("allowed {accepted}, refused {rejected}, brute force gave up on {undecided}");
     println!("the general checker decided {general}");
     println!("differential: histories={histories} mismatches={mismatches}");
     ExitCode::from(u8::from(mismatches > 0))

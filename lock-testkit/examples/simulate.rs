@@ -37,7 +37,7 @@ struct Arguments {
     /// Which service.
     #[arg(long)]
     service: Service,
-    /// With what makes the service safe (`right`), or without it (`broken`).
+    /// With what makes the service safe (`correct`), or without it (`broken`).
     #[arg(long)]
     variant: Variant,
     /// The seed of the first plan. Each later plan has the next seed.
@@ -81,19 +81,19 @@ pub(crate) fn run(arguments: impl Iterator<Item = String>) -> u8 {
         }
     };
 
-    let right = arguments.variant == Variant::Right;
-    let done = match arguments.service {
-        Service::Inventory => simulate(inventory::Inventory { fenced: right }, &arguments),
-        Service::Payment => simulate(payment::Paying { idempotent: right }, &arguments),
-        Service::Store => simulate(store::Deposits { fence_reads: right }, &arguments),
+    let correct = arguments.variant == Variant::Right;
+    let result = match arguments.service {
+        Service::Inventory => simulate(inventory::Inventory { fenced: correct }, &arguments),
+        Service::Payment => simulate(payment::Paying { idempotent: correct }, &arguments),
+        Service::Store => simulate(store::Deposits { fence_reads: correct }, &arguments),
     };
-    done.unwrap_or_else(|message| {
+    result.unwrap_or_else(|message| {
         eprintln!("{message}");
         2
     })
 }
 
-/// The services have the default settings, so faults are scaled to the default ttl.
+/// The services have the default settings, so faults are scaled to the default TTL.
 pub(crate) fn harness<S: Subject>(subject: S) -> Harness<S> {
     Harness::new(subject).ttl(Config::default().ttl().get())
 }
@@ -109,13 +109,13 @@ fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> 
     );
 
     let harness = harness(subject).command(command);
-    let hunted = harness.hunt(arguments.seed, arguments.plans);
+    let search = harness.hunt(arguments.seed, arguments.plans);
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
     };
 
-    let Some(failure) = hunted.failure else {
-        println!("passed {} plans, {} of them undecided", hunted.plans, hunted.undecided);
+    let Some(failure) = search.failure else {
+        println!("passed {} plans, {} of them undecided", search.plans, search.undecided);
         if let Some(path) = &arguments.trace {
             let last = arguments.seed.wrapping_add(arguments.plans.saturating_sub(1));
             write(path, harness.run(&harness.case(last)).run.trace.to_string())?;
@@ -123,7 +123,7 @@ fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> 
         return Ok(0);
     };
 
-    println!("broken by plan {} of {}\n\n{failure}", hunted.plans, arguments.plans);
+    println!("broken by plan {} of {}\n\n{failure}", search.plans, arguments.plans);
     if let Some(path) = &arguments.trace {
         write(path, failure.ran.run.trace.to_string())?;
     }

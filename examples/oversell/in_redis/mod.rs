@@ -1,4 +1,4 @@
-//! The stock and the lock in a Redis, and several processes that serve the buyers.
+//! The demo in several processes, with the stock and the lock in Redis.
 
 mod worker;
 
@@ -11,26 +11,26 @@ use redis::{Commands, Connection, IntoConnectionInfo};
 pub(crate) use worker::work;
 
 use crate::{
-    crowd::Tally,
-    play::{Demand, Problem, WORKERS, shares},
+    buyers::Tally,
+    demo::{BoxError, Demand, WORKERS, shares},
     report::Round,
 };
 use worker::{Share, Worker};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A server that works, and a prefix for this run alone. Dropping it deletes the keys of the run.
-pub(crate) struct Market {
+/// A reachable server and this run's key prefix. Dropping it deletes the run's keys.
+pub(crate) struct RedisDemo {
     url: String,
     address: String,
-    /// What every name on the server begins with; random, so that nobody else's is touched.
+    /// Random, so that the demo touches no other keys on the server.
     prefix: String,
     runtime: Runtime,
 }
 
-impl Market {
-    /// Checks the url, and that locks can be taken on the server.
-    pub(crate) fn open(url: &str) -> Result<Self, Problem> {
+impl RedisDemo {
+    /// Validates the URL, and checks that the server supports locks.
+    pub(crate) fn open(url: &str) -> Result<Self, BoxError> {
         let runtime = Runtime::tokio();
         let prefix = format!("oversell:{}", runtime.lease_id().expose_hex());
         lock_settings(url, &prefix)
@@ -38,27 +38,27 @@ impl Market {
             .map_err(|error| format!("{error}\n{}", remedy(error.kind())))?;
         let address = url.into_connection_info()?.addr().to_string();
 
-        let threads = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        threads
+        let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        executor
             .block_on(lock_settings(url, &prefix).connect())
             .map_err(|error| format!("{}\n{}", causes(&error), remedy(error.kind())))?;
 
         Ok(Self { url: url.to_owned(), address, prefix, runtime })
     }
 
-    /// Where the shop runs, in the words of the report.
-    pub(crate) fn place(&self) -> String {
+    /// The report's description of where the shop runs.
+    pub(crate) fn setup(&self) -> String {
         format!("{WORKERS} processes, stock and lock in Redis at {}", self.address)
     }
 
-    /// Opens the shop for one crowd.
-    pub(crate) fn round(&self, demand: Demand, locked: bool) -> Result<Round, Problem> {
-        let stock = stock_name(&self.prefix);
+    /// Serves all buyers once, starting with a full stock.
+    pub(crate) fn run_round(&self, demand: Demand, locked: bool) -> Result<Round, BoxError> {
+        let stock = stock_key(&self.prefix);
         let mut server = self.connect()?;
-        // The stock expires, in case this process is killed before it clears up.
+        // The stock expires, in case this process is killed before it cleans up.
         server
             .set_ex::<_, _, ()>(&stock, demand.items, 600)
-            .map_err(|error| self.broke_down(&error))?;
+            .map_err(|error| self.server_error(&error))?;
 
         let mut workers = Vec::new();
         for buyers in shares(demand.buyers) {
@@ -70,7 +70,7 @@ impl Market {
             worker.wait_until_ready()?;
         }
 
-        let opened = self.runtime.now();
+        let started = self.runtime.now();
         for worker in &mut workers {
             worker.go()?;
         }
@@ -78,43 +78,43 @@ impl Market {
         for worker in workers {
             tally.add(worker.finish()?);
         }
-        let took = self.runtime.now().since(opened);
+        let elapsed = self.runtime.now().since(started);
 
-        let left = server.get(&stock).map_err(|error| self.broke_down(&error))?;
-        Ok(Round { tally, left, took })
+        let left = server.get(&stock).map_err(|error| self.server_error(&error))?;
+        Ok(Round { tally, left, elapsed })
     }
 
-    fn broke_down(&self, error: &dyn Error) -> Problem {
+    fn server_error(&self, error: &dyn Error) -> BoxError {
         format!("the Redis at {} broke down: {}", self.address, causes(error)).into()
     }
 
-    fn connect(&self) -> Result<Connection, Problem> {
+    fn connect(&self) -> Result<Connection, BoxError> {
         let client = redis::Client::open(self.url.as_str())?;
-        client.get_connection_with_timeout(TIMEOUT).map_err(|error| self.broke_down(&error))
+        client.get_connection_with_timeout(TIMEOUT).map_err(|error| self.server_error(&error))
     }
 
-    /// Removes what this run put there: names with its own prefix, nothing else.
-    fn clear_up(&self) -> Result<(), Problem> {
+    /// Deletes the keys with this run's prefix.
+    fn clean_up(&self) -> Result<(), BoxError> {
         let mut server = self.connect()?;
-        let names = server.scan_match(format!("{}:*", self.prefix))?;
-        let names = names.collect::<Result<Vec<String>, _>>()?;
-        if !names.is_empty() {
-            server.unlink::<_, ()>(names)?;
+        let keys = server.scan_match(format!("{}:*", self.prefix))?;
+        let keys = keys.collect::<Result<Vec<String>, _>>()?;
+        if !keys.is_empty() {
+            server.unlink::<_, ()>(keys)?;
         }
         Ok(())
     }
 }
 
-impl Drop for Market {
+impl Drop for RedisDemo {
     fn drop(&mut self) {
-        if let Err(problem) = self.clear_up() {
+        if let Err(error) = self.clean_up() {
             let _stderr_may_be_closed =
-                writeln!(std::io::stderr(), "oversell: left {}:* behind: {problem}", self.prefix);
+                writeln!(std::io::stderr(), "oversell: left {}:* behind: {error}", self.prefix);
         }
     }
 }
 
-/// What is wrong, down to the first cause.
+/// Formats an error with its chain of sources.
 fn causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -129,7 +129,7 @@ fn causes(error: &dyn Error) -> String {
     text
 }
 
-/// What to do about a server that can't be worked with.
+/// Advice for a configuration or connection error.
 fn remedy(kind: ErrorKind) -> &'static str {
     match kind {
         ErrorKind::Denied => {
@@ -151,6 +151,6 @@ fn lock_settings(url: &str, prefix: &str) -> RedisConfig {
     RedisBackend::builder(url).prefix(prefix)
 }
 
-fn stock_name(prefix: &str) -> String {
+fn stock_key(prefix: &str) -> String {
     format!("{prefix}:stock")
 }

@@ -1,4 +1,4 @@
-//! One of the processes: this program again, which reads its share from its standard input.
+//! A worker process: a copy of this program that reads its share of the work from standard input.
 
 use std::{
     env, fmt,
@@ -12,13 +12,13 @@ use leasehold::{Locker, Runtime, async_trait};
 use redis::AsyncCommands;
 
 use crate::{
-    crowd::{self, Tally},
-    play::Problem,
+    buyers::{self, Tally},
+    demo::BoxError,
     shop::{Shop, Stock},
 };
 
-/// What a process has to do. It comes through a pipe, since the url may have a password and
-/// everybody on the machine can read a command line.
+/// A worker's assignment. It is sent through a pipe, because the URL may contain a password and
+/// command lines are visible to other users.
 pub(super) struct Share {
     pub(super) buyers: u32,
     pub(super) locked: bool,
@@ -44,7 +44,7 @@ impl Share {
     }
 }
 
-/// A running process, seen from the one that started it.
+/// The parent's handle to a worker process.
 pub(super) struct Worker {
     process: Child,
     input: ChildStdin,
@@ -52,7 +52,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(share: &Share) -> Result<Self, Problem> {
+    pub(super) fn start(share: &Share) -> Result<Self, BoxError> {
         let mut process = Command::new(env::current_exe()?)
             .arg("--worker")
             .stdin(Stdio::piped())
@@ -66,22 +66,22 @@ impl Worker {
         Ok(Self { process, input, output: BufReader::new(output) })
     }
 
-    /// Returns when the process has connected, and waits for the shop to open.
-    pub(super) fn wait_until_ready(&mut self) -> Result<(), Problem> {
+    /// Waits until the worker has connected and is ready for `go`.
+    pub(super) fn wait_until_ready(&mut self) -> Result<(), BoxError> {
         self.line().map(drop)
     }
 
-    pub(super) fn go(&mut self) -> Result<(), Problem> {
+    pub(super) fn go(&mut self) -> Result<(), BoxError> {
         Ok(writeln!(self.input, "go")?)
     }
 
-    pub(super) fn finish(mut self) -> Result<Tally, Problem> {
+    pub(super) fn finish(mut self) -> Result<Tally, BoxError> {
         let line = self.line()?;
         self.process.wait()?;
         read_tally(&line).ok_or_else(|| format!("a worker process answered {line:?}").into())
     }
 
-    fn line(&mut self) -> Result<String, Problem> {
+    fn line(&mut self) -> Result<String, BoxError> {
         let mut line = String::new();
         if self.output.read_line(&mut line)? == 0 {
             let status = self.process.wait()?;
@@ -91,28 +91,28 @@ impl Worker {
     }
 }
 
-/// What a worker process does from its start to its end.
-pub(crate) fn work() -> Result<(), Problem> {
+/// The entry point of a worker process.
+pub(crate) fn work() -> Result<(), BoxError> {
     let mut lines = io::stdin().lines();
     let share = lines.next().transpose()?.as_deref().and_then(Share::read);
     let share = share.ok_or("a worker is started by the example, not by hand")?;
 
-    let threads = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (shop, locker) = threads.block_on(open(&share))?;
+    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (shop, locker) = executor.block_on(open(&share))?;
 
     writeln!(io::stdout(), "ready")?;
     if lines.next().is_none() {
-        return Ok(()); // the shop never opened
+        return Ok(()); // the parent exited before it sent `go`
     }
 
-    let tally = threads.block_on(crowd::serve(&shop, locker.as_ref(), share.buyers));
+    let tally = executor.block_on(buyers::serve(&shop, locker.as_ref(), share.buyers));
     write_tally(&tally)
 }
 
-async fn open(share: &Share) -> Result<(Shop, Option<Locker>), Problem> {
+async fn open(share: &Share) -> Result<(Shop, Option<Locker>), BoxError> {
     let manager = RedisConnectionManager::new(share.url.as_str())?;
     let pool = Pool::builder().min_idle(1).build(manager).await?;
-    let stock = Arc::new(RedisStock { pool, name: super::stock_name(&share.prefix) });
+    let stock = Arc::new(RedisStock { pool, name: super::stock_key(&share.prefix) });
 
     let locker = match share.locked {
         true => Some(Locker::new(super::lock_settings(&share.url, &share.prefix).connect().await?)),
@@ -121,7 +121,7 @@ async fn open(share: &Share) -> Result<(Shop, Option<Locker>), Problem> {
     Ok((Shop { stock, runtime: Runtime::tokio() }, locker))
 }
 
-/// The stock as a number in Redis. The shop has its own pool for that, beside the locker.
+/// The stock as a number in Redis, accessed through the shop's own connection pool.
 struct RedisStock {
     pool: Pool<RedisConnectionManager>,
     name: String,
@@ -129,17 +129,17 @@ struct RedisStock {
 
 #[async_trait]
 impl Stock for RedisStock {
-    async fn read(&self) -> Result<u32, Problem> {
+    async fn read(&self) -> Result<u32, BoxError> {
         Ok(self.pool.get().await?.get(&self.name).await?)
     }
 
-    async fn write(&self, left: u32) -> Result<(), Problem> {
+    async fn write(&self, left: u32) -> Result<(), BoxError> {
         let keep_expiry = redis::SetOptions::default().with_expiration(redis::SetExpiry::KEEPTTL);
         Ok(self.pool.get().await?.set_options(&self.name, left, keep_expiry).await?)
     }
 }
 
-fn write_tally(tally: &Tally) -> Result<(), Problem> {
+fn write_tally(tally: &Tally) -> Result<(), BoxError> {
     let Tally { accepted, sold_out, failed, reason } = tally;
     let reason = reason.as_deref().unwrap_or_default().replace('\n', " ");
     Ok(writeln!(io::stdout(), "{accepted} {sold_out} {failed} {reason}")?)

@@ -1,4 +1,4 @@
-//! The shop's data. PostgreSQL refuses a holder whose lease has passed to another.
+//! The shop's data in PostgreSQL, whose fence rejects stale lock holders.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Database {
         transaction.execute("SELECT leasehold.fence($1, $2)", &[&name, &token]).await?;
         let rows = transaction.execute(sql, values).await?;
 
-        // Also after a read: a rollback would make the database forget the token.
+        // Commit even after a read, since a rollback would make the database forget the token.
         transaction.commit().await?;
         Ok(rows)
     }

@@ -45,13 +45,13 @@ async fn main() -> anyhow::Result<()> {
     tracing::info!("listening on {}", listener.local_addr()?);
 
     tokio::select! {
-        // First the requests end, which may still need locks.
+        // Requests finish first, because they may still need locks.
         served = axum::serve(listener, routes.with_state(shop.clone())).with_graceful_shutdown(stop) => served?,
-        // The shop does not go on without its job or its candidate.
+        // The service exits if its job or its election fails.
         Some(failed) = background.join_next() => failed??,
     }
 
-    // Then the job and the leader have 10 s to finish what they have begun.
+    // Then the job and the leader have 10 s to finish their current work.
     shop.stop.cancel();
     tokio::select! {
         ended = background.join_all() => ended.into_iter().collect::<anyhow::Result<()>>()?,

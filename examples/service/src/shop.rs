@@ -1,4 +1,4 @@
-//! What the shop does under locks.
+//! The shop's payment, periodic job and leader.
 
 use std::{
     sync::Arc,
@@ -15,7 +15,7 @@ use crate::books::Books;
 pub(crate) struct Shop {
     pub(crate) locker: Locker,
     pub(crate) shipping: Election,
-    /// Ends the job and the leader, each after the work that it has begun.
+    /// Stops the job and the leader after their current work.
     pub(crate) stop: CancellationToken,
     books: Arc<dyn Books>,
 }
@@ -30,7 +30,8 @@ impl Shop {
         }
     }
 
-    /// Pays an order once, however many instances are asked to. `false`: it was paid before.
+    /// Pays an order once, however many instances get the request. Returns `false` if it was
+    /// already paid.
     pub(crate) async fn pay(&self, order: i64) -> Result<bool> {
         let paying = async |lease: Lease| {
             if self.books.is_paid(&lease, order).await? {

@@ -1,4 +1,4 @@
-//! The shop in memory. The tests turn the clock, so no test waits.
+//! Unit tests on the memory backend. They advance a manual clock, so no test waits.
 
 use std::{
     sync::{Arc, Mutex},
@@ -15,30 +15,30 @@ use crate::{books::Books, pay_with_timeout, shop::Shop};
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// What was written, in order.
-struct Entries {
+/// In-memory books that record every write, in order.
+struct FakeBooks {
     written: Mutex<Vec<String>>,
     clock: VirtualClock,
     report_time: Duration,
 }
 
-impl Entries {
+impl FakeBooks {
     async fn write(&self, entry: String) -> Result<()> {
-        // Without a lock, another instance would get in here.
+        // Without a lock, another instance would interleave here.
         tokio::task::yield_now().await;
         self.written.lock().unwrap().push(entry);
         Ok(())
     }
 
-    fn all(&self) -> Vec<String> {
+    fn entries(&self) -> Vec<String> {
         self.written.lock().unwrap().clone()
     }
 }
 
 #[async_trait]
-impl Books for Entries {
+impl Books for FakeBooks {
     async fn is_paid(&self, _: &Lease, order: i64) -> Result<bool> {
-        Ok(self.all().contains(&format!("payment {order}")))
+        Ok(self.entries().contains(&format!("payment {order}")))
     }
 
     async fn record_payment(&self, _: &Lease, order: i64) -> Result<()> {
@@ -56,9 +56,9 @@ impl Books for Entries {
 }
 
 /// The clock begins at midnight of 1 January 1970.
-fn two_instances(report_time: Duration) -> ([Shop; 2], Arc<Entries>) {
+fn two_instances(report_time: Duration) -> ([Shop; 2], Arc<FakeBooks>) {
     let (server, clock) = MemoryBackend::manual(1);
-    let books = Arc::new(Entries { written: Mutex::default(), clock, report_time });
+    let books = Arc::new(FakeBooks { written: Mutex::default(), clock, report_time });
     let instance = || Shop::new(Locker::new(server.clone()), Arc::clone(&books) as _);
     ([instance(), instance()], books)
 }
@@ -66,15 +66,16 @@ fn two_instances(report_time: Duration) -> ([Shop; 2], Arc<Entries>) {
 #[tokio::test]
 async fn an_order_is_paid_once() {
     let ([one, other], books) = two_instances(SECOND);
+
     let (first, second) = tokio::try_join!(one.pay(7), other.pay(7)).unwrap();
     assert_ne!(first, second);
-    assert_eq!(books.all(), ["payment 7"]);
+    assert_eq!(books.entries(), ["payment 7"]);
 }
 
 #[tokio::test]
 async fn permanent_lock_error_does_not_suggest_a_retry() {
     let (server, clock) = MemoryBackend::manual(1);
-    let books = Arc::new(Entries { written: Mutex::default(), clock, report_time: SECOND });
+    let books = Arc::new(FakeBooks { written: Mutex::default(), clock, report_time: SECOND });
     let shop = Shop::new(Locker::new(server.clone()), books);
 
     server.fail_next(Error::new(ErrorKind::Denied, Effect::None, "no permission"));
@@ -90,23 +91,29 @@ async fn each_hour_of_a_day_has_one_report() {
     for shop in shops {
         tokio::spawn(shop.report_every(HOUR));
     }
+
     books.clock.advance(HOUR * 24).await;
-    assert_eq!(books.all(), Vec::from_iter((0..24).map(|hour| format!("report {}", hour * 3_600))));
+    assert_eq!(
+        books.entries(),
+        Vec::from_iter((0..24).map(|hour| format!("report {}", hour * 3_600)))
+    );
 }
 
 #[tokio::test]
-async fn a_report_that_outlasts_its_period_never_runs_beside_the_next() {
+async fn slow_report_never_overlaps_the_next() {
     let (shops, books) = two_instances(HOUR * 9 / 4);
     for shop in shops {
         tokio::spawn(shop.report_every(HOUR));
     }
+
     books.clock.advance(HOUR * 7).await;
-    assert_eq!(books.all(), [0, 2, 4].map(|hour| format!("report {}", hour * 3_600)));
+    assert_eq!(books.entries(), [0, 2, 4].map(|hour| format!("report {}", hour * 3_600)));
 }
 
 #[tokio::test]
 async fn the_next_instance_ships_when_the_leader_stops() {
     let ([leader, next], books) = two_instances(SECOND);
+
     for shop in [&leader, &next] {
         tokio::spawn(shop.clone().ship_while_leading());
         books.clock.advance(SECOND * 5).await;
@@ -116,6 +123,6 @@ async fn the_next_instance_ships_when_the_leader_stops() {
     leader.stop.cancel();
     books.clock.settle().await;
     let term = next.shipping.owner_term().unwrap();
-    assert_eq!(books.all().pop().unwrap(), format!("shipment in term {term}"));
+    assert_eq!(books.entries().pop().unwrap(), format!("shipment in term {term}"));
     assert!(leader.locker.shutdown(SECOND).await.is_clean());
 }

@@ -32,7 +32,7 @@ mod harness {
 
     struct SimBooks {
         store: SimStore<Tables>,
-        has_a_fence: bool,
+        is_fenced: bool,
     }
 
     impl SimBooks {
@@ -43,10 +43,13 @@ mod harness {
             lease: &Lease,
             statement: impl FnOnce(&mut Tables) -> T + Send + 'static,
         ) -> Result<T> {
-            let (name, fence, checks) = (lease.fence_name(), lease.fence(), self.has_a_fence);
+            let name = lease.fence_name();
+            let fence = lease.fence();
+            let is_fenced = self.is_fenced;
+
             let transaction = move |tables: &mut Tables| {
                 let admitted = tables.fences.entry(name).or_default().admit(fence);
-                ensure!(!checks || admitted == Admission::Admitted, "the token is stale");
+                ensure!(!is_fenced || admitted == Admission::Admitted, "the token is stale");
                 Ok(statement(tables))
             };
             self.store.try_access(point, transaction).await?
@@ -72,15 +75,15 @@ mod harness {
         }
     }
 
-    fn once_each(what: &str, rows: &[i64]) -> Result<(), String> {
-        let twice = rows.iter().enumerate().find(|(place, row)| rows[..*place].contains(row));
-        twice.map_or(Ok(()), |(_, row)| Err(format!("{what} twice: {row}")))
+    fn check_unique(action: &str, rows: &[i64]) -> Result<(), String> {
+        let duplicate = rows.iter().enumerate().find(|(index, row)| rows[..*index].contains(row));
+        duplicate.map_or(Ok(()), |(_, row)| Err(format!("{action} twice: {row}")))
     }
 
-    /// Customers pay two orders, and each stays for a period afterwards.
-    fn shops(has_a_fence: bool, has_jobs: bool) -> Harness<impl Subject<Op = i64>> {
+    /// Clients pay two orders. Each payment is followed by one period, so that the job can run.
+    fn shops(is_fenced: bool, has_jobs: bool) -> Harness<impl Subject<Op = i64>> {
         let start = move |node: Node, store| async move {
-            let books = Arc::new(SimBooks { store, has_a_fence });
+            let books = Arc::new(SimBooks { store, is_fenced });
             let shop = Shop::new(node.locker_with(Config::default()), books);
             if has_jobs {
                 // A panic in any task fails the run, so an error can't go unnoticed.
@@ -91,14 +94,16 @@ mod harness {
             }
             shop
         };
+
         let customer = |shop: Arc<Shop>, order| async move {
             let paid = shop.pay(order).await.ok();
             shop.locker.runtime().sleep(PERIOD).await;
             paid
         };
+
         let scenario = Scenario::new(Tables::default, start, 1..=2_i64, customer)
-            .holds(|end| once_each("paid", &end.store.payments))
-            .holds(|end| once_each("reported", &end.store.reports));
+            .holds(|end| check_unique("paid", &end.store.payments))
+            .holds(|end| check_unique("reported", &end.store.reports));
         Harness::new(scenario).strict().ttl(Duration::from_secs(30)).clients(2).operations(2)
     }
 
@@ -112,8 +117,9 @@ mod harness {
     #[test]
     fn only_the_fence_keeps_an_order_from_being_paid_twice() {
         shops(true, false).check(30);
-        let hunted = shops(false, false).hunt(0, 200);
-        let sentence = hunted.failure.map(|failure| failure.sentence()).unwrap_or_default();
-        assert!(sentence.starts_with("paid twice"), "{sentence:?}");
+
+        let search = shops(false, false).hunt(0, 200);
+        let message = search.failure.map(|failure| failure.sentence()).unwrap_or_default();
+        assert!(message.starts_with("paid twice"), "{message:?}");
     }
 }

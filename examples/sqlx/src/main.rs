@@ -1,5 +1,5 @@
-//! Locks on Redis, data in PostgreSQL, and `leasehold.fence` in a transaction of sqlx: a holder
-//! whose lease has ended can't overwrite what the next one wrote.
+//! Calls `leasehold.fence` in sqlx transactions, with locks on Redis and data in PostgreSQL. A
+//! stale holder can't overwrite the next holder's data.
 //!
 //! `cargo run -p leasehold-sqlx-example -- REDIS_URL POSTGRES_URL`
 #![allow(clippy::print_stdout, reason = "an example for people")]
@@ -27,8 +27,7 @@ async fn balance(pool: &PgPool, lease: &Lease) -> Result<i64, Error> {
     let read = sqlx::query_scalar("SELECT balance FROM example_accounts WHERE id = 1");
     let balance = read.fetch_one(&mut *transaction).await?;
 
-    // Commit also after a read: a rollback would make the database forget that it has seen this
-    // token.
+    // Commit even after a read, since a rollback would make the database forget the token.
     transaction.commit().await?;
     Ok(balance)
 }
@@ -51,10 +50,10 @@ async fn begin_fenced(pool: &PgPool, lease: &Lease) -> Result<sqlx::PgTransactio
     Ok(transaction)
 }
 
-/// Whether the fence has refused the token, because a newer holder has come.
+/// Whether the fence rejected the token because it has seen a newer one.
 fn is_stale(error: &Error) -> bool {
-    let refusal = error.downcast_ref::<sqlx::Error>().and_then(sqlx::Error::as_database_error);
-    refusal.and_then(|refusal| refusal.code()).is_some_and(|code| code == "LH001")
+    let cause = error.downcast_ref::<sqlx::Error>().and_then(sqlx::Error::as_database_error);
+    cause.and_then(|cause| cause.code()).is_some_and(|code| code == "LH001")
 }
 
 /// Two holders withdraw 30 and 50 from 100, and the first one is paused. Returns the balance.
@@ -103,6 +102,7 @@ mod tests {
     async fn only_the_second_withdrawal_is_made() {
         let redis = RedisServer::start();
         let postgres = PostgresServer::start();
+
         assert_eq!(super::withdraw_twice(&redis.url(), &postgres.url()).await.unwrap(), 50);
         assert_eq!(postgres.sql("SELECT balance FROM example_accounts"), "50");
     }

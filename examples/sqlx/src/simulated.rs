@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 use crate::{ACCOUNTS, Error, FENCE, balance, is_stale, set_balance};
 
-/// With this in the place of the fence, the example is the same program without one.
+/// A fence that accepts every token, to run the same program without protection.
 const NO_FENCE: &str = "
     CREATE SCHEMA leasehold;
     CREATE TABLE leasehold.fences ();
@@ -71,7 +71,7 @@ fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
     let database = Database::start(fence);
     let shared = Arc::clone(&database);
 
-    // Each run has a new lock server, whose tokens begin again.
+    // Each run has a new lock server, whose tokens start over.
     let reset = move || {
         database.execute(ACCOUNTS);
         database.execute("DELETE FROM leasehold.fences");
@@ -88,15 +88,15 @@ fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
     let bank = bank.holds(|end| {
         let mut left: Vec<_> = end.outputs().collect();
         left.sort();
-        let differ = left.is_sorted_by(|one, next| one < next);
-        if differ { Ok(()) } else { Err(format!("a withdrawal was lost: {left:?}")) }
+        let are_distinct = left.is_sorted_by(|one, next| one < next);
+        if are_distinct { Ok(()) } else { Err(format!("a withdrawal was lost: {left:?}")) }
     });
 
     Harness::new(bank).ttl(Config::default().ttl().get()).clients(2).operations(2)
 }
 
 #[test]
-fn a_withdrawal_is_lost_without_the_fence_and_none_with_it() {
+fn withdrawal_is_lost_only_without_the_fence() {
     let failure = harness(NO_FENCE).hunt(0, 30).failure.expect("a late write is found");
     let report = failure.to_string();
     assert!(report.starts_with("a withdrawal was lost"), "{report}");
@@ -108,10 +108,11 @@ fn a_withdrawal_is_lost_without_the_fence_and_none_with_it() {
 }
 
 #[test]
-fn the_fence_takes_the_tokens_of_a_simulated_redis_and_refuses_the_older_one() {
+fn fence_rejects_stale_token_of_simulated_redis() {
     let plan = "pause holder for 2 ttl before write; start client 2 at 1.5 ttl".parse().unwrap();
     let case = Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] };
-    let ran = harness(FENCE).on_redis(SimRedis::one_server()).run(&case);
-    assert_eq!(ran.run.findings, []);
-    assert_eq!(Vec::from_iter(ran.calls.iter().map(|call| call.out)), [None, Some(99)]);
+
+    let outcome = harness(FENCE).on_redis(SimRedis::one_server()).run(&case);
+    assert_eq!(outcome.run.findings, []);
+    assert_eq!(Vec::from_iter(outcome.calls.iter().map(|call| call.out)), [None, Some(99)]);
 }

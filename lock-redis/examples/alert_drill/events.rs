@@ -6,18 +6,17 @@ use crate::{
     MINUTE,
     prometheus::Prometheus,
     report::Report,
-    service::{Running, Service, pause},
+    service::{RunningService, Service, pause},
 };
 
 pub(crate) struct Event {
     pub(crate) name: &'static str,
-    pub(crate) what: &'static str,
-    begins: fn(&mut Running),
-    ends: fn(&mut Running),
-    /// The alerts that have to fire.
-    pub(crate) must: &'static [&'static str],
-    /// The alerts that may fire. That depends on how long other things take.
-    pub(crate) may: &'static [&'static str],
+    pub(crate) description: &'static str,
+    inject: fn(&mut RunningService),
+    recover: fn(&mut RunningService),
+    pub(crate) required_alerts: &'static [&'static str],
+    /// Alerts that may or may not fire, depending on timing.
+    pub(crate) allowed_alerts: &'static [&'static str],
 }
 
 /// The record of a key that the service locks.
@@ -26,78 +25,78 @@ const RECORD: &str = "lh:{job:cleanup}";
 pub(crate) const EVENTS: [Event; 7] = [
     Event {
         name: "ordinary",
-        what: "an ordinary day: every instance is replaced, one after the other",
-        begins: Running::deploy,
-        ends: |_| {},
-        must: &[],
-        may: &[],
+        description: "an ordinary day: every instance is replaced, one after the other",
+        inject: RunningService::deploy,
+        recover: |_| {},
+        required_alerts: &[],
+        allowed_alerts: &[],
     },
     Event {
         name: "full",
-        what: "the server has no memory left",
-        begins: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "1"])),
-        ends: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "0"])),
-        must: &["LeaseholdLocksUnavailable"],
-        may: &[],
+        description: "the server has no memory left",
+        inject: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "1"])),
+        recover: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "0"])),
+        required_alerts: &["LeaseholdLocksUnavailable"],
+        allowed_alerts: &[],
     },
     Event {
         name: "frozen",
-        what: "the server stands still",
-        begins: |service| service.server.pause(),
-        ends: |service| service.server.resume(),
-        must: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
-        may: &[],
+        description: "the server stands still",
+        inject: |service| service.server.pause(),
+        recover: |service| service.server.resume(),
+        required_alerts: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
+        allowed_alerts: &[],
     },
     Event {
         name: "restarted",
-        what: "the server is started again, without its data",
-        begins: |service| service.server.restart_empty(),
-        ends: |_| {},
-        must: &["LeaseholdServerRestarted"],
-        may: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
+        description: "the server is started again, without its data",
+        inject: |service| service.server.restart_empty(),
+        recover: |_| {},
+        required_alerts: &["LeaseholdServerRestarted"],
+        allowed_alerts: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
     },
     Event {
         name: "killed",
-        what: "the instance that leads is killed",
-        begins: Running::kill_the_leader,
-        ends: |_| {},
-        must: &["LeaseholdInstanceDown"],
-        may: &[],
+        description: "the instance that leads is killed",
+        inject: RunningService::kill_the_leader,
+        recover: |_| {},
+        required_alerts: &["LeaseholdInstanceDown"],
+        allowed_alerts: &[],
     },
     Event {
         name: "denied",
-        what: "somebody takes a permission away",
-        begins: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "-evalsha"])),
-        ends: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "+evalsha"])),
-        must: &["LeaseholdLocksRefused"],
-        may: &["LeaseholdLeaseLost"],
+        description: "somebody takes a permission away",
+        inject: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "-evalsha"])),
+        recover: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "+evalsha"])),
+        required_alerts: &["LeaseholdLocksRefused"],
+        allowed_alerts: &["LeaseholdLeaseLost"],
     },
     Event {
         name: "foreign",
-        what: "another program writes to a lock's place",
-        begins: |service| drop(service.server.command(&["SET", RECORD, "mine"])),
-        ends: |service| drop(service.server.command(&["DEL", RECORD])),
-        must: &["LeaseholdLocksRefused"],
-        may: &["LeaseholdLeaseLost"],
+        description: "another program writes to a lock's place",
+        inject: |service| drop(service.server.command(&["SET", RECORD, "mine"])),
+        recover: |service| drop(service.server.command(&["DEL", RECORD])),
+        required_alerts: &["LeaseholdLocksRefused"],
+        allowed_alerts: &["LeaseholdLeaseLost"],
     },
 ];
 
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Event {
-    /// Makes the event happen to this service, and reports what came of it.
-    pub(crate) fn happen(&'static self, service: Service, prometheus: &Prometheus) -> Report {
+    /// Starts the service, injects the event, and reports its effects.
+    pub(crate) fn run(&'static self, service: Service, prometheus: &Prometheus) -> Report {
         let mut service = service.start();
-        prometheus.wait_for(self.name);
+        prometheus.wait_for_scrapes(self.name);
 
         let began = service.lines.now();
-        (self.begins)(&mut service);
+        (self.inject)(&mut service);
         // No alert rule waits longer.
         pause(MINUTE * 2);
 
         let all_fired = || {
             let fired = prometheus.fired(self.name);
-            self.must.iter().all(|alert| fired.iter().any(|name| name == alert))
+            self.required_alerts.iter().all(|alert| fired.iter().any(|name| name == alert))
         };
         let mut timeout = MINUTE * 2;
         while !all_fired() && !timeout.is_zero() {
@@ -105,15 +104,15 @@ impl Event {
             timeout -= SECOND;
         }
 
-        (self.ends)(&mut service);
+        (self.recover)(&mut service);
         pause(MINUTE * 2);
         service.stop();
 
         Report {
             name: self.name,
-            what: self.what,
-            must: self.must,
-            may: self.may,
+            description: self.description,
+            required_alerts: self.required_alerts,
+            allowed_alerts: self.allowed_alerts,
             lines: service.lines.since(began),
             counted: prometheus.counted(self.name),
             fired: prometheus.fired(self.name),

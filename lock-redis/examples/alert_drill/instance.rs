@@ -29,7 +29,7 @@ pub(crate) struct Args {
     listen: SocketAddr,
 }
 
-/// The usual settings, with the short minutes of this drill.
+/// The default settings, scaled to the drill's shortened minute.
 pub(crate) fn settings(url: &str) -> RedisConfig {
     RedisBackend::builder(url).max_ttl(MINUTE).quarantine_margin(MINUTE / 60)
 }
@@ -57,24 +57,23 @@ async fn serve(args: &Args) -> Result<()> {
     let locker = Locker::with_config(settings(&args.url).connect().await?, config);
 
     for route in ["orders", "payments"] {
-        tokio::spawn(take_requests(locker.clone(), route));
+        tokio::spawn(serve_requests(locker.clone(), route));
     }
-    tokio::spawn(do_jobs(locker.clone()));
+    tokio::spawn(run_jobs(locker.clone()));
     tokio::spawn(locker.election("scheduler").family("scheduler").lead(async |lease| {
         println!("client: leads, term {}", lease.token());
         std::future::pending::<()>().await;
     }));
 
     end_of_input().await;
-    let left = locker.shutdown(Duration::from_secs(10)).await;
-    if !left.is_clean() {
-        println!("client: stopped with locks left: {left:?}");
+    let report = locker.shutdown(Duration::from_secs(10)).await;
+    if !report.is_clean() {
+        println!("client: stopped with locks left: {report:?}");
     }
     Ok(())
 }
 
-/// Returns when the standard input has ended. That works on every platform, also when the process
-/// that has started this one is gone.
+/// Waits until standard input is closed. This works on every platform, even if the parent crashes.
 async fn end_of_input() {
     let (open, closed) = oneshot::channel::<()>();
     std::thread::spawn(move || {
@@ -84,16 +83,16 @@ async fn end_of_input() {
     let _closed = closed.await;
 }
 
-/// Requests for one of a few orders each.
-async fn take_requests(locker: Locker, route: &'static str) {
+/// Simulates requests that each lock one of a few orders.
+async fn serve_requests(locker: Locker, route: &'static str) {
     let runtime = locker.runtime().clone();
     let mut client = Client::new(route);
 
     loop {
         let order = runtime.entropy().unit() * 20.0;
         let work = async |_lease| pause(&runtime, 5).await;
-        let done = locker.lock(format!("{route}:{order:.0}")).keep_alive().with(work).await;
-        if client.report(done).is_break() {
+        let result = locker.lock(format!("{route}:{order:.0}")).keep_alive().with(work).await;
+        if client.report(result).is_break() {
             return;
         }
         pause(&runtime, 60).await;
@@ -101,19 +100,19 @@ async fn take_requests(locker: Locker, route: &'static str) {
 }
 
 /// A job that only one instance does at a time.
-async fn do_jobs(locker: Locker) {
+async fn run_jobs(locker: Locker) {
     let runtime = locker.runtime().clone();
     let mut client = Client::new("job");
 
     loop {
-        let done = async {
+        let result = async {
             if let Some(guard) = locker.try_acquire("job:cleanup").await? {
                 pause(&runtime, 20).await;
                 guard.finish().await?;
             }
             Ok(())
         };
-        if client.report(done.await).is_break() {
+        if client.report(result.await).is_break() {
             return;
         }
         pause(&runtime, 300).await;
@@ -124,7 +123,7 @@ async fn pause(runtime: &Runtime, millis: u64) {
     runtime.sleep(Duration::from_millis(millis)).await;
 }
 
-/// What somebody who uses the service sees.
+/// Tracks the errors that a client of the service sees.
 struct Client {
     route: &'static str,
     /// The kind and the code of the current error, if there is one.
@@ -138,24 +137,24 @@ impl Client {
 
     /// Prints whether requests fail or succeed, if that has changed. Breaks if the locker is
     /// closed.
-    fn report(&mut self, done: Result<()>) -> ControlFlow<()> {
-        // Somebody else was faster: that is what locks are for.
-        let error = done.err().filter(|error| !error.is_contended());
+    fn report(&mut self, result: Result<()>) -> ControlFlow<()> {
+        // Contention is normal, and does not count as a failure.
+        let error = result.err().filter(|error| !error.is_contended());
         let kind = error.as_ref().map(|error| (error.kind(), error.code().map(str::to_owned)));
         if matches!(kind, Some((ErrorKind::Closed, _))) {
             return ControlFlow::Break(());
         }
 
         if kind != self.failing {
-            let said = error.map_or_else(|| "served again".to_owned(), |error| error.to_string());
-            println!("client: {}: {said}", self.route);
+            let status = error.map_or_else(|| "served again".to_owned(), |error| error.to_string());
+            println!("client: {}: {status}", self.route);
             self.failing = kind;
         }
         ControlFlow::Continue(())
     }
 }
 
-/// Prints each event from `INFO` on.
+/// Prints each event at `INFO` level or above.
 struct Log;
 
 struct Line(String);

@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     let as_expected = thread::scope(|scope| {
         let threads = EVENTS.iter().zip(services).map(|(event, service)| {
             let prometheus = &prometheus;
-            scope.spawn(move || event.happen(service, prometheus))
+            scope.spawn(move || event.run(service, prometheus))
         });
         // All events begin before the first is waited for.
         let threads: Vec<_> = threads.collect();

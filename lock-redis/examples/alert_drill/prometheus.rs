@@ -27,7 +27,7 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts a Prometheus that looks at these services, ten times as often as usual.
+    /// Starts a Prometheus that scrapes these services, ten times as often as usual.
     pub(crate) fn start(services: &[Service]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
@@ -45,8 +45,11 @@ impl Prometheus {
 
         let file = folder.path().join("prometheus.yml");
         fs::write(&file, settings.to_string()).unwrap();
-        fs::write(folder.path().join("alerts.yml"), hurried(&fs::read_to_string(RULES).unwrap()))
-            .unwrap();
+        fs::write(
+            folder.path().join("alerts.yml"),
+            accelerate_rules(&fs::read_to_string(RULES).unwrap()),
+        )
+        .unwrap();
 
         let program = env::var(BINARY).unwrap_or_else(|_| "prometheus".to_owned());
         let child = Command::new(&program)
@@ -62,31 +65,31 @@ impl Prometheus {
 
         let started = Self { child, port, _folder: folder };
         until("Prometheus is ready", || {
-            started.get("/-/ready").is_ok_and(|answer| answer.contains("200 OK"))
+            started.get("/-/ready").is_ok_and(|response| response.contains("200 OK"))
         });
         started
     }
 
-    /// Waits until all instances were looked at twice. What happens after that shows as a change.
-    pub(crate) fn wait_for(&self, service: &str) {
-        let looked =
+    /// Waits for two scrapes of every instance, so that later increments show as changes.
+    pub(crate) fn wait_for_scrapes(&self, service: &str) {
+        let scraped_twice =
             format!("count_over_time(leasehold_active_leases{{job=\"{service}\"}}[1h]) >= 2");
-        until("Prometheus knows all instances", || self.ask(&looked).len() == 3);
+        until("Prometheus knows all instances", || self.query(&scraped_twice).len() == 3);
     }
 
     /// The alerts that have fired so far.
     pub(crate) fn fired(&self, service: &str) -> Vec<String> {
         let alerts = format!("ALERTS{{alertstate=\"firing\", job=\"{service}\"}}");
-        let fired = self.ask(&format!("sum by (alertname) (max_over_time({alerts}[1h]))"));
+        let fired = self.query(&format!("sum by (alertname) (max_over_time({alerts}[1h]))"));
         fired.into_iter().filter_map(|(mut labels, _)| labels.remove("alertname")).collect()
     }
 
-    /// What has been counted, over all instances.
+    /// The nonzero counters, summed over all instances.
     pub(crate) fn counted(&self, service: &str) -> Vec<String> {
         let counters = METRICS.iter().filter(|metric| metric.kind == MetricKind::Counter);
         let each = counters.flat_map(|metric| {
             let all = format!("max_over_time({}{{job=\"{service}\"}}[1h])", metric.name);
-            let counted = self.ask(&format!("sum without (instance, job) ({all}) > 0"));
+            let counted = self.query(&format!("sum without (instance, job) ({all}) > 0"));
             counted.into_iter().map(|(labels, value)| {
                 let labels: Vec<_> = labels.into_values().collect();
                 format!("{} {} {value}", metric.name, labels.join(" "))
@@ -96,19 +99,19 @@ impl Prometheus {
     }
 
     /// The result of a query: sets of labels, each with its value.
-    fn ask(&self, query: &str) -> Vec<(BTreeMap<String, String>, String)> {
+    fn query(&self, query: &str) -> Vec<(BTreeMap<String, String>, String)> {
         let query =
             percent_encoding::utf8_percent_encode(query, percent_encoding::NON_ALPHANUMERIC);
-        let answer = self.get(&format!("/api/v1/query?query={query}")).unwrap();
+        let response = self.get(&format!("/api/v1/query?query={query}")).unwrap();
 
-        let (_head, body) = answer.split_once("\r\n\r\n").unwrap();
-        let answer: Value = serde_json::from_str(body).unwrap();
-        assert_eq!(answer["status"], "success", "{answer}");
+        let (_head, body) = response.split_once("\r\n\r\n").unwrap();
+        let response: Value = serde_json::from_str(body).unwrap();
+        assert_eq!(response["status"], "success", "{response}");
 
-        let series = answer["data"]["result"].as_array().unwrap().iter();
-        let read = |one: &Value| {
-            let value = one["value"][1].as_str().unwrap().to_owned();
-            (serde_json::from_value(one["metric"].clone()).unwrap(), value)
+        let series = response["data"]["result"].as_array().unwrap().iter();
+        let read = |sample: &Value| {
+            let value = sample["value"][1].as_str().unwrap().to_owned();
+            (serde_json::from_value(sample["metric"].clone()).unwrap(), value)
         };
         series.map(read).collect()
     }
@@ -116,21 +119,21 @@ impl Prometheus {
     fn get(&self, path: &str) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 }
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _gone = self.child.wait();
+        let _already_exited = self.child.kill();
+        let _already_exited = self.child.wait();
     }
 }
 
-/// The alert rules, with the short minutes of this drill.
-fn hurried(rules: &str) -> String {
+/// Scales the durations in the alert rules to the drill's shortened minute.
+fn accelerate_rules(rules: &str) -> String {
     (1..=10).fold(rules.to_owned(), |rules, minutes| {
         let seconds = MINUTE.as_secs() * minutes;
         rules

@@ -2,33 +2,32 @@
 
 use std::time::Duration;
 
-/// How many lines the log of an ordinary day may have, over all instances. The beginning and the
-/// end of each leader's term have a line besides.
-const FEW: usize = 9;
+/// The limit on log lines in normal operation, over all instances. It excludes the lines for the
+/// start and end of each leader's term.
+const MAX_NORMAL_LOG_LINES: usize = 9;
 
-/// From these texts on, a line differs from lock to lock.
+/// The fields at which the lock-specific part of a log line starts.
 const DETAILS: [&str; 5] = [" key=", " server=", ", operation=", ", key=", " token="];
 
 pub(crate) struct Report {
     pub(crate) name: &'static str,
-    pub(crate) what: &'static str,
-    /// The alerts that have to fire, and those that may.
-    pub(crate) must: &'static [&'static str],
-    pub(crate) may: &'static [&'static str],
-    /// What the instances said, and how long after the event began.
+    pub(crate) description: &'static str,
+    pub(crate) required_alerts: &'static [&'static str],
+    pub(crate) allowed_alerts: &'static [&'static str],
+    /// The instances' output, with each line's time since the start of the event.
     pub(crate) lines: Vec<(Duration, String)>,
     pub(crate) counted: Vec<String>,
     pub(crate) fired: Vec<String>,
 }
 
 impl Report {
-    /// Prints the report, and returns whether all was as it should be.
+    /// Prints the report, and returns whether the alerts and the log were as expected.
     pub(crate) fn print(&self) -> bool {
-        let Self { name, what, .. } = self;
-        println!("\n== {name}: {what}");
-        for (who, heading) in [("client: ", "clients"), ("log: ", "log")] {
-            println!("{heading}: {} lines", self.said(who).count());
-            self.print_once_each(who);
+        let Self { name, description, .. } = self;
+        println!("\n== {name}: {description}");
+        for (prefix, heading) in [("client: ", "clients"), ("log: ", "log")] {
+            println!("{heading}: {} lines", self.lines_with_prefix(prefix).count());
+            self.print_grouped(prefix);
         }
 
         println!("metrics:");
@@ -41,70 +40,71 @@ impl Report {
             println!("  {fired}");
         }
 
-        let wrong = self.what_is_wrong();
-        println!("{}", if wrong.is_empty() { "as it should be" } else { "WRONG:" });
-        for line in &wrong {
+        let problems = self.find_problems();
+        println!("{}", if problems.is_empty() { "as it should be" } else { "WRONG:" });
+        for line in &problems {
             println!("  {line}");
         }
-        wrong.is_empty()
+        problems.is_empty()
     }
 
     /// A line for each alert that is missing or unexpected, and for a log that is too long.
-    fn what_is_wrong(&self) -> Vec<String> {
-        let Self { must, may, .. } = self;
+    fn find_problems(&self) -> Vec<String> {
+        let Self { required_alerts, allowed_alerts, .. } = self;
         let fired = |alert: &&str| self.fired.iter().any(|name| name == alert);
-        let mut wrong: Vec<_> = must
+        let mut problems: Vec<_> = required_alerts
             .iter()
             .filter(|alert| !fired(alert))
             .map(|alert| format!("{alert} did not fire"))
             .collect();
 
-        let known = |alert: &str| must.contains(&alert) || may.contains(&alert);
-        let others = self.fired.iter().filter(|alert| !known(alert));
-        wrong.extend(others.map(|alert| format!("{alert} fired")));
+        let is_expected =
+            |alert: &str| required_alerts.contains(&alert) || allowed_alerts.contains(&alert);
+        let others = self.fired.iter().filter(|alert| !is_expected(alert));
+        problems.extend(others.map(|alert| format!("{alert} fired")));
 
-        if must.is_empty() {
-            let (of_terms, others): (Vec<_>, Vec<_>) =
-                self.said("log: ").partition(|(_, line)| line.contains(" term="));
-            if others.len() > FEW {
-                wrong.push(format!("more than {FEW} lines in the log"));
+        if required_alerts.is_empty() {
+            let (term_lines, others): (Vec<_>, Vec<_>) =
+                self.lines_with_prefix("log: ").partition(|(_, line)| line.contains(" term="));
+            if others.len() > MAX_NORMAL_LOG_LINES {
+                problems.push(format!("more than {MAX_NORMAL_LOG_LINES} lines in the log"));
             }
 
             // One term began before the event.
-            let terms = 1 + self.said("client: leads").count();
-            if of_terms.len() > 2 * terms {
-                wrong.push(format!("{} lines in the log for {terms} terms", of_terms.len()));
+            let terms = 1 + self.lines_with_prefix("client: leads").count();
+            if term_lines.len() > 2 * terms {
+                problems.push(format!("{} lines in the log for {terms} terms", term_lines.len()));
             }
         }
 
-        wrong
+        problems
     }
 
-    fn said(&self, who: &str) -> impl Iterator<Item = (Duration, &str)> {
-        self.lines.iter().filter_map(move |(at, line)| Some((*at, line.strip_prefix(who)?)))
+    fn lines_with_prefix(&self, prefix: &str) -> impl Iterator<Item = (Duration, &str)> {
+        self.lines.iter().filter_map(move |(at, line)| Some((*at, line.strip_prefix(prefix)?)))
     }
 
-    /// Prints the first of the lines that say the same, and how many there are.
-    fn print_once_each(&self, who: &str) {
-        let mut groups: Vec<Alike<'_>> = Vec::new();
-        for (at, line) in self.said(who) {
+    /// Groups the lines by message, and prints each group's first line and size.
+    fn print_grouped(&self, prefix: &str) {
+        let mut groups: Vec<LineGroup<'_>> = Vec::new();
+        for (at, line) in self.lines_with_prefix(prefix) {
             let details = DETAILS.iter().filter_map(|detail| line.find(detail)).min();
-            let gist = &line[..details.unwrap_or(line.len())];
-            match groups.iter_mut().find(|group| group.gist == gist) {
+            let message = &line[..details.unwrap_or(line.len())];
+            match groups.iter_mut().find(|group| group.message == message) {
                 Some(group) => group.times += 1,
-                None => groups.push(Alike { gist, first: line, first_at: at, times: 1 }),
+                None => groups.push(LineGroup { message, first: line, first_at: at, times: 1 }),
             }
         }
 
-        for Alike { first, first_at, times, .. } in groups {
+        for LineGroup { first, first_at, times, .. } in groups {
             println!("  {:>5.1} s {times:>4} x  {first}", first_at.as_secs_f64());
         }
     }
 }
 
 /// Lines that differ only in their details.
-struct Alike<'a> {
-    gist: &'a str,
+struct LineGroup<'a> {
+    message: &'a str,
     first: &'a str,
     first_at: Duration,
     times: usize,

@@ -27,13 +27,13 @@ impl Service {
         Self { name, ports: [(); 3].map(|()| free_port()) }
     }
 
-    /// Starts the server, waits until it grants, and starts the instances.
-    pub(crate) fn start(self) -> Running {
+    /// Starts the server, waits out its quarantine, and starts the instances.
+    pub(crate) fn start(self) -> RunningService {
         let server = RedisServer::start();
         wait_for_the_quarantine(&server);
         let lines = Lines::default();
         let instances = self.ports.map(|port| Some(Instance::start(&server.url(), port, &lines)));
-        Running { ports: self.ports, server, instances, lines }
+        RunningService { ports: self.ports, server, instances, lines }
     }
 }
 
@@ -49,21 +49,20 @@ async fn wait_for_the_quarantine(server: &RedisServer) {
     }
 }
 
-/// Waits, while the servers and instances go on.
+/// Blocks this thread, while the servers and instances keep running.
 #[allow(clippy::disallowed_methods, reason = "for how long something is so")]
 pub(crate) fn pause(time: Duration) {
     thread::sleep(time);
 }
 
-/// A service at work.
-pub(crate) struct Running {
+pub(crate) struct RunningService {
     ports: [u16; 3],
     pub(crate) server: RedisServer,
     instances: [Option<Instance>; 3],
     pub(crate) lines: Lines,
 }
 
-impl Running {
+impl RunningService {
     /// Stops and starts each instance, one after the other.
     pub(crate) fn deploy(&mut self) {
         for (instance, port) in self.instances.iter_mut().zip(self.ports) {
@@ -78,12 +77,12 @@ impl Running {
     /// Kills the instance that leads.
     pub(crate) fn kill_the_leader(&mut self) {
         let leader = self.lines.leader();
-        let place = self.ports.iter().position(|port| *port == leader).unwrap();
+        let index = self.ports.iter().position(|port| *port == leader).unwrap();
         // Dropping an instance kills it.
-        self.instances[place] = None;
+        self.instances[index] = None;
     }
 
-    /// Ends every instance as a deployment does.
+    /// Stops every instance gracefully.
     pub(crate) fn stop(&mut self) {
         for instance in self.instances.iter_mut().filter_map(Option::take) {
             instance.stop();
@@ -93,9 +92,9 @@ impl Running {
 
 struct Instance {
     child: Child,
-    /// The instance ends when this is closed.
+    /// The instance exits when this is closed.
     input: Option<ChildStdin>,
-    reading: Option<thread::JoinHandle<()>>,
+    reader: Option<thread::JoinHandle<()>>,
 }
 
 impl Instance {
@@ -110,13 +109,13 @@ impl Instance {
         let output = child.stdout.take().unwrap();
 
         let lines = lines.clone();
-        let reading = thread::spawn(move || {
+        let reader = thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 lines.push(port, line);
             }
         });
 
-        Self { child, input, reading: Some(reading) }
+        Self { child, input, reader: Some(reader) }
     }
 
     fn stop(mut self) {
@@ -127,27 +126,27 @@ impl Instance {
 
 impl Drop for Instance {
     fn drop(&mut self) {
-        let _gone = self.child.kill();
-        let _gone = self.child.wait();
-        if let Some(reading) = self.reading.take() {
-            reading.join().unwrap();
+        let _already_exited = self.child.kill();
+        let _already_exited = self.child.wait();
+        if let Some(reader) = self.reader.take() {
+            reader.join().unwrap();
         }
     }
 }
 
-/// What the instances of a service said.
+/// The combined output of a service's instances.
 #[derive(Clone, Default)]
-pub(crate) struct Lines(Arc<Said>);
+pub(crate) struct Lines(Arc<Output>);
 
 #[derive(Default)]
-struct Said {
+struct Output {
     clock: SystemClock,
     lines: Mutex<Vec<Line>>,
 }
 
 struct Line {
     at: Timestamp,
-    /// Who said it.
+    /// The metrics port of the instance that printed the line.
     port: u16,
     text: String,
 }
@@ -173,7 +172,7 @@ impl Lines {
         later.map(|line| (line.at.since(began), line.text.clone())).collect()
     }
 
-    /// Who became the leader last.
+    /// Returns the port of the most recent leader, and waits if there is none yet.
     fn leader(&self) -> u16 {
         let lead = || {
             let lines = self.all();

@@ -5,27 +5,27 @@ use std::{collections::BTreeMap, sync::Mutex};
 use bb8_redis::{RedisConnectionManager, bb8::Pool};
 use redis::AsyncCommands as _;
 
-use super::{Problem, locked};
+use super::{BoxError, locked};
 
-/// For how many seconds a recipe's data stays in Redis.
-const KEPT: i64 = 600;
+/// How long a recipe's data stays in Redis.
+const DATA_TTL_SECS: i64 = 600;
 
-/// Numbers, by the number of their row.
+/// Maps row numbers to values.
 pub(crate) type Table = BTreeMap<usize, i64>;
 
-/// Tables by their names. Each read and each write is a request of its own.
+/// Named tables. Each read and each write is a separate request.
 pub(crate) enum Database {
     Memory(Mutex<BTreeMap<String, Table>>),
     Redis { pool: Pool<RedisConnectionManager>, prefix: String },
 }
 
 impl Database {
-    pub(super) async fn connect(url: &str, prefix: &str) -> Result<Self, Problem> {
+    pub(super) async fn connect(url: &str, prefix: &str) -> Result<Self, BoxError> {
         let pool = Pool::builder().build(RedisConnectionManager::new(url)?).await?;
         Ok(Self::Redis { pool, prefix: format!("{prefix}:data:") })
     }
 
-    pub(crate) async fn read(&self, table: &str) -> Result<Table, Problem> {
+    pub(crate) async fn read(&self, table: &str) -> Result<Table, BoxError> {
         match self {
             Self::Memory(tables) => Ok(locked(tables).get(table).cloned().unwrap_or_default()),
             Self::Redis { pool, prefix } => {
@@ -34,7 +34,7 @@ impl Database {
         }
     }
 
-    pub(crate) async fn write(&self, table: &str, row: usize, value: i64) -> Result<(), Problem> {
+    pub(crate) async fn write(&self, table: &str, row: usize, value: i64) -> Result<(), BoxError> {
         match self {
             Self::Memory(tables) => {
                 locked(tables).entry(table.to_owned()).or_default().insert(row, value);
@@ -42,7 +42,7 @@ impl Database {
             Self::Redis { pool, prefix } => {
                 let name = format!("{prefix}{table}");
                 let mut write = redis::pipe();
-                write.atomic().hset(&name, row, value).expire(&name, KEPT);
+                write.atomic().hset(&name, row, value).expire(&name, DATA_TTL_SECS);
                 write.exec_async(&mut *pool.get().await?).await?;
             }
         }

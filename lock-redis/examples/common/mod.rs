@@ -22,8 +22,7 @@ pub(crate) use self::database::Database;
 /// How long a recipe may take; each ends within seconds.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Why a recipe has failed.
-pub(crate) type Problem = Box<dyn Error + Send + Sync>;
+pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Runs in memory unless told otherwise; its last line says how it went.
 ///
@@ -35,8 +34,8 @@ struct Args {
     redis: Option<String>,
 }
 
-/// Where a recipe runs. Each of its lockers stands for a process.
-pub(crate) struct Place {
+/// A recipe's lock server and database. Each of its lockers represents a process.
+pub(crate) struct Environment {
     server: Server,
     pub(crate) database: Arc<Database>,
     runtime: Runtime,
@@ -48,8 +47,8 @@ enum Server {
     Redis(Box<RedisConfig>),
 }
 
-impl Place {
-    async fn open(args: Args) -> Result<Self, Problem> {
+impl Environment {
+    async fn open(args: Args) -> Result<Self, BoxError> {
         let runtime = Runtime::tokio();
         let (server, database) = match args.redis {
             None => {
@@ -68,8 +67,8 @@ impl Place {
         Ok(Self { server, database: Arc::new(database), runtime, lockers: Mutex::default() })
     }
 
-    /// Another connection to the locks.
-    pub(crate) async fn backend(&self) -> Result<Arc<dyn LockBackend>, Problem> {
+    /// Opens a new connection to the lock server.
+    pub(crate) async fn backend(&self) -> Result<Arc<dyn LockBackend>, BoxError> {
         Ok(match &self.server {
             Server::Memory(backend) => Arc::<MemoryBackend>::clone(backend),
             Server::Redis(config) => Arc::new(RedisConfig::clone(config).connect().await?),
@@ -77,7 +76,7 @@ impl Place {
     }
 
     /// A locker for a process of this name.
-    pub(crate) async fn locker(&self, name: &str) -> Result<Locker, Problem> {
+    pub(crate) async fn locker(&self, name: &str) -> Result<Locker, BoxError> {
         self.locker_on(self.backend().await?, name)
     }
 
@@ -86,14 +85,14 @@ impl Place {
         &self,
         backend: Arc<dyn LockBackend>,
         name: &str,
-    ) -> Result<Locker, Problem> {
+    ) -> Result<Locker, BoxError> {
         let locker = Locker::from_arc(backend, Config::builder().label(name).build()?);
         locked(&self.lockers).push(locker.clone());
         Ok(locker)
     }
 
-    /// A store that refuses a holder who comes too late.
-    pub(crate) async fn store(&self) -> Result<Arc<dyn FencedStore>, Problem> {
+    /// A fenced store, which rejects stale holders.
+    pub(crate) async fn store(&self) -> Result<Arc<dyn FencedStore>, BoxError> {
         Ok(match &self.server {
             Server::Memory(_) => Arc::new(FencedMemory::new()),
             Server::Redis(config) => {
@@ -105,53 +104,53 @@ impl Place {
     async fn close(self) {
         let lockers = std::mem::take(&mut *locked(&self.lockers));
         for locker in lockers {
-            let _what_is_left_expires = locker.shutdown(Duration::from_secs(5)).await;
+            let _remaining_leases_expire = locker.shutdown(Duration::from_secs(5)).await;
         }
     }
 }
 
 /// Runs a recipe, and prints its result as the last line.
-pub(crate) fn run(recipe: impl AsyncFnOnce(&Place) -> Result<String, Problem>) -> ExitCode {
+pub(crate) fn run(recipe: impl AsyncFnOnce(&Environment) -> Result<String, BoxError>) -> ExitCode {
     let args = Args::parse();
-    let threads = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(threads) => threads,
-        Err(error) => return say(2, format_args!("could not be run: {error}")),
+    let executor = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(executor) => executor,
+        Err(error) => return print_result(2, format_args!("could not be run: {error}")),
     };
 
-    threads.block_on(async {
-        let place = match Place::open(args).await {
-            Ok(place) => place,
-            Err(error) => return say(2, format_args!("could not be run: {error}")),
+    executor.block_on(async {
+        let env = match Environment::open(args).await {
+            Ok(env) => env,
+            Err(error) => return print_result(2, format_args!("could not be run: {error}")),
         };
 
-        let deadline = place.runtime.now() + TIMEOUT;
-        let outcome = timeout_at(place.runtime.clock(), deadline, recipe(&place)).await;
+        let deadline = env.runtime.now() + TIMEOUT;
+        let outcome = timeout_at(env.runtime.clock(), deadline, recipe(&env)).await;
         let outcome = outcome.unwrap_or_else(|| Err(format!("no end within {TIMEOUT:?}").into()));
-        place.close().await;
+        env.close().await;
 
         match outcome {
-            Ok(held) => say(0, format_args!("ok: {held}")),
-            Err(problem) => say(1, format_args!("failed: {problem}")),
+            Ok(summary) => print_result(0, format_args!("ok: {summary}")),
+            Err(error) => print_result(1, format_args!("failed: {error}")),
         }
     })
 }
 
-fn say(status: u8, line: impl Display) -> ExitCode {
+fn print_result(status: u8, line: impl Display) -> ExitCode {
     let _stdout_may_be_closed = writeln!(io::stdout(), "{line}");
     ExitCode::from(status)
 }
 
-/// Work that takes its time.
-pub(crate) async fn work(locker: &Locker, millis: u64) {
+/// Sleeps in place of real work.
+pub(crate) async fn simulate_work(locker: &Locker, millis: u64) {
     locker.runtime().sleep(Duration::from_millis(millis)).await;
 }
 
-/// Fails with the message `otherwise` unless an invariant of the recipe holds.
-pub(crate) fn ensure(holds: bool, otherwise: impl Display) -> Result<(), Problem> {
-    if holds { Ok(()) } else { Err(otherwise.to_string().into()) }
+/// Fails with `message` unless an invariant of the recipe holds.
+pub(crate) fn ensure(condition: bool, message: impl Display) -> Result<(), BoxError> {
+    if condition { Ok(()) } else { Err(message.to_string().into()) }
 }
 
-/// Locks a mutex of this process, also after a panic.
+/// Locks a mutex of this process, even if it is poisoned.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

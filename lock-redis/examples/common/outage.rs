@@ -15,16 +15,16 @@ use leasehold::{
     },
 };
 
-/// While `away`, every operation fails as if the server could not be reached.
+/// While `is_down`, every operation fails as if the server could not be reached.
 #[derive(Debug)]
 pub(crate) struct Outage {
     pub(crate) inner: Arc<dyn LockBackend>,
-    pub(crate) away: Arc<AtomicBool>,
+    pub(crate) is_down: Arc<AtomicBool>,
 }
 
 impl Outage {
     fn reachable(&self) -> Result<&dyn LockBackend> {
-        if self.away.load(Ordering::SeqCst) {
+        if self.is_down.load(Ordering::SeqCst) {
             let message = "the server could not be reached";
             return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
         }

@@ -20,14 +20,14 @@ pub struct Shop {
     stock: Arc<dyn Stock>,
 }
 
-/// Where the number of pieces is kept. A refused access did nothing.
+/// Stores the item count. A rejected access returns `None` and has no effect.
 #[async_trait]
 pub trait Stock: Send + Sync {
     async fn count(&self, fence: Fence) -> Option<u32>;
     async fn set_count(&self, fence: Fence, count: u32) -> Option<()>;
 }
 
-/// What became of a sale.
+/// The outcome of a sale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sale {
     Sold,
@@ -39,20 +39,20 @@ impl Shop {
     pub async fn sell(&self) -> Sale {
         let Ok(lease) = self.locker.acquire("stock").await else { return Sale::TryLater };
         let Some(count) = self.stock.count(lease.fence()).await else { return Sale::TryLater };
-        let Some(less) = count.checked_sub(1) else { return Sale::SoldOut };
+        let Some(left) = count.checked_sub(1) else { return Sale::SoldOut };
 
         // This check is no proof: the process may be paused right after it.
         if !lease.is_valid() {
             return Sale::TryLater;
         }
-        let written = self.stock.set_count(lease.fence(), less).await;
+        let written = self.stock.set_count(lease.fence(), left).await;
         written.map_or(Sale::TryLater, |()| Sale::Sold)
     }
 }
 
-// Its store, as the simulation has it.
+// The simulated store.
 
-/// The number of pieces, and the newest fence that was seen.
+/// The number of items, and the newest fence that was seen.
 pub struct Shelf {
     count: u32,
     gate: Option<FenceGate>,
@@ -77,16 +77,16 @@ impl Stock for FakeStock {
     }
 }
 
-// What the harness needs.
+// The harness adapter.
 
-/// How many pieces there are.
-const PIECES: u32 = 2;
+/// The initial stock.
+const ITEMS: u32 = 2;
 
-/// Sells one piece.
+/// Sells one item.
 #[derive(Clone, Debug)]
 pub struct Sell;
 
-/// The inventory, with or without a stock that looks at fences.
+/// The inventory, with or without a stock that checks fences.
 pub struct Inventory {
     pub fenced: bool,
 }
@@ -98,7 +98,7 @@ impl Subject for Inventory {
     type Out = Sale;
 
     fn store(&self) -> Shelf {
-        Shelf { count: PIECES, gate: self.fenced.then(FenceGate::default) }
+        Shelf { count: ITEMS, gate: self.fenced.then(FenceGate::default) }
     }
 
     fn shows(shelf: &Shelf) -> Option<String> {
@@ -119,6 +119,6 @@ impl Subject for Inventory {
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let sold = end.outputs().filter(|sale| **sale == Sale::Sold).count();
-        if sold <= PIECES as usize { Ok(()) } else { Err(format!("oversold: {sold} of {PIECES}")) }
+        if sold <= ITEMS as usize { Ok(()) } else { Err(format!("oversold: {sold} of {ITEMS}")) }
     }
 }

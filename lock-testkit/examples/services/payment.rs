@@ -18,16 +18,16 @@ pub struct Till {
     idempotent: bool,
 }
 
-/// The bank, and the books of the shop. No fence reaches the bank: it belongs to somebody else.
+/// The bank and the shop's records. The bank is a third party, so it can't be fenced.
 #[async_trait]
 pub trait Bank: Send + Sync {
     async fn is_paid(&self, order: u32) -> bool;
-    /// Takes money; with a key only the first time that it is shown.
+    /// Charges the order, unless the idempotency key has been used before.
     async fn charge(&self, order: u32, key: Option<String>);
     async fn note_paid(&self, order: u32);
 }
 
-/// What became of a payment.
+/// The outcome of a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Payment {
     Charged,
@@ -54,9 +54,9 @@ impl Till {
     }
 }
 
-// Its store, as the simulation has it.
+// The simulated store.
 
-/// What was charged, and what is known of it.
+/// The bank's charges and idempotency keys, and the orders recorded as paid.
 #[derive(Default)]
 pub struct Books {
     charged: Vec<u32>,
@@ -84,7 +84,7 @@ impl Bank for SimStore<Books> {
     }
 }
 
-// What the harness needs.
+// The harness adapter.
 
 /// Pays an order.
 #[derive(Clone, Debug)]
@@ -128,7 +128,7 @@ impl Subject for Paying {
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let mut seen = BTreeSet::new();
-        let twice = end.store.charged.iter().find(|order| !seen.insert(**order));
-        twice.map_or(Ok(()), |order| Err(format!("order {order} was charged twice")))
+        let duplicate = end.store.charged.iter().find(|order| !seen.insert(**order));
+        duplicate.map_or(Ok(()), |order| Err(format!("order {order} was charged twice")))
     }
 }

@@ -20,7 +20,7 @@ pub struct Account {
     cell: Arc<dyn Balance>,
 }
 
-/// Where the balance is kept. A refused access did nothing.
+/// Stores the balance. A rejected access returns `None` and has no effect.
 #[async_trait]
 pub trait Balance: Send + Sync {
     async fn read(&self, fence: Fence) -> Option<i64>;
@@ -28,7 +28,7 @@ pub trait Balance: Send + Sync {
 }
 
 impl Account {
-    /// The balance afterwards; `None` if nothing was done.
+    /// Returns the new balance, or `None` if nothing was deposited.
     pub async fn deposit(&self, amount: i64) -> Option<i64> {
         let lease = self.locker.acquire("account").await.ok()?;
         let balance = self.cell.read(lease.fence()).await? + amount;
@@ -41,7 +41,7 @@ impl Account {
     }
 }
 
-// Its store, as the simulation has it.
+// The simulated store.
 
 /// The balance, and the newest fence that was seen.
 pub struct Cell {
@@ -54,24 +54,24 @@ pub struct Cell {
 impl Balance for SimStore<Cell> {
     async fn read(&self, fence: Fence) -> Option<i64> {
         let read = move |cell: &mut Cell| {
-            let open = !cell.fence_reads || cell.gate.admit(fence) == Admission::Admitted;
-            open.then_some(cell.balance)
+            let admitted = !cell.fence_reads || cell.gate.admit(fence) == Admission::Admitted;
+            admitted.then_some(cell.balance)
         };
         self.access("read", read).await
     }
 
     async fn write(&self, fence: Fence, balance: i64) -> Option<()> {
         let write = move |cell: &mut Cell| {
-            let open = cell.gate.admit(fence) == Admission::Admitted;
-            open.then(|| cell.balance = balance)
+            let admitted = cell.gate.admit(fence) == Admission::Admitted;
+            admitted.then(|| cell.balance = balance)
         };
         self.access("write", write).await
     }
 }
 
-// What the harness needs.
+// The harness adapter.
 
-/// Pays in an amount.
+/// Deposits an amount.
 #[derive(Clone, Debug)]
 pub struct Deposit(i64);
 
@@ -107,8 +107,8 @@ impl Subject for Deposits {
     }
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        // A deposit answers the balance that it leaves, or did nothing.
-        end.linearizable_by(0, |sum, Deposit(amount), answer| match answer {
+        // A deposit returns the new balance, or has no effect.
+        end.linearizable_by(0, |sum, Deposit(amount), response| match response {
             Some(None) => Some(*sum),
             Some(Some(balance)) if *balance != sum + amount => None,
             _ => Some(sum + amount),

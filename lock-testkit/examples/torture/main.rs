@@ -50,7 +50,7 @@ struct Arguments {
 
 /// The time limit, the first seed, and the greatest number of programs.
 #[derive(Clone, Copy, Debug)]
-struct Plan {
+struct SearchOptions {
     seconds: u64,
     seed: u64,
     programs: u64,
@@ -58,32 +58,32 @@ struct Plan {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let replay = match arguments.replay.as_deref().map(program).transpose() {
+    let replay = match arguments.replay.as_deref().map(parse_program).transpose() {
         Ok(replay) => replay,
-        Err(message) => return unusable(&message),
+        Err(message) => return report_error(&message),
     };
 
     let Arguments { seconds, seed, programs, .. } = arguments;
-    let plan = Plan { seconds, seed, programs };
+    let options = SearchOptions { seconds, seed, programs };
     let ran = match (&arguments.redis, &replay) {
-        (None, None) => Ok(memory::run(plan)),
+        (None, None) => Ok(memory::run(options)),
         (None, Some(program)) => Ok(memory::replay(program)),
-        (Some(url), replay) => redis::run(url, plan, replay.as_ref()),
+        (Some(url), replay) => redis::run(url, options, replay.as_ref()),
     };
 
     match ran {
         Ok(tally) => tally.conclude(replay.is_some()),
-        Err(error) => unusable(&error.to_string()),
+        Err(error) => report_error(&error.to_string()),
     }
 }
 
-fn unusable(message: &str) -> ExitCode {
+fn report_error(message: &str) -> ExitCode {
     eprintln!("torture: {message}");
     ExitCode::from(2)
 }
 
-/// The program that a text or a seed stands for.
-fn program(text: &str) -> Result<Program, String> {
+/// Parses a program's text, or generates it from `PROFILE:SEED`.
+fn parse_program(text: &str) -> Result<Program, String> {
     let Some((profile, seed)) = text.split_once(':') else {
         return text
             .parse()
@@ -96,32 +96,32 @@ fn program(text: &str) -> Result<Program, String> {
 }
 
 /// A progress bar of seconds. It is hidden without a terminal.
-fn bar(plan: Plan) -> ProgressBar {
-    let bar = ProgressBar::new(plan.seconds);
+fn bar(options: SearchOptions) -> ProgressBar {
+    let bar = ProgressBar::new(options.seconds);
     let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} s  {msg}");
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-/// What is left of the time.
+/// Tracks the time limit of a search.
 #[derive(Debug)]
-struct Watch {
+struct Timer {
     runtime: Runtime,
     start: leasehold::Timestamp,
     length: Duration,
 }
 
-impl Watch {
+impl Timer {
     fn new(seconds: u64) -> Self {
         let runtime = Runtime::tokio();
         let start = runtime.now();
         Self { runtime, start, length: Duration::from_secs(seconds) }
     }
 
-    fn spent(&self) -> Duration {
+    fn elapsed(&self) -> Duration {
         self.runtime.now().since(self.start)
     }
 
-    fn is_over(&self) -> bool {
-        self.spent() >= self.length
+    fn has_expired(&self) -> bool {
+        self.elapsed() >= self.length
     }
 }

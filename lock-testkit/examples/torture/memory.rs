@@ -15,11 +15,11 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    Plan, Watch, bar,
+    SearchOptions, Timer, bar,
     tally::{Tally, report},
 };
 
-/// Given-up ids are remembered for longer than any program runs.
+/// Abandoned IDs are remembered for longer than any program runs.
 fn backend(runtime: Runtime) -> MemoryBackend {
     let time = Duration::from_secs(24 * 60 * 60);
     MemoryBackend::with_retention(runtime, Retention { time, ..Retention::default() })
@@ -29,23 +29,23 @@ fn on_memory(program: &Program) -> CheckedRun {
     on_virtual_time(program, backend)
 }
 
-pub(crate) fn run(plan: Plan) -> Tally {
-    let watch = Watch::new(plan.seconds);
-    let bar = bar(plan);
+pub(crate) fn run(options: SearchOptions) -> Tally {
+    let timer = Timer::new(options.seconds);
+    let bar = bar(options);
     let next = AtomicU64::new(0);
 
     let work = || {
         let mut tally = Tally::default();
-        while !watch.is_over() {
+        while !timer.has_expired() {
             let number = next.fetch_add(1, Ordering::Relaxed);
-            if number >= plan.programs {
+            if number >= options.programs {
                 break;
             }
             if tally.programs().is_multiple_of(256) {
                 bar.set_message(format!("{number} programs"));
-                bar.set_position(watch.spent().as_secs());
+                bar.set_position(timer.elapsed().as_secs());
             }
-            check_program(plan.seed, number, &mut tally);
+            check_program(options.seed, number, &mut tally);
         }
         tally
     };
@@ -61,7 +61,7 @@ pub(crate) fn run(plan: Plan) -> Tally {
     });
 
     bar.finish_and_clear();
-    total.took = watch.spent();
+    total.duration = timer.elapsed();
     total
 }
 

@@ -7,17 +7,17 @@ use leasehold_redis::RedisBackend;
 use leasehold_testkit::generate::{Program, ServerCheck};
 
 use crate::{
-    Plan, Watch, bar,
+    SearchOptions, Timer, bar,
     tally::{Tally, report},
 };
 
-/// How many programs run between two looks at the time.
-const ROUND: u64 = 24;
+/// How many programs run between two checks of the time limit.
+const BATCH_SIZE: u64 = 24;
 
 /// Each client of a program has its own connection.
 const CONNECTIONS: usize = 4;
 
-pub(crate) fn run(url: &str, plan: Plan, replay: Option<&Program>) -> Result<Tally> {
+pub(crate) fn run(url: &str, options: SearchOptions, replay: Option<&Program>) -> Result<Tally> {
     let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let tokio = tokio.map_err(|error| leasehold::Error::unsupported(error.to_string()))?;
 
@@ -30,7 +30,7 @@ pub(crate) fn run(url: &str, plan: Plan, replay: Option<&Program>) -> Result<Tal
 
         let check = ServerCheck::new(&clients).await?;
         let arguments = format!("--redis {url} ");
-        let Some(program) = replay else { return Ok(search(&check, &arguments, plan).await) };
+        let Some(program) = replay else { return Ok(search(&check, &arguments, options).await) };
 
         let mut tally = Tally::default();
         let ran = check.run(program).await;
@@ -40,14 +40,14 @@ pub(crate) fn run(url: &str, plan: Plan, replay: Option<&Program>) -> Result<Tal
     })
 }
 
-async fn search(check: &ServerCheck, arguments: &str, plan: Plan) -> Tally {
-    let watch = Watch::new(plan.seconds);
-    let bar = bar(plan);
+async fn search(check: &ServerCheck, arguments: &str, options: SearchOptions) -> Tally {
+    let timer = Timer::new(options.seconds);
+    let bar = bar(options);
     let mut tally = Tally::default();
 
-    while tally.programs() < plan.programs && !watch.is_over() {
-        let first = plan.seed.wrapping_add(tally.programs()).min(u64::MAX - ROUND);
-        let programs = ROUND.min(plan.programs - tally.programs());
+    while tally.programs() < options.programs && !timer.has_expired() {
+        let first = options.seed.wrapping_add(tally.programs()).min(u64::MAX - BATCH_SIZE);
+        let programs = BATCH_SIZE.min(options.programs - tally.programs());
         match check.search(first..first + programs).await {
             Ok(evidence) => tally.passed(programs, evidence),
             Err(found) => {
@@ -59,10 +59,10 @@ async fn search(check: &ServerCheck, arguments: &str, plan: Plan) -> Tally {
         }
 
         bar.set_message(tally.line());
-        bar.set_position(watch.spent().as_secs());
+        bar.set_position(timer.elapsed().as_secs());
     }
 
     bar.finish_and_clear();
-    tally.took = watch.spent();
+    tally.duration = timer.elapsed();
     tally
 }

@@ -1,4 +1,4 @@
-//! The results so far.
+//! Counts the results, and reports failures.
 
 use std::{
     env,
@@ -22,11 +22,11 @@ pub(crate) struct Tally {
     programs: u64,
     evidence: Evidence,
     violations: u64,
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
 }
 
-/// So many failures are reported in full.
-const REPORTED: u64 = 5;
+/// The number of failures that are reported in full.
+const MAX_REPORTS: u64 = 5;
 
 impl Tally {
     /// Counts a run, and returns whether it is a failure that should be reported.
@@ -34,7 +34,7 @@ impl Tally {
         self.programs += 1;
         self.evidence += Evidence::of(&ran.history);
         self.violations += u64::from(ran.finding.is_some());
-        ran.finding.is_some() && self.violations <= REPORTED
+        ran.finding.is_some() && self.violations <= MAX_REPORTS
     }
 
     /// Counts programs that passed.
@@ -63,9 +63,9 @@ impl Tally {
     pub(crate) fn conclude(&self, replayed: bool) -> ExitCode {
         let vacuous = self.evidence.is_vacuous() && !replayed;
         println!("evidence: {}", self.evidence);
-        if !replayed && !self.took.is_zero() {
+        if !replayed && !self.duration.is_zero() {
             let programs = f64::from(u32::try_from(self.programs).unwrap_or(u32::MAX));
-            println!("speed: {:.0} programs a second", programs / self.took.as_secs_f64());
+            println!("speed: {:.0} programs a second", programs / self.duration.as_secs_f64());
         }
         if vacuous && self.violations == 0 {
             println!("vacuous: {}", self.evidence.gaps().join("; "));
@@ -88,21 +88,22 @@ pub(crate) fn report(
     criteria: &Criteria,
     program: &Program,
     seed: &str,
-    more: &str,
+    extra_arguments: &str,
 ) {
-    let command =
-        format!("cargo run -p leasehold-testkit --example torture -- {more}--replay '{program}'");
+    let command = format!(
+        "cargo run -p leasehold-testkit --example torture -- {extra_arguments}--replay '{program}'"
+    );
     let replay = Replay { seed: Some(seed.to_owned()), command: Some(command) };
     println!("{}", criteria.report(ran, replay));
 
-    match keep(ran, program) {
+    match save_history(ran, program) {
         Ok(path) => println!("history: {}\n", path.display()),
         Err(error) => println!("history: not kept, {error}\n"),
     }
 }
 
 /// Writes the history of a failed run where `check_history` can read it.
-fn keep(ran: &CheckedRun, program: &Program) -> Result<PathBuf, HistoryError> {
+fn save_history(ran: &CheckedRun, program: &Program) -> Result<PathBuf, HistoryError> {
     let mut hasher = DefaultHasher::new();
     (process::id(), program).hash(&mut hasher);
     let name = format!("leasehold-torture-{:016x}.jsonl", hasher.finish());
