@@ -1,4 +1,4 @@
-//! Which renewals are sent together.
+//! Tests which renewals are sent in one batch.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use leasehold::{
 use leasehold_memory::MemoryBackend;
 use leasehold_test_servers::until;
 
-use crate::support::{Faults, Faulty, ms};
+use crate::support::{Faults, FaultyBackend, ms};
 
-/// Ids are random, but a share, which takes four bytes, is zero.
+/// Generates random ids, but zero jitter. Only jitter is generated from four bytes.
 #[derive(Debug)]
 struct NoJitter(SeededEntropy);
 
@@ -22,35 +22,40 @@ impl Entropy for NoJitter {
     }
 }
 
-/// The size of the first batch, of leases whose renewals are due 0, 5, 40, 90 and 110 ms after it.
-async fn first_batch(runtime: Runtime, ttl_in_ms: u64) -> usize {
+/// Returns the size of the first batch, for renewals that are due 0, 5, 40, 90 and 110 ms after it
+/// is sent.
+async fn first_batch_size(runtime: Runtime, ttl_ms: u64) -> usize {
     let clock = VirtualClock::new();
     let runtime = runtime.with_entropy(Arc::new(NoJitter(SeededEntropy::new(1))));
-    let backend =
-        Faulty::new(MemoryBackend::with_runtime(with_clock(runtime, Arc::new(clock.clone()))));
+    let backend = FaultyBackend::new(MemoryBackend::with_runtime(with_clock(
+        runtime,
+        Arc::new(clock.clone()),
+    )));
     let faults = Arc::clone(&backend.faults);
     let locker = Locker::new(backend);
+
     let mut guards = Vec::new();
     for millis in [0, 5, 40, 90, 110] {
         clock.jump_to(Timestamp::ORIGIN + ms(millis));
-        guards.push(locker.lock(millis.to_string()).ttl(ms(ttl_in_ms)).keep_alive().await.unwrap());
+        guards.push(locker.lock(millis.to_string()).ttl(ms(ttl_ms)).keep_alive().await.unwrap());
     }
-    clock.jump_to(Timestamp::ORIGIN + ms(ttl_in_ms / 3));
+
+    clock.jump_to(Timestamp::ORIGIN + ms(ttl_ms / 3));
     until("a batch is sent", || Faults::count(&faults.extends) > 0);
     Faults::count(&faults.extends)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_background_thread_gathers_the_renewals_of_100_ms() {
-    assert_eq!(first_batch(Runtime::background(), 30_000).await, 4);
+async fn background_runtime_batches_renewals_within_100_ms() {
+    assert_eq!(first_batch_size(Runtime::background(), 30_000).await, 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_renewal_is_early_by_more_than_an_eighth_of_its_interval() {
-    assert_eq!(first_batch(Runtime::background(), 1_200).await, 3);
+async fn renewal_is_early_by_at_most_an_eighth_of_its_interval() {
+    assert_eq!(first_batch_size(Runtime::background(), 1_200).await, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_runtimes_gather_the_renewals_of_10_ms() {
-    assert_eq!(first_batch(Runtime::tokio(), 30_000).await, 2);
+async fn other_runtimes_batch_renewals_within_10_ms() {
+    assert_eq!(first_batch_size(Runtime::tokio(), 30_000).await, 2);
 }

@@ -1,4 +1,4 @@
-//! The configuration: defaults, bounds, and the three ways to fill it.
+//! Tests `Config`: its defaults, its bounds, and loading it from variables and through serde.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ const fn secs(seconds: u64) -> Duration {
 }
 
 #[test]
-fn the_defaults_are_those_that_the_docs_state() {
+fn defaults_match_the_documentation() {
     let config = Config::builder().build().unwrap();
     assert_eq!(config, Config::default());
     assert_eq!(config.ttl().get(), secs(30));
@@ -28,9 +28,9 @@ fn the_defaults_are_those_that_the_docs_state() {
 }
 
 #[test]
-fn every_bound_is_refused_naming_field_value_and_bound() {
+fn out_of_range_error_names_field_value_and_bound() {
     let with = Config::builder;
-    let refused: [(ConfigBuilder, &str); 15] = [
+    let cases: [(ConfigBuilder, &str); 15] = [
         (
             with().ttl(ms(500)),
             "invalid ttl: must be at least op_timeout + drift = 1.007s, value=`500ms`",
@@ -65,95 +65,106 @@ fn every_bound_is_refused_naming_field_value_and_bound() {
         (with().drift(0, secs(30)), "invalid ttl: must be above the drift allowance of 30s"),
         (with().label("a\tb"), "invalid label: must be free of control characters"),
     ];
-    for (builder, said) in refused {
+
+    for (builder, expected) in cases {
         let error = builder.build().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);
-        assert!(error.to_string().starts_with(said), "{error}\n  should say: {said}");
+        assert!(error.to_string().starts_with(expected), "{error}\n  should say: {expected}");
     }
 }
 
 #[test]
-fn a_setting_holds_for_every_ttl_that_it_fits() {
-    let set = Config::builder().renew_interval(secs(14)).expiring_before(secs(20));
-    let config = set.build().unwrap();
+fn renew_interval_and_expiring_before_adapt_to_short_ttls() {
+    let builder = Config::builder().renew_interval(secs(14)).expiring_before(secs(20));
+    let config = builder.build().unwrap();
     let ttl = |ttl| Ttl::new(ttl).unwrap();
+
     assert_eq!(config.renew_interval(ttl(secs(30))), secs(14));
     assert_eq!(config.expiring_before(ttl(secs(30))), secs(20));
-    // A lease must not be expiring from its first moment on, nor its first renewal come late.
+
+    // A shorter lease must not start out as expiring, or get its first renewal too late.
     assert_eq!(config.renew_interval(ttl(secs(12))), secs(4));
     assert_eq!(config.expiring_before(ttl(secs(12))), secs(3));
-    // Nor after the holder has stopped believing in it.
+
+    // Both times must also fit into the validity, which drift reduces to 6 s.
     let config = Config::builder().drift(0, secs(24)).build().unwrap();
     assert_eq!(config.renew_interval(ttl(secs(30))), secs(3));
     assert_eq!(config.expiring_before(ttl(secs(30))), secs(3));
 }
 
 #[test]
-fn a_lower_max_ttl_lowers_the_default_ttl_with_it() {
+fn low_max_ttl_lowers_the_default_ttl() {
     let config = Config::builder().max_ttl(secs(5)).build().unwrap();
     assert_eq!(config.ttl().get(), secs(5));
 }
 
 #[test]
-fn a_lease_shorter_than_the_warning_before_its_end_is_not_expiring_at_once() {
+fn expiring_before_is_reduced_if_it_exceeds_the_ttl() {
     let config = Config::builder().expiring_before(secs(10)).build().unwrap();
     let ttl = |seconds| Ttl::new(secs(seconds)).unwrap();
     assert_eq!(config.expiring_before(ttl(20)), secs(10));
     assert_eq!(config.expiring_before(ttl(4)), secs(1));
 }
 
-fn from(variables: &[(&str, &str)]) -> leasehold::Result<Config> {
+fn from_variables(variables: &[(&str, &str)]) -> leasehold::Result<Config> {
     let variables: BTreeMap<_, _> = variables.iter().copied().collect();
     let lookup = |name: &str| variables.get(name).map(ToString::to_string);
     Config::builder().wait(secs(3)).variables(lookup)?.build()
 }
 
 #[test]
-fn variables_fill_what_they_name_and_leave_the_rest() {
-    let config = from(&[("TTL", "45s"), ("KEEP_ALIVE", "true"), ("LABEL", "w-7")]).unwrap();
+fn variables_override_only_the_settings_they_name() {
+    let config =
+        from_variables(&[("TTL", "45s"), ("KEEP_ALIVE", "true"), ("LABEL", "w-7")]).unwrap();
     assert_eq!((config.ttl().get(), config.wait()), (secs(45), secs(3)));
     assert!(config.keep_alive());
     assert_eq!(config.holder().label(), Some("w-7"));
-    let config = from(&[("DRIFT_RATE_PPM", "500"), ("DRIFT_FIXED", "1ms")]).unwrap();
+
+    let config = from_variables(&[("DRIFT_RATE_PPM", "500"), ("DRIFT_FIXED", "1ms")]).unwrap();
     assert_eq!(config.drift(), DriftAllowance::new(500, ms(1)).unwrap());
 }
 
 #[test]
-fn values_are_read_as_people_type_and_save_them() {
+fn variables_tolerate_case_quotes_and_whitespace() {
     for ttl in ["45", "45.0", "45S", " 45s\r", "\"45 s\"", "'45'\n", "\u{feff}45sec", "45000MS"] {
-        assert_eq!(from(&[("TTL", ttl)]).unwrap().ttl().get(), secs(45), "{ttl:?}");
+        assert_eq!(from_variables(&[("TTL", ttl)]).unwrap().ttl().get(), secs(45), "{ttl:?}");
     }
+
     for (on, off) in
         [("True", "False"), ("TRUE", "FALSE"), ("1", "0"), ("yes", "no"), ("On", "off")]
     {
-        assert!(from(&[("KEEP_ALIVE", on)]).unwrap().keep_alive(), "{on}");
-        assert!(!from(&[("KEEP_ALIVE", off)]).unwrap().keep_alive(), "{off}");
+        assert!(from_variables(&[("KEEP_ALIVE", on)]).unwrap().keep_alive(), "{on}");
+        assert!(!from_variables(&[("KEEP_ALIVE", off)]).unwrap().keep_alive(), "{off}");
     }
-    assert_eq!(from(&[("LABEL", "w-7\r")]).unwrap().holder().label(), Some("w-7"));
-    let empty = from(&[("WAIT", ""), ("KEEP_ALIVE", "\r"), ("LABEL", "\"\"")]);
-    assert_eq!(empty.unwrap(), from(&[]).unwrap());
+
+    assert_eq!(from_variables(&[("LABEL", "w-7\r")]).unwrap().holder().label(), Some("w-7"));
+
+    let empty = from_variables(&[("WAIT", ""), ("KEEP_ALIVE", "\r"), ("LABEL", "\"\"")]);
+    assert_eq!(empty.unwrap(), from_variables(&[]).unwrap());
 }
 
 #[test]
-fn a_duration_that_can_be_misread_is_refused_with_the_cause() {
+fn ambiguous_duration_is_rejected_with_the_cause() {
     for (text, cause) in [("10M", "`m` for minutes"), ("1h 5 M", "`M`"), ("1,5", "comma")] {
-        let error = from(&[("MAX_LIFETIME", text)]).unwrap_err().to_string();
+        let error = from_variables(&[("MAX_LIFETIME", text)]).unwrap_err().to_string();
         assert!(error.contains("invalid max_lifetime") && error.contains(cause), "{error}");
     }
 }
 
 #[cfg(feature = "serde")]
 #[test]
-fn a_file_has_the_same_durations_as_the_environment() {
+fn serde_parses_durations_like_variables() {
     let read = |text| serde_json::from_str::<Config>(text);
+
     let file = read(r#"{"ttl": "45", "wait": "3 S", "max_lifetime": "10MIN", "max_ttl": null}"#);
-    assert_eq!(file.unwrap(), from(&[("TTL", "45s"), ("MAX_LIFETIME", "10m")]).unwrap());
+    assert_eq!(file.unwrap(), from_variables(&[("TTL", "45s"), ("MAX_LIFETIME", "10m")]).unwrap());
+
     assert!(read(r#"{"max_lifetime": "10M"}"#).unwrap_err().to_string().contains("minutes"));
     assert!(read(r#"{"wait": 5000}"#).unwrap_err().to_string().contains("with its unit"));
 }
 
 #[test]
-fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
+fn parse_error_names_the_setting_and_hides_its_value() {
     for (name, bound) in [
         ("TTL", "a duration such as `30s`"),
         ("OP_TIMEOUT", "a duration such as `30s`"),
@@ -161,8 +172,9 @@ fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
         ("KEEP_ALIVE", "true or false"),
     ] {
         for value in ["Zeus9secret", "-5s", "7Zeus9", "5 Zeus9"] {
-            let error = from(&[(name, value)]).unwrap_err();
+            let error = from_variables(&[(name, value)]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Invalid);
+
             let field = name.to_lowercase();
             let expected = format!(
                 "invalid {field}: must be {bound}, value=`{} bytes, not shown`",
@@ -172,20 +184,22 @@ fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
             assert!(!format!("{error:?}").contains("Zeus9"), "{error:?}");
         }
     }
-    let error = from(&[("TTL", "2m"), ("MAX_TTL", "1m")]).unwrap_err().to_string();
+
+    let error = from_variables(&[("TTL", "2m"), ("MAX_TTL", "1m")]).unwrap_err().to_string();
     assert!(error.contains("at most max_ttl"), "variables are checked like everything: {error}");
 }
 
-/// Variables are set for a process as it starts, so this test runs itself with them.
+/// The test reruns itself in a subprocess, in order to set environment variables.
 #[cfg(unix)]
 #[test]
-fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
+fn env_errors_include_the_full_variable_name() {
     use std::{env, ffi::OsStr, os::unix::ffi::OsStrExt as _, process::Command};
 
-    let said = |prefix| {
-        let filled = Config::builder().env(prefix);
-        filled.and_then(ConfigBuilder::build).unwrap_err().to_string()
+    let error_message = |prefix| {
+        let builder = Config::builder().env(prefix);
+        builder.and_then(ConfigBuilder::build).unwrap_err().to_string()
     };
+
     if env::var_os("EMPTY_TTL").is_some() {
         for (prefix, expected) in [
             (
@@ -197,26 +211,30 @@ fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
                 "invalid ttl: must be at most max_ttl = 60s (longer work needs `keep_alive`), value=`120s`, variable=`LONG_TTL`",
             ),
         ] {
-            assert_eq!(said(prefix), expected);
+            assert_eq!(error_message(prefix), expected);
         }
         assert_eq!(Config::builder().env("EMPTY_").unwrap(), Config::builder());
-        // What the program itself has set is named as it is there.
-        let own = Config::builder().env("LONG_").unwrap().ttl(secs(30)).wait(secs(1));
-        let error = own.op_timeout(Duration::ZERO).build().unwrap_err();
+
+        // An error about a value that was set in code names no variable.
+        let overridden = Config::builder().env("LONG_").unwrap().ttl(secs(30)).wait(secs(1));
+        let error = overridden.op_timeout(Duration::ZERO).build().unwrap_err();
         assert_eq!(error.argument(), Some("op_timeout"));
         assert!(!error.to_string().contains("LONG_"), "{error}");
         return;
     }
-    let test = "config::what_is_wrong_with_a_variable_is_said_under_its_whole_name";
-    let mut same = Command::new(env::current_exe().unwrap());
-    same.args([test, "--exact"])
+
+    let test = "config::env_errors_include_the_full_variable_name";
+    let mut child = Command::new(env::current_exe().unwrap());
+    child
+        .args([test, "--exact"])
         .env("EMPTY_TTL", "")
         .env("LONG_TTL", "2m")
         .env("LONG_MAX_TTL", "1m");
-    same.env("NO_TEXT_MAX_TTL", OsStr::from_bytes(b"30s\xff\xff"));
-    let ran = same.output().unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout);
-    assert!(ran.status.success() && said.contains("1 passed"), "{said}");
+    child.env("NO_TEXT_MAX_TTL", OsStr::from_bytes(b"30s\xff\xff"));
+
+    let output = child.output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
 }
 
 #[cfg(feature = "serde")]
@@ -228,7 +246,7 @@ mod serde {
     }
 
     #[test]
-    fn serde_fills_the_same_builder_with_durations_as_text() {
+    fn builder_deserializes_with_durations_as_text() {
         let json = r#"{"ttl": "45s", "wait": "1m 30s", "keep_alive": true, "label": "w-7"}"#;
         let built = Config::builder().ttl(secs(45)).wait(secs(90)).keep_alive(true).label("w-7");
         assert_eq!(read(json).unwrap(), built);
@@ -236,7 +254,7 @@ mod serde {
     }
 
     #[test]
-    fn serde_refuses_unknown_names_and_build_refuses_bad_values() {
+    fn serde_rejects_unknown_fields_and_build_rejects_bad_values() {
         assert!(read(r#"{"tll": "45s"}"#).unwrap_err().to_string().contains("tll"));
         assert!(read(r#"{"ttl": 45}"#).is_err());
         assert_eq!(

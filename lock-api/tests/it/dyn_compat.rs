@@ -1,5 +1,5 @@
-//! The trait serves static generics and trait objects alike, and its futures can be spawned: proven
-//! by compiling.
+//! Checks, mostly at compile time, that `LockBackend` works through generics and trait objects, and
+//! that its futures can be spawned.
 
 use std::{fmt::Debug, future::Future, sync::Arc};
 
@@ -14,7 +14,7 @@ fn request(name: &str) -> AcquireRequest {
     AcquireRequest::new(LockKey::new(name).unwrap(), id, Ttl::MAX)
 }
 
-/// A user that knows the backend's type.
+/// Uses a backend whose type is known statically.
 async fn through_generics<B: LockBackend>(backend: B) -> Release {
     let request = request("generic");
     let TryAcquire::Granted(_) = backend.try_acquire(&request).await.unwrap() else {
@@ -23,72 +23,76 @@ async fn through_generics<B: LockBackend>(backend: B) -> Release {
     backend.release(request.key(), request.id()).await.unwrap()
 }
 
-/// A user that takes any backend by reference, sized or not.
+/// Uses any backend by reference, sized or not.
 async fn through_reference(backend: &(impl LockBackend + ?Sized)) -> Release {
     let request = request("reference");
     poll_acquire(backend, &request, Timestamp::MAX).await.unwrap();
     backend.release(request.key(), request.id()).await.unwrap()
 }
 
-/// A user that knows nothing.
+/// Uses a backend as a trait object.
 async fn through_object(backend: &dyn LockBackend) -> Release {
     through_reference(backend).await
 }
 
-fn is_backend<B: LockBackend>() {}
+fn assert_backend<B: LockBackend>() {}
 
-fn is_shared<T: Debug + Send + Sync + 'static>() {}
+fn assert_send_sync<T: Debug + Send + Sync + 'static>() {}
 
-const fn is_spawnable<F: Future + Send>(future: F) -> F {
+const fn assert_send<F: Future + Send>(future: F) -> F {
     future
 }
 
 #[test]
 fn pointers_to_backends_are_backends() {
-    is_backend::<MemoryBackend>();
-    is_backend::<Arc<MemoryBackend>>();
-    is_backend::<Box<MemoryBackend>>();
-    is_backend::<Arc<dyn LockBackend>>();
-    is_backend::<Box<dyn LockBackend>>();
-    is_backend::<Arc<Box<Arc<dyn LockBackend>>>>();
+    assert_backend::<MemoryBackend>();
+    assert_backend::<Arc<MemoryBackend>>();
+    assert_backend::<Box<MemoryBackend>>();
+    assert_backend::<Arc<dyn LockBackend>>();
+    assert_backend::<Box<dyn LockBackend>>();
+    assert_backend::<Arc<Box<Arc<dyn LockBackend>>>>();
 }
 
 #[test]
 fn objects_and_lockers_are_send_and_sync() {
-    is_shared::<Arc<dyn LockBackend>>();
-    is_shared::<Locker>();
-    is_shared::<Locker<MemoryBackend>>();
+    assert_send_sync::<Arc<dyn LockBackend>>();
+    assert_send_sync::<Locker>();
+    assert_send_sync::<Locker<MemoryBackend>>();
 }
 
 #[tokio::test]
-async fn a_backend_works_through_generics_and_every_kind_of_pointer() {
+async fn backend_works_through_generics_and_pointers() {
     let backend = MemoryBackend::new();
     let erased: Arc<dyn LockBackend> = Arc::new(backend.clone());
+
     assert_eq!(through_generics(backend).await, Release::Released);
     assert_eq!(through_reference(&erased).await, Release::Released);
-    assert_eq!(through_generics(fresh()).await, Release::Released);
-    assert_eq!(through_object(&*fresh()).await, Release::Released);
+    assert_eq!(through_generics(new_dyn_backend()).await, Release::Released);
+    assert_eq!(through_object(&*new_dyn_backend()).await, Release::Released);
+
     let boxed: Box<dyn LockBackend> = Box::new(MemoryBackend::new());
     assert_eq!(through_generics(boxed).await, Release::Released);
 }
 
 #[tokio::test]
-async fn the_futures_can_be_spawned() {
-    let erased = fresh();
+async fn backend_futures_can_be_spawned() {
+    let erased = new_dyn_backend();
+
     let task = async move {
         let request = request("spawned");
-        is_spawnable(erased.try_acquire(&request)).await.unwrap();
-        is_spawnable(erased.acquire(&request, Timestamp::MAX)).await.unwrap();
-        let extended = is_spawnable(erased.extend(request.key(), request.id(), Ttl::MIN)).await;
+        assert_send(erased.try_acquire(&request)).await.unwrap();
+        assert_send(erased.acquire(&request, Timestamp::MAX)).await.unwrap();
+        let extended = assert_send(erased.extend(request.key(), request.id(), Ttl::MIN)).await;
         assert_eq!(extended.unwrap(), Extension::Extended);
-        is_spawnable(erased.inspect(request.key())).await.unwrap();
-        is_spawnable(erased.release(request.key(), request.id())).await.unwrap()
+        assert_send(erased.inspect(request.key())).await.unwrap();
+        assert_send(erased.release(request.key(), request.id())).await.unwrap()
     };
     assert_eq!(tokio::spawn(task).await.unwrap(), Release::Released);
-    let task = tokio::spawn(through_generics(fresh()));
+
+    let task = tokio::spawn(through_generics(new_dyn_backend()));
     assert_eq!(task.await.unwrap(), Release::Released);
 }
 
-fn fresh() -> Arc<dyn LockBackend> {
+fn new_dyn_backend() -> Arc<dyn LockBackend> {
     Arc::new(MemoryBackend::new())
 }

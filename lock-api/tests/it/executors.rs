@@ -1,4 +1,4 @@
-//! The same locker on other executors: the clock is turned by hand, no tokio runtime exists.
+//! Tests `Locker` on a custom executor with a manual clock, without a tokio runtime.
 
 use std::{
     cell::Cell,
@@ -16,9 +16,9 @@ use futures::{
 use leasehold::{Locker, Runtime, runtime::Spawn};
 use leasehold_memory::MemoryBackend;
 
-/// Tasks for a single-threaded pool, taken over by its driver.
+/// Collects spawned tasks until the test moves them to its `LocalPool`.
 #[derive(Debug, Default)]
-struct Queue(Mutex<Vec<Task>>);
+struct TaskQueue(Mutex<Vec<Task>>);
 
 struct Task(BoxFuture<'static, ()>);
 
@@ -28,27 +28,31 @@ impl std::fmt::Debug for Task {
     }
 }
 
-impl Spawn for Queue {
+impl Spawn for TaskQueue {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.0.lock().unwrap().push(Task(task));
     }
 }
 
-/// One run of a small program, as text.
-fn run(seed: u64) -> String {
-    let queue = Arc::new(Queue::default());
+/// Lets four clients contend for one key, and returns the log of their grants.
+fn run_workload(seed: u64) -> String {
+    let queue = Arc::new(TaskQueue::default());
     let (runtime, clock) = Runtime::manual(seed);
-    let runtime = runtime.with_spawner(Arc::<Queue>::clone(&queue));
+    let runtime = runtime.with_spawner(Arc::<TaskQueue>::clone(&queue));
     let locker = Locker::typed(MemoryBackend::with_runtime(runtime));
     let log = Arc::new(Mutex::new(String::new()));
     let mut pool = LocalPool::new();
+
     for client in 0..4 {
-        let (locker, log) = (locker.clone(), Arc::clone(&log));
+        let locker = locker.clone();
+        let log = Arc::clone(&log);
         let work = async move {
             for _ in 0..5 {
                 let request = locker.lock("k").ttl(Duration::from_secs(3)).keep_alive();
                 let guard = request.wait_forever().await.unwrap();
-                let (token, id, now) = (guard.token(), guard.id(), locker.runtime().now());
+                let token = guard.token();
+                let id = guard.id();
+                let now = locker.runtime().now();
                 log.lock().unwrap().push_str(&format!("{client} {token} {id} {now}\n"));
                 locker.runtime().sleep(Duration::from_secs(7)).await;
                 assert!(guard.is_valid());
@@ -57,6 +61,8 @@ fn run(seed: u64) -> String {
         };
         pool.spawner().spawn_local(work).unwrap();
     }
+
+    // Run until all tasks are idle, then jump to the next timer, for up to 200 s.
     loop {
         for Task(task) in std::mem::take(&mut *queue.0.lock().unwrap()) {
             pool.spawner().spawn(task).unwrap();
@@ -71,23 +77,27 @@ fn run(seed: u64) -> String {
         };
         clock.jump_to(next);
     }
+
     std::mem::take(&mut *log.lock().unwrap())
 }
 
 #[test]
-fn two_runs_with_one_seed_are_the_same_byte_for_byte() {
-    let first = run(42);
+fn same_seed_gives_identical_runs() {
+    let first = run_workload(42);
     assert_eq!(first.lines().count(), 20, "{first}");
-    assert_eq!(first, run(42));
-    assert_ne!(first, run(43), "the seed decides the ids");
+    assert_eq!(first, run_workload(42));
+    assert_ne!(first, run_workload(43), "the seed decides the ids");
 }
 
+/// Each lease is released before its first timer is due.
 #[test]
-fn leases_that_end_before_their_first_event_wake_the_lockers_tasks_once() {
-    let queue = Arc::new(Queue::default());
-    let runtime = Runtime::manual(1).0.with_spawner(Arc::<Queue>::clone(&queue));
+fn short_lived_leases_wake_background_tasks_only_once() {
+    let queue = Arc::new(TaskQueue::default());
+    let runtime = Runtime::manual(1).0.with_spawner(Arc::<TaskQueue>::clone(&queue));
     let locker = Locker::typed(MemoryBackend::with_runtime(runtime));
-    let (mut pool, polls) = (LocalPool::new(), Rc::new(Cell::new(0)));
+    let mut pool = LocalPool::new();
+    let polls = Rc::new(Cell::new(0));
+
     let polls_after_each_pair = [(); 20].map(|()| {
         pool.run_until(async { locker.acquire("k").await?.finish().await }).unwrap();
         for Task(mut task) in std::mem::take(&mut *queue.0.lock().unwrap()) {
@@ -101,6 +111,7 @@ fn leases_that_end_before_their_first_event_wake_the_lockers_tasks_once() {
         pool.run_until_stalled();
         polls.take()
     });
+
     assert!(polls_after_each_pair[0] > 0);
     assert_eq!(polls_after_each_pair[1..], [0; 19]);
 }

@@ -1,4 +1,4 @@
-//! A lock moves to another locker.
+//! Tests the handover of a lock to another locker, with `detach` and `resume`.
 
 use leasehold::{
     Effect, ErrorKind, Handover, Locker, Mode,
@@ -6,108 +6,123 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_untouched, manual, poll_times, secs, spawn};
+use crate::support::{assert_free, manual_locker, poll_times, secs, spawn};
 
 #[tokio::test]
-async fn a_detached_lock_outlives_the_shutdown_of_its_giver() {
+async fn detached_lock_survives_shutdown_and_resumes_once() {
     let (server, clock) = MemoryBackend::manual(1);
     let wrapped = || Timeout::new(Prefix::new(server.clone(), "a:").unwrap(), secs(1)).unwrap();
-    let (web, worker) = (Locker::new(wrapped()), Locker::new(wrapped()));
+    let web = Locker::new(wrapped());
+    let worker = Locker::new(wrapped());
     let guard = web.acquire("k").await.unwrap();
-    let given = guard.lease().clone();
+    let original = guard.lease().clone();
     clock.advance(secs(25)).await;
+
     let handover = guard.detach().await.unwrap();
-    assert!(!given.is_valid() && given.loss().is_none());
+    assert!(!original.is_valid() && original.loss().is_none());
     assert!(web.shutdown(secs(1)).await.is_clean());
 
-    // A whole ttl from the detach.
+    // `detach` has restarted the TTL of 30 s.
     clock.advance(secs(29)).await;
     let guard = worker.resume(handover.clone()).label("worker").keep_alive().await.unwrap();
-    assert!(guard.token() > given.token());
-    clock.advance(secs(100)).await;
-    let shown = worker.inspect("k").await.unwrap().leases.remove(0);
-    assert_eq!((shown.token, shown.holder.label()), (guard.token(), Some("worker")));
+    assert!(guard.token() > original.token());
 
-    let twice = worker.resume(handover).await.unwrap_err();
-    assert_eq!((twice.kind(), twice.effect()), (ErrorKind::LeaseLost, Effect::None));
-    assert!(twice.to_string().contains("resumed before") && twice.key().unwrap() == "k", "{twice}");
+    clock.advance(secs(100)).await;
+    let stored = worker.inspect("k").await.unwrap().leases.remove(0);
+    assert_eq!((stored.token, stored.holder.label()), (guard.token(), Some("worker")));
+
+    let error = worker.resume(handover).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::LeaseLost, Effect::None));
+    assert!(error.to_string().contains("resumed before") && error.key().unwrap() == "k", "{error}");
     guard.finish().await.unwrap();
 }
 
 #[tokio::test]
-async fn nobody_renews_a_lock_on_its_way() {
-    let (locker, _, clock) = manual();
+async fn detached_lock_is_not_renewed() {
+    let (locker, _, clock) = manual_locker();
     let handover = locker.lock("k").keep_alive().await.unwrap().detach().await.unwrap();
+
     clock.advance(secs(30)).await;
     assert!(locker.resume(handover).try_acquire().await.unwrap_err().is_lease_lost());
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
 }
 
 #[tokio::test]
-async fn the_rest_of_a_minimum_hold_goes_along() {
-    let (locker, _, clock) = manual();
+async fn handover_preserves_the_remaining_min_hold() {
+    let (locker, _, clock) = manual_locker();
     let guard = locker.lock("k").min_hold(secs(100)).await.unwrap();
     clock.advance(secs(20)).await;
+
     let text = guard.detach().await.unwrap().to_string();
     locker.resume(text.parse().unwrap()).with(async |_| ()).await.unwrap();
+
     clock.advance(secs(79)).await;
     assert!(locker.try_acquire("k").await.unwrap().is_none());
+
     clock.advance(secs(1)).await;
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
 }
 
 #[tokio::test]
-async fn a_resume_waits_for_the_server_and_survives_a_lost_answer() {
-    let (locker, faults, clock) = manual();
+async fn resume_survives_an_outage_and_a_lost_response() {
+    let (locker, faults, clock) = manual_locker();
     let handover = locker.acquire("k").await.unwrap().detach().await.unwrap();
-    faults.refuse(Some("LOADING"));
-    let away = locker.resume(handover.clone()).fail_fast().await.unwrap_err();
-    assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None));
+
+    faults.reject_with(Some("LOADING"));
+    let error = locker.resume(handover.clone()).fail_fast().await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
 
     let resuming = spawn(locker.resume(handover));
     clock.advance(secs(2)).await;
-    faults.refuse(None);
-    faults.mute(true);
+
+    faults.reject_with(None);
+    faults.drop_responses(true);
     clock.advance(secs(1)).await;
-    let taken = locker.inspect("k").await.unwrap().leases[0].token;
-    faults.mute(false);
+    let token = locker.inspect("k").await.unwrap().leases[0].token;
+
+    faults.drop_responses(false);
     clock.advance(secs(5)).await;
-    assert_eq!(resuming.await.unwrap().unwrap().token(), taken);
+    assert_eq!(resuming.await.unwrap().unwrap().token(), token);
 }
 
 #[tokio::test]
-async fn a_detach_or_a_resume_that_is_dropped_leaves_nothing() {
-    let (locker, faults, clock) = manual();
+async fn cancelled_detach_or_resume_frees_the_key() {
+    let (locker, faults, clock) = manual_locker();
     let guard = locker.acquire("given").await.unwrap();
     let handover = locker.acquire("resumed").await.unwrap().detach().await.unwrap();
-    faults.mute(true);
+
+    faults.drop_responses(true);
     assert!(poll_times(guard.detach(), 3).await.is_none());
     assert!(poll_times(locker.resume(handover), 3).await.is_none());
+
     clock.settle().await;
-    assert_untouched(&locker, "given").await;
-    assert_untouched(&locker, "resumed").await;
+    assert_free(&locker, "given").await;
+    assert_free(&locker, "resumed").await;
 }
 
 #[tokio::test]
-async fn what_can_not_be_handed_over_is_refused_and_released() {
-    let (locker, _, clock) = manual();
+async fn invalid_or_unsupported_handover_is_rejected() {
+    let (locker, _, clock) = manual_locker();
     let mut downgraded = locker.acquire("downgraded").await.unwrap();
     downgraded.downgrade().await.unwrap().or_lost().unwrap();
     let permit = locker.semaphore("permit", 1).acquire().await.unwrap();
     let revoked = locker.acquire("revoked").await.unwrap();
     locker.revoke("revoked").await.unwrap();
+
+    // A failed `detach` releases the lease.
     let kinds = [ErrorKind::Invalid, ErrorKind::Invalid, ErrorKind::LeaseLost];
     for (guard, kind) in [downgraded, permit, revoked].into_iter().zip(kinds) {
         let key = guard.key().clone();
         let error = guard.detach().await.unwrap_err();
         assert_eq!((error.kind(), error.key()), (kind, Some(&key)), "{error}");
         clock.settle().await;
-        assert_untouched(&locker, &key).await;
+        assert_free(&locker, &key).await;
     }
 
     let handover = locker.acquire("k").await.unwrap().detach().await.unwrap();
     let shared = locker.resume(handover.clone()).mode(Mode::READ).await.unwrap_err();
     assert_eq!(shared.argument(), Some("mode"));
+
     let quorum = Locker::new(QuorumBackend::new([(); 3].map(|()| MemoryBackend::new())).unwrap());
     assert_eq!(quorum.resume(handover).await.unwrap_err().kind(), ErrorKind::Unsupported);
     let detached = quorum.acquire("k").await.unwrap().detach().await;
@@ -115,24 +130,26 @@ async fn what_can_not_be_handed_over_is_refused_and_released() {
 }
 
 #[tokio::test]
-async fn a_handover_is_plain_text_and_its_secret_shows_nowhere_else() {
-    let (locker, _, _clock) = manual();
+async fn handover_round_trips_as_text_without_leaking_its_secret() {
+    let (locker, _, _clock) = manual_locker();
     let guard = locker.acquire(" Größe.{1} ").await.unwrap();
     let secret = guard.id().expose_hex();
     let handover = guard.detach().await.unwrap();
+
     let text = handover.to_string();
-    assert!(text.chars().all(|it| it.is_ascii_alphanumeric() || it == '.'), "{text}");
+    assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.'), "{text}");
     assert_eq!(format!(" {text}\r\n").parse::<Handover>().unwrap(), handover);
     assert!(!format!("{handover:?} {:?}", locker.resume(handover.clone())).contains(&secret));
 
-    let cut = (0..text.len()).map(|length| text[..length].to_owned());
-    let other =
+    let truncated = (0..text.len()).map(|length| text[..length].to_owned());
+    let corrupted =
         [text.replace("lh1", "lh2"), text.replace(".0.", ".9999999999999."), text.repeat(2)];
-    for bad in cut.chain(other) {
+    for bad in truncated.chain(corrupted) {
         let error = bad.parse::<Handover>().unwrap_err();
         assert_eq!(error.argument(), Some("handover"));
         assert!(!error.to_string().contains(&secret[..8]), "{error}");
     }
+
     #[cfg(feature = "serde")]
     {
         let json = serde_json::to_string(&handover).unwrap();
@@ -141,9 +158,9 @@ async fn a_handover_is_plain_text_and_its_secret_shows_nowhere_else() {
     }
 }
 
-/// Messages wait in queues while programs are upgraded.
+/// A handover can wait in a message queue while the programs are upgraded.
 #[test]
-fn the_first_text_form_of_a_handover_is_read() {
+fn handover_format_lh1_still_parses() {
     let text = "lh1.6a6f623a37.1500000.000102030405060708090a0b0c0d0e0f";
     let handover: Handover = text.parse().unwrap();
     assert_eq!((handover.key().as_str(), handover.to_string().as_str()), ("job:7", text));

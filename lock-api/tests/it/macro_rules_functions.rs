@@ -1,4 +1,4 @@
-//! `#[with_lock]` on functions that a `macro_rules!` macro makes.
+//! Tests `#[with_lock]` on functions that a `macro_rules!` macro generates.
 #![cfg(feature = "macros")]
 
 use leasehold::{Locker, Result, with_lock};
@@ -21,7 +21,7 @@ async fn refund(locker: &Locker, id: u64) -> Result<bool> {
 }
 
 #[tokio::test]
-async fn a_template_that_was_handed_on_or_stands_in_parentheses_is_one() -> Result<()> {
+async fn forwarded_or_parenthesized_key_template_is_interpolated() -> Result<()> {
     let locker = Locker::new(MemoryBackend::new());
     assert_eq!(pay(&locker, 7).await?, Some(true));
     assert!(refund(&locker, 7).await?);

@@ -1,25 +1,28 @@
-//! The dashboard, the alerts and the documentation speak of metrics that exist, with labels that
-//! they have.
+//! Checks that the dashboard, the alerts and the manual use only existing metrics and labels.
 
 #![cfg(feature = "metrics")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use leasehold::observe::{METRICS, MetricKind};
 
-/// A page of the documentation; nothing where there is only the package.
-fn page(name: &str) -> String {
+/// Reads a file from the `docs` directory.
+fn read_doc(name: &str) -> String {
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     std::fs::read_to_string(docs.join(name)).unwrap()
 }
 
 /// The metrics in a query, each with the labels that it uses.
-fn named(expression: &str) -> Vec<(String, Vec<String>)> {
+fn metrics_in(expression: &str) -> Vec<(String, Vec<String>)> {
     let words = |text: &str| -> Vec<String> {
-        let word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
-        text.split(|c| !word(c)).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+        let is_word_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
+        text.split(|c| !is_word_char(c))
+            .filter(|word| !word.is_empty())
+            .map(str::to_owned)
+            .collect()
     };
-    let by = expression.split("by (").nth(1).and_then(|rest| rest.split(')').next());
-    let labels = words(by.unwrap_or_default());
+
+    let grouping = expression.split("by (").nth(1).and_then(|rest| rest.split(')').next());
+    let labels = words(grouping.unwrap_or_default());
     let names = words(expression).into_iter().filter(|word| word.starts_with("leasehold_"));
     names.map(|name| (name, labels.clone())).collect()
 }
@@ -29,103 +32,111 @@ fn is_added_by_prometheus(label: &str) -> bool {
 }
 
 #[test]
-fn the_dashboard_shows_every_metric_and_none_that_does_not_exist() {
-    let board: serde_json::Value = serde_json::from_str(&page("dashboard.json")).unwrap();
+fn dashboard_shows_exactly_the_existing_metrics() {
+    let dashboard: serde_json::Value = serde_json::from_str(&read_doc("dashboard.json")).unwrap();
     let mut shown = std::collections::BTreeSet::new();
-    for panel in board["panels"].as_array().unwrap() {
+
+    for panel in dashboard["panels"].as_array().unwrap() {
         assert!(!panel["title"].as_str().unwrap().is_empty());
         for target in panel["targets"].as_array().unwrap() {
             let expression = target["expr"].as_str().unwrap();
-            let named = named(expression);
-            assert!(!named.is_empty(), "{expression}");
-            for (name, labels) in named {
-                let plain = name.strip_suffix("_bucket").unwrap_or(&name);
-                let metric = METRICS.iter().find(|metric| metric.name == plain);
+            let metrics = metrics_in(expression);
+            assert!(!metrics.is_empty(), "{expression}");
+
+            for (name, labels) in metrics {
+                let base_name = name.strip_suffix("_bucket").unwrap_or(&name);
+                let metric = METRICS.iter().find(|metric| metric.name == base_name);
                 let metric = metric.unwrap_or_else(|| panic!("{name} does not exist"));
                 assert_eq!(
                     name.ends_with("_bucket"),
                     metric.kind == MetricKind::Histogram,
                     "{name}"
                 );
+
                 for label in labels.iter().filter(|label| !is_added_by_prometheus(label)) {
                     let known = metric.labels.iter().any(|(known, _)| known == label);
                     assert!(known, "{name} has no label {label}");
                 }
-                shown.insert(plain.to_owned());
+                shown.insert(base_name.to_owned());
             }
         }
     }
+
     let all: std::collections::BTreeSet<_> =
         METRICS.iter().map(|metric| metric.name.to_owned()).collect();
     assert_eq!(shown, all);
 }
 
-/// The labels of this metric and their values.
-fn labels_of(name: &str) -> &'static [(&'static str, &'static [&'static str])] {
+/// Returns the metric's labels and their values. Panics if the metric does not exist.
+fn expect_labels(name: &str) -> &'static [(&'static str, &'static [&'static str])] {
     let metric = METRICS.iter().find(|metric| metric.name == name);
     metric.unwrap_or_else(|| panic!("{name} does not exist")).labels
 }
 
-fn assert_has(name: &str, label: &str, value: &str) {
-    let known = labels_of(name).iter().find(|(known, _)| *known == label);
+fn assert_has_label_value(name: &str, label: &str, value: &str) {
+    let known = expect_labels(name).iter().find(|(known, _)| *known == label);
     let (_, values) = known.unwrap_or_else(|| panic!("{name} has no label {label}"));
     assert!(values.contains(&value), "{name}: {label} is never {value}");
 }
 
 #[test]
-fn the_alerts_are_on_metrics_and_labels_that_exist() {
-    let rules = page("alerts.yml");
+fn alerts_use_existing_metrics_and_labels() {
+    let rules = read_doc("alerts.yml");
     let expressions: Vec<_> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
     assert_eq!(
         expressions.len(),
         rules.matches("- alert: ").count() + rules.matches("- record: ").count()
     );
+
     for expression in expressions {
-        let named = named(expression);
-        assert!(!named.is_empty(), "{expression}");
-        for (name, labels) in named {
+        let metrics = metrics_in(expression);
+        assert!(!metrics.is_empty(), "{expression}");
+
+        for (name, labels) in metrics {
             for label in labels.iter().filter(|label| !is_added_by_prometheus(label)) {
-                let known = labels_of(&name).iter().any(|(known, _)| known == label);
+                let known = expect_labels(&name).iter().any(|(known, _)| known == label);
                 assert!(known, "{name} has no label {label}");
             }
+
             let selected = expression.split_once(&format!("{name}{{"));
             let selected = selected.and_then(|(_, rest)| rest.split_once('}'));
             for selector in selected.map(|(selector, _)| selector.split(", ")).into_iter().flatten()
             {
                 let (label, values) = selector.split_once('=').unwrap();
                 let values = values.trim_start_matches('~').trim_matches('"');
-                values.split('|').for_each(|value| assert_has(&name, label, value));
+                values.split('|').for_each(|value| assert_has_label_value(&name, label, value));
             }
         }
     }
 }
 
-/// `lost_total` with cause `expired`
+/// A sign in the manual's table has the form "`lost_total` with cause `expired`".
 #[test]
-fn the_documentation_explains_no_sign_that_can_not_be_seen() {
-    let page = page("monitoring.md");
+fn documented_signs_use_existing_metrics_and_labels() {
+    let page = read_doc("monitoring.md");
     let (_, signs) = page.split_once("| Sign | It means |\n|---|---|\n").unwrap();
     let signs: Vec<_> = signs.lines().take_while(|line| line.starts_with('|')).collect();
     assert!(signs.len() > 5, "{signs:?}");
+
     for sign in signs {
         let parts: Vec<_> = sign.split('|').nth(1).unwrap().split('`').collect();
         let name = format!("leasehold_{}", parts[1]);
-        labels_of(&name);
+        expect_labels(&name);
         for value in parts[2..].chunks_exact(2) {
-            assert_has(&name, value[0].split_whitespace().last().unwrap(), value[1]);
+            assert_has_label_value(&name, value[0].split_whitespace().last().unwrap(), value[1]);
         }
     }
 }
 
 #[test]
-fn the_documentation_has_every_metric_with_kind_labels_and_meaning() {
-    let page = page("monitoring.md");
+fn manual_lists_every_metric_with_kind_labels_and_help() {
+    let page = read_doc("monitoring.md");
     for metric in METRICS {
         let kind = format!("{:?}", metric.kind).to_lowercase();
         let labels: Vec<_> = metric.labels.iter().map(|(label, _)| format!("`{label}`")).collect();
-        let line =
+        let expected =
             format!("| `{}` | {kind} | {} | {} |", metric.name, labels.join(", "), metric.help);
-        assert!(page.lines().any(|it| it == line), "docs/monitoring.md lacks:\n{line}");
+        assert!(page.lines().any(|line| line == expected), "docs/monitoring.md lacks:\n{expected}");
     }
 }

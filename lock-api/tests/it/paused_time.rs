@@ -1,4 +1,4 @@
-//! Tokio's paused time, as the guide for tests says to use it.
+//! Tests tokio's paused time, as the testing guide describes it.
 
 #![expect(clippy::disallowed_methods, reason = "it is about them")]
 
@@ -8,12 +8,14 @@ use leasehold::Locker;
 use leasehold_memory::MemoryBackend;
 
 #[tokio::test(start_paused = true)]
-async fn a_sleep_stops_at_renewals_and_an_advance_jumps_over_them() {
+async fn sleep_runs_renewals_but_advance_skips_them() {
     let minute = Duration::from_secs(60);
     let locker = Locker::new(MemoryBackend::new());
     let guard = locker.lock("k").keep_alive().await.unwrap();
+
     tokio::time::sleep(minute).await;
     assert!(guard.is_valid());
+
     tokio::time::advance(minute).await;
     assert!(!guard.is_valid());
 }

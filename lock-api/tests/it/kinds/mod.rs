@@ -1,15 +1,16 @@
-//! The kinds of locks, on a clock turned by hand.
+//! Tests each kind of lock, mostly on a manual clock.
 
 mod election;
 mod job;
+mod lock_all;
 mod read_write;
 mod reentrant;
 mod semaphore;
-mod several;
-/// More polls than any future that is dropped here takes.
-const POLLS: usize = 60;
 
-/// Runs a generated program: no real time passes, and nothing else runs beside it.
-fn play<F: Future>(program: F) -> F::Output {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(program)
+/// More polls than any future in the cancel safety tests needs to complete.
+const MAX_POLLS: usize = 60;
+
+/// Runs one case of a property test on its own single-threaded runtime.
+fn block_on<F: Future>(future: F) -> F::Output {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }

@@ -1,4 +1,4 @@
-//! A recorder that panics.
+//! Tests that a locker survives a panic of the metrics recorder.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -7,11 +7,11 @@ use std::{
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
-use crate::support::{manual, poll_now};
+use crate::support::{manual_locker, poll_once};
 
-struct Broken;
+struct PanickingRecorder;
 
-impl Recorder for Broken {
+impl Recorder for PanickingRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -31,14 +31,16 @@ impl Recorder for Broken {
     }
 }
 
-/// The question has taken two releases to send them, and the report of the first one panics.
+/// `is_locked` takes two pending releases to send them, and recording the first one panics.
 #[tokio::test]
-async fn a_panic_while_releases_are_sent_holds_up_no_later_request() {
-    let (locker, _, clock) = manual();
+async fn recorder_panic_during_release_does_not_block_requests() {
+    let (locker, _, clock) = manual_locker();
     drop((locker.read("k").await.unwrap(), locker.read("k").await.unwrap()));
-    let asking = AssertUnwindSafe(|| poll_now(pin!(locker.is_locked("k"))));
-    metrics::with_local_recorder(&Broken, || catch_unwind(asking)).unwrap_err();
+
+    let query = AssertUnwindSafe(|| poll_once(pin!(locker.is_locked("k"))));
+    metrics::with_local_recorder(&PanickingRecorder, || catch_unwind(query)).unwrap_err();
+
     clock.settle().await;
-    let tried = poll_now(pin!(locker.try_acquire("k"))).expect("nothing is left to wait for");
-    assert!(tried.unwrap().is_some());
+    let result = poll_once(pin!(locker.try_acquire("k"))).expect("nothing is left to wait for");
+    assert!(result.unwrap().is_some());
 }

@@ -1,4 +1,4 @@
-//! Each supported version of the `metrics` crate has its own recorder, and both get everything.
+//! Tests that the recorders of both supported versions of `metrics` receive every metric.
 
 use super::*;
 
@@ -21,7 +21,7 @@ async fn recorders_of_both_versions_get_the_same_metrics() {
     let new = DebuggingRecorder::new();
     let _new_installed = metrics::set_default_local_recorder(&new);
 
-    let (locker, _, clock) = manual();
+    let (locker, _, clock) = manual_locker();
     let released = locker.lock("a").keep_alive().await.unwrap();
     let _held = locker.lock("b").family("orders").keep_alive().await.unwrap();
     clock.advance(secs(15)).await;

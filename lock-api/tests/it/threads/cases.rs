@@ -1,4 +1,4 @@
-//! Futures that are left or polled late, threads that end, and threads that race. The tests of
+//! Cases for abandoned or late-polled futures, exiting threads and racing threads. The tests of
 //! Redis and PostgreSQL include this file, and `./test pauses` runs it with random pauses.
 
 use std::{
@@ -21,19 +21,20 @@ use leasehold::{Backoff, Config, ErrorKind, KeyState, LockBackend, Locker, Resul
 use tokio::{runtime::Handle, task::spawn_blocking};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// A lease that is left behind outlasts the test.
+/// Long enough for a leaked lease to outlast the test.
 const TTL: Duration = Duration::from_secs(120);
 const ROUNDS: u32 = 60;
 
-/// Makes a test of each case. `$connect` returns what keeps a server alive, and two clients of it.
+/// Defines a test for each case. `$connect` returns a handle that keeps the server alive, and two
+/// clients of that server.
 macro_rules! enrol {
     ($connect:ident) => {
         cases::enrol!($connect:
-            a_shutdown_ends_requests_of_every_kind_that_nobody_polls,
-            a_shutdown_gives_back_grants_that_nobody_has_received,
-            a_caller_that_polls_late_gets_the_answers,
-            guards_requests_and_lockers_can_be_dropped_while_their_thread_ends,
-            a_shutdown_beside_requests_is_clean_and_leaves_nothing,
+            shutdown_ends_unpolled_requests_of_every_kind,
+            shutdown_releases_grants_of_unpolled_requests,
+            late_polls_still_receive_responses,
+            guards_requests_and_lockers_can_drop_at_thread_exit,
+            shutdown_racing_with_requests_is_clean,
             racing_threads_that_cancel_requests_never_share_a_key
         );
     };
@@ -50,24 +51,28 @@ pub(super) use enrol;
 pub(super) type Clients = [Arc<dyn LockBackend>; 2];
 
 /// A locker whose timeouts suit a busy machine.
-fn patient(backend: &Arc<dyn LockBackend>) -> Locker {
+fn lenient_locker(backend: &Arc<dyn LockBackend>) -> Locker {
     let config = Config::builder().ttl(TTL).op_timeout(SECOND * 5).build().unwrap();
     Locker::from_arc(Arc::clone(backend), config)
 }
 
-/// The answer must come within half of the ttl.
-async fn soon<T>(locker: &Locker, what: &str, future: impl Future<Output = T> + Send) -> T {
+/// Panics with `what` unless `future` completes within half of the TTL.
+async fn expect_in_time<T>(
+    locker: &Locker,
+    what: &str,
+    future: impl Future<Output = T> + Send,
+) -> T {
     let runtime = locker.runtime();
     timeout_at(runtime.clock(), runtime.now() + TTL / 2, future).await.expect(what)
 }
 
-async fn until(locker: &Locker, key: &str, is_so: fn(&KeyState) -> bool) {
+async fn wait_for_state(locker: &Locker, key: &str, condition: fn(&KeyState) -> bool) {
     let watching = async {
-        while !is_so(&locker.inspect(key).await.unwrap()) {
+        while !condition(&locker.inspect(key).await.unwrap()) {
             locker.runtime().sleep(SECOND / 100).await;
         }
     };
-    soon(locker, key, watching).await;
+    expect_in_time(locker, key, watching).await;
 }
 
 fn is_unused(state: &KeyState) -> bool {
@@ -80,12 +85,13 @@ fn erased<'a, T: 'a>(
     request.map_ok(drop).boxed()
 }
 
-pub(super) async fn a_shutdown_ends_requests_of_every_kind_that_nobody_polls(clients: Clients) {
-    let [locker, other] = clients.each_ref().map(patient);
+pub(super) async fn shutdown_ends_unpolled_requests_of_every_kind(clients: Clients) {
+    let [locker, other] = clients.each_ref().map(lenient_locker);
     let holder = other.lock("k").await.unwrap();
     let scope = locker.reentrant();
     let election = locker.election("k");
     let job = locker.job("k", TTL);
+
     let mut requests = FuturesUnordered::from_iter([
         erased(locker.lock("k").wait_forever()),
         erased(locker.read("k").wait_forever().with(async |_| ())),
@@ -98,37 +104,39 @@ pub(super) async fn a_shutdown_ends_requests_of_every_kind_that_nobody_polls(cli
         erased(scope.lock("k").wait_forever()),
         erased(locker.lock("k").wait_forever().backoff(Backoff::default())),
     ]);
-    select(requests.next(), until(&other, "k", |state| state.waiters.len() == 7).boxed()).await;
+    select(requests.next(), wait_for_state(&other, "k", |state| state.waiters.len() == 7).boxed())
+        .await;
     assert_eq!(requests.len(), 9);
 
-    let report = soon(&other, "the shutdown ends", locker.shutdown(TTL)).await;
+    let report = expect_in_time(&other, "the shutdown ends", locker.shutdown(TTL)).await;
     assert!(report.is_clean(), "{report:?}");
     holder.finish().await.unwrap();
     assert_eq!(other.inspect("k").await.unwrap(), KeyState::default());
 
-    while let Some(answer) = requests.next().await {
-        assert_eq!(answer.unwrap_err().kind(), ErrorKind::Closed);
+    while let Some(result) = requests.next().await {
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Closed);
     }
 }
 
-pub(super) async fn a_shutdown_gives_back_grants_that_nobody_has_received(clients: Clients) {
-    let [locker, other] = clients.each_ref().map(patient);
+pub(super) async fn shutdown_releases_grants_of_unpolled_requests(clients: Clients) {
+    let [locker, other] = clients.each_ref().map(lenient_locker);
     let first = other.lock("a").await.unwrap();
     let _second = other.lock("b").await.unwrap();
     let once = other.lock("once").await.unwrap();
-    let queued = |key| until(&other, key, |state| !state.waiters.is_empty()).boxed();
+    let wait_for_waiter =
+        |key| wait_for_state(&other, key, |state| !state.waiters.is_empty()).boxed();
 
     let mut with_hold = erased(locker.lock("once").min_hold(TTL).wait_forever());
-    select(&mut with_hold, queued("once")).await;
+    select(&mut with_hold, wait_for_waiter("once")).await;
     once.finish().await.unwrap();
 
-    // It gets the first key, and keeps it while it waits for the second.
+    // This request acquires the first key, and holds it while it waits for the second.
     let mut both = erased(locker.lock_all(["a", "b"]).wait_forever());
-    select(&mut both, queued("a")).await;
+    select(&mut both, wait_for_waiter("a")).await;
     first.finish().await.unwrap();
-    select(&mut both, queued("b")).await;
+    select(&mut both, wait_for_waiter("b")).await;
 
-    let report = soon(&other, "the shutdown ends", locker.shutdown(TTL)).await;
+    let report = expect_in_time(&other, "the shutdown ends", locker.shutdown(TTL)).await;
     assert!(report.is_clean(), "{report:?}");
     for (key, request) in [("once", with_hold), ("a", both)] {
         assert_eq!(other.inspect(key).await.unwrap(), KeyState::default(), "{key}");
@@ -137,9 +145,9 @@ pub(super) async fn a_shutdown_gives_back_grants_that_nobody_has_received(client
 }
 
 /// Each poll comes after the default `op_timeout`, as in a stream whose consumer is slow.
-pub(super) async fn a_caller_that_polls_late_gets_the_answers(clients: Clients) {
+pub(super) async fn late_polls_still_receive_responses(clients: Clients) {
     let locker = Locker::from_arc(Arc::clone(&clients[0]), Config::default());
-    let _holder = patient(&clients[1]).lock("held").await.unwrap();
+    let _holder = lenient_locker(&clients[1]).lock("held").await.unwrap();
     let requests = [
         erased(locker.lock("free").ttl(TTL).fail_fast()),
         erased(locker.lock("held").wait(SECOND / 10)),
@@ -147,32 +155,30 @@ pub(super) async fn a_caller_that_polls_late_gets_the_answers(clients: Clients) 
     ];
 
     let mut all = join_all(requests);
-    let answers = loop {
+    let results = loop {
         match (&mut all).now_or_never() {
-            Some(answers) => break answers,
+            Some(results) => break results,
             None => locker.runtime().sleep(SECOND * 13 / 10).await,
         }
     };
 
-    assert!(answers[0].is_ok(), "{answers:?}");
-    for answer in &answers[1..] {
-        assert!(answer.as_ref().unwrap_err().is_contended(), "{answers:?}");
+    assert!(results[0].is_ok(), "{results:?}");
+    for result in &results[1..] {
+        assert!(result.as_ref().unwrap_err().is_contended(), "{results:?}");
     }
 }
 
 /// A panic in the destructor of a thread-local aborts the process.
-pub(super) async fn guards_requests_and_lockers_can_be_dropped_while_their_thread_ends(
-    clients: Clients,
-) {
+pub(super) async fn guards_requests_and_lockers_can_drop_at_thread_exit(clients: Clients) {
     thread_local! {
         static KEPT: RefCell<Vec<Box<dyn Any>>> = RefCell::default();
     }
-    let [locker, other] = clients.map(|backend| patient(&backend));
+    let [locker, other] = clients.map(|backend| lenient_locker(&backend));
     let holder = other.lock("held").await.unwrap();
     let watcher = other.clone();
     let tokio = Handle::current();
 
-    // The thread uses `KEPT` before tokio's thread-local, so that is destroyed first.
+    // `KEPT` is initialized before tokio's thread-local, so it is destroyed after it.
     let thread = thread::spawn(move || {
         KEPT.with_borrow_mut(|kept| {
             tokio.block_on(async {
@@ -180,8 +186,9 @@ pub(super) async fn guards_requests_and_lockers_can_be_dropped_while_their_threa
                 kept.push(Box::new(locker.lock_all(["a", "b"]).await.unwrap()));
 
                 let mut waiting = locker.lock("held").wait_forever();
-                let queued = until(&watcher, "held", |state| !state.waiters.is_empty());
-                select(&mut waiting, queued.boxed()).await;
+                let wait_for_waiter =
+                    wait_for_state(&watcher, "held", |state| !state.waiters.is_empty());
+                select(&mut waiting, wait_for_waiter.boxed()).await;
                 kept.push(Box::new(waiting));
 
                 let mut just_sent = locker.lock("held").wait_forever();
@@ -195,19 +202,20 @@ pub(super) async fn guards_requests_and_lockers_can_be_dropped_while_their_threa
 
     holder.finish().await.unwrap();
     for key in ["one", "a", "b", "held"] {
-        until(&other, key, is_unused).await;
+        wait_for_state(&other, key, is_unused).await;
     }
 }
 
-pub(super) async fn a_shutdown_beside_requests_is_clean_and_leaves_nothing(clients: Clients) {
-    let other = patient(&clients[1]);
+pub(super) async fn shutdown_racing_with_requests_is_clean(clients: Clients) {
+    let other = lenient_locker(&clients[1]);
     other.with("k", async |_| ()).await.unwrap();
 
     for round in 0..ROUNDS {
-        let locker = patient(&clients[0]);
-        let has_ended = AtomicBool::new(false);
-        let asking = async {
-            while !has_ended.load(SeqCst) {
+        let locker = lenient_locker(&clients[0]);
+        let is_shut_down = AtomicBool::new(false);
+
+        let acquiring = async {
+            while !is_shut_down.load(SeqCst) {
                 match locker.lock("k").await {
                     Ok(guard) => assert_eq!(guard.loss(), None),
                     Err(error) => assert_eq!(error.kind(), ErrorKind::Closed),
@@ -215,19 +223,21 @@ pub(super) async fn a_shutdown_beside_requests_is_clean_and_leaves_nothing(clien
                 thread::yield_now();
             }
         };
-        let closing = async {
+
+        let shutdown = async {
             locker.runtime().sleep(SECOND / 4_000 * round).await;
             let report = locker.shutdown(TTL).await;
-            has_ended.store(true, SeqCst);
+            is_shut_down.store(true, SeqCst);
             assert!(report.is_clean(), "{report:?}");
             assert_eq!(other.inspect("k").await.unwrap(), KeyState::default());
         };
-        race([asking.boxed(), closing.boxed()]);
+
+        race([acquiring.boxed(), shutdown.boxed()]);
     }
 }
 
 pub(super) async fn racing_threads_that_cancel_requests_never_share_a_key(clients: Clients) {
-    let [locker, other] = clients.each_ref().map(patient);
+    let [locker, other] = clients.each_ref().map(lenient_locker);
     let last_token = &AtomicU64::new(0);
 
     race([&locker, &locker, &other].map(|locker| {
@@ -247,10 +257,10 @@ pub(super) async fn racing_threads_that_cancel_requests_never_share_a_key(client
         };
         working.boxed()
     }));
-    until(&other, "k", is_unused).await;
+    wait_for_state(&other, "k", is_unused).await;
 }
 
-/// Runs each future on a thread of its own. All begin at the same moment.
+/// Runs each future on its own thread, and starts them simultaneously.
 pub(super) fn race<const N: usize>(futures: [BoxFuture<'_, ()>; N]) {
     let tokio = Handle::current();
     let start = Barrier::new(N);

@@ -1,4 +1,4 @@
-//! The cases of threads, in memory.
+//! Runs the threading cases on the in-memory backend.
 
 mod cases;
 
@@ -22,7 +22,7 @@ async fn connect() -> ((), cases::Clients) {
 cases::enrol!(connect);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_locker_that_two_threads_use_first_misses_no_revocation() {
+async fn concurrent_first_use_of_a_locker_misses_no_revocation() {
     for _ in 0..400 {
         let locker = &Locker::new(MemoryBackend::new());
         cases::race(["a", "b"].map(|key| {

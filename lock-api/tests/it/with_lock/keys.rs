@@ -1,4 +1,4 @@
-//! A key or a label from a constant: it is taken as it is, and refused where it was meant as a
+//! Tests that a key or label from a constant is used literally, and rejected if it looks like a
 //! template.
 
 use leasehold::{ErrorKind, Locker, Result, with_lock};
@@ -19,7 +19,7 @@ async fn template(locker: &Locker, id: u64) -> Result<u64> {
 }
 
 #[with_lock(locker = locker, key = concat!("order:", "{id.0}").to_owned())]
-async fn put_together(locker: &Locker, id: (u64,)) -> Result<u64> {
+async fn concatenated(locker: &Locker, id: (u64,)) -> Result<u64> {
     Ok(id.0)
 }
 
@@ -38,28 +38,30 @@ async fn label(locker: &Locker, id: u64) -> Result<u64> {
     Ok(id)
 }
 
-/// What a caller gives is no template, whatever it looks like.
+/// A key from the caller is never treated as a template.
 #[with_lock(locker = locker, key = name)]
-async fn given(locker: &Locker, name: &str) -> Result<bool> {
+async fn from_caller(locker: &Locker, name: &str) -> Result<bool> {
     locker.is_locked(name).await
 }
 
+/// Otherwise all calls would silently share one key.
 #[tokio::test]
-async fn a_template_in_a_constant_is_refused_before_all_calls_share_a_key() {
+async fn template_in_a_constant_is_rejected() {
     let locker = Locker::new(MemoryBackend::new());
     assert_eq!(plain(&locker, 7).await.unwrap(), 7);
-    assert!(given(&locker, "{name}").await.unwrap());
+    assert!(from_caller(&locker, "{name}").await.unwrap());
     assert!(with_the_argument(&locker, 7).await.unwrap());
-    let refused = [
+
+    let cases = [
         ("invalid key", template(&locker, 7).await),
-        ("invalid key", put_together(&locker, (7,)).await),
+        ("invalid key", concatenated(&locker, (7,)).await),
         ("invalid key", formatted(&locker, 7).await),
         ("invalid label", label(&locker, 7).await),
     ];
-    for (said, refused) in refused {
-        let error = refused.unwrap_err();
+    for (expected, result) in cases {
+        let error = result.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);
-        assert!(error.to_string().starts_with(said), "{error}");
+        assert!(error.to_string().starts_with(expected), "{error}");
         assert!(error.to_string().contains("written in the attribute itself"), "{error}");
     }
 }

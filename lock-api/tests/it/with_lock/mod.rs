@@ -1,12 +1,12 @@
-//! What a function under `#[with_lock]` does, in every place where it can be.
+//! Tests the runtime behaviour of `#[with_lock]`.
 #![cfg(feature = "macros")]
 #![allow(clippy::unwrap_used, clippy::future_not_send, reason = "helpers of tests too")]
 
 mod arguments;
+mod async_blocks;
 mod contention;
 mod keys;
 mod lockers;
-mod places;
 mod returns;
 
 use std::{
@@ -19,7 +19,7 @@ use std::{
 
 use leasehold::{Clock, Error, ErrorKind, FencingToken, Locker, VirtualClock, with_lock};
 
-use crate::support::{self, Faults, Faulty, assert_untouched, manual, ms, secs};
+use crate::support::{self, Faults, FaultyBackend, assert_free, manual_locker, ms, secs};
 
 #[derive(Debug)]
 enum PayError {
@@ -34,7 +34,7 @@ impl From<Error> for PayError {
 }
 
 impl PayError {
-    fn lock(self) -> Error {
+    fn expect_lock_error(self) -> Error {
         match self {
             Self::Lock(error) => error,
             Self::Declined(order) => panic!("order {order} was declined"),
@@ -60,42 +60,41 @@ fn order(id: u64) -> Order {
 
 struct Shop {
     tenant: &'static str,
-    locker: Locker<Faulty>,
-    bodies: AtomicUsize,
+    locker: Locker<FaultyBackend>,
+    runs: AtomicUsize,
 }
 
 impl Shop {
     fn new() -> (Self, Arc<Faults>, VirtualClock) {
-        let (locker, faults, clock) = manual();
-        (Self { tenant: "t1", locker, bodies: AtomicUsize::new(0) }, faults, clock)
+        let (locker, faults, clock) = manual_locker();
+        (Self { tenant: "t1", locker, runs: AtomicUsize::new(0) }, faults, clock)
     }
 
-    fn bodies(&self) -> usize {
-        self.bodies.load(Ordering::SeqCst)
+    fn runs(&self) -> usize {
+        self.runs.load(Ordering::SeqCst)
     }
 
-    fn began(&self) {
-        self.bodies.fetch_add(1, Ordering::SeqCst);
+    fn record_run(&self) {
+        self.runs.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The keys that are locked while a body runs.
-    async fn sees(&self, key: &str) -> bool {
+    async fn is_locked(&self, key: &str) -> bool {
         self.locker.is_locked(key).await.unwrap()
     }
 
     #[with_lock(locker = self.locker, key = "payment:{order.id}", ttl = "30s", wait = "5s")]
     async fn pay(&self, order: &Order) -> Result<u64, PayError> {
-        self.began();
+        self.record_run();
         if order.id == 13 {
             return Err(PayError::Declined(order.id));
         }
-        assert!(self.sees(&format!("payment:{}", order.id)).await);
+        assert!(self.is_locked(&format!("payment:{}", order.id)).await);
         Ok(order.id)
     }
 
     #[with_lock(locker = self.locker, key = "slow", ttl = "10s", lease = lease)]
     async fn slow(&self, body: Duration) -> Result<FencingToken, PayError> {
-        self.began();
+        self.record_run();
         self.locker.runtime().sleep(body).await;
         Ok(lease.token())
     }
@@ -107,8 +106,8 @@ impl Shop {
     }
 }
 
-/// Turns the clock from deadline to deadline until the future is ready.
-async fn run<F: Future>(clock: &VirtualClock, future: F) -> F::Output {
+/// Advances the clock from deadline to deadline until the future is ready.
+async fn drive<F: Future>(clock: &VirtualClock, future: F) -> F::Output {
     let mut future = std::pin::pin!(future);
     loop {
         if let Some(output) = support::poll_times(future.as_mut(), 50).await {
@@ -120,83 +119,91 @@ async fn run<F: Future>(clock: &VirtualClock, future: F) -> F::Output {
 }
 
 #[tokio::test]
-async fn the_body_runs_under_the_key_of_its_arguments_and_gives_it_back() {
+async fn body_runs_under_the_templated_key_and_releases_it() {
     let (shop, _, _clock) = Shop::new();
     assert_eq!(shop.pay(&order(7)).await.unwrap(), 7);
-    assert_untouched(&shop.locker, "payment:7").await;
+    assert_free(&shop.locker, "payment:7").await;
 }
 
 #[tokio::test]
-async fn the_bodys_own_error_comes_back_as_it_is() {
+async fn body_error_is_returned_unchanged() {
     let (shop, _, _clock) = Shop::new();
     assert!(matches!(shop.pay(&order(13)).await, Err(PayError::Declined(13))));
-    assert_untouched(&shop.locker, "payment:13").await;
+    assert_free(&shop.locker, "payment:13").await;
 }
 
 #[tokio::test]
-async fn the_body_never_runs_when_others_hold_the_key_for_all_of_the_wait() {
+async fn body_does_not_run_if_the_wait_times_out() {
     let (shop, _, clock) = Shop::new();
     let _held = shop.locker.lock("payment:7").label("other").ttl(secs(60)).await.unwrap();
-    let began = shop.locker.runtime().now();
-    let paid = run(&clock, shop.pay(&order(7))).await;
-    assert_eq!(shop.locker.runtime().now().since(began), secs(5), "the wait of the attribute");
-    let error = paid.unwrap_err().lock();
+
+    let started = shop.locker.runtime().now();
+    let result = drive(&clock, shop.pay(&order(7))).await;
+    assert_eq!(shop.locker.runtime().now().since(started), secs(5), "the wait of the attribute");
+    let error = result.unwrap_err().expect_lock_error();
     assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Contended, "payment:7"));
-    assert_eq!(shop.bodies(), 0);
+    assert_eq!(shop.runs(), 0);
 }
 
 #[tokio::test]
-async fn a_lost_lease_drops_the_body_at_the_local_deadline_and_is_returned() {
+async fn expiry_cancels_the_body_and_returns_lease_lost() {
     let (shop, _, clock) = Shop::new();
-    let began = shop.locker.runtime().now();
-    let error = run(&clock, shop.slow(secs(60))).await.unwrap_err().lock();
+
+    let started = shop.locker.runtime().now();
+    let error = drive(&clock, shop.slow(secs(60))).await.unwrap_err().expect_lock_error();
     assert!(error.is_lease_lost());
-    assert_eq!(shop.locker.runtime().now().since(began), ms(9_898), "10 s less 1 % and 2 ms");
-    assert_eq!(shop.bodies(), 1);
+    assert_eq!(shop.locker.runtime().now().since(started), ms(9_898), "10 s less 1 % and 2 ms");
+    assert_eq!(shop.runs(), 1);
 }
 
 #[tokio::test]
-async fn the_body_sees_its_lease_under_the_name_that_was_asked_for() {
+async fn lease_option_binds_the_lease_in_the_body() {
     let (shop, _, clock) = Shop::new();
-    let first = run(&clock, shop.slow(secs(1))).await.unwrap();
-    let second = run(&clock, shop.slow(secs(1))).await.unwrap();
+    let first = drive(&clock, shop.slow(secs(1))).await.unwrap();
+    let second = drive(&clock, shop.slow(secs(1))).await.unwrap();
     assert!(second > first);
 }
 
 #[tokio::test]
-async fn a_kept_lease_lasts_until_its_maximum_lifetime() {
+async fn keep_alive_renews_until_max_lifetime() {
     let (shop, _, clock) = Shop::new();
-    run(&clock, shop.kept(secs(19))).await.unwrap();
-    assert_untouched(&shop.locker, "kept").await;
-    let error = run(&clock, shop.kept(secs(30))).await.unwrap_err().lock();
+
+    drive(&clock, shop.kept(secs(19))).await.unwrap();
+    assert_free(&shop.locker, "kept").await;
+
+    let error = drive(&clock, shop.kept(secs(30))).await.unwrap_err().expect_lock_error();
     assert!(error.is_lease_lost());
 }
 
 #[tokio::test]
-async fn a_dropped_call_drops_its_body_and_leaves_nothing() {
+async fn cancelled_call_releases_its_key() {
     let (shop, _, clock) = Shop::new();
+
     assert!(support::poll_times(shop.slow(secs(5)), 50).await.is_none());
-    assert_eq!(shop.bodies(), 1);
+    assert_eq!(shop.runs(), 1);
+
     clock.settle().await;
-    assert_untouched(&shop.locker, "slow").await;
+    assert_free(&shop.locker, "slow").await;
 }
 
 #[tokio::test]
-async fn a_minimum_hold_keeps_the_key_taken_after_the_body() {
-    let (locker, _, clock) = manual();
+async fn min_hold_keeps_the_key_locked_after_the_body() {
+    let (locker, _, clock) = manual_locker();
+
     daily(&locker).await.unwrap();
     assert!(locker.is_locked("daily").await.unwrap());
+
     clock.advance(secs(20)).await;
     assert!(!locker.is_locked("daily").await.unwrap());
 }
 
 #[with_lock(locker = locker, key = "daily", ttl = "30s", min_hold = "20s", keep_alive = false)]
-async fn daily(locker: &Locker<Faulty>) -> leasehold::Result<()> {
+async fn daily(locker: &Locker<FaultyBackend>) -> leasehold::Result<()> {
     locker.is_locked("daily").await.map(drop)
 }
 
 struct Ledger {
-    locker: Locker<Faulty>,
+    locker: Locker<FaultyBackend>,
     name: tokio::sync::Mutex<String>,
 }
 
@@ -208,11 +215,12 @@ impl Ledger {
     }
 }
 
-/// What an option's expression takes for a moment is free again when the body begins.
+/// The key's expression and the body lock the same mutex.
 #[tokio::test]
-async fn the_body_can_take_what_the_options_took() {
-    let (locker, _, _clock) = manual();
+async fn temporaries_of_options_are_dropped_before_the_body() {
+    let (locker, _, _clock) = manual_locker();
     let ledger = Ledger { locker, name: tokio::sync::Mutex::new("old".to_owned()) };
+
     let renamed = support::poll_times(ledger.rename("new"), 100).await;
     renamed.expect("it waits for itself").unwrap();
     assert_eq!(*ledger.name.lock().await, "new");

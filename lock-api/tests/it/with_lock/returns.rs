@@ -1,5 +1,5 @@
-//! Whatever a function can return, it can return under a lock: each of these compiles without the
-//! attribute as well.
+//! Tests that `#[with_lock]` supports every return type. Each function here also compiles without
+//! the attribute.
 
 use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Mutex};
 
@@ -17,10 +17,10 @@ impl fmt::Display for SoldOut {
 
 impl StdError for SoldOut {}
 
-type Boxed = Box<dyn StdError + Send + Sync>;
+type BoxError = Box<dyn StdError + Send + Sync>;
 
 #[with_lock(locker = locker, key = "k")]
-async fn early_boxed_error(locker: &Locker, left: u32) -> Result<u32, Boxed> {
+async fn early_boxed_error(locker: &Locker, left: u32) -> Result<u32, BoxError> {
     if left == 0 {
         return Err(Box::new(SoldOut));
     }
@@ -63,12 +63,12 @@ async fn inferred_from_the_signature(locker: &Locker, text: &str) -> leasehold::
 }
 
 #[with_lock(locker = locker, key = "k")]
-async fn of_the_standard_library(locker: &Locker, name: &str) -> io::Result<String> {
+async fn io_result(locker: &Locker, name: &str) -> io::Result<String> {
     std::fs::read_to_string(name)
 }
 
 #[with_lock(locker = locker, key = "k")]
-async fn of_any_error<E: From<Error> + From<SoldOut>>(
+async fn generic_error<E: From<Error> + From<SoldOut>>(
     locker: &Locker,
     left: u32,
 ) -> Result<u32, E> {
@@ -93,13 +93,13 @@ async fn option<'a, B: LockBackend + ?Sized>(locker: &Locker<B>, text: &'a str) 
 }
 
 #[with_lock(locker = locker, key = "k", on_error = |error| log.lock().unwrap().push(error.kind().name()))]
-async fn nothing(locker: &Locker, log: &Mutex<Vec<&str>>) {
+async fn unit(locker: &Locker, log: &Mutex<Vec<&str>>) {
     if locker.is_locked("k").await.is_ok_and(|locked| locked) {
         log.lock().unwrap().push("locked");
     }
 }
 
-#[with_lock(locker = locker, key = "k", on_error = in_words)]
+#[with_lock(locker = locker, key = "k", on_error = kind_name)]
 async fn text(locker: &Locker, name: &str) -> Cow<'static, str> {
     if name.is_empty() {
         return "nobody".into();
@@ -108,12 +108,12 @@ async fn text(locker: &Locker, name: &str) -> Cow<'static, str> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "a handler is given the error")]
-fn in_words(error: Error) -> Cow<'static, str> {
+fn kind_name(error: Error) -> Cow<'static, str> {
     error.kind().name().into()
 }
 
 #[with_lock(locker = locker, key = "k", on_error = |error| Err((503, error.to_string())))]
-async fn own_tuple(locker: &Locker, left: u32) -> Result<u32, (u16, String)> {
+async fn tuple_error(locker: &Locker, left: u32) -> Result<u32, (u16, String)> {
     if left == 0 { Err((410, "sold out".to_owned())) } else { Ok(left) }
 }
 
@@ -125,54 +125,72 @@ async fn skipped_option(locker: &Locker) -> Option<u32> {
 #[tokio::test]
 async fn every_return_converts_to_the_declared_type() {
     let locker = Locker::new(MemoryBackend::new());
+
     assert!(early_boxed_error(&locker, 0).await.unwrap_err().is::<SoldOut>());
     assert_eq!(early_boxed_error(&locker, 1).await.unwrap_err().to_string(), "the last one");
     assert_eq!(early_boxed_error(&locker, 2).await.unwrap(), 2);
+
     assert_eq!(early_boxed_value(&locker, 0).await.unwrap().to_string(), "none");
     assert_eq!(early_boxed_value(&locker, 7).await.unwrap().to_string(), "7");
+
     assert_eq!(early_function(&locker, true).await.unwrap()(1), 2);
     assert_eq!(early_function(&locker, false).await.unwrap()(1), 0);
+
     assert_eq!(early_slice(&locker, &[0, 1, 2]).await.unwrap(), [0; 0]);
     assert_eq!(early_slice(&locker, &[1, 2, 3]).await.unwrap(), [1, 2, 3]);
+
     assert_eq!(inferred_from_the_signature(&locker, "1 x 2").await.unwrap(), [1, 2]);
     assert_eq!(opaque(&locker, "abc").await.unwrap().collect::<String>(), "cba");
-    assert_eq!(of_any_error::<Boxed>(&locker, 3).await.unwrap(), 3);
-    assert!(of_any_error::<Boxed>(&locker, 0).await.unwrap_err().is::<SoldOut>());
-    let error = of_the_standard_library(&locker, "/no/such/file").await.unwrap_err();
+
+    assert_eq!(generic_error::<BoxError>(&locker, 3).await.unwrap(), 3);
+    assert!(generic_error::<BoxError>(&locker, 0).await.unwrap_err().is::<SoldOut>());
+
+    let error = io_result(&locker, "/no/such/file").await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::NotFound);
 }
 
 #[tokio::test]
-async fn a_function_that_returns_no_result_says_what_a_failed_lock_is() {
+async fn on_error_allows_any_return_type() {
     let locker = Locker::new(MemoryBackend::new());
+
     assert_eq!(option(&locker, "a b").await, Some("a"));
     assert_eq!(option(&locker, "a").await, None);
+
     let log = Mutex::default();
-    nothing(&locker, &log).await;
+    unit(&locker, &log).await;
     assert_eq!(*log.lock().unwrap(), ["locked"]);
+
     assert_eq!(text(&locker, "").await, "nobody");
     assert_eq!(text(&locker, "ann").await, "ann");
-    assert_eq!(own_tuple(&locker, 0).await, Err((410, "sold out".to_owned())));
-    assert_eq!(own_tuple(&locker, 1).await, Ok(1));
+
+    assert_eq!(tuple_error(&locker, 0).await, Err((410, "sold out".to_owned())));
+    assert_eq!(tuple_error(&locker, 1).await, Ok(1));
+
     assert_eq!(skipped_option(&locker).await, Some(1));
 }
 
 #[tokio::test]
-async fn a_failed_lock_returns_the_declared_value_and_the_body_does_not_run() {
+async fn lock_failure_returns_the_fallback_without_running_the_body() {
     let (backend, clock) = MemoryBackend::manual(1);
     let locker = Locker::new(backend);
     let _held = locker.lock("k").keep_alive().await.unwrap();
+
     assert_eq!(skipped_option(&locker).await, None);
+
     let log = Mutex::default();
-    assert_eq!(super::run(&clock, option(&locker, "a b")).await, None);
-    super::run(&clock, nothing(&locker, &log)).await;
+    assert_eq!(super::drive(&clock, option(&locker, "a b")).await, None);
+    super::drive(&clock, unit(&locker, &log)).await;
     assert_eq!(*log.lock().unwrap(), ["timeout"]);
-    assert_eq!(super::run(&clock, text(&locker, "ann")).await, "timeout");
-    let (status, said) = super::run(&clock, own_tuple(&locker, 1)).await.unwrap_err();
-    assert_eq!((status, said.contains("key=`k`")), (503, true), "{said}");
-    let error = super::run(&clock, of_the_standard_library(&locker, "x")).await.unwrap_err();
+
+    assert_eq!(super::drive(&clock, text(&locker, "ann")).await, "timeout");
+
+    let (status, message) = super::drive(&clock, tuple_error(&locker, 1)).await.unwrap_err();
+    assert_eq!((status, message.contains("key=`k`")), (503, true), "{message}");
+
+    let error = super::drive(&clock, io_result(&locker, "x")).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     assert!(error.get_ref().unwrap().is::<Error>());
-    let error = super::run(&clock, early_boxed_error(&locker, 2)).await.unwrap_err();
+
+    let error = super::drive(&clock, early_boxed_error(&locker, 2)).await.unwrap_err();
     assert!(error.downcast::<Error>().unwrap().is_contended());
 }

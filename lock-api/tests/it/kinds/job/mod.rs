@@ -1,9 +1,9 @@
-//! Periodic jobs. The clock begins with a period.
+//! Tests periodic jobs. The manual clock starts at the beginning of a period.
 
 mod calendar;
-mod ending;
 mod faults;
 mod once;
+mod termination;
 
 use std::{
     sync::{Arc, Mutex},
@@ -16,11 +16,11 @@ use leasehold_test_servers::Log;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Faults, Faulty, secs, spawn};
+use crate::support::{Faults, FaultyBackend, secs, spawn};
 
 const PERIOD: Duration = secs(300);
 
-/// Hosts on one server, and what their work did.
+/// Hosts that run the same job on one server, and a record of their runs.
 struct Fleet {
     server: MemoryBackend,
     clock: VirtualClock,
@@ -29,10 +29,11 @@ struct Fleet {
 
 #[derive(Default)]
 struct Work {
-    length: Duration,
+    duration: Duration,
+    /// The number of runs that have yet to fail.
     failures: u32,
-    /// The period and the second of each beginning.
-    begun: Vec<(u64, u64)>,
+    /// The period and the start time of each run, in seconds.
+    started: Vec<(u64, u64)>,
     completed: Vec<u64>,
 }
 
@@ -43,16 +44,16 @@ struct Host {
 }
 
 impl Fleet {
-    fn with_work_of(length: Duration) -> Self {
+    fn with_work_of(duration: Duration) -> Self {
         let (server, clock) = MemoryBackend::manual(1);
-        Self { server, clock, work: Arc::new(Mutex::new(Work { length, ..Work::default() })) }
+        Self { server, clock, work: Arc::new(Mutex::new(Work { duration, ..Work::default() })) }
     }
 
-    async fn start(&self, set: impl FnOnce(Job) -> Job) -> Host {
-        let backend = Faulty::new(self.server.clone());
+    async fn start(&self, configure: impl FnOnce(Job) -> Job) -> Host {
+        let backend = FaultyBackend::new(self.server.clone());
         let faults = Arc::clone(&backend.faults);
         let locker = Locker::new(backend);
-        let task = self.spawn(set(locker.job("report", PERIOD)), &locker);
+        let task = self.spawn(configure(locker.job("report", PERIOD)), &locker);
         self.clock.settle().await;
         Host { locker, faults, task }
     }
@@ -64,9 +65,11 @@ impl Fleet {
             job.run(async |_, start| {
                 let period = start.duration_since(UNIX_EPOCH)?.as_secs();
                 let second = runtime.now().since(Timestamp::ORIGIN).as_secs();
-                work.lock().unwrap().begun.push((period, second));
-                let length = work.lock().unwrap().length;
-                runtime.sleep(length).await;
+                work.lock().unwrap().started.push((period, second));
+
+                let duration = work.lock().unwrap().duration;
+                runtime.sleep(duration).await;
+
                 let mut work = work.lock().unwrap();
                 if work.failures > 0 {
                     work.failures -= 1;
@@ -79,8 +82,8 @@ impl Fleet {
         })
     }
 
-    fn begun(&self) -> Vec<(u64, u64)> {
-        self.work.lock().unwrap().begun.clone()
+    fn started(&self) -> Vec<(u64, u64)> {
+        self.work.lock().unwrap().started.clone()
     }
 
     fn completed(&self) -> Vec<u64> {
@@ -95,13 +98,14 @@ const fn at_most_once(job: Job) -> Job {
 const MODES: [fn(Job) -> Job; 2] = [at_most_once, Job::until_done];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_host_runs_each_period_beginning_with_the_current_one() {
+async fn each_period_runs_once_starting_with_the_current_one() {
     for mode in MODES {
         let fleet = Fleet::with_work_of(secs(5));
         fleet.clock.advance(secs(100)).await;
         for _ in 0..3 {
             fleet.start(mode).await;
         }
+
         fleet.clock.advance(PERIOD * 2).await;
         assert_eq!(fleet.completed(), [0, 300, 600]);
     }
@@ -112,6 +116,7 @@ async fn periods_follow_the_paused_time_of_tokio() {
     let locker = Locker::new(MemoryBackend::new());
     let starts = Mutex::new(Vec::new());
     let stop = CancellationToken::new();
+
     let running = locker.job("report", PERIOD).stop_on(&stop).run(async |_, start| {
         starts.lock().unwrap().push(start);
         Result::<()>::Ok(())
@@ -121,32 +126,36 @@ async fn periods_follow_the_paused_time_of_tokio() {
         stop.cancel();
     };
     tokio::join!(running, stopping).0.unwrap();
+
     let starts = starts.into_inner().unwrap();
     assert_eq!(starts[..4], [0, 1, 2, 3].map(|number| starts[0] + PERIOD * number));
 }
 
 #[tokio::test]
-async fn a_long_run_delays_the_next_and_each_host_warns_of_the_period_that_it_blocks() {
+async fn long_run_delays_the_next_and_all_hosts_warn_of_the_miss() {
     let log = Log::start();
     let fleet = Fleet::with_work_of(secs(700));
     fleet.start(at_most_once).await;
     fleet.start(at_most_once).await;
+
     fleet.clock.advance(secs(710)).await;
-    assert_eq!(fleet.begun(), [(0, 0), (600, 700)]);
+    assert_eq!(fleet.started(), [(0, 0), (600, 700)]);
     assert_eq!(log.count("WARN job missed its period key=report run=\"300\""), 2);
     assert_eq!(log.count("WARN"), 2, "{:#?}", log.lines());
 }
 
 #[tokio::test]
-async fn a_stop_ends_a_waiting_host_at_once_and_a_working_one_after_its_run() {
+async fn stop_on_ends_a_waiting_host_but_lets_a_run_complete() {
     let log = Log::start();
     let fleet = Fleet::with_work_of(secs(60));
     let stop = CancellationToken::new();
     let working = fleet.start(|job| job.stop_on(&stop)).await;
     let waiting = fleet.start(|job| job.stop_on(&stop)).await;
+
     stop.cancel();
     fleet.clock.settle().await;
     assert!(waiting.task.is_finished() && !working.task.is_finished());
+
     fleet.clock.advance(secs(60)).await;
     for host in [working, waiting] {
         assert!(host.task.is_finished());
@@ -157,13 +166,14 @@ async fn a_stop_ends_a_waiting_host_at_once_and_a_working_one_after_its_run() {
 }
 
 #[tokio::test]
-async fn a_run_that_ends_during_a_shutdown_is_not_repeated() {
+async fn run_that_completes_during_shutdown_is_not_repeated() {
     let fleet = Fleet::with_work_of(secs(10));
     let Host { locker, task, .. } = fleet.start(Job::until_done).await;
     fleet.start(Job::until_done).await;
-    let closing = spawn(async move { locker.shutdown(secs(20)).await });
+
+    let shutdown = spawn(async move { locker.shutdown(secs(20)).await });
     fleet.clock.advance(secs(100)).await;
-    assert!(closing.await.unwrap().is_clean() && task.is_finished());
+    assert!(shutdown.await.unwrap().is_clean() && task.is_finished());
     task.await.unwrap().unwrap();
-    assert_eq!(fleet.begun(), [(0, 0)]);
+    assert_eq!(fleet.started(), [(0, 0)]);
 }

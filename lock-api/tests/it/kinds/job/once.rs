@@ -1,4 +1,4 @@
-//! Single runs: their outcomes, their stored marks, and what is refused.
+//! Tests `Job::once`: its outcomes, its stored marks and its validation.
 
 use std::time::Duration;
 
@@ -17,30 +17,34 @@ async fn once(job: &Job, id: &'static str) -> Result<Outcome> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_outcome_tells_a_run_here_from_one_elsewhere_and_names_who_blocks() {
+async fn outcome_distinguishes_ran_done_elsewhere_and_blocked() {
     let locker = Locker::new(MemoryBackend::new());
     let job = locker.job("bill", PERIOD);
+
     assert_eq!(once(&job, "01").await.unwrap(), RAN);
     assert_eq!(once(&job, "01").await.unwrap(), JobOutcome::DoneElsewhere);
+
     let _hanging = locker.lock("bill").label("stuck").keep_alive().await.unwrap();
-    let JobOutcome::Blocked(by) = once(&job, "02").await.unwrap() else { panic!("not blocked") };
-    assert_eq!(by.holders[0].label(), Some("stuck"));
+    let JobOutcome::Blocked(held) = once(&job, "02").await.unwrap() else { panic!("not blocked") };
+    assert_eq!(held.holders[0].label(), Some("stuck"));
 }
 
 #[tokio::test]
-async fn a_mark_outlasts_the_longest_period_by_ten_minutes_without_a_long_ttl() {
+async fn mark_outlasts_the_longest_period_despite_a_low_max_ttl() {
     let (server, clock) = MemoryBackend::manual(1);
     let locker = Locker::with_config(server, Config::builder().max_ttl(secs(30)).build().unwrap());
     let period = secs(29 * 86_400);
     let job = locker.job("bill", period);
     assert_eq!(once(&job, "01").await.unwrap(), RAN);
+
+    // A mark lasts for at least the period plus ten minutes.
     clock.advance(period + secs(599)).await;
     assert_eq!(once(&job, "01").await.unwrap(), JobOutcome::DoneElsewhere);
 }
 
 /// The intervals let a call find one, some or all copies of the mark in their last minute.
 #[tokio::test(start_paused = true)]
-async fn repeated_calls_with_one_id_return_immediately_until_it_is_forgotten() {
+async fn repeated_id_returns_immediately_until_its_mark_expires() {
     for mode in MODES {
         for interval in [secs(20), secs(60), PERIOD, PERIOD + secs(630)] {
             let locker = Locker::new(MemoryBackend::new());
@@ -62,7 +66,7 @@ async fn repeated_calls_with_one_id_return_immediately_until_it_is_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mark_that_was_never_released_expires_and_allows_the_run() {
+async fn unreleased_mark_expires_and_allows_the_run() {
     let locker = Locker::new(MemoryBackend::new());
     let mark = locker.read("bill:01").label("job-mark 5").min_hold(secs(900));
     let left_by_a_crash = mark.await.unwrap();
@@ -73,41 +77,45 @@ async fn a_mark_that_was_never_released_expires_and_allows_the_run() {
 
 /// Processes of different releases must read each other's marks.
 #[tokio::test(start_paused = true)]
-async fn marks_have_their_stored_form() {
+async fn stored_format_of_marks_is_stable() {
     let locker = Locker::new(MemoryBackend::new());
     let job = locker.job("bill", PERIOD);
+
     for (id, mode) in [("01", Mode::READ), ("02", Mode::Exclusive)] {
         let mark = locker.lock(format!("bill:{id}")).mode(mode).label("job-mark 5");
         mark.min_hold(secs(900)).await.unwrap().finish().await.unwrap();
         assert_eq!(once(&job, id).await.unwrap(), JobOutcome::DoneElsewhere);
     }
+
     let _left_by_a_crash = locker.lock("bill:03").label("job-check").await.unwrap();
     let ran = job.once("03", async |lease| Ok::<_, String>(lease.token())).await;
     let Ok(JobOutcome::Ran(Ok(token))) = ran else { panic!("{ran:?}") };
+
     let mark = locker.inspect("bill:03").await.unwrap().leases.remove(0);
     assert_eq!(mark.holder.label(), Some(&*format!("job-mark {token}")));
     assert!(mark.released && mark.mode == Mode::READ);
 }
 
-/// The two locks that the guide of 0.1.2 showed. Returns whether the work ran.
-async fn recipe(locker: &Locker) -> bool {
+/// Runs a job with two plain locks, as the guide of 0.1.2 recommended. Returns whether it ran.
+async fn run_with_two_locks(locker: &Locker) -> bool {
     let hold = PERIOD + secs(600);
     let period = locker.lock("bill:01").min_hold(hold).ttl(hold).keep_alive();
-    let alone = locker.lock("bill").fail_fast().keep_alive();
-    matches!(period.with(|_| alone.with(async |_| ())).await, Ok(Ok(())))
+    let exclusion = locker.lock("bill").fail_fast().keep_alive();
+    matches!(period.with(|_| exclusion.with(async |_| ())).await, Ok(Ok(())))
 }
 
 #[tokio::test(start_paused = true)]
-async fn beside_the_recipe_of_two_locks_no_period_runs_twice() {
+async fn once_and_the_two_lock_recipe_never_both_run_a_period() {
     for mode in MODES {
         let mut winners = Vec::new();
         for step in 0..30 {
             let server = MemoryBackend::new();
             server.set_latency(ms(100));
             let [old, new] = [server.clone(), server].map(Locker::new);
+
             let by_recipe = async {
                 old.runtime().sleep(ms(step * 50)).await;
-                recipe(&old).await
+                run_with_two_locks(&old).await
             };
             let by_job = async {
                 new.runtime().sleep(ms(525)).await;
@@ -115,16 +123,18 @@ async fn beside_the_recipe_of_two_locks_no_period_runs_twice() {
             };
             winners.push(tokio::join!(by_recipe, by_job));
         }
+
         assert!(!winners.contains(&(true, true)), "{winners:?}");
         assert_eq!([winners[0], winners[29]], [(true, false), (false, true)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bad_name_period_or_id_is_refused_before_anything_is_sent() {
+async fn invalid_name_period_or_id_is_rejected_before_any_request() {
     let server = MemoryBackend::new();
     server.record_calls();
     let locker = Locker::new(server.clone());
+
     let periods = [secs(0), ms(1_500), secs(31 * 86_400), Duration::MAX];
     let cases = periods.map(|period| ("bill", period, "01", "period"));
     let others = [("", PERIOD, "01", "key"), ("bill", PERIOD, "", "id")];

@@ -1,4 +1,4 @@
-//! Work of a leader, with its own state, up to a shutdown.
+//! Tests the bodies of `run`, `lead` and `run_until`: their state, spawning and shutdown.
 
 use std::{
     sync::{
@@ -18,32 +18,35 @@ use crate::support::spawn;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[tokio::test]
-async fn a_leaders_work_can_have_state_of_its_own_and_be_spawned() {
+async fn lead_keeps_mutable_state_across_terms_when_spawned() {
     let (backend, clock) = MemoryBackend::manual(1);
     let locker = Locker::new(backend);
     let election = locker.election("scheduler");
     let mut terms: Vec<FencingToken> = Vec::new();
-    let revoking = locker.clone();
+    let admin = locker.clone();
+
     let leading = spawn(election.lead(async move |lease: Lease| {
         terms.push(lease.token());
         if terms.len() < 3 {
-            revoking.revoke("scheduler").await.unwrap();
+            admin.revoke("scheduler").await.unwrap();
             std::future::pending::<()>().await;
         }
         terms.clone()
     }));
+
     clock.settle().await;
     let terms = leading.await.unwrap().unwrap();
     assert!(terms.len() == 3 && terms.is_sorted(), "{terms:?}");
 }
 
-/// Each form that the docs of `run` and `lead` name.
+/// Covers each form that the docs of `run` and `lead` describe.
 #[tokio::test]
-async fn a_spawned_block_can_lead() {
+async fn run_and_lead_work_in_a_spawned_task() {
     async fn work(jobs: &[u32], lease: &Lease) -> usize {
         tokio::task::yield_now().await;
         if lease.is_valid() { jobs.len() } else { 0 }
     }
+
     let election = Locker::new(MemoryBackend::new()).election("scheduler");
     let leading = spawn(async move {
         let [borrowed, spawned, boxed] = [1, 2, 3].map(|count| vec![0; count]);
@@ -57,75 +60,87 @@ async fn a_spawned_block_can_lead() {
 }
 
 #[tokio::test]
-async fn an_election_and_its_clones_are_the_owner_for_as_long_as_a_body_leads() {
+async fn is_owner_is_true_for_clones_while_the_body_runs() {
     let locker = Locker::new(MemoryBackend::new());
-    let (election, rival) = (locker.election("scheduler"), locker.election("scheduler"));
-    let page = election.clone();
+    let election = locker.election("scheduler");
+    let rival = locker.election("scheduler");
+    let clone = election.clone();
     let body = async |lease: Lease| {
-        assert_eq!(page.owner_term(), Some(lease.token()));
-        assert!(page.is_owner() && page.claim().await.unwrap());
+        assert_eq!(clone.owner_term(), Some(lease.token()));
+        assert!(clone.is_owner() && clone.claim().await.unwrap());
         assert!(!rival.is_owner() && !rival.claim().await.unwrap());
     };
+
     election.run(body).await.unwrap();
-    assert!(!page.is_owner());
+    assert!(!clone.is_owner());
+
     election.lead(body).await.unwrap();
-    assert!(!page.is_owner());
+    assert!(!clone.is_owner());
 
     let mut dropped = Box::pin(election.run(async |_| std::future::pending::<()>().await));
-    assert!(dropped.as_mut().now_or_never().is_none() && page.is_owner());
+    assert!(dropped.as_mut().now_or_never().is_none() && clone.is_owner());
     drop(dropped);
-    assert!(!page.is_owner());
+    assert!(!clone.is_owner());
 }
 
-struct Stopped(Arc<AtomicBool>);
+struct SetOnDrop(Arc<AtomicBool>);
 
-impl Drop for Stopped {
+impl Drop for SetOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 #[tokio::test]
-async fn a_shutdown_stops_a_leader_at_once_and_lets_the_next_one_lead() {
+async fn shutdown_cancels_leaders_and_frees_their_keys() {
     let (backend, clock) = MemoryBackend::manual(1);
-    let (locker, next) = (Locker::new(backend.clone()), Locker::new(backend));
+    let locker = Locker::new(backend.clone());
+    let next = Locker::new(backend);
     let stopped = Arc::new(AtomicBool::new(false));
-    let (election, work) = (locker.election("scheduler"), Stopped(Arc::clone(&stopped)));
+    let election = locker.election("scheduler");
+    let work = SetOnDrop(Arc::clone(&stopped));
     let leading = spawn(election.lead(async move |_| {
         let _work = &work;
         std::future::pending::<()>().await;
     }));
+
     let other = locker.election("reports");
     let running =
         spawn(async move { other.run(async |_| std::future::pending::<()>().await).await });
     clock.settle().await;
     assert!(next.election("scheduler").try_campaign().await.unwrap().is_none());
 
-    // The clock does not move: whatever waits for it does not end.
-    let closing = spawn(async move { locker.shutdown(HOUR).await });
+    // The clock is not advanced, so the shutdown can't complete by a timeout.
+    let shutdown = spawn(async move { locker.shutdown(HOUR).await });
     clock.settle().await;
-    assert!(closing.is_finished(), "it waits for the leaders");
-    let report = closing.await.unwrap();
+    assert!(shutdown.is_finished(), "it waits for the leaders");
+    let report = shutdown.await.unwrap();
     assert!(report.is_clean(), "{report:?}");
-    for ended in [leading.await.unwrap(), running.await.unwrap()] {
-        assert_eq!(ended.unwrap_err().kind(), ErrorKind::Closed);
+
+    for result in [leading.await.unwrap(), running.await.unwrap()] {
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Closed);
     }
     assert!(stopped.load(Ordering::SeqCst));
+
     for name in ["scheduler", "reports"] {
         assert!(next.election(name).try_campaign().await.unwrap().is_some());
     }
 }
 
-/// Programs without `run_until` do it this way.
+/// This is how programs stop gracefully without `run_until`.
 #[tokio::test]
-async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wait() {
+async fn manual_stop_waits_for_the_leader_but_not_for_a_follower() {
     const BATCH: Duration = Duration::from_secs(5);
     let (backend, clock) = MemoryBackend::manual(1);
     let finished = Arc::new(AtomicU32::new(0));
+
     let start = async || {
-        let (locker, stop) = (Locker::new(backend.clone()), CancellationToken::new());
-        let (election, runtime) = (locker.election("relay"), locker.runtime().clone());
-        let (stopping, finished) = (stop.clone(), Arc::clone(&finished));
+        let locker = Locker::new(backend.clone());
+        let stop = CancellationToken::new();
+        let election = locker.election("relay");
+        let runtime = locker.runtime().clone();
+        let stopping = stop.clone();
+        let finished = Arc::clone(&finished);
         let task = spawn(election.lead(async move |_| {
             while !stopping.is_cancelled() {
                 runtime.sleep(BATCH).await;
@@ -133,6 +148,7 @@ async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wai
             }
         }));
         clock.settle().await;
+
         move || async move {
             stop.cancel();
             if election.is_owner() {
@@ -141,11 +157,14 @@ async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wai
             locker.shutdown(HOUR).await
         }
     };
-    let (stop_leader, stop_follower) = (start().await, start().await);
+    let stop_leader = start().await;
+    let stop_follower = start().await;
 
-    let (follower, leader) = (spawn(stop_follower()), spawn(stop_leader()));
+    let follower = spawn(stop_follower());
+    let leader = spawn(stop_leader());
     clock.settle().await;
     assert!(follower.is_finished() && !leader.is_finished());
+
     clock.advance(BATCH).await;
     assert!(leader.is_finished());
     assert!(follower.await.unwrap().is_clean() && leader.await.unwrap().is_clean());
@@ -153,7 +172,7 @@ async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wai
 }
 
 #[tokio::test]
-async fn a_stop_ends_a_follower_at_once_and_a_leader_after_its_batch_or_its_loss() {
+async fn run_until_stops_follower_at_once_and_leader_after_its_batch() {
     const BATCH: Duration = Duration::from_secs(70);
     for is_revoked in [false, true] {
         let (backend, clock) = MemoryBackend::manual(1);
@@ -172,9 +191,11 @@ async fn a_stop_ends_a_follower_at_once_and_a_leader_after_its_batch_or_its_loss
             })
         });
         clock.settle().await;
+
         stop.cancel();
         clock.settle().await;
         assert!(follower.is_finished() && !leader.is_finished());
+
         if is_revoked {
             locker.revoke("relay").await.unwrap();
         }
@@ -186,16 +207,17 @@ async fn a_stop_ends_a_follower_at_once_and_a_leader_after_its_batch_or_its_loss
 }
 
 #[tokio::test]
-async fn a_panic_of_the_leader_reaches_its_caller_and_frees_the_key() {
+async fn run_until_propagates_a_panic_and_frees_the_key() {
     let election = Locker::new(MemoryBackend::new()).election("relay");
+
     let leading = election.run_until(&CancellationToken::new(), async |_| panic!("in a batch"));
-    let ended: Result<leasehold::Result<Option<()>>, _> = spawn(leading).await;
-    assert!(ended.unwrap_err().is_panic());
+    let joined: Result<leasehold::Result<Option<()>>, _> = spawn(leading).await;
+    assert!(joined.unwrap_err().is_panic());
     assert!(election.try_campaign().await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_candidate_whose_grant_was_revoked_on_its_way_campaigns_again() {
+async fn run_campaigns_again_if_its_grant_is_revoked_in_flight() {
     let backend = MemoryBackend::new();
     backend.fail_next(Error::new(ErrorKind::IdReused, Effect::None, "revoked"));
     assert_eq!(Locker::new(backend).election("relay").run(async |_| 7).await.unwrap(), 7);

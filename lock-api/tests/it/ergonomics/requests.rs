@@ -1,4 +1,4 @@
-//! A request is a future: it can be used wherever one is wanted.
+//! Tests that a `LockRequest` can be used like any other future.
 
 use std::time::Duration;
 
@@ -13,36 +13,42 @@ fn locker() -> Locker {
     Locker::new(MemoryBackend::new())
 }
 
-/// Requests in signatures, without a word on the backend.
-fn patient(request: LockRequest) -> LockRequest {
+/// `LockRequest` can be named in a signature without a backend type.
+fn with_long_wait(request: LockRequest) -> LockRequest {
     request.wait(SECOND * 20).keep_alive()
 }
 
-fn scoped(request: LockRequest<dyn leasehold::LockBackend, InScope>) -> bool {
+fn accepts_scoped_request(request: LockRequest<dyn leasehold::LockBackend, InScope>) -> bool {
     drop(request);
     true
 }
 
 #[tokio::test]
-async fn a_request_can_be_spawned_joined_and_traced() {
+async fn request_can_be_spawned_joined_and_instrumented() {
     let locker = locker();
+
     let guard = tokio::spawn(locker.lock("a")).await.unwrap().unwrap();
     assert!(tokio::spawn(locker.lock("a").fail_fast()).await.unwrap().unwrap_err().is_contended());
+
     let traced = locker.lock("b").instrument(tracing::info_span!("report"));
-    let (b, c) = futures::join!(traced, patient(locker.lock("c")));
+    let (b, c) = futures::join!(traced, with_long_wait(locker.lock("c")));
     assert!(b.unwrap().is_valid() && c.unwrap().is_valid());
-    let several: Vec<Result<_>> = join_all(["d", "e"].map(|key| locker.lock(key))).await;
-    assert!(several.iter().all(Result::is_ok));
-    assert!(scoped(locker.reentrant().lock("a")));
+
+    let results: Vec<Result<_>> = join_all(["d", "e"].map(|key| locker.lock(key))).await;
+    assert!(results.iter().all(Result::is_ok));
+
+    assert!(accepts_scoped_request(locker.reentrant().lock("a")));
     drop(guard);
 }
 
 #[tokio::test]
-async fn requests_for_several_keys_and_in_a_scope_can_be_spawned() {
+async fn lock_all_and_reentrant_requests_can_be_spawned() {
     let locker = locker();
+
     let all: LockRequest<_, Vec<LockKey>> = locker.lock_all(["a", "b"]);
     let set: GuardSet = tokio::spawn(all).await.unwrap().unwrap();
     set.release().await.unwrap();
+
     let scope = locker.reentrant();
     let outer = tokio::spawn(scope.lock("a")).await.unwrap().unwrap();
     assert_eq!(tokio::spawn(scope.lock("a")).await.unwrap().unwrap().token(), outer.token());
@@ -50,7 +56,7 @@ async fn requests_for_several_keys_and_in_a_scope_can_be_spawned() {
     assert!(tokio::spawn(scope.lock_all(["a", "b"])).await.unwrap().unwrap().is_valid());
 }
 
-/// Methods that only make a request borrow nothing but the key.
+/// These futures borrow nothing but the key.
 #[tokio::test]
 async fn every_acquire_can_be_spawned() {
     let locker = locker();
@@ -63,29 +69,33 @@ async fn every_acquire_can_be_spawned() {
     drop(tokio::spawn(locker.election("f").try_campaign()).await.unwrap().unwrap());
 }
 
-/// The second poll goes on with what the first one sent, and a clone begins again.
+/// Later polls continue the first request, whereas a clone starts a new one.
 #[tokio::test]
-async fn a_request_that_is_polled_is_sent_once() {
+async fn repeated_polls_send_a_request_once() {
     let locker = locker();
     let held = locker.acquire("a").await.unwrap();
+
     let mut waiting = locker.lock("a").label("first");
     for _ in 0..3 {
         assert!(futures::poll!(&mut waiting).is_pending());
     }
-    let other = waiting.clone().fail_fast().await.unwrap_err();
-    assert!(other.is_contended());
+
+    let error = waiting.clone().fail_fast().await.unwrap_err();
+    assert!(error.is_contended());
     assert_eq!(locker.inspect("a").await.unwrap().waiters.len(), 1);
+
     held.release().await.unwrap();
     assert!(waiting.await.unwrap().is_valid());
 }
 
 #[tokio::test]
-async fn times_of_the_configuration_fit_into_requests_and_other_configurations() {
+async fn config_ttls_convert_into_builder_arguments() {
     let locker = locker();
     let ttl = locker.config().ttl();
     let max_ttl = locker.config().max_ttl().into();
-    let longer = Config::builder().ttl(ttl.into()).max_ttl(max_ttl).build().unwrap();
-    assert_eq!(&longer, locker.config());
+    let rebuilt = Config::builder().ttl(ttl.into()).max_ttl(max_ttl).build().unwrap();
+    assert_eq!(&rebuilt, locker.config());
+
     let guard = locker.lock("a").ttl(ttl.into()).await.unwrap();
     assert!(guard.remaining() <= Duration::from(ttl));
     guard.extend(ttl.into()).await.unwrap().or_lost().unwrap();
@@ -93,13 +103,15 @@ async fn times_of_the_configuration_fit_into_requests_and_other_configurations()
 }
 
 #[tokio::test]
-async fn work_runs_under_a_key_that_its_caller_holds_in_a_scope() {
+async fn reentrant_with_can_be_nested() {
     let scope = locker().reentrant();
+
     let nested = scope.with("a", async |outer| {
         let inner = scope.lock("a").wait(Duration::ZERO);
         inner.with(async |inner| inner.token() == outer.token()).await
     });
     assert!(nested.await.unwrap().unwrap());
+
     let both = scope.lock_all(["a", "b"]).with(async |set| set.tokens().count());
     assert_eq!(both.await.unwrap(), 2);
     assert!(!scope.locker().is_locked("a").await.unwrap());

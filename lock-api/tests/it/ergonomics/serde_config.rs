@@ -1,4 +1,4 @@
-//! Configuration and values as fields of a program's own serde types.
+//! Tests `Config` and the value types as fields of a program's own serde types.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,7 +18,7 @@ struct Settings {
     mode: Mode,
 }
 
-const WRITTEN: &str = r#"{
+const SETTINGS_JSON: &str = r#"{
     "port": 80,
     "locks": { "ttl": "45s", "keep_alive": true, "label": "shop", "backoff": { "first": "5ms", "attempts": 9 } },
     "nightly": "report:nightly",
@@ -28,8 +28,8 @@ const WRITTEN: &str = r#"{
 }"#;
 
 #[test]
-fn they_are_read_and_written() {
-    let settings: Settings = serde_json::from_str(WRITTEN).unwrap();
+fn config_round_trips_through_serde() {
+    let settings: Settings = serde_json::from_str(SETTINGS_JSON).unwrap();
     let backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250)).unwrap();
     let locks = Config::builder().ttl(Duration::from_secs(45)).keep_alive(true).label("shop");
     let locks = locks.backoff(backoff.with_attempts(9).unwrap()).build().unwrap();
@@ -39,14 +39,14 @@ fn they_are_read_and_written() {
     assert_eq!(settings.longest, Some("60s".parse().unwrap()));
     assert_eq!(settings.mode, Mode::Shared { limit: Limit::new(4).unwrap() });
 
-    let written = serde_json::to_string(&settings).unwrap();
-    assert!(written.contains(r#""ttl":"45s""#), "{written}");
-    assert_eq!(serde_json::from_str::<Settings>(&written).unwrap(), settings);
+    let json = serde_json::to_string(&settings).unwrap();
+    assert!(json.contains(r#""ttl":"45s""#), "{json}");
+    assert_eq!(serde_json::from_str::<Settings>(&json).unwrap(), settings);
 }
 
 #[test]
-fn what_is_out_of_bounds_is_refused_where_it_is_read() {
-    for (found, broken, said) in [
+fn invalid_values_fail_to_deserialize() {
+    for (valid, invalid, expected) in [
         ("45s", "45d", "invalid ttl: must be at most 30 days"),
         ("report:nightly", "", "invalid key: must be at least 1 byte"),
         (r#""1m""#, r#""0s""#, "invalid ttl: must be at least 1ms"),
@@ -54,16 +54,18 @@ fn what_is_out_of_bounds_is_refused_where_it_is_read() {
         ("12", "0", "expected a nonzero u64"),
         ("keep_alive", "keepalive", "unknown field `keepalive`"),
     ] {
-        let error = serde_json::from_str::<Settings>(&WRITTEN.replace(found, broken)).unwrap_err();
-        assert!(error.to_string().contains(said), "{error}");
+        let error =
+            serde_json::from_str::<Settings>(&SETTINGS_JSON.replace(valid, invalid)).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 
-/// As a service answers "who holds this?".
+/// A status endpoint would do this to show who holds a key.
 #[tokio::test]
-async fn the_state_of_a_key_can_be_serialized() {
+async fn key_state_can_be_serialized() {
     let locker = Locker::new(MemoryBackend::new());
     let guard = locker.lock("order:7").label("worker").await.unwrap();
+
     let listed = serde_json::to_value(locker.list("order:").await.unwrap()).unwrap();
     let lease = &listed[0]["state"]["leases"][0];
     assert_eq!((&listed[0]["key"], &lease["mode"]), (&"order:7".into(), &"exclusive".into()));

@@ -1,5 +1,5 @@
-//! Within a spawned task, every kind of request can be joined and cancelled. There the compiler
-//! must prove each combinator `Send` without knowing the lifetime of `dyn LockBackend`.
+//! Tests that every kind of request can be joined and cancelled within a spawned task. There, the
+//! compiler must prove each combinator `Send` without knowing the lifetime of `dyn LockBackend`.
 
 use futures::{
     FutureExt as _, TryStreamExt as _,
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::support::spawn;
 
-macro_rules! composes {
+macro_rules! composition_tests {
     ($($name:ident: |$locker:ident, $key:ident| $request:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
         async fn $name() {
@@ -41,14 +41,14 @@ macro_rules! composes {
     )*};
 }
 
-composes! {
-    requests_for_one_key_compose: |locker, key| locker.lock(key);
-    requests_for_several_keys_compose: |locker, key| locker.lock_all([key]);
-    requests_in_a_scope_compose: |locker, key| locker.reentrant().lock(key);
-    requests_for_several_keys_in_a_scope_compose: |locker, key| locker.reentrant().lock_all([key]);
-    acquires_compose: |locker, key| locker.acquire(key);
-    acquires_in_a_scope_compose: |locker, key| locker.reentrant().acquire(key);
-    tries_for_a_permit_compose: |locker, key| locker.semaphore(key, 2).try_acquire();
-    campaigns_compose: |locker, key| locker.election(key).campaign();
-    bodies_under_a_lock_compose: |locker, key| locker.lock(key).with(async |lease| lease.token());
+composition_tests! {
+    lock_composes: |locker, key| locker.lock(key);
+    lock_all_composes: |locker, key| locker.lock_all([key]);
+    reentrant_lock_composes: |locker, key| locker.reentrant().lock(key);
+    reentrant_lock_all_composes: |locker, key| locker.reentrant().lock_all([key]);
+    acquire_composes: |locker, key| locker.acquire(key);
+    reentrant_acquire_composes: |locker, key| locker.reentrant().acquire(key);
+    semaphore_try_acquire_composes: |locker, key| locker.semaphore(key, 2).try_acquire();
+    campaign_composes: |locker, key| locker.election(key).campaign();
+    with_composes: |locker, key| locker.lock(key).with(async |lease| lease.token());
 }

@@ -1,4 +1,4 @@
-//! Taking locks through the façade.
+//! Tests acquiring locks through `Locker`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,27 +8,31 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, assert_untouched, manual, ms, secs, spawn};
+use crate::support::{self, assert_free, manual_locker, ms, secs, spawn};
 
 #[tokio::test]
-async fn a_released_key_is_free_and_its_next_token_is_greater() {
-    let (locker, _, _clock) = manual();
+async fn released_key_is_free_and_next_token_is_greater() {
+    let (locker, _, _clock) = manual_locker();
     let first = locker.acquire("k").await.unwrap();
     let token = first.token();
     assert!(locker.is_locked("k").await.unwrap());
+
     assert_eq!(first.release().await.unwrap(), Release::Released);
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
     assert!(locker.acquire("k").await.unwrap().token() > token);
 }
 
 #[tokio::test]
-async fn a_held_key_is_none_to_a_try_and_a_timeout_to_fail_fast() {
-    let (locker, _, _clock) = manual();
+async fn held_key_makes_try_acquire_none_and_fail_fast_contended() {
+    let (locker, _, _clock) = manual_locker();
     let _guard = locker.lock("k").label("worker-7").await.unwrap();
+
     assert!(locker.try_acquire("k").await.unwrap().is_none());
+
     let error = locker.lock("k").fail_fast().await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Contended, Effect::None));
     assert!(error.is_retryable() && error.is_contended());
+
     let held = error.held().unwrap();
     assert_eq!(held.reason, ContentionReason::Lease);
     assert_eq!(held.holders[0].label(), Some("worker-7"));
@@ -37,20 +41,28 @@ async fn a_held_key_is_none_to_a_try_and_a_timeout_to_fail_fast() {
 }
 
 #[tokio::test]
-async fn a_request_with_contradicting_options_is_invalid() {
-    let (locker, _, clock) = manual();
+async fn misuse_errors_suggest_a_remedy() {
+    let (locker, _, clock) = manual_locker();
     let scope = locker.reentrant();
+
+    // `wait` contradicts `try_acquire`.
     let error = scope.lock("k").wait(secs(5)).try_acquire().await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
+
     let error = locker.lock("k").wait(secs(5)).try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert!(error.to_string().contains("`acquire` waits"), "{error}");
+
+    // The process contends with itself.
     let guard = locker.acquire("k").await.unwrap();
     let error = locker.lock("k").fail_fast().await.unwrap_err();
     assert!(error.to_string().contains("Locker::reentrant"), "{error}");
+
     clock.advance(secs(31)).await;
     let error = guard.release().await.unwrap().or_lost().unwrap_err();
     assert!(error.is_lease_lost(), "{error}");
+
+    // The body outlasts a lease that is not renewed.
     let body = spawn(locker.with("k", async |_| std::future::pending::<()>().await));
     clock.advance(secs(31)).await;
     let error = body.await.unwrap().unwrap_err();
@@ -58,9 +70,10 @@ async fn a_request_with_contradicting_options_is_invalid() {
 }
 
 #[tokio::test]
-async fn a_timed_acquire_ends_at_its_deadline_exactly() {
-    let (locker, _, clock) = manual();
+async fn wait_times_out_exactly_at_its_deadline() {
+    let (locker, _, clock) = manual_locker();
     let _guard = locker.acquire("k").await.unwrap();
+
     let waiter = locker.clone();
     let waiting = spawn(async move {
         let started = waiter.runtime().now();
@@ -73,13 +86,14 @@ async fn a_timed_acquire_ends_at_its_deadline_exactly() {
 }
 
 #[tokio::test]
-async fn a_waiter_gets_the_key_when_it_is_released_and_when_it_runs_out() {
-    let (locker, _, clock) = manual();
+async fn waiter_acquires_after_release_or_expiry() {
+    let (locker, _, clock) = manual_locker();
     for released in [true, false] {
         let guard = locker.lock("k").ttl(secs(2)).await.unwrap();
         let waiter = locker.clone();
         let waiting = spawn(async move { waiter.lock("k").wait_forever().await.unwrap() });
         clock.advance(ms(10)).await;
+
         if released {
             guard.release().await.unwrap();
             clock.settle().await;
@@ -87,14 +101,15 @@ async fn a_waiter_gets_the_key_when_it_is_released_and_when_it_runs_out() {
             clock.advance(secs(2)).await;
             assert_eq!(guard.release().await.unwrap(), Release::NotHeld);
         }
+
         assert!(waiting.is_finished());
         waiting.await.unwrap().release().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_ttl_of_hours_is_granted_unless_max_ttl_is_lower() {
-    let (locker, _faults, _clock) = manual();
+async fn ttl_of_hours_is_granted_unless_max_ttl_is_lower() {
+    let (locker, _faults, _clock) = manual_locker();
     assert!(locker.lock("k").ttl(secs(7_200)).await.unwrap().remaining() > secs(7_000));
 
     let config = Config::builder().max_ttl(secs(60)).build().unwrap();
@@ -104,11 +119,11 @@ async fn a_ttl_of_hours_is_granted_unless_max_ttl_is_lower() {
 }
 
 #[tokio::test]
-async fn bad_input_is_refused_before_anything_is_sent() {
-    let (locker, faults, _clock) = manual();
+async fn invalid_input_is_rejected_before_any_request() {
+    let (locker, faults, _clock) = manual_locker();
     let limit = Limit::new(2).unwrap();
     let shared = Mode::Shared { limit };
-    let refused = [
+    let cases = [
         (locker.lock("k").ttl(Duration::ZERO), "invalid ttl: must be at least 1ms, value=`0ns`"),
         (locker.lock("k").ttl(ms(1) - Duration::from_nanos(1)), "at least 1ms"),
         (locker.lock("k").ttl(ms(2)), "above the drift allowance of 2.02ms, value=`2ms`"),
@@ -122,11 +137,13 @@ async fn bad_input_is_refused_before_anything_is_sent() {
         (locker.lock("k").min_hold(Duration::MAX), "invalid min_hold: must be at most 30 days"),
         (locker.lock("k").label("a\nb"), "invalid label: must be free of control characters"),
     ];
-    for (request, said) in refused {
+
+    for (request, expected) in cases {
         let error = request.try_acquire().await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Invalid, Effect::None));
-        assert!(error.to_string().contains(said), "{error}\n  should say: {said}");
+        assert!(error.to_string().contains(expected), "{error}\n  should say: {expected}");
     }
+
     let guard = locker.acquire("k").await.unwrap();
     let calls = faults.calls();
     assert_eq!(guard.extend(Duration::ZERO).await.unwrap_err().kind(), ErrorKind::Invalid);
@@ -135,8 +152,8 @@ async fn bad_input_is_refused_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn keys_with_braces_and_globs_are_keys_of_their_own() {
-    let (locker, _, _clock) = manual();
+async fn keys_with_braces_and_globs_are_distinct() {
+    let (locker, _, _clock) = manual_locker();
     let mut guards = Vec::new();
     for key in ["{a}", "}a{", "a*", "a?", "[a]", "a\\", "a b", "ä", "a:q"] {
         guards.push(locker.lock(key).fail_fast().await.unwrap());
@@ -146,60 +163,71 @@ async fn keys_with_braces_and_globs_are_keys_of_their_own() {
 
 #[tokio::test]
 async fn permits_are_shared_up_to_their_limit() {
-    let (locker, _, _clock) = manual();
+    let (locker, _, _clock) = manual_locker();
     let limit = Limit::new(3).unwrap();
     let permit = |n| locker.lock("gpu").mode(Mode::Shared { limit }).permits(n).try_acquire();
+
     let two = permit(2).await.unwrap().unwrap();
     assert!(permit(2).await.unwrap().is_none());
+
     let one = permit(1).await.unwrap().unwrap();
     assert!(one.token() > two.token());
+
     two.release().await.unwrap();
     assert!(permit(2).await.unwrap().is_some());
 }
 
 #[tokio::test]
-async fn a_minimum_hold_outlives_the_release() {
-    let (locker, _, clock) = manual();
+async fn min_hold_outlives_the_release() {
+    let (locker, _, clock) = manual_locker();
     let guard = locker.lock("cron").ttl(secs(30)).min_hold(secs(20)).await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Release::Released);
+
     clock.advance(ms(19_999)).await;
     assert!(locker.try_acquire("cron").await.unwrap().is_none());
+
     clock.advance(ms(1)).await;
     assert!(locker.try_acquire("cron").await.unwrap().is_some());
 }
 
 #[tokio::test]
-async fn a_silent_backend_is_an_error_with_an_unknown_effect_and_leaves_nothing() {
-    let (locker, faults, clock) = manual();
-    faults.mute(true);
-    let asking = locker.clone();
-    let asking = spawn(async move { asking.try_acquire("k").await.unwrap_err() });
+async fn lost_response_is_unknown_effect_and_leaves_key_free() {
+    let (locker, faults, clock) = manual_locker();
+
+    faults.drop_responses(true);
+    let client = locker.clone();
+    let trying = spawn(async move { client.try_acquire("k").await.unwrap_err() });
     clock.advance(secs(1)).await;
-    faults.mute(false);
-    let error = asking.await.unwrap();
+    faults.drop_responses(false);
+
+    let error = trying.await.unwrap();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
     assert_eq!(error.key().unwrap().as_str(), "k");
+
     clock.settle().await;
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
 }
 
 #[tokio::test]
-async fn a_locker_works_as_static_generic_and_as_dyn() {
+async fn locker_works_with_static_and_dynamic_dispatch() {
     async fn token_of<B: LockBackend + ?Sized>(locker: &Locker<B>) -> Result<u64> {
         locker.with("k", async |lease| lease.token().get()).await
     }
+
     let shared: Arc<dyn LockBackend> = Arc::new(MemoryBackend::new());
     let dynamic: Locker = Locker::new(Arc::clone(&shared));
     let typed: Locker<Arc<dyn LockBackend>> = Locker::typed(Arc::clone(&shared));
     let unsized_: Locker = Locker::from_arc(shared, Config::default());
+
     let first = token_of(&dynamic).await.unwrap();
     let second = token_of(&typed).await.unwrap();
     assert!(first < second && second < token_of(&unsized_).await.unwrap());
 }
 
 #[tokio::test]
-async fn with_can_be_spawned_and_returns_what_the_body_returned() {
+async fn with_can_be_spawned_and_returns_the_body_result() {
     let locker = Locker::new(MemoryBackend::new());
+
     let spawned = {
         let locker = locker.clone();
         spawn(async move {
@@ -211,35 +239,40 @@ async fn with_can_be_spawned_and_returns_what_the_body_returned() {
             locker.lock("k").wait(secs(5)).with(body).await
         })
     };
+
     assert_eq!(spawned.await.unwrap().unwrap(), Err("the body's own error"));
     assert!(!locker.is_locked("k").await.unwrap());
 }
 
 #[tokio::test]
-async fn a_token_that_goes_back_is_refused_and_its_lease_given_back() {
-    let (locker, faults, clock) = manual();
+async fn regressed_token_is_rejected_and_its_lease_released() {
+    let (locker, faults, clock) = manual_locker();
     clock.advance(secs(1)).await;
     let guard = locker.acquire("k").await.unwrap();
     guard.release().await.unwrap();
     clock.advance(ms(1)).await;
+
     *faults.tamper.lock().unwrap() = Some(|grant| grant.token = FencingToken::new(1).unwrap());
     let error = locker.try_acquire("k").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::FenceRegressed);
     assert!(error.to_string().contains("went back from 1000000 to 1"), "{error}");
+
     clock.settle().await;
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
     assert!(locker.try_acquire("other").await.unwrap().is_some(), "other keys are not touched");
 }
 
-/// Permits are granted side by side, and the answers may overtake each other on their way.
+/// Permits are granted concurrently, so their responses can arrive out of order.
 #[tokio::test]
-async fn grants_that_arrive_in_another_order_than_they_were_made_are_all_good() {
-    let (locker, faults, clock) = manual();
+async fn reordered_grants_are_not_a_fence_regression() {
+    let (locker, faults, clock) = manual_locker();
     let permits = locker.semaphore("gpu", 2);
-    faults.rounds.store(3, std::sync::atomic::Ordering::SeqCst);
+    faults.yields.store(3, std::sync::atomic::Ordering::SeqCst);
+
     let mut first = Box::pin(permits.acquire());
-    // Sent and granted, but not yet answered.
+    // After five polls, the permit is granted but the response is still in flight.
     assert!(support::poll_times(&mut first, 5).await.is_none());
+
     clock.advance(ms(1)).await;
     let second = permits.acquire().await.unwrap();
     let first = first.await.unwrap();
@@ -247,12 +280,14 @@ async fn grants_that_arrive_in_another_order_than_they_were_made_are_all_good() 
 }
 
 #[tokio::test]
-async fn a_grant_of_which_nothing_is_left_is_given_back() {
-    let (locker, faults, clock) = manual();
+async fn grant_that_arrives_expired_is_released() {
+    let (locker, faults, clock) = manual_locker();
     clock.advance(secs(60)).await;
+
     *faults.tamper.lock().unwrap() = Some(|grant| grant.since = grant.since.before(secs(30)));
     let error = locker.try_acquire("k").await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+
     clock.settle().await;
-    assert_untouched(&locker, "k").await;
+    assert_free(&locker, "k").await;
 }

@@ -1,4 +1,4 @@
-//! An error or a warning that a default has caused names that default.
+//! Tests that an error or warning caused by a default setting names that setting.
 
 use std::future::pending;
 
@@ -7,11 +7,12 @@ use leasehold_memory::MemoryBackend;
 use leasehold_test_servers::Log;
 
 #[tokio::test(start_paused = true)]
-async fn only_a_lease_without_renewal_that_runs_out_names_its_ttl_and_keep_alive() {
+async fn only_expiry_without_renewal_suggests_keep_alive() {
     const ADVICE: &str = "add `keep_alive()`, or set a TTL above 30s";
     let log = Log::start();
     let server = MemoryBackend::new();
     let locker = Locker::new(server.clone());
+
     let guard = locker.acquire("a").await.unwrap();
     for error in [
         locker.with("b", |_| pending::<()>()).await.unwrap_err(),
@@ -26,6 +27,7 @@ async fn only_a_lease_without_renewal_that_runs_out_names_its_ttl_and_keep_alive
     let renewed = locker.lock("f").keep_alive().await.unwrap();
     server.set_down(true);
     renewed.lost().await;
+
     for guard in [revoked, renewed] {
         assert!(!guard.finish().await.unwrap_err().to_string().contains("keep_alive"));
     }
@@ -33,10 +35,11 @@ async fn only_a_lease_without_renewal_that_runs_out_names_its_ttl_and_keep_alive
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_ends_says_how_long_it_was() {
+async fn contention_error_includes_the_wait() {
     let locker = Locker::new(MemoryBackend::new());
     let _held = locker.lock("b").keep_alive().await.unwrap();
     let scope = locker.reentrant();
+
     let (first, second) = tokio::join!(scope.acquire("b"), scope.acquire("b"));
     for error in [
         first.unwrap_err(),
@@ -47,5 +50,6 @@ async fn a_wait_that_ends_says_how_long_it_was() {
         assert!(error.to_string().contains("wait=`10s`"), "{error}");
         assert!(format!("{error:?}").contains("wait: 10s"), "{error:?}");
     }
+
     assert!(!locker.lock("b").fail_fast().await.unwrap_err().to_string().contains("wait="));
 }

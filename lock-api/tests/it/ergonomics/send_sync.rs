@@ -1,5 +1,4 @@
-//! Every public type can be sent to other threads and shared between them, so that a program's own
-//! structs can.
+//! Checks that every public type is `Send` and `Sync`, so that structs which contain one are too.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -23,19 +22,19 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-fn is_shared<T: Send + Sync + Unpin>() {}
+fn assert_send_sync<T: Send + Sync + Unpin>() {}
 
-/// Checks each type, and gives their names.
-macro_rules! shared {
-    ($($shared:ty,)+) => {{
-        $(is_shared::<$shared>();)+
-        [$(stringify!($shared).split('<').next().unwrap_or_default()),+]
+/// Checks each type, and returns their names.
+macro_rules! assert_all_send_sync {
+    ($($checked:ty,)+) => {{
+        $(assert_send_sync::<$checked>();)+
+        [$(stringify!($checked).split('<').next().unwrap_or_default()),+]
     }};
 }
 
 #[test]
 fn every_public_type_is_send_and_sync() {
-    let checked = BTreeSet::from(shared![
+    let checked = BTreeSet::from(assert_all_send_sync![
         Acquire,
         AcquireRequest,
         Admission,
@@ -127,18 +126,20 @@ fn every_public_type_is_send_and_sync() {
         VirtualClock,
         WaiterInfo,
     ]);
+
     let mut public = BTreeSet::new();
-    types_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut public);
+    collect_public_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut public);
     let missing: Vec<_> = public.iter().filter(|name| !checked.contains(name.as_str())).collect();
     assert!(public.len() > 60 && missing.is_empty(), "check these too: {missing:?}");
 }
 
-/// Every type that a file declares as public; the lint `unreachable_pub` sees to it that it is.
-fn types_in(directory: &Path, found: &mut BTreeSet<String>) {
+/// Collects the types that are declared `pub`. The lint `unreachable_pub` ensures that they are
+/// exported.
+fn collect_public_types(directory: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            types_in(&path, found);
+            collect_public_types(&path, found);
         } else if !path.ends_with("__private.rs") {
             let source = fs::read_to_string(path).unwrap();
             let declared = source.lines().filter_map(|line| {

@@ -1,4 +1,4 @@
-//! What ends a loop or holds it up, and what the log says then.
+//! Tests the events that terminate or delay a job or a candidacy, and how they are logged.
 
 use std::{
     future::{Ready, ready},
@@ -16,7 +16,7 @@ use leasehold_test_servers::Log;
 use super::{Fleet, MODES, PERIOD, at_most_once};
 use crate::support::{secs, spawn};
 
-fn bad_row() -> Result<()> {
+fn panicking_work() -> Result<()> {
     panic!("bad row")
 }
 
@@ -25,33 +25,34 @@ fn denied() -> Error {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_reaches_the_caller_and_is_logged_as_an_error() {
+async fn panic_is_propagated_and_logged_as_an_error() {
     let log = Log::start();
     let locker = Locker::new(MemoryBackend::new());
 
-    let job = spawn(locker.job("report", PERIOD).run(async |_, _| bad_row()));
+    let job = spawn(locker.job("report", PERIOD).run(async |_, _| panicking_work()));
     assert_eq!(job.await.unwrap_err().into_panic().downcast_ref(), Some(&"bad row"));
     assert_eq!(log.count("ERROR job ended"), 1);
 
-    let candidate = spawn(locker.election("relay").lead(async |_| bad_row()));
+    let candidate = spawn(locker.election("relay").lead(async |_| panicking_work()));
     assert!(candidate.await.unwrap_err().is_panic());
     assert_eq!(log.count("ERROR candidacy ended"), 1);
 }
 
 #[tokio::test]
-async fn a_caught_panic_is_a_failed_run() {
+async fn catch_panics_turns_a_panic_into_a_failed_run() {
     for (mode, completed) in MODES.into_iter().zip([1, 2]) {
         let log = Log::start();
         let (server, clock) = MemoryBackend::manual(1);
         let job = mode(Locker::new(server).job("report", PERIOD)).catch_panics();
 
-        // The first call panics before it has made its future.
+        // The first call panics before it returns its future.
         let mut calls = 0;
         spawn(job.run(move |_, _| -> Ready<Result<()>> {
             calls += 1;
             assert!(calls > 1, "bad row {calls}");
             ready(Ok(()))
         }));
+
         clock.advance(PERIOD + secs(1)).await;
         assert_eq!(log.count("the work has panicked: bad row 1"), 1);
         assert_eq!(log.count("job completed"), completed);
@@ -62,14 +63,15 @@ async fn a_caught_panic_is_a_failed_run() {
 #[tokio::test(start_paused = true)]
 async fn once_returns_a_caught_panic_as_an_error() {
     let job = Locker::new(MemoryBackend::new()).job("report", PERIOD).catch_panics();
-    let error = job.once("1", async |_| bad_row()).await.unwrap_err();
+    let error = job.once("1", async |_| panicking_work()).await.unwrap_err();
     assert!(error.to_string().starts_with("the work has panicked: bad row"), "{error}");
 }
 
 #[tokio::test]
-async fn a_refused_login_is_a_warning_and_a_missing_permission_an_error() {
+async fn failed_reauthentication_is_retried_but_denied_is_fatal() {
     let log = Log::start();
     let fleet = Fleet::with_work_of(secs(0));
+
     fleet.server.fail_next(with_refused_relogin(denied(), true));
     let host = fleet.start(at_most_once).await;
     fleet.clock.advance(secs(1)).await;
@@ -86,16 +88,17 @@ async fn a_refused_login_is_a_warning_and_a_missing_permission_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_candidate_outlasts_the_refused_logins_of_a_whole_quorum() {
+async fn candidate_survives_failed_reauthentication_on_all_nodes() {
     let nodes = [(); 3].map(|()| MemoryBackend::new());
     let locker = Locker::new(leasehold::wrap::QuorumBackend::new(nodes.clone()).unwrap());
     for node in &nodes {
         node.fail_next(with_refused_relogin(denied(), true));
     }
+
     locker.election("relay").run(async |_| ()).await.unwrap();
 }
 
-/// Its time of day is two periods ahead for the first 10 s.
+/// A clock whose system time is two periods ahead for the first 10 s.
 #[derive(Debug)]
 struct CorrectedClock(VirtualClock);
 
@@ -115,7 +118,7 @@ impl Clock for CorrectedClock {
 }
 
 #[tokio::test]
-async fn a_host_warns_once_if_a_corrected_clock_puts_off_its_next_period() {
+async fn clock_correction_that_delays_a_period_warns_once() {
     let log = Log::start();
     let (runtime, clock) = Runtime::manual(1);
     let runtime = with_clock(runtime, Arc::new(CorrectedClock(clock.clone())));
@@ -123,6 +126,6 @@ async fn a_host_warns_once_if_a_corrected_clock_puts_off_its_next_period() {
     fleet.start(at_most_once).await;
 
     fleet.clock.advance(PERIOD * 4).await;
-    assert_eq!(fleet.begun(), [(600, 0), (900, 900), (1_200, 1_200)]);
+    assert_eq!(fleet.started(), [(600, 0), (900, 900), (1_200, 1_200)]);
     assert_eq!(log.count("WARN job is put off"), 1);
 }
