@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_names_every_command_and_no_flag_that_does_not_exist() {
+    fn manual_lists_all_subcommands_and_only_existing_flags() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
         let page = std::fs::read_to_string(page).unwrap();
         let all = Cli::command();

@@ -56,22 +56,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_setting_has_one_of_these_names() {
-        let asked = RefCell::new(Vec::new());
-        let none = |prefix: &'static str| {
-            let asked = &asked;
+    fn command_variables_do_not_collide_with_settings() {
+        let looked_up = RefCell::new(Vec::new());
+        let record_lookups = |prefix: &'static str| {
+            let looked_up = &looked_up;
             move |name: &str| {
-                asked.borrow_mut().push(format!("{prefix}{name}"));
+                looked_up.borrow_mut().push(format!("{prefix}{name}"));
                 None
             }
         };
-        Config::builder().variables(none("LEASEHOLD_")).map(drop).unwrap();
-        RedisConfig::new("").variables(none("LEASEHOLD_REDIS_")).map(drop).unwrap();
 
-        let asked = asked.into_inner();
-        assert!(asked.iter().any(|name| name == "LEASEHOLD_TTL"), "{asked:?}");
+        Config::builder().variables(record_lookups("LEASEHOLD_")).map(drop).unwrap();
+        RedisConfig::new("").variables(record_lookups("LEASEHOLD_REDIS_")).map(drop).unwrap();
+
+        let looked_up = looked_up.into_inner();
+        assert!(looked_up.iter().any(|name| name == "LEASEHOLD_TTL"), "{looked_up:?}");
         for name in [KEY, FENCE_NAME, TOKEN, OWNER] {
-            assert!(!asked.iter().any(|asked| asked == name), "{name} is a setting");
+            assert!(!looked_up.iter().any(|setting| setting == name), "{name} is a setting");
         }
     }
 }

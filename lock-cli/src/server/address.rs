@@ -96,7 +96,7 @@ mod tests {
     use super::has_password;
 
     #[test]
-    fn a_password_is_seen_wherever_it_stands() {
+    fn has_password_detects_every_password_syntax() {
         for url in [
             "redis://:secret@host:6379",
             "redis://user:secret@host/0",
@@ -110,6 +110,7 @@ mod tests {
         ] {
             assert!(has_password(url), "{url}");
         }
+
         for url in [
             "redis://host:6379",
             "redis://user@host:6379/1",

@@ -1,27 +1,29 @@
-//! Variables that are misplaced, that flags replace, or that are meant for the job.
+//! Tests environment variables that are misplaced, overridden by flags, or meant for the job.
 
 use leasehold_test_servers::PostgresServer;
 
 use crate::{
-    postgres::on,
-    support::{Ended, Place},
+    postgres::use_postgres,
+    support::{Output, TestEnv},
 };
 
-/// Runs `leasehold` with these variables, on PostgreSQL if there is a url.
-fn run(place: &Place, url: Option<&str>, variables: &[(&str, &str)], args: &str) -> Ended {
-    let running = place.start_with(&args.split(' ').collect::<Vec<_>>(), |command| {
-        url.into_iter().for_each(|url| on(url)(command));
+/// Runs `leasehold` with these variables, on PostgreSQL if `url` is given.
+fn run(env: &TestEnv, url: Option<&str>, variables: &[(&str, &str)], args: &str) -> Output {
+    let cli = env.spawn_with(&args.split(' ').collect::<Vec<_>>(), |command| {
+        url.into_iter().for_each(|url| use_postgres(url)(command));
         command.envs(variables.iter().copied());
     });
-    running.ended()
+    cli.wait()
 }
 
 #[test]
-fn a_misplaced_setting_is_named_and_not_obeyed() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn misplaced_variable_is_ignored_with_a_warning() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
     let url = server.url();
     let postgres = Some(&*url);
-    for (url, variable, value, words) in [
+
+    for (url, variable, value, expected) in [
         (None, "LEASEHOLD_PREFIX", "secret", "is LEASEHOLD_REDIS_PREFIX"),
         (None, "LEASEHOLD_URL", "redis://:secret@nowhere", "is LEASEHOLD_REDIS_URL"),
         (None, "LEASEHOLD_REDIS_TTL", "secret", "is LEASEHOLD_TTL"),
@@ -34,11 +36,16 @@ fn a_misplaced_setting_is_named_and_not_obeyed() {
         (postgres, "LEASEHOLD_REDIS_MAX_TTL", "10s", "is LEASEHOLD_MAX_TTL"),
     ] {
         let args = "run --ttl 20 k printenv LEASEHOLD_FENCE_NAME";
-        let Ended { status, out, err, .. } = run(&place, url, &[(variable, value)], args);
-        assert_eq!((status, &*out, err.lines().count()), (0, "k\n", 1), "{variable}: {err}");
-        assert!(err.starts_with(&format!("leasehold: {variable} is not used: ")), "{err}");
-        assert!(err.contains(words) && !err.contains("secret"), "{err}");
+        let Output { status, stdout, stderr, .. } = run(&env, url, &[(variable, value)], args);
+        assert_eq!(
+            (status, &*stdout, stderr.lines().count()),
+            (0, "k\n", 1),
+            "{variable}: {stderr}"
+        );
+        assert!(stderr.starts_with(&format!("leasehold: {variable} is not used: ")), "{stderr}");
+        assert!(stderr.contains(expected) && !stderr.contains("secret"), "{stderr}");
     }
+
     let harmless = [
         ("LEASEHOLD_PREFIX", "shop"),
         ("LEASEHOLD_REDIS_PREFIX", "shop"),
@@ -46,12 +53,14 @@ fn a_misplaced_setting_is_named_and_not_obeyed() {
         ("LEASEHOLD_MAX_TTL", "1h"),
         ("LEASEHOLD_REDIS_PORT", "tcp://10.0.0.1:6379"),
     ];
-    assert_eq!(run(&place, None, &harmless, "run k true").err, "");
+    assert_eq!(run(&env, None, &harmless, "run k true").stderr, "");
 }
 
 #[test]
-fn flags_apply_before_the_settings_are_checked() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn flags_override_variables_before_validation() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+
     for (variable, value, flags) in [
         ("LEASEHOLD_MAX_LIFETIME", "20s", "--ttl 8"),
         ("LEASEHOLD_RENEW_INTERVAL", "20s", "--ttl 60"),
@@ -59,21 +68,32 @@ fn flags_apply_before_the_settings_are_checked() {
         ("LEASEHOLD_WAIT", "soon", "-n"),
         ("LEASEHOLD_LABEL", "a\tb", "--label ours"),
     ] {
-        let with = run(&place, None, &[(variable, value)], &format!("run {flags} k true"));
-        assert_eq!((with.status, &*with.err), (0, ""), "{variable}");
-        let without = run(&place, None, &[(variable, value)], "run k true");
-        assert!(without.status == 78 && without.err.contains(variable), "{without:?}");
+        let with_flag = run(&env, None, &[(variable, value)], &format!("run {flags} k true"));
+        assert_eq!((with_flag.status, &*with_flag.stderr), (0, ""), "{variable}");
+
+        let without_flag = run(&env, None, &[(variable, value)], "run k true");
+        assert!(
+            without_flag.status == 78 && without_flag.stderr.contains(variable),
+            "{without_flag:?}"
+        );
     }
+
     let missing = [("LEASEHOLD_POSTGRES_ROOT_CERTIFICATE", "/no/such")];
-    let ended = run(&place, Some(&server.url()), &missing, "list --cacert /etc/passwd");
-    assert!(!ended.err.contains("/no/such") && !ended.err.contains("variable="), "{ended:?}");
+    let output = run(&env, Some(&server.url()), &missing, "list --cacert /etc/passwd");
+    assert!(
+        !output.stderr.contains("/no/such") && !output.stderr.contains("variable="),
+        "{output:?}"
+    );
 }
 
 #[test]
-fn beside_a_complete_url_only_check_and_verbose_name_the_variables_of_the_job() {
-    let (place, server) = (Place::new(), PostgresServer::start());
-    let (complete, job) = (server.url(), [("PGOPTIONS", "-cjit=off"), ("PGSERVICE", "job")]);
+fn complete_url_limits_libpq_warnings_to_check_and_verbose() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let complete = server.url();
+    let job = [("PGOPTIONS", "-cjit=off"), ("PGSERVICE", "job")];
     let without_database = complete.strip_suffix("postgres").unwrap();
+
     for (url, args, is_named) in [
         (&*complete, "run k true", false),
         (&complete, "list", false),
@@ -81,47 +101,67 @@ fn beside_a_complete_url_only_check_and_verbose_name_the_variables_of_the_job() 
         (&complete, "check", true),
         (without_database, "run k true", true),
     ] {
-        let Ended { status, err, .. } = run(&place, Some(url), &job, args);
-        let named = job.iter().all(|(name, _)| err.contains(&format!("{name} is not used")));
-        assert_eq!((status, named, err.is_empty()), (0, is_named, !is_named), "{args}: {err}");
+        let Output { status, stderr, .. } = run(&env, Some(url), &job, args);
+        let named = job.iter().all(|(name, _)| stderr.contains(&format!("{name} is not used")));
+        assert_eq!(
+            (status, named, stderr.is_empty()),
+            (0, is_named, !is_named),
+            "{args}: {stderr}"
+        );
     }
-    let failed = run(&place, Some(&complete), &[("PGSSLMODE", "require")], "run k true");
-    assert!(failed.status != 0 && failed.err.contains("with PGSSLMODE from"), "{failed:?}");
+
+    let failed = run(&env, Some(&complete), &[("PGSSLMODE", "require")], "run k true");
+    assert!(failed.status != 0 && failed.stderr.contains("with PGSSLMODE from"), "{failed:?}");
+
     let overridden = format!("{complete}?sslmode=disable");
-    assert_eq!(run(&place, Some(&overridden), &[("PGSSLMODE", "require")], "run k true").status, 0);
+    assert_eq!(run(&env, Some(&overridden), &[("PGSSLMODE", "require")], "run k true").status, 0);
 }
 
 #[test]
-fn the_schema_of_the_variable_has_the_locks_and_is_the_one_that_is_printed() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn lock_schema_variable_applies_to_run_and_schema() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
     let address = format!("host=127.0.0.1 port={} user=postgres dbname=postgres", server.port());
     let shop = [("LEASEHOLD_POSTGRES_LOCK_SCHEMA", "Shop")];
-    let fence = run(&place, None, &shop, "schema --fence");
-    assert_eq!(fence.err, "");
-    server.sql(&fence.out);
+
+    let fence = run(&env, None, &shop, "schema --fence");
+    assert_eq!(fence.stderr, "");
+    server.sql(&fence.stdout);
     assert_eq!(server.sql(r#"SELECT "Shop".fence('k', 7)"#), "t");
+
     let once = "run --min-hold 5m k printenv LEASEHOLD_FENCE_NAME";
-    for (variables, status, out) in
+    for (variables, status, stdout) in
         [(&shop[..], 0, "\"Shop\".k\n"), (&[], 0, "k\n"), (&shop, 75, "")]
     {
-        let ended = run(&place, Some(&address), variables, once);
-        assert_eq!((ended.status, &*ended.out, &*ended.err), (status, out, ""));
+        let output = run(&env, Some(&address), variables, once);
+        assert_eq!((output.status, &*output.stdout, &*output.stderr), (status, stdout, ""));
     }
-    let misplaced = run(&place, None, &[("LEASEHOLD_LOCK_SCHEMA", "Shop")], "schema");
-    assert!(misplaced.err.contains("is not used") && !misplaced.out.contains("Shop"));
+
+    let misplaced = run(&env, None, &[("LEASEHOLD_LOCK_SCHEMA", "Shop")], "schema");
+    assert!(misplaced.stderr.contains("is not used") && !misplaced.stdout.contains("Shop"));
 }
 
 #[test]
-fn the_refusal_of_an_address_names_the_backend_that_was_meant() {
-    let (place, jdbc) = (Place::new(), "jdbc:postgresql://db/shop");
-    let names = |ended: Ended| (ended.err.contains("postgres://"), ended.err.contains("redis://"));
+fn invalid_url_error_names_the_intended_backend() {
+    let env = TestEnv::new();
+    let jdbc = "jdbc:postgresql://db/shop";
+    let mentioned_schemes = |output: Output| {
+        (output.stderr.contains("postgres://"), output.stderr.contains("redis://"))
+    };
+
     for wrong in [jdbc, "pg://db/shop", "db:5432"] {
-        assert_eq!(names(run(&place, Some(wrong), &[], "list")), (true, false), "{wrong}");
+        assert_eq!(
+            mentioned_schemes(run(&env, Some(wrong), &[], "list")),
+            (true, false),
+            "{wrong}"
+        );
     }
+
     let in_redis = [("LEASEHOLD_REDIS_URL", "host=cache")];
-    assert_eq!(names(run(&place, None, &in_redis, "list")), (false, true));
-    assert_eq!(names(place.run(&["list", "--url", jdbc])), (true, false));
-    assert_eq!(names(place.run(&["list", "--url", "db:5432"])), (true, true));
-    let visible = place.run(&["list", "--url", "host=db password=secret"]);
-    assert!(visible.err.contains("has a password") && !visible.err.contains("secret"));
+    assert_eq!(mentioned_schemes(run(&env, None, &in_redis, "list")), (false, true));
+    assert_eq!(mentioned_schemes(env.run(&["list", "--url", jdbc])), (true, false));
+    assert_eq!(mentioned_schemes(env.run(&["list", "--url", "db:5432"])), (true, true));
+
+    let visible = env.run(&["list", "--url", "host=db password=secret"]);
+    assert!(visible.stderr.contains("has a password") && !visible.stderr.contains("secret"));
 }

@@ -1,32 +1,28 @@
-//! The command as its users run it: real processes on real servers.
+//! End-to-end tests of the CLI, with real processes and servers.
 #![cfg(unix)]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
+mod admin;
 #[cfg(all(feature = "__slow_tests", target_os = "linux"))]
 mod descendants;
-mod electing;
+mod elect;
 #[cfg(feature = "__slow_tests")]
 mod environment;
 #[cfg(feature = "__slow_tests")]
-mod jobs;
+mod lease_loss;
 #[cfg(feature = "__slow_tests")]
-mod logins;
-#[cfg(feature = "__slow_tests")]
-mod losing;
-mod operating;
+mod library;
 mod postgres;
 #[cfg(feature = "__slow_tests")]
-mod programs;
-#[cfg(feature = "__slow_tests")]
 mod quarantine;
-mod refusing;
-mod running;
+mod run;
 mod sharded;
 #[cfg(feature = "__slow_tests")]
-mod signalled;
+mod signals;
 #[cfg(feature = "__slow_tests")]
-mod slow;
-mod starting;
+mod slow_responses;
+mod spawn_failures;
+mod startup_errors;
 mod support;
 #[cfg(all(feature = "__slow_tests", target_os = "linux"))]
 mod terminal;

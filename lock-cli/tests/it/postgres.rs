@@ -1,13 +1,13 @@
-//! The command on PostgreSQL.
+//! Tests the CLI on PostgreSQL.
 
 use std::{fs::File, process::Command};
 
 use leasehold_test_servers::PostgresServer;
 
-use crate::support::{Place, until};
+use crate::support::{TestEnv, until};
 
-/// The settings of a host that knows only this database.
-pub(crate) fn on(url: &str) -> impl Fn(&mut Command) + Copy {
+/// Configures a command to use this database instead of Redis.
+pub(crate) fn use_postgres(url: &str) -> impl Fn(&mut Command) + Copy {
     move |command| {
         command.env_remove("LEASEHOLD_REDIS_URL").env_remove("LEASEHOLD_REDIS_QUARANTINE");
         command.env("LEASEHOLD_POSTGRES_URL", url);
@@ -15,123 +15,158 @@ pub(crate) fn on(url: &str) -> impl Fn(&mut Command) + Copy {
 }
 
 #[test]
-fn a_command_runs_alone_and_is_stopped_by_a_revocation() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn run_is_exclusive_and_terminated_by_revoke() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
     let url = server.url();
-    let run = |args: &[&str]| place.start_with(args, on(&url)).ended();
-    let hold = ["run", "--label", "reporter", "k", "-c", "echo $LEASEHOLD_TOKEN > held; sleep 60"];
-    let holder = place.start_with(&hold, |command| {
-        on(&url)(command.env("LEASEHOLD_POSTGRES_LISTEN_URL", &url));
-    });
-    let token: u64 = place.line("held").parse().unwrap();
-    assert_eq!(run(&["run", "-n", "k", "--", "true"]).status, 75);
-    // The flag wins over the variable for Redis.
-    assert!(place.run(&["--url", &url, "list"]).out.contains("reporter@"));
+    let run = |args: &[&str]| env.spawn_with(args, use_postgres(&url)).wait();
 
-    let next = place.start_with(&["run", "-w", "60", "k", "-c", "echo $LEASEHOLD_TOKEN"], on(&url));
-    until("one waits", || run(&["inspect", "k"]).out.contains("waits"));
-    assert_eq!(run(&["revoke", "k"]).out, "1\n");
-    let (holder, next) = (holder.ended(), next.ended());
-    assert_eq!((holder.status, next.status, &*next.err), (79, 0, ""), "{}", holder.err);
-    assert!(next.out.trim().parse::<u64>().unwrap() > token);
+    let hold = ["run", "--label", "reporter", "k", "-c", "echo $LEASEHOLD_TOKEN > held; sleep 60"];
+    let holder = env.spawn_with(&hold, |command| {
+        use_postgres(&url)(command.env("LEASEHOLD_POSTGRES_LISTEN_URL", &url));
+    });
+    let token: u64 = env.wait_for_line("held").parse().unwrap();
+    assert_eq!(run(&["run", "-n", "k", "--", "true"]).status, 75);
+
+    // `--url` overrides `LEASEHOLD_REDIS_URL`.
+    assert!(env.run(&["--url", &url, "list"]).stdout.contains("reporter@"));
+
+    let next = env
+        .spawn_with(&["run", "-w", "60", "k", "-c", "echo $LEASEHOLD_TOKEN"], use_postgres(&url));
+    until("one waits", || run(&["inspect", "k"]).stdout.contains("waits"));
+
+    assert_eq!(run(&["revoke", "k"]).stdout, "1\n");
+    let holder = holder.wait();
+    let next = next.wait();
+    assert_eq!((holder.status, next.status, &*next.stderr), (79, 0, ""), "{}", holder.stderr);
+    assert!(next.stdout.trim().parse::<u64>().unwrap() > token);
     assert_eq!(run(&["inspect", "-q", "k"]).status, 1);
 }
 
 #[test]
-fn the_printed_schema_installs_what_check_misses() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn check_passes_only_after_the_full_schema_is_installed() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
     let check = || {
         let without_install = |command: &mut Command| {
-            on(&server.url())(command.env("LEASEHOLD_POSTGRES_INSTALL", "no"));
+            use_postgres(&server.url())(command.env("LEASEHOLD_POSTGRES_INSTALL", "no"));
         };
-        place.start_with(&["check"], without_install).ended()
+        env.spawn_with(&["check"], without_install).wait()
     };
-    server.sql(&place.run(&["schema", "--fence"]).out);
+
+    server.sql(&env.run(&["schema", "--fence"]).stdout);
     assert_eq!(server.sql("SELECT leasehold.fence('k', 7)"), "t");
     let missing = check();
-    assert!(missing.status == 1 && missing.out.starts_with("refuse schema"), "{}", missing.out);
-    server.sql(&place.run(&["schema"]).out);
+    assert!(
+        missing.status == 1 && missing.stdout.starts_with("refuse schema"),
+        "{}",
+        missing.stdout
+    );
+
+    server.sql(&env.run(&["schema"]).stdout);
     assert_eq!(check().status, 0);
 }
 
 #[test]
 fn only_the_run_that_installs_warns_of_a_publication() {
-    let place = Place::new();
+    let env = TestEnv::new();
     let server = PostgresServer::start();
     server.sql("CREATE PUBLICATION whole FOR ALL TABLES");
-    let run = || place.start_with(&["run", "k", "true"], on(&server.url())).ended();
+    let run = || env.spawn_with(&["run", "k", "true"], use_postgres(&server.url())).wait();
+
     let first = run();
-    assert!(first.status == 0 && first.err.contains("the publication whole"), "{}", first.err);
-    assert_eq!(run().err, "");
+    assert!(
+        first.status == 0 && first.stderr.contains("the publication whole"),
+        "{}",
+        first.stderr
+    );
+    assert_eq!(run().stderr, "");
 }
 
 #[test]
-fn two_servers_a_visible_password_and_a_missing_certificate_are_refused() {
-    let (place, url) = (Place::new(), "postgres://127.0.0.1:1/shop");
-    let both = place.start_with(&["list"], |command| {
+fn invalid_connection_settings_are_rejected() {
+    let env = TestEnv::new();
+    let url = "postgres://127.0.0.1:1/shop";
+    let both = env.spawn_with(&["list"], |command| {
         command.env("LEASEHOLD_POSTGRES_URL", url);
     });
-    for (ended, status, words) in [
-        (both.ended(), 78, "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL"),
-        (place.run(&["list", "--url", &format!("{url}?password=secret")]), 64, "has a password"),
-        (place.run(&["list", "--url", &format!("{url}?sslmode=on")]), 64, "invalid sslmode"),
-        (place.run(&["list", "--url", url, "--cert", "file"]), 78, "can't read file"),
-        (place.run(&["list", "--url", url]), 69, "127.0.0.1:1/shop"),
+
+    for (output, status, expected) in [
+        (both.wait(), 78, "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL"),
+        (env.run(&["list", "--url", &format!("{url}?password=secret")]), 64, "has a password"),
+        (env.run(&["list", "--url", &format!("{url}?sslmode=on")]), 64, "invalid sslmode"),
+        (env.run(&["list", "--url", url, "--cert", "file"]), 78, "can't read file"),
+        (env.run(&["list", "--url", url]), 69, "127.0.0.1:1/shop"),
     ] {
-        assert!(ended.status == status && ended.err.contains(words), "{}", ended.err);
-        assert!(!ended.err.contains("secret"), "{}", ended.err);
+        assert!(output.status == status && output.stderr.contains(expected), "{}", output.stderr);
+        assert!(!output.stderr.contains("secret"), "{}", output.stderr);
     }
 }
 
 #[test]
-fn looking_at_a_new_database_installs_nothing_and_finds_nothing_locked() {
-    let (place, server) = (Place::new(), PostgresServer::start());
+fn admin_commands_do_not_install_the_schema() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
     let url = server.url();
-    for (args, status, out) in [
+
+    for (args, status, stdout) in [
         (&["list"][..], 0, ""),
         (&["inspect", "k"], 0, ""),
         (&["inspect", "-q", "k"], 1, ""),
         (&["revoke", "k"], 1, "0\n"),
     ] {
-        let ended = place.start_with(args, on(&url)).ended();
-        assert_eq!((ended.status, &*ended.out, &*ended.err), (status, out, ""), "{args:?}");
+        let output = env.spawn_with(args, use_postgres(&url)).wait();
+        assert_eq!(
+            (output.status, &*output.stdout, &*output.stderr),
+            (status, stdout, ""),
+            "{args:?}"
+        );
     }
-    let _listener = place.start_with(&["elect", "--listen", "k"], |command| {
-        on(&url)(command.stdout(File::create(place.file("leaders")).unwrap()));
+
+    let _listener = env.spawn_with(&["elect", "--listen", "k"], |command| {
+        use_postgres(&url)(command.stdout(File::create(env.file("leaders")).unwrap()));
     });
-    assert_eq!(place.line("leaders"), "nobody");
+    assert_eq!(env.wait_for_line("leaders"), "nobody");
     assert_eq!(server.sql("SELECT to_regnamespace('leasehold') IS NULL"), "t");
-    let _leader = place.start_with(&["elect", "k", "--", "sleep", "60"], on(&url));
-    until("the leader is seen", || place.read("leaders").contains(" term "));
-    assert_eq!(place.read("leaders").lines().count(), 2);
+
+    let _leader = env.spawn_with(&["elect", "k", "--", "sleep", "60"], use_postgres(&url));
+    until("the leader is seen", || env.read("leaders").contains(" term "));
+    assert_eq!(env.read("leaders").lines().count(), 2);
 }
 
 #[test]
-fn the_password_of_psql_is_used_and_so_is_its_sslmode() {
-    let (place, mut server) = (Place::new(), PostgresServer::start());
+fn pgpassword_pgpassfile_and_pgsslmode_apply() {
+    let env = TestEnv::new();
+    let mut server = PostgresServer::start();
     server.sql("ALTER ROLE postgres PASSWORD 'secret'");
     server.write("data/pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256");
     server.restart();
-    let (url, file) = (server.url(), server.write("passwords", "*:*:*:postgres:secret"));
+
+    let url = server.url();
+    let file = server.write("passwords", "*:*:*:postgres:secret");
     let run = |variables: &[(&str, &str)]| {
-        let set = |command: &mut Command| on(&url)(command.envs(variables.iter().copied()));
-        let ended = place.start_with(&["run", "k", "--", "true"], set).ended();
-        (ended.status, ended.err)
+        let set =
+            |command: &mut Command| use_postgres(&url)(command.envs(variables.iter().copied()));
+        let output = env.spawn_with(&["run", "k", "--", "true"], set).wait();
+        (output.status, output.stderr)
     };
+
     assert_eq!(run(&[("PGPASSWORD", "secret")]), (0, String::new()));
     assert_eq!(run(&[("PGPASSFILE", file.to_str().unwrap())]), (0, String::new()));
-    let (status, said) = run(&[("PGPASSWORD", "secret"), ("PGSSLMODE", "require")]);
-    assert!(status != 0 && said.contains("TLS"), "{said}");
+
+    let (status, stderr) = run(&[("PGPASSWORD", "secret"), ("PGSSLMODE", "require")]);
+    assert!(status != 0 && stderr.contains("TLS"), "{stderr}");
 }
 
 #[test]
-fn the_name_to_fence_has_the_prefix_of_redis_unless_that_is_the_default() {
-    let place = Place::new();
+fn fence_name_includes_a_custom_redis_prefix() {
+    let env = TestEnv::new();
+
     for (prefix, name) in [("", "job\n"), ("shop", "shop:{job}\n")] {
         let run = ["run", "job", "-c", "echo $LEASEHOLD_FENCE_NAME"];
-        let ended = place.start_with(&run, |command| {
+        let cli = env.spawn_with(&run, |command| {
             command.env("LEASEHOLD_REDIS_PREFIX", prefix);
         });
-        assert_eq!(ended.ended().out, name);
+        assert_eq!(cli.wait().stdout, name);
     }
 }

@@ -1,55 +1,64 @@
-//! `run` on a server that is in quarantine.
+//! Tests `run` on a server in quarantine.
 
 use std::time::Duration;
 
 use leasehold_test_servers::PostgresServer;
 
 use crate::{
-    postgres::on,
-    support::{Place, until},
+    postgres::use_postgres,
+    support::{TestEnv, until},
 };
 
 /// Starts a server that logs its requests, and pauses new locks as after a failover.
-fn quarantined_postgres(place: &Place) -> PostgresServer {
+fn quarantined_postgres(env: &TestEnv) -> PostgresServer {
     let server = PostgresServer::start_with(&["log_statement=all"]);
-    assert_eq!(place.start_with(&["run", "first", "true"], on(&server.url())).ended().status, 0);
+    assert_eq!(
+        env.spawn_with(&["run", "first", "true"], use_postgres(&server.url())).wait().status,
+        0
+    );
     server.sql("UPDATE leasehold.meta SET closed_until = leasehold.clock() + 600000000");
     server
 }
 
 #[test]
-fn a_non_blocking_run_requests_its_key_only_for_the_job() {
-    let place = Place::new();
-    let server = quarantined_postgres(&place);
+fn nonblocking_run_sends_no_request_without_its_min_hold() {
+    let env = TestEnv::new();
+    let server = quarantined_postgres(&env);
     let requests = || server.log().matches(r#""op":"acquire","keys":["report"]"#).count();
 
     let args = ["run", "--verbose", "--min-hold", "5m", "report", "echo", "ran"];
-    let host = place.start_with(&args, on(&server.url()));
-    until("the quarantine is reported", || host.err().contains("is in quarantine"));
+    let host = env.spawn_with(&args, use_postgres(&server.url()));
+    until("the quarantine is reported", || host.stderr().contains("is in quarantine"));
     server.sql("UPDATE leasehold.meta SET closed_until = 0");
 
-    let ended = host.ended();
-    assert_eq!((ended.status, &*ended.out), (0, "ran\n"), "{}", ended.err);
-    assert!(ended.err.contains("key=`report`, reason=`quarantine`, retry_after="), "{ended:?}");
+    let output = host.wait();
+    assert_eq!((output.status, &*output.stdout), (0, "ran\n"), "{}", output.stderr);
+    assert!(
+        output.stderr.contains("key=`report`, reason=`quarantine`, retry_after="),
+        "{output:?}"
+    );
     assert!(requests() > 1);
     assert_eq!(server.log().matches(r#""hold":300000000"#).count(), requests());
 }
 
 #[test]
-fn a_long_quarantine_ends_a_run_after_its_server_wait() {
-    let place = Place::new();
-    let server = quarantined_postgres(&place);
+fn run_fails_if_quarantine_exceeds_server_wait() {
+    let env = TestEnv::new();
+    let server = quarantined_postgres(&env);
 
     // Two requests of half this hold would take 14 s.
-    let started = place.now();
+    let started = env.now();
     let hosts = ["--min-hold=14", "--nonblock", "--wait=60"].map(|flag| {
-        place.start_with(&["run", flag, "--server-wait=8", "report", "true"], on(&server.url()))
+        env.spawn_with(
+            &["run", flag, "--server-wait=8", "report", "true"],
+            use_postgres(&server.url()),
+        )
     });
 
     for host in hosts {
-        let ended = host.ended();
-        let elapsed = place.now().since(started);
-        assert!(ended.status == 69 && ended.err.contains("reason=`quarantine`"), "{ended:?}");
+        let output = host.wait();
+        let elapsed = env.now().since(started);
+        assert!(output.status == 69 && output.stderr.contains("reason=`quarantine`"), "{output:?}");
         assert!(
             (Duration::from_secs(8)..Duration::from_secs(14)).contains(&elapsed),
             "{elapsed:?}"

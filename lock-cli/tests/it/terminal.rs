@@ -1,134 +1,145 @@
-//! Job control: a terminal stops `leasehold` only together with the whole command.
+//! Tests job control: a terminal suspends `leasehold` only together with the whole command.
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 use std::fs;
 
-use crate::support::{Place, Running, runs, signal, until};
+use crate::support::{CliProcess, TestEnv, is_running, signal, until};
 
 /// Runs `line` in a shell with job control. When the shell has its terminal back, it writes
 /// `stopped` and waits for Enter. Then it continues the job, and writes its `status`.
 ///
 /// `sh work` is a worker that ends when `enough` is written. It starts no process: a shell that
 /// waits for the `exec` of a stopped child does not show as stopped.
-fn shell(place: &Place, line: &str) -> Running {
-    fs::write(place.file("work"), "mkfifo enough; echo $$ > worker; read line < enough").unwrap();
-    place.script(true, &format!("set -m; {line}; echo > stopped; read; fg; echo $? > status"))
+fn spawn_shell(env: &TestEnv, line: &str) -> CliProcess {
+    fs::write(env.file("work"), "mkfifo enough; echo $$ > worker; read line < enough").unwrap();
+    env.spawn_script(true, &format!("set -m; {line}; echo > stopped; read; fg; echo $? > status"))
 }
 
-fn until_stopped(place: &Place, worker: &str) {
-    place.line("stopped");
+fn wait_for_suspension(env: &TestEnv, worker: &str) {
+    env.wait_for_line("stopped");
     let state = || fs::read_to_string(format!("/proc/{worker}/status")).unwrap();
     until("the worker stops", || state().contains("T (stopped)"));
 }
 
-fn goes_on_to_its_end(place: &Place, mut shell: Running) {
-    shell.types("\n");
-    let _written_once_it_is_read = place.script(false, "echo > enough");
-    assert_eq!(place.line("status"), "0", "{}", shell.out());
+fn assert_resumes_and_succeeds(env: &TestEnv, mut shell: CliProcess) {
+    shell.send_keys("\n");
+    let _fifo_writer = env.spawn_script(false, "echo > enough");
+    assert_eq!(env.wait_for_line("status"), "0", "{}", shell.stdout());
 }
 
 /// `setsid` takes the worker out of the group that the terminal stops.
 #[test]
-fn ctrl_z_stops_the_whole_command_which_goes_on_only_under_its_lease() {
+fn ctrl_z_suspends_all_processes_and_fg_needs_a_valid_lease() {
     for ttl in ["60s", "3s"] {
-        let place = Place::new();
-        let mut shell = shell(&place, &format!("$L run --ttl {ttl} k -c 'setsid sh work & wait'"));
-        let worker = place.line("worker");
-        shell.types("\x1a");
-        until_stopped(&place, &worker);
+        let env = TestEnv::new();
+        let mut shell =
+            spawn_shell(&env, &format!("$L run --ttl {ttl} k -c 'setsid sh work & wait'"));
+        let worker = env.wait_for_line("worker");
+
+        shell.send_keys("\x1a");
+        wait_for_suspension(&env, &worker);
+
         if ttl == "60s" {
-            goes_on_to_its_end(&place, shell);
+            assert_resumes_and_succeeds(&env, shell);
             continue;
         }
-        until("the lease is over", || place.in_use("k") == (0, 0));
-        until("the worker is killed, before `fg` could continue it", || !runs(&worker));
-        shell.types("\n");
-        assert_eq!(place.line("status"), "79", "{}", shell.out());
+
+        until("the lease is over", || env.holders_and_waiters("k") == (0, 0));
+        until("the worker is killed, before `fg` could continue it", || !is_running(&worker));
+        shell.send_keys("\n");
+        assert_eq!(env.wait_for_line("status"), "79", "{}", shell.stdout());
     }
 }
 
 #[test]
-fn ctrl_z_works_after_the_first_process_and_if_that_does_not_stop() {
+fn ctrl_z_works_if_main_process_has_exited_or_does_not_stop() {
     for line in [
         "$L run --wait-for-all k -c 'sh work &'",
         "$L run --wait-for-all k -c 'setsid sh work &'",
         "$L run k timeout 1h sh work",
         "$L run k -c 'trap : TSTP; sh work'",
     ] {
-        let place = Place::new();
-        let mut shell = shell(&place, line);
-        let worker = place.line("worker");
-        shell.types("\x1a");
-        until_stopped(&place, &worker);
-        goes_on_to_its_end(&place, shell);
+        let env = TestEnv::new();
+        let mut shell = spawn_shell(&env, line);
+        let worker = env.wait_for_line("worker");
+
+        shell.send_keys("\x1a");
+        wait_for_suspension(&env, &worker);
+        assert_resumes_and_succeeds(&env, shell);
     }
 }
 
 #[test]
-fn a_use_of_the_terminal_from_the_background_stops_the_whole_command() {
+fn background_terminal_access_suspends_all_processes() {
     for access in ["stty -echo", "read line"] {
-        let place = Place::new();
+        let env = TestEnv::new();
         let job = format!("setsid sh work & until [ -s worker ]; do :; done; {access} < /dev/tty");
-        let _shell = shell(&place, &format!("$L run --ttl 3 k -c '{job}' & wait"));
-        let worker = place.line("worker");
-        until_stopped(&place, &worker);
-        until("the worker is killed with its lease", || !runs(&worker));
+
+        let _shell = spawn_shell(&env, &format!("$L run --ttl 3 k -c '{job}' & wait"));
+        let worker = env.wait_for_line("worker");
+        wait_for_suspension(&env, &worker);
+        until("the worker is killed with its lease", || !is_running(&worker));
     }
 }
 
 #[test]
-fn ctrl_z_stops_a_candidate_that_waits_again() {
-    let place = Place::new();
-    let mut shell = shell(&place, "$L elect k -c 'echo $PPID > wrapper; exec sleep 60'");
-    let wrapper = place.line("wrapper");
-    let _next = place.start(&["run", "k", "-c", "echo > next; exec sleep 60"]);
-    until("the next waits", || place.in_use("k") == (1, 1));
-    assert_eq!(place.run(&["revoke", "k"]).status, 0);
-    place.line("next");
-    until("the candidate waits", || place.in_use("k") == (1, 1));
-    shell.types("\x1a");
-    until_stopped(&place, &wrapper);
+fn ctrl_z_suspends_a_former_leader_that_is_waiting() {
+    let env = TestEnv::new();
+    let mut shell = spawn_shell(&env, "$L elect k -c 'echo $PPID > wrapper; exec sleep 60'");
+    let wrapper = env.wait_for_line("wrapper");
+    let _next = env.spawn(&["run", "k", "-c", "echo > next; exec sleep 60"]);
+    until("the next waits", || env.holders_and_waiters("k") == (1, 1));
+
+    assert_eq!(env.run(&["revoke", "k"]).status, 0);
+    env.wait_for_line("next");
+    until("the candidate waits", || env.holders_and_waiters("k") == (1, 1));
+
+    shell.send_keys("\x1a");
+    wait_for_suspension(&env, &wrapper);
     signal(&wrapper, "KILL");
 }
 
-/// The command itself sends the signal of Ctrl-Z, from its first moment on, and ignores it.
+/// The command ignores SIGTSTP, and sends it to its own process group as soon as it starts.
 #[test]
 fn ctrl_z_while_the_command_starts_does_not_hang() {
-    let place = Place::new();
+    let env = TestEnv::new();
     let job = "trap '' TSTP; i=0; while [ $i -lt 2000 ]; do kill -TSTP 0; i=$((i + 1)); done";
-    fs::write(place.file("job"), job).unwrap();
+    fs::write(env.file("job"), job).unwrap();
+
     let rounds = "set -m; for i in $(seq 20); do $L run k sh job || exit; echo > done$i; done";
-    let _shell = place.script(true, rounds);
+    let _shell = env.spawn_script(true, rounds);
     for round in 1..=20 {
-        place.line(&format!("done{round}"));
+        env.wait_for_line(&format!("done{round}"));
     }
 }
 
-/// `leasehold` gives a command a second to stop, and then looks at its processes for each signal.
+/// The job runs for 1.3 s because `leasehold` gives a command one second to stop, and then inspects
+/// its processes on each signal.
 #[test]
-fn the_end_of_a_command_that_ignores_ctrl_z_stops_nobody() {
-    let place = Place::new();
+fn exit_of_command_that_ignores_ctrl_z_suspends_nothing() {
+    let env = TestEnv::new();
     let job = "trap '' TSTP; (sleep 1.3; echo > $1) & until [ -e $1 ]; do kill -TSTP 0; done";
-    fs::write(place.file("job"), job).unwrap();
+    fs::write(env.file("job"), job).unwrap();
+
     let rounds = "set -m; for i in 1 2 3; do $L run k sh job $i || break; done; echo $i $? > ended";
-    let _shell = place.script(true, &format!("{rounds}; jobs -s > stopped; echo > done"));
-    place.line("done");
-    assert_eq!((&*place.line("ended"), &*place.read("stopped")), ("3 0", ""));
+    let _shell = env.spawn_script(true, &format!("{rounds}; jobs -s > stopped; echo > done"));
+    env.wait_for_line("done");
+    assert_eq!((&*env.wait_for_line("ended"), &*env.read("stopped")), ("3 0", ""));
 }
 
 #[test]
-fn only_a_terminal_gets_an_early_line_about_a_missing_server() {
-    let place = Place::new();
-    let missing = place.file("missing").display().to_string();
+fn retries_are_reported_only_on_a_terminal() {
+    let env = TestEnv::new();
+    let missing = env.file("missing").display().to_string();
 
     for url in [format!("redis+unix://{missing}"), format!("host={missing} dbname=shop")] {
         let script =
             format!("LEASEHOLD_REDIS_QUARANTINE= $L --url '{url}' run --server-wait 1 k true");
-        let at_terminal = place.script(true, &script);
-        let under_cron = place.script(false, &script).ended();
+        let at_terminal = env.spawn_script(true, &script);
+        let under_cron = env.spawn_script(false, &script).wait();
 
-        assert_eq!((under_cron.status, under_cron.err.lines().count()), (69, 1));
-        let shown = at_terminal.ended().out;
-        assert_eq!(shown.matches("no lock yet, trying again").count(), 1, "{shown}");
+        assert_eq!((under_cron.status, under_cron.stderr.lines().count()), (69, 1));
+        let screen = at_terminal.wait().stdout;
+        assert_eq!(screen.matches("no lock yet, trying again").count(), 1, "{screen}");
     }
 }

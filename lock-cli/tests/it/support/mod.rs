@@ -1,4 +1,4 @@
-//! Hosts that run `leasehold`.
+//! Helpers that spawn `leasehold` and observe its processes.
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 use std::{
@@ -21,96 +21,114 @@ use tempfile::TempDir;
 
 pub(crate) use leasehold_test_servers::{RedisServer, free_port, until};
 
-/// A server, a folder for what commands write, and a clock.
-pub(crate) struct Place {
+/// A Redis server, a working directory for commands, and a clock.
+pub(crate) struct TestEnv {
     pub(crate) server: RedisServer,
     dir: TempDir,
     clock: SystemClock,
 }
 
-impl Place {
+impl TestEnv {
     pub(crate) fn new() -> Self {
-        Self::on(RedisServer::start())
+        Self::with_server(RedisServer::start())
     }
 
-    pub(crate) fn on(server: RedisServer) -> Self {
+    pub(crate) fn with_server(server: RedisServer) -> Self {
         Self { server, dir: tempfile::tempdir().unwrap(), clock: SystemClock::new() }
     }
 
-    /// Starts `leasehold` with these arguments, in a session of its own: there is no terminal, as
-    /// under cron.
-    pub(crate) fn start(&self, args: &[&str]) -> Running {
-        self.start_with(args, |_| {})
+    /// Spawns `leasehold` in its own session, so that it has no terminal, as under cron.
+    pub(crate) fn spawn(&self, args: &[&str]) -> CliProcess {
+        self.spawn_with(args, |_| {})
     }
 
-    /// The same, with something else said about the process.
-    pub(crate) fn start_with(&self, args: &[&str], more: impl FnOnce(&mut Command)) -> Running {
-        self.start_program(env!("CARGO_BIN_EXE_leasehold"), args, more)
+    /// Like [`Self::spawn`], but lets `configure` change the command first.
+    pub(crate) fn spawn_with(
+        &self,
+        args: &[&str],
+        configure: impl FnOnce(&mut Command),
+    ) -> CliProcess {
+        self.spawn_program(env!("CARGO_BIN_EXE_leasehold"), args, configure)
     }
 
-    /// Runs `script` by bash, at a terminal of its own or without one. `$L` in it is `leasehold`.
-    pub(crate) fn script(&self, terminal: bool, script: &str) -> Running {
-        let more = |command: &mut Command| {
+    /// Spawns bash with `script`, optionally on its own terminal. `$L` is the path of `leasehold`.
+    pub(crate) fn spawn_script(&self, terminal: bool, script: &str) -> CliProcess {
+        let configure = |command: &mut Command| {
             command.env("L", env!("CARGO_BIN_EXE_leasehold")).env("SCRIPT", script);
             command.stdin(Stdio::piped());
         };
+
         if terminal {
-            self.start_program("script", &["-qec", "exec bash -c \"$SCRIPT\"", "/dev/null"], more)
+            self.spawn_program(
+                "script",
+                &["-qec", "exec bash -c \"$SCRIPT\"", "/dev/null"],
+                configure,
+            )
         } else {
-            self.start_program("bash", &["-c", script], more)
+            self.spawn_program("bash", &["-c", script], configure)
         }
     }
 
-    fn start_program(&self, name: &str, args: &[&str], more: impl FnOnce(&mut Command)) -> Running {
-        let (out, err) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+    fn spawn_program(
+        &self,
+        name: &str,
+        args: &[&str],
+        configure: impl FnOnce(&mut Command),
+    ) -> CliProcess {
+        let stdout = tempfile::tempfile().unwrap();
+        let stderr = tempfile::tempfile().unwrap();
         inherit_no_ignored_signals();
+
         let mut command = Command::new(name);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.to_string_lossy().starts_with("LEASEHOLD_")) {
             command.env_remove(name);
         }
+
         command
             .args(args)
             .current_dir(self.dir.path())
             .env("LEASEHOLD_REDIS_URL", self.server.url())
-            // The server has just started, and has nothing to forget.
+            // A new server has lost no leases, so it needs no quarantine.
             .env("LEASEHOLD_REDIS_QUARANTINE", "false")
             .env("SHELL", "/bin/sh")
             .stdin(Stdio::null())
-            .stdout(out.try_clone().unwrap())
-            .stderr(err.try_clone().unwrap());
-        more(&mut command);
+            .stdout(stdout.try_clone().unwrap())
+            .stderr(stderr.try_clone().unwrap());
+        configure(&mut command);
+
         let session = CommandWrap::from(command).wrap(ProcessSession).spawn().unwrap();
-        // Its own way to wait would wait for what the command leaves behind, too.
-        Running { process: session.into_inner(), out, err }
+        // The session wrapper's `wait` would also wait for the command's background processes.
+        CliProcess { process: session.into_inner(), stdout, stderr }
     }
 
-    /// Runs it to its end.
-    pub(crate) fn run(&self, args: &[&str]) -> Ended {
-        self.start(args).ended()
+    /// Runs `leasehold` to completion.
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
+        self.spawn(args).wait()
     }
 
-    /// A file that commands can write by this name.
+    /// The path of a file in the commands' working directory.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// What a command wrote.
+    /// Reads a file in the working directory. A missing file reads as empty.
     pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.file(name)).unwrap_or_default()
     }
 
     /// Waits until a command has written a whole line, and returns it.
-    pub(crate) fn line(&self, name: &str) -> String {
+    pub(crate) fn wait_for_line(&self, name: &str) -> String {
         until(&format!("a line in `{name}`"), || self.read(name).ends_with('\n'));
         self.read(name).trim_end().to_owned()
     }
 
-    /// How many commands hold or await a key: `(leases, waiters)`.
-    pub(crate) fn in_use(&self, key: &str) -> (usize, usize) {
+    /// Counts the holders and the waiters of a key.
+    pub(crate) fn holders_and_waiters(&self, key: &str) -> (usize, usize) {
         let state = self.run(&["inspect", "--json", key]);
-        assert_eq!(state.status, 0, "{}", state.err);
-        let state: serde_json::Value = serde_json::from_str(&state.out).unwrap();
+        assert_eq!(state.status, 0, "{}", state.stderr);
+
+        let state: serde_json::Value = serde_json::from_str(&state.stdout).unwrap();
         let count = |field: &str| state[field].as_array().unwrap().len();
         (count("leases"), count("waiters"))
     }
@@ -119,84 +137,86 @@ impl Place {
         self.clock.now()
     }
 
-    /// Lets real time pass, which servers and processes live in.
-    pub(crate) fn pass(&self, time: Duration) {
+    /// Sleeps in real time.
+    pub(crate) fn sleep(&self, time: Duration) {
         let end = self.now() + time;
         until("time passes", || self.now() >= end);
     }
 }
 
-/// A running `leasehold`, killed with the value.
-pub(crate) struct Running {
+/// A running `leasehold` or script, which is killed on drop.
+pub(crate) struct CliProcess {
     process: Box<dyn ChildWrapper>,
-    out: File,
-    err: File,
+    stdout: File,
+    stderr: File,
 }
 
-/// What a run came to.
+/// The status and output of a process that has exited.
 #[derive(Debug)]
-pub(crate) struct Ended {
-    /// As a shell says it.
+pub(crate) struct Output {
+    /// The exit status as a shell reports it: 128 + N after signal N.
     pub(crate) status: i32,
-    /// The signal that ended the process itself, if one did.
+    /// The signal that killed the process, if any.
     pub(crate) signal: Option<i32>,
-    pub(crate) out: String,
-    pub(crate) err: String,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
-impl Running {
-    /// Sends it a signal, by its name.
+impl CliProcess {
+    /// Sends the named signal, such as `TERM`, to the process.
     pub(crate) fn signal(&self, name: &str) {
         signal(&self.process.id().to_string(), name);
     }
 
-    /// Types at its terminal.
-    pub(crate) fn types(&mut self, keys: &str) {
+    /// Types `keys` on the script's terminal.
+    pub(crate) fn send_keys(&mut self, keys: &str) {
         self.process.stdin().as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
     }
 
-    /// What was printed so far.
-    pub(crate) fn out(&self) -> String {
-        text(&self.out)
+    /// The standard output so far.
+    pub(crate) fn stdout(&self) -> String {
+        read_all(&self.stdout)
     }
 
-    /// What was said on stderr so far.
-    pub(crate) fn err(&self) -> String {
-        text(&self.err)
+    /// The standard error so far.
+    pub(crate) fn stderr(&self) -> String {
+        read_all(&self.stderr)
     }
 
-    /// Waits for its end.
-    pub(crate) fn ended(mut self) -> Ended {
+    /// Waits for the process to exit.
+    pub(crate) fn wait(mut self) -> Output {
         let mut status: Option<ExitStatus> = None;
         until("leasehold ends", || {
             status = self.process.try_wait().unwrap();
             status.is_some()
         });
-        let (code, signal) = (status.unwrap().code(), status.unwrap().signal());
-        Ended {
+
+        let code = status.unwrap().code();
+        let signal = status.unwrap().signal();
+        Output {
             status: code.unwrap_or_else(|| 128 + signal.unwrap()),
             signal,
-            out: self.out(),
-            err: self.err(),
+            stdout: self.stdout(),
+            stderr: self.stderr(),
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for CliProcess {
     fn drop(&mut self) {
-        let _over = self.process.start_kill();
-        let _over = self.process.wait();
+        let _already_exited = self.process.start_kill();
+        let _already_exited = self.process.wait();
     }
 }
 
-/// Sends a signal to a process, by its number.
+/// Sends the named signal to a PID.
 pub(crate) fn signal(pid: &str, name: &str) {
     let sent = Command::new("kill").args([&format!("-{name}"), pid]).status().unwrap();
     assert!(sent.success(), "kill -{name} {pid}");
 }
 
-/// Whether a process runs. A dead one that nobody has waited for does not.
-pub(crate) fn runs(pid: &str) -> bool {
+/// Whether a process exists and is not a zombie.
+pub(crate) fn is_running(pid: &str) -> bool {
     let state = if cfg!(target_os = "linux") {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit_once(") ").map(|(_, state)| state.to_owned()).unwrap_or_default()
@@ -207,8 +227,8 @@ pub(crate) fn runs(pid: &str) -> bool {
     !state.is_empty() && !state.starts_with('Z')
 }
 
-/// All of it, wherever the process that writes it is: they share their place in it.
-fn text(file: &File) -> String {
+/// Reads the whole file without moving the offset, which the writing process shares.
+fn read_all(file: &File) -> String {
     use std::os::unix::fs::FileExt as _;
 
     let mut text = vec![0; usize::try_from(file.metadata().unwrap().len()).unwrap()];

@@ -99,8 +99,8 @@ impl Watchdog {
         Pid::from_raw(self.process.as_ref()?.id().cast_signed())
     }
 
-    /// Takes note that it has ended.
-    pub(super) fn has_ended(&mut self) {
+    /// Records that the watchdog has exited and been reaped.
+    pub(super) fn mark_exited(&mut self) {
         self.process = None;
     }
 

@@ -1,5 +1,4 @@
-//! Which refusals of real servers end the loop of a job or an election.
-#![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
+//! Tests which authentication and permission errors end a job or an election.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use leasehold_test_servers::{PostgresServer, RedisServer};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a job and a candidate until each has worked once, or has failed.
-async fn both_loops(locker: &Locker) -> [Result<()>; 2] {
+async fn run_job_and_election(locker: &Locker) -> [Result<()>; 2] {
     let worked = tokio::sync::Notify::new();
     let running = locker.job("report", SECOND * 2).run(async |_, _| {
         worked.notify_one();
@@ -19,7 +18,7 @@ async fn both_loops(locker: &Locker) -> [Result<()>; 2] {
     });
     let job = async {
         tokio::select! {
-            ended = running => ended,
+            result = running => result,
             () = worked.notified() => Ok(()),
         }
     };
@@ -30,31 +29,33 @@ async fn both_loops(locker: &Locker) -> [Result<()>; 2] {
     timeout_at(runtime.clock(), runtime.now() + SECOND * 60, both).await.unwrap().into()
 }
 
-async fn both_loops_are_denied(locker: &Locker) {
-    for ended in both_loops(locker).await {
-        assert_eq!(ended.unwrap_err().kind(), ErrorKind::Denied);
+async fn assert_loops_denied(locker: &Locker) {
+    for result in run_job_and_election(locker).await {
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Denied);
     }
 }
 
-/// `accepted` has only connected so far, and `newcomer` connects with the same login.
-async fn only_an_accepted_process_outlasts_the_refusal(
+/// `accepted` connected before the server began to reject its credentials, and has sent no request
+/// yet. `newcomer` connects with the same credentials.
+async fn assert_only_accepted_locker_survives(
     accepted: &Locker,
     newcomer: &Locker,
-    end_refusal: impl FnOnce() + Send,
+    restore_access: impl FnOnce() + Send,
 ) {
-    let refusal = async {
-        both_loops_are_denied(newcomer).await;
+    let rejection = async {
+        assert_loops_denied(newcomer).await;
         accepted.runtime().sleep(SECOND * 3).await;
         assert_eq!(accepted.acquire("other").await.unwrap_err().kind(), ErrorKind::Denied);
-        end_refusal();
+        restore_access();
     };
-    let ([job, candidate], ()) = tokio::join!(both_loops(accepted), refusal);
+
+    let ([job, candidate], ()) = tokio::join!(run_job_and_election(accepted), rejection);
     job.unwrap();
     candidate.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_redis_loops_outlast_a_changed_password_but_no_missing_permission() {
+async fn redis_loops_survive_password_change_but_not_lost_permission() {
     let server = RedisServer::start();
     let set_user = |rules: &[&str]| {
         server.command(&[&["ACL", "SETUSER", "shop"], rules].concat());
@@ -66,15 +67,14 @@ async fn on_redis_loops_outlast_a_changed_password_but_no_missing_permission() {
     set_user(&["resetpass", ">second"]);
     server.command(&["CLIENT", "KILL", "USER", "shop"]);
     let newcomer = Locker::new(config().connect_lazy().unwrap());
-    only_an_accepted_process_outlasts_the_refusal(&accepted, &newcomer, || set_user(&[">first"]))
-        .await;
+    assert_only_accepted_locker_survives(&accepted, &newcomer, || set_user(&[">first"])).await;
 
     set_user(&["resetkeys"]);
-    both_loops_are_denied(&accepted).await;
+    assert_loops_denied(&accepted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_postgres_loops_outlast_a_refused_login_but_no_missing_permission() {
+async fn postgres_loops_survive_nologin_but_not_lost_permission() {
     let server = PostgresServer::start();
     let change_and_disconnect = |sql| {
         server.sql(sql);
@@ -88,9 +88,9 @@ async fn on_postgres_loops_outlast_a_refused_login_but_no_missing_permission() {
 
     change_and_disconnect("ALTER ROLE shop NOLOGIN");
     let newcomer = Locker::new(config().connect_lazy().unwrap());
-    let end_refusal = || drop(server.sql("ALTER ROLE shop LOGIN"));
-    only_an_accepted_process_outlasts_the_refusal(&accepted, &newcomer, end_refusal).await;
+    let restore_access = || drop(server.sql("ALTER ROLE shop LOGIN"));
+    assert_only_accepted_locker_survives(&accepted, &newcomer, restore_access).await;
 
     change_and_disconnect("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC");
-    both_loops_are_denied(&accepted).await;
+    assert_loops_denied(&accepted).await;
 }

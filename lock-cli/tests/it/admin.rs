@@ -1,0 +1,197 @@
+//! Tests `inspect`, `list`, `revoke`, `check`, `completions` and `man`.
+
+use std::process::Stdio;
+
+use serde_json::Value;
+
+use crate::support::{RedisServer, TestEnv, until};
+
+#[test]
+fn inspect_shows_holder_and_waiters() {
+    let env = TestEnv::new();
+
+    let free = env.run(&["inspect", "k"]);
+    assert_eq!((free.status, &*free.stdout, &*free.stderr), (0, "", ""));
+    assert_eq!(env.run(&["inspect", "-q", "k"]).status, 1);
+
+    let holder = env.spawn(&["run", "--label", "reporter", "k", "-c", "echo > held; sleep 60"]);
+    env.wait_for_line("held");
+    let waiter = env.spawn(&["run", "k", "--", "/bin/echo", "--password", "secret"]);
+    until("one waits", || env.holders_and_waiters("k") == (1, 1));
+
+    let quiet = env.run(&["inspect", "-q", "k"]);
+    assert_eq!((quiet.status, &*quiet.stdout), (0, ""));
+    let table = env.run(&["inspect", "k"]).stdout;
+    let cells: Vec<Vec<_>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!((cells.len(), cells[1][0], cells[2][0]), (3, "held", "waits"), "{table}");
+    assert!(cells[1][5].starts_with("reporter@") && cells[2][5].starts_with("echo@"), "{table}");
+    assert!(!table.contains("secret"), "{table}");
+
+    let state: Value = serde_json::from_str(&env.run(&["inspect", "--json", "k"]).stdout).unwrap();
+    let lease = &state["leases"][0];
+    assert_eq!(
+        (&state["key"], &lease["mode"], &lease["permits"]),
+        (&"k".into(), &"exclusive".into(), &1.into())
+    );
+    assert_eq!(lease["holder"]["label"], "reporter");
+    assert!(lease["remaining_ms"].as_u64() > Some(20_000), "{state}");
+    drop((holder, waiter));
+}
+
+#[test]
+fn list_shows_exactly_the_keys_with_the_prefix() {
+    let env = TestEnv::new();
+    assert_eq!(env.run(&["list"]).stdout, "");
+
+    let keys = ["job:1", "job:2", "other"];
+    for key in keys {
+        assert_eq!(env.run(&["run", "--min-hold", "20", key, "true"]).status, 0);
+    }
+    let listed = |args: &[&str]| {
+        let listed = env.run(&[&["list"], args].concat());
+        assert_eq!(listed.status, 0, "{}", listed.stderr);
+        listed.stdout
+    };
+
+    let mut found: Vec<String> = listed(&["--json", "job:"])
+        .lines()
+        .map(|line| {
+            serde_json::from_str::<Value>(line).unwrap()["key"].as_str().unwrap().to_owned()
+        })
+        .collect();
+    found.sort();
+    assert_eq!(found, keys[..2]);
+
+    let lines = listed(&[]);
+    assert_eq!(lines.lines().count(), 4, "{lines}");
+    for key in keys {
+        assert_eq!(lines.lines().filter(|line| line.ends_with(&format!("  {key}"))).count(), 1);
+    }
+}
+
+#[test]
+fn list_succeeds_if_stdout_is_a_closed_pipe() {
+    let env = TestEnv::new();
+    assert_eq!(env.run(&["run", "--min-hold", "20", "k", "true"]).status, 0);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+
+    let cli = env.spawn_with(&["list"], |command| {
+        command.stdout(Stdio::from(writer));
+    });
+    let output = cli.wait();
+    assert_eq!((output.status, &*output.stderr), (0, ""));
+}
+
+#[test]
+fn revoke_terminates_the_holders_command() {
+    let env = TestEnv::new();
+
+    let none = env.run(&["revoke", "k"]);
+    assert_eq!((none.status, &*none.stdout), (1, "0\n"));
+
+    let script = "trap 'echo told; exit' TERM; echo > held; while :; do sleep 0.1; done";
+    let holder = env.spawn(&["run", "k", "-c", script]);
+    env.wait_for_line("held");
+
+    let revoked = env.run(&["revoke", "k"]);
+    assert_eq!((revoked.status, &*revoked.stdout), (0, "1\n"));
+    let output = holder.wait();
+    assert_eq!((output.status, &*output.stdout), (79, "told\n"), "{}", output.stderr);
+    assert!(output.stderr.contains("revoked"), "{}", output.stderr);
+}
+
+#[test]
+fn check_reports_an_unsuitable_server() {
+    let env = TestEnv::new();
+
+    let suitable = env.run(&["check"]);
+    assert_eq!(suitable.status, 0, "{}{}", suitable.stdout, suitable.stderr);
+
+    // The server has no persistence, which is a warning.
+    assert_eq!(env.run(&["check", "--strict"]).status, 1);
+
+    let evicts = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
+    let server = RedisServer::start_with(&evicts);
+    let unsuitable = env.run(&["check", "--json", "--url", &server.url()]);
+    assert_eq!(unsuitable.status, 1, "{}", unsuitable.stderr);
+    let worst: Value = serde_json::from_str(unsuitable.stdout.lines().next().unwrap()).unwrap();
+    assert_eq!((&worst["check"], &worst["severity"]), (&"eviction".into(), &"refuse".into()));
+
+    // `run` rejects the server too.
+    assert_eq!(env.run(&["run", "--url", &server.url(), "k", "true"]).status, 78);
+}
+
+#[test]
+fn check_warns_of_a_server_that_rejects_writes() {
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+
+    for (setting, code) in [("maxmemory", "OOM"), ("min-replicas-to-write", "NOREPLICAS")] {
+        env.server.command(&["CONFIG", "SET", setting, "1"]);
+        let strict = env.run(&["check", "--strict", "--json"]);
+        assert_eq!(strict.status, 1, "{strict:?}");
+
+        let worst: Value = serde_json::from_str(strict.stdout.lines().next().unwrap()).unwrap();
+        assert_eq!((&worst["check"], &worst["severity"]), (&"health".into(), &"warn".into()));
+        assert!(worst["reason"].as_str().unwrap().contains(code), "{worst}");
+
+        let lenient = env.run(&["check"]);
+        assert!(lenient.status == 0 && lenient.stdout.contains(code), "{lenient:?}");
+        env.server.command(&["CONFIG", "SET", setting, "0"]);
+    }
+
+    let in_quarantine = env.spawn_with(&["check", "--strict"], |command| {
+        command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        command.env("LEASEHOLD_REDIS_FULL_QUARANTINE", "on");
+    });
+    let healthy = in_quarantine.wait();
+    assert!(healthy.status == 0 && healthy.stderr.contains("quarantine"), "{healthy:?}");
+}
+
+#[test]
+fn completions_and_man_pages_name_the_commands() {
+    let env = TestEnv::new();
+
+    for args in [&["completions", "bash"][..], &["completions", "zsh"], &["man"]] {
+        let output = env.run(args);
+        assert_eq!(output.status, 0, "{}", output.stderr);
+        assert!(output.stdout.contains("inspect"), "{args:?}");
+    }
+
+    assert!(env.run(&["man", "run"]).stdout.contains("leasehold\\-run"));
+    assert_eq!(env.run(&["man", "nothing"]).status, 64);
+}
+
+/// Each job exits before its first heartbeat.
+#[test]
+fn quarantine_for_dead_holder_is_reported_and_ended_by_short_jobs() {
+    let mut env = TestEnv::new();
+    let start = |env: &TestEnv, args: &[&str]| {
+        env.spawn_with(args, |command| {
+            command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        })
+    };
+
+    let holder = start(&env, &["run", "--ttl", "1h", "dead", "-c", "echo > held; sleep 60"]);
+    env.wait_for_line("held");
+
+    env.server.command(&["SAVE"]);
+    env.server.kill();
+    drop(holder);
+    env.server.start_again();
+
+    let run = |args: &[&str]| start(&env, args).wait();
+    for (args, status) in
+        [(&["revoke", "free"][..], 69), (&["inspect", "-q", "free"], 69), (&["check"], 0)]
+    {
+        let output = run(args);
+        assert_eq!(output.status, status, "{args:?}: {}", output.stderr);
+        assert!(output.stderr.contains("quarantine"), "{args:?}: {}", output.stderr);
+    }
+
+    until("other keys are granted", || run(&["run", "-n", "free", "true"]).status == 0);
+    assert_eq!(run(&["run", "-n", "dead", "true"]).status, 75);
+    let revoked = run(&["revoke", "free"]);
+    assert_eq!((revoked.status, &*revoked.stderr), (1, ""));
+}

@@ -1,0 +1,57 @@
+//! Tests of the libraries that are here because this crate depends on both backends.
+#![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
+
+mod auth;
+mod blocked_callbacks;
+mod jobs;
+mod process;
+
+use std::{env, process::Command, thread};
+
+use futures::executor::block_on;
+use leasehold::{Locker, Result};
+use leasehold_postgres::PostgresBackend;
+use leasehold_redis::RedisBackend;
+use leasehold_test_servers::{PostgresServer, RedisServer, until};
+
+/// Reruns the calling test in its own process, and calls `test` there. Use this for tests that
+/// change process-wide state.
+fn in_subprocess(test: impl FnOnce()) {
+    const IN_SUBPROCESS: &str = "TEST_IS_ALONE";
+    if env::var_os(IN_SUBPROCESS).is_some() {
+        return test();
+    }
+
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", thread::current().name().unwrap()]).env(IN_SUBPROCESS, "1");
+    let output = command.output().unwrap();
+
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+}
+
+/// Calls `test` with the URL of a Redis server, and then of a PostgreSQL server.
+fn on_each_backend(test: fn(&str)) {
+    run_with_deadline(RedisServer::start().url(), test);
+    run_with_deadline(PostgresServer::start().url(), test);
+}
+
+/// Calls `test` with this URL, and fails if it hangs.
+fn run_with_deadline(url: String, test: fn(&str)) {
+    let test_thread = thread::Builder::new().name("program".to_owned());
+    let test_thread = test_thread.spawn(move || test(&url)).unwrap();
+    until("the program ends", || test_thread.is_finished());
+    test_thread.join().unwrap();
+}
+
+async fn connect(url: &str) -> Result<Locker> {
+    Ok(match url.starts_with("redis") {
+        true => Locker::new(RedisBackend::connect(url).await?),
+        false => Locker::new(PostgresBackend::connect(url).await?),
+    })
+}
+
+fn connect_blocking(url: &str) -> Locker {
+    block_on(connect(url)).unwrap()
+}
