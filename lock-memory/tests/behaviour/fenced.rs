@@ -1,9 +1,9 @@
-//! The fenced store in memory.
+//! Tests `FencedMemory`.
 
 use leasehold_memory::FencedMemory;
 use leasehold_testkit::suite::check_fenced_store;
 
 #[tokio::test]
-async fn a_fenced_store_in_memory_keeps_every_promise() {
+async fn fenced_memory_passes_check_fenced_store() {
     check_fenced_store(&FencedMemory::new()).await;
 }

@@ -1,4 +1,4 @@
-//! Hosts of one backend, each with its own switches.
+//! Tests `new_host`, which simulates hosts that share a backend and fail independently.
 #![expect(clippy::disallowed_methods, reason = "a user's code has tokio's timers")]
 
 use std::time::Duration;
@@ -9,17 +9,17 @@ use tokio::time::{sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(30);
 
-fn host_of(server: &MemoryBackend) -> (MemoryBackend, Locker) {
+fn new_host(server: &MemoryBackend) -> (MemoryBackend, Locker) {
     let host = server.new_host();
     (host.clone(), Locker::new(host))
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_host_takes_over_from_a_leader_that_is_cut_off() {
+async fn another_host_takes_over_from_a_partitioned_leader() {
     let server = MemoryBackend::paused();
-    let (host, locker) = host_of(&server);
+    let (host, locker) = new_host(&server);
     let old = locker.election("leader").campaign().await.unwrap();
-    let rival = tokio::spawn(host_of(&server).1.election("leader").campaign());
+    let rival = tokio::spawn(new_host(&server).1.election("leader").campaign());
     sleep(TTL * 3).await;
     assert!(!rival.is_finished());
 
@@ -33,11 +33,11 @@ async fn another_host_takes_over_from_a_leader_that_is_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_was_cut_off_in_its_turn_does_not_lead_when_it_is_back() {
+async fn waiter_partitioned_during_its_grant_does_not_lead_on_return() {
     let server = MemoryBackend::paused();
     let election = Locker::new(server.clone()).election("leader");
     let first = election.campaign().await.unwrap();
-    let (host, locker) = host_of(&server);
+    let (host, locker) = new_host(&server);
     let waiter = tokio::spawn(locker.election("leader").campaign());
     sleep(TTL / 30).await;
 
@@ -54,29 +54,30 @@ async fn a_waiter_that_was_cut_off_in_its_turn_does_not_lead_when_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_switches_of_the_server_hold_for_every_host() {
+async fn server_set_unreachable_and_record_calls_cover_all_hosts() {
     let server = MemoryBackend::paused();
-    let (host, locker) = host_of(&server);
+    let (host, locker) = new_host(&server);
     server.record_calls();
     host.record_calls();
 
     server.set_unreachable(true);
-    for locker in [locker, host_of(&host).1] {
+    for locker in [locker, new_host(&host).1] {
         assert_eq!(locker.is_locked("report").await.unwrap_err().kind(), ErrorKind::Unavailable);
     }
     assert_eq!((server.calls().len(), host.calls().len()), (2, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_host_that_is_connected_is_notified_of_a_revocation() {
+async fn only_a_reachable_host_is_notified_of_a_revocation() {
     let server = MemoryBackend::paused();
-    for is_cut_off in [false, true] {
-        let (host, locker) = host_of(&server);
+
+    for is_partitioned in [false, true] {
+        let (host, locker) = new_host(&server);
         let guard = locker.lock("report").keep_alive().await.unwrap();
 
-        host.set_unreachable(is_cut_off);
+        host.set_unreachable(is_partitioned);
         Locker::new(server.clone()).revoke("report").await.unwrap();
-        assert_eq!(guard.is_valid(), is_cut_off);
+        assert_eq!(guard.is_valid(), is_partitioned);
 
         host.set_unreachable(false);
         timeout(TTL / 2, guard.lost()).await.unwrap();

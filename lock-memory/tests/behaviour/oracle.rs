@@ -1,5 +1,5 @@
-//! What holds after any sequence of operations, judged from outside the state machine. The property
-//! test and the fuzz target `memory_state` both use it.
+//! Checks the state machine's guarantees from its outcomes alone. The property test and the fuzz
+//! target `memory_state` both use this oracle.
 #![allow(clippy::unwrap_used, reason = "it fails by a panic")]
 
 use std::{collections::BTreeMap, time::Duration};
@@ -11,12 +11,12 @@ use leasehold::{
 };
 use leasehold_memory::state::{Operation, Outcome, Retention, State, Turn};
 
-/// How many ids take part, each with other terms.
+/// The number of lease ids. Each has a different request.
 pub(crate) const IDS: u8 = 6;
 
-/// A lease as one who only sees outcomes would keep it.
+/// A lease, as reconstructed from the outcomes of operations.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ObservedLease {
     token: FencingToken,
     granted_at: Timestamp,
     ends_at: Timestamp,
@@ -26,24 +26,26 @@ struct Seen {
 
 #[derive(Debug, Default)]
 struct Observer {
-    leases: BTreeMap<u8, Seen>,
+    leases: BTreeMap<u8, ObservedLease>,
     /// Ids in the order in which they began to wait, with their deadlines.
     queue: Vec<(u8, Timestamp)>,
-    greatest: Option<FencingToken>,
+    max_token: Option<FencingToken>,
 }
 
 impl Observer {
-    fn granted(&mut self, number: u8, grant: Grant, request: &AcquireRequest, now: Timestamp) {
+    fn record_grant(&mut self, number: u8, grant: Grant, request: &AcquireRequest, now: Timestamp) {
         if let Some(lease) = self.leases.get_mut(&number).filter(|lease| now < lease.ends_at) {
             assert!(!lease.released, "a released lease was revived");
             assert_eq!(lease.token, grant.token, "the same lease got another token");
             lease.ends_at = lease.ends_at.max(now + request.ttl().get());
             return;
         }
-        self.served(number, now);
-        assert!(self.greatest < Some(grant.token), "G2: tokens grow in grant order");
-        self.greatest = Some(grant.token);
-        let lease = Seen {
+
+        self.dequeue_in_order(number, now);
+        assert!(self.max_token < Some(grant.token), "G2: tokens grow in grant order");
+        self.max_token = Some(grant.token);
+
+        let lease = ObservedLease {
             token: grant.token,
             granted_at: now,
             ends_at: now + grant.ttl.get(),
@@ -58,16 +60,16 @@ impl Observer {
         lease.is_some_and(|lease| now < lease.ends_at && !lease.released)
     }
 
-    fn waits(&self, number: u8) -> bool {
+    fn is_waiting(&self, number: u8) -> bool {
         self.queue.iter().any(|(waiting, _)| *waiting == number)
     }
 
-    fn forget(&mut self, number: u8) {
+    fn dequeue(&mut self, number: u8) {
         self.queue.retain(|(waiting, _)| *waiting != number);
     }
 
-    /// G6: nobody overtakes a waiter, unless its deadline is over.
-    fn served(&mut self, number: u8, now: Timestamp) {
+    /// Asserts G6: a grant overtakes only waiters whose deadline has passed.
+    fn dequeue_in_order(&mut self, number: u8, now: Timestamp) {
         for (waiting, deadline) in &self.queue {
             if *waiting == number {
                 break;
@@ -75,10 +77,10 @@ impl Observer {
             let late = *deadline < now;
             assert!(late, "G6: {number} was granted before {waiting}");
         }
-        self.forget(number);
+        self.dequeue(number);
     }
 
-    fn see(
+    fn record(
         &mut self,
         request: &AcquireRequest,
         operation: &Operation,
@@ -92,10 +94,10 @@ impl Observer {
                 Outcome::TryAcquire(Ok(TryAcquire::Granted(grant)))
                 | Outcome::Acquire(Ok(Turn::Granted(grant))),
             ) => {
-                self.granted(number, *grant, request, now);
+                self.record_grant(number, *grant, request, now);
             }
             (Operation::Acquire { deadline, .. }, Outcome::Acquire(Ok(Turn::Waiting)))
-                if !self.waits(number) =>
+                if !self.is_waiting(number) =>
             {
                 self.queue.push((number, *deadline));
             }
@@ -108,9 +110,13 @@ impl Observer {
             }
             (Operation::Downgrade { .. }, Outcome::Downgrade(downgrade)) => {
                 let holds = self.holds(number, now);
-                let can = request.mode().is_exclusive() || request.mode() == Mode::READ;
-                assert_eq!(*downgrade == Ok(Downgrade::Downgraded), holds && can, "G4: downgrade");
-                assert_eq!(downgrade.is_err(), holds && !can);
+                let can_downgrade = request.mode().is_exclusive() || request.mode() == Mode::READ;
+                assert_eq!(
+                    *downgrade == Ok(Downgrade::Downgraded),
+                    holds && can_downgrade,
+                    "G4: downgrade"
+                );
+                assert_eq!(downgrade.is_err(), holds && !can_downgrade);
             }
             (Operation::Release { .. }, Outcome::Release(release)) => {
                 let holds = self.holds(number, now);
@@ -119,37 +125,38 @@ impl Observer {
                     lease.ends_at = now.max(lease.granted_at + lease.min_hold);
                     lease.released = true;
                 }
-                self.forget(number);
+                self.dequeue(number);
             }
             (Operation::Leave { .. }, _) => {
                 if self.holds(number, now) {
                     self.leases.remove(&number);
                 }
-                self.forget(number);
+                self.dequeue(number);
             }
             (Operation::Revoke, _) => self.leases.clear(),
             _ => {}
         }
     }
 
-    /// What the machine shows is what its outcomes said, nothing more and nothing less.
-    fn agrees(&self, shown: &KeyState, now: Timestamp) {
+    /// Asserts that `inspect` shows exactly the leases that the outcomes imply.
+    fn assert_matches(&self, key_state: &KeyState, now: Timestamp) {
         let live = self.leases.values().filter(|lease| now < lease.ends_at);
         let mut live: Vec<_> =
             live.map(|lease| (lease.token, lease.ends_at.since(now), lease.released)).collect();
         live.sort();
-        let shown: Vec<_> = shown
+
+        let inspected: Vec<_> = key_state
             .leases
             .iter()
             .map(|lease| (lease.token, lease.remaining, lease.released))
             .collect();
-        assert_eq!(shown, live, "the live leases");
+        assert_eq!(inspected, live, "the live leases");
     }
 }
 
 /// G1, in the words of the guarantee: no exclusive lease beside another, and no more permits than
 /// any member's limit.
-fn exclusive(leases: &[(Mode, u32)]) -> bool {
+fn are_compatible(leases: &[(Mode, u32)]) -> bool {
     let permits: u64 = leases.iter().map(|(_, permits)| u64::from(*permits)).sum();
     leases.iter().all(|(mode, _)| match mode {
         Mode::Exclusive => leases.len() == 1,
@@ -157,21 +164,21 @@ fn exclusive(leases: &[(Mode, u32)]) -> bool {
     })
 }
 
-fn live(shown: &KeyState) -> Vec<(Mode, u32)> {
-    let leases = shown.leases.iter();
+fn live_leases(key_state: &KeyState) -> Vec<(Mode, u32)> {
+    let leases = key_state.leases.iter();
     leases.map(|lease| (lease.mode, lease.permits)).collect()
 }
 
-/// G7: whoever is first in the queue can't be granted yet.
-fn nobody_waits_in_vain(shown: &KeyState) -> bool {
-    shown.waiters.first().is_none_or(|first| {
-        let mut with_first = live(shown);
+/// G7: the first waiter, if any, can't be granted yet.
+fn is_first_waiter_blocked(key_state: &KeyState) -> bool {
+    key_state.waiters.first().is_none_or(|first| {
+        let mut with_first = live_leases(key_state);
         with_first.push((first.mode, first.permits));
-        !exclusive(&with_first)
+        !are_compatible(&with_first)
     })
 }
 
-/// Whether it was an operation that may leave a grant to the next tick.
+/// Whether the operation may leave a pending grant to the next tick.
 fn changed_nothing(operation: &Operation, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::TryAcquire(_) | Outcome::Inspect(_) | Outcome::Acquire(Err(_)) => true,
@@ -203,7 +210,7 @@ pub(crate) enum Verb {
     Tick,
 }
 
-/// Each id has its own terms, so that it can be used again and again.
+/// The request of an id. It never changes, so that the id can be reused.
 fn request_of(number: u8) -> AcquireRequest {
     let limited = Mode::Shared { limit: Limit::new(3).unwrap() };
     let (mode, permits, min_hold) = match number {
@@ -214,13 +221,14 @@ fn request_of(number: u8) -> AcquireRequest {
         4 => (limited, 2, 0),
         _ => (Mode::READ, 1, 2),
     };
-    AcquireRequest::new(LockKey::new("k").unwrap(), LeaseId::from_bytes([number; 16]), ttl(10))
+
+    AcquireRequest::new(LockKey::new("k").unwrap(), LeaseId::from_bytes([number; 16]), ttl_secs(10))
         .with_mode(mode, permits)
         .and_then(|request| request.with_min_hold(Duration::from_secs(min_hold)))
         .unwrap()
 }
 
-fn ttl(seconds: u64) -> Ttl {
+fn ttl_secs(seconds: u64) -> Ttl {
     Ttl::new(Duration::from_secs(seconds)).unwrap()
 }
 
@@ -230,7 +238,7 @@ fn operation(number: u8, verb: &Verb, now: Timestamp) -> Operation {
     match verb {
         Verb::Try => Operation::TryAcquire(request),
         Verb::Wait(timeout) => Operation::Acquire { request, deadline: now + *timeout },
-        Verb::Extend(seconds) => Operation::Extend { id, ttl: ttl(*seconds) },
+        Verb::Extend(seconds) => Operation::Extend { id, ttl: ttl_secs(*seconds) },
         Verb::Downgrade => Operation::Downgrade { id },
         Verb::Release => Operation::Release { id },
         Verb::Leave => Operation::Leave { id },
@@ -239,12 +247,14 @@ fn operation(number: u8, verb: &Verb, now: Timestamp) -> Operation {
     }
 }
 
-/// Panics unless these steps keep exclusion, fencing, ownership, order and liveness.
-pub(crate) fn judge(steps: impl IntoIterator<Item = Step>) {
-    // Short, so that ids come back and keys are forgotten within a sequence.
+/// Asserts that these steps preserve exclusion, fencing, ownership, FIFO order and liveness.
+pub(crate) fn assert_guarantees(steps: impl IntoIterator<Item = Step>) {
+    // The retention is short, so that ids are reused and keys are removed within one sequence.
     let retention = Retention { time: Duration::from_secs(3), ids: 4 };
-    let (mut state, mut seen) = (State::new(retention), Observer::default());
+    let mut state = State::new(retention);
+    let mut observer = Observer::default();
     let mut now = Timestamp::ORIGIN;
+
     for step in steps {
         let (number, verb) = match step {
             Step::Pass(time) => {
@@ -257,32 +267,36 @@ pub(crate) fn judge(steps: impl IntoIterator<Item = Step>) {
             }
             Step::Do(number, verb) => (number, verb),
         };
+
         let operation = operation(number, &verb, now);
         let (outcome, granted) = state.apply(now, &operation);
         if matches!(outcome, Outcome::Acquire(Ok(Turn::TimedOut(_)))) {
-            seen.forget(number);
+            observer.dequeue(number);
         }
-        // Whoever asks comes after those ahead of it; whoever lets go comes before those it
-        // sets free.
-        let asks = matches!(outcome, Outcome::TryAcquire(_) | Outcome::Acquire(_));
-        if !asks {
-            seen.see(&request_of(number), &operation, &outcome, now);
+
+        // An acquire takes effect after the grants to the waiters ahead of it. Any other operation
+        // takes effect before the grants that it causes.
+        let is_acquire = matches!(outcome, Outcome::TryAcquire(_) | Outcome::Acquire(_));
+        if !is_acquire {
+            observer.record(&request_of(number), &operation, &outcome, now);
         }
         for wake_up in &granted {
             let number = wake_up.id.expose_bytes()[0];
-            seen.granted(number, wake_up.grant, &request_of(number), now);
+            observer.record_grant(number, wake_up.grant, &request_of(number), now);
         }
-        if asks {
-            seen.see(&request_of(number), &operation, &outcome, now);
+        if is_acquire {
+            observer.record(&request_of(number), &operation, &outcome, now);
         }
 
-        let shown = state.inspect(now);
-        seen.agrees(&shown, now);
-        assert!(exclusive(&live(&shown)), "G1: {shown:?}");
+        let key_state = state.inspect(now);
+        observer.assert_matches(&key_state, now);
+        assert!(are_compatible(&live_leases(&key_state)), "G1: {key_state:?}");
+
         let mut ticked = state.clone();
         ticked.tick(now);
-        assert!(nobody_waits_in_vain(&ticked.inspect(now)), "G7: {shown:?}");
+        assert!(is_first_waiter_blocked(&ticked.inspect(now)), "G7: {key_state:?}");
         assert!(changed_nothing(&operation, &outcome) || ticked == state, "{state:?}");
+
         if state.is_forgettable(now) {
             state = State::new(retention);
         }

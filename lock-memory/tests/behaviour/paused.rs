@@ -1,4 +1,4 @@
-//! Unit tests as users write them: on tokio's paused time, with work that sleeps.
+//! Tests `MemoryBackend::paused` as users would use it, with work that sleeps on tokio's timers.
 #![expect(clippy::disallowed_methods, reason = "a user's code has tokio's timers")]
 
 use std::{
@@ -18,8 +18,12 @@ fn new_year_2026() -> SystemTime {
     UNIX_EPOCH + DAY * (56 * 365 + 14)
 }
 
-/// The periods that three hosts complete within `time`. The work outlasts several ttls.
-async fn runs(server: MemoryBackend, period: Duration, time: Duration) -> Vec<SystemTime> {
+/// The periods that three hosts complete within `time`. The work outlasts several TTLs.
+async fn completed_periods(
+    server: MemoryBackend,
+    period: Duration,
+    time: Duration,
+) -> Vec<SystemTime> {
     let (reports, sent) = mpsc::channel();
     for _host in 0..3 {
         let job = Locker::new(server.clone()).job("report", period);
@@ -39,27 +43,28 @@ async fn runs(server: MemoryBackend, period: Duration, time: Duration) -> Vec<Sy
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hourly_job_whose_work_sleeps_runs_in_each_hour_from_midnight() {
+async fn hourly_job_runs_once_per_hour_from_midnight() {
     let hours: Vec<_> = (0..24).map(|hour| new_year_2026() + HOUR * hour).collect();
-    assert_eq!(runs(MemoryBackend::paused(), HOUR, DAY).await, hours);
+    assert_eq!(completed_periods(MemoryBackend::paused(), HOUR, DAY).await, hours);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_daily_job_runs_seven_times_in_a_week() {
-    assert_eq!(runs(MemoryBackend::paused(), DAY, DAY * 7).await.len(), 7);
+async fn daily_job_runs_seven_times_in_a_week() {
+    assert_eq!(completed_periods(MemoryBackend::paused(), DAY, DAY * 7).await.len(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_calendar_begins_at_the_chosen_instant() {
+async fn paused_at_sets_the_wall_clock() {
     let nine = new_year_2026() + HOUR * 9;
-    let half_an_hour_from = |start| runs(MemoryBackend::paused_at(start), HOUR, MINUTE * 30);
+    let half_an_hour_from =
+        |start| completed_periods(MemoryBackend::paused_at(start), HOUR, MINUTE * 30);
 
     assert_eq!(half_an_hour_from(nine + MINUTE * 10).await, [nine]);
     assert_eq!(half_an_hour_from(nine + MINUTE * 40).await, [nine, nine + HOUR]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_sleep_does_not_wake_the_executor_on_its_way() {
+async fn long_sleep_does_not_wake_the_executor_repeatedly() {
     MemoryBackend::paused().runtime().sleep(DAY).await;
 
     let parks = tokio::runtime::Handle::current().metrics().worker_park_count(0);
@@ -76,6 +81,6 @@ async fn another_thread_sees_the_paused_time() {
 
 #[tokio::test]
 #[should_panic(expected = "#[tokio::test(start_paused = true)]")]
-async fn a_test_that_has_not_paused_time_fails_at_once() {
+async fn paused_panics_unless_tokio_time_is_paused() {
     let _backend = MemoryBackend::paused();
 }

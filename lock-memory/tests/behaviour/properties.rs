@@ -1,21 +1,22 @@
-//! Random sequences of operations, for the oracle to judge.
+//! Checks random sequences of operations against the oracle.
 
 use std::time::Duration;
 
 use proptest::prelude::*;
 
 use crate::{
-    oracle::{IDS, Step, Verb, judge},
+    oracle::{IDS, Step, Verb, assert_guarantees},
     support::secs,
 };
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let pass = prop_oneof![
+    let delay = prop_oneof![
         Just(Duration::from_nanos(1)),
         Just(Duration::from_micros(1)),
         (1_u64..8).prop_map(secs),
     ];
     let timeout = prop_oneof![Just(Duration::ZERO), (1_u64..30).prop_map(secs)];
+
     let verb = prop_oneof![
         4 => Just(Verb::Try),
         6 => timeout.prop_map(Verb::Wait),
@@ -26,8 +27,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Verb::Revoke),
         1 => Just(Verb::Tick),
     ];
+
     let step = prop_oneof![
-        2 => pass.prop_map(Step::Pass),
+        2 => delay.prop_map(Step::Pass),
         1 => Just(Step::ToNextWake),
         8 => (0..IDS, verb).prop_map(|(number, verb)| Step::Do(number, verb)),
     ];
@@ -38,7 +40,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn any_sequence_keeps_exclusion_fencing_ownership_order_and_liveness(steps in steps()) {
-        judge(steps);
+    fn random_operations_preserve_all_guarantees(steps in steps()) {
+        assert_guarantees(steps);
     }
 }

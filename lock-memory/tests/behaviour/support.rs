@@ -1,4 +1,4 @@
-//! What the tests share: requests, ids and a way to run tasks on virtual time.
+//! Shared helpers that build requests and unwrap outcomes.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(crate) fn at(seconds: u64) -> Timestamp {
     Timestamp::ORIGIN + secs(seconds)
 }
 
-pub(crate) fn ttl(seconds: u64) -> Ttl {
+pub(crate) fn ttl_secs(seconds: u64) -> Ttl {
     Ttl::new(secs(seconds)).unwrap()
 }
 
@@ -33,23 +33,23 @@ pub(crate) fn shared(limit: u32) -> Mode {
     Mode::Shared { limit }
 }
 
-/// An exclusive request of this id for the key `k`, for 10 s.
-pub(crate) fn by(number: u8) -> AcquireRequest {
+/// An exclusive request for the key `k`, with lease id `number` and a TTL of 10 s.
+pub(crate) fn exclusive_request(number: u8) -> AcquireRequest {
     let holder = Holder::new(format!("worker-{number}")).unwrap();
-    AcquireRequest::new(key("k"), id(number), ttl(10)).with_holder(holder)
+    AcquireRequest::new(key("k"), id(number), ttl_secs(10)).with_holder(holder)
 }
 
-/// A shared request of this id for the key `k`, for 10 s.
-pub(crate) fn shared_by(number: u8, limit: u32, permits: u32) -> AcquireRequest {
-    by(number).with_mode(shared(limit), permits).unwrap()
+/// Like [`exclusive_request`], but for `permits` of a semaphore.
+pub(crate) fn shared_request(number: u8, limit: u32, permits: u32) -> AcquireRequest {
+    exclusive_request(number).with_mode(shared(limit), permits).unwrap()
 }
 
-pub(crate) fn reader(number: u8) -> AcquireRequest {
-    by(number).with_mode(Mode::READ, 1).unwrap()
+pub(crate) fn read_request(number: u8) -> AcquireRequest {
+    exclusive_request(number).with_mode(Mode::READ, 1).unwrap()
 }
 
 #[track_caller]
-pub(crate) fn granted(outcome: &TryAcquire) -> Grant {
+pub(crate) fn expect_granted(outcome: &TryAcquire) -> Grant {
     match outcome {
         TryAcquire::Granted(grant) => *grant,
         TryAcquire::Held(held) => panic!("held: {held}"),
@@ -57,7 +57,7 @@ pub(crate) fn granted(outcome: &TryAcquire) -> Grant {
 }
 
 #[track_caller]
-pub(crate) fn acquired(outcome: &Acquire) -> Grant {
+pub(crate) fn expect_acquired(outcome: &Acquire) -> Grant {
     match outcome {
         Acquire::Granted(grant) => *grant,
         Acquire::TimedOut(held) => panic!("timed out: {held}"),

@@ -1,4 +1,4 @@
-//! On real threads, and on tokio's paused time.
+//! Tests the backend on real threads, and on tokio's paused time.
 
 use std::{
     sync::{
@@ -23,42 +23,49 @@ use crate::support::*;
 #[tokio::test(start_paused = true)]
 async fn paused_tokio_time_drives_leases_and_waiters() {
     let backend = MemoryBackend::new();
-    granted(&backend.try_acquire(&by(1)).await.unwrap());
+    expect_granted(&backend.try_acquire(&exclusive_request(1)).await.unwrap());
     let start = backend.runtime().now();
 
-    let late = backend.acquire(&by(2), start + secs(4)).await.unwrap();
+    let late = backend.acquire(&exclusive_request(2), start + secs(4)).await.unwrap();
     assert!(matches!(late, Acquire::TimedOut(_)));
     let waited = backend.runtime().now().since(start);
     assert!((secs(4)..secs(5)).contains(&waited), "{waited:?}");
 
-    acquired(&backend.acquire(&by(3), start + secs(60)).await.unwrap());
+    expect_acquired(&backend.acquire(&exclusive_request(3), start + secs(60)).await.unwrap());
     let waited = backend.runtime().now().since(start);
     assert!((secs(9)..secs(11)).contains(&waited), "{waited:?}");
 }
 
-/// A resource per key that must never be entered twice.
+/// A resource that panics if two holders enter it concurrently.
 #[derive(Default)]
-struct Room {
-    taken: AtomicBool,
-    visits: AtomicUsize,
+struct CriticalSection {
+    occupied: AtomicBool,
+    entries: AtomicUsize,
 }
 
-impl Room {
-    async fn visit(&self) {
-        assert!(!self.taken.swap(true, Ordering::SeqCst), "two at once");
+impl CriticalSection {
+    async fn enter(&self) {
+        assert!(!self.occupied.swap(true, Ordering::SeqCst), "two at once");
         tokio::task::yield_now().await;
-        self.visits.fetch_add(1, Ordering::SeqCst);
-        self.taken.store(false, Ordering::SeqCst);
+        self.entries.fetch_add(1, Ordering::SeqCst);
+        self.occupied.store(false, Ordering::SeqCst);
     }
 }
 
-/// Takes `names` in one request; every third attempt is dropped as soon as something else is ready.
-async fn visit(backend: &MemoryBackend, names: &[usize], rooms: &[Room], impatient: bool) {
-    let keys = names.iter().map(|name| key(&format!("room-{name}")));
+/// Acquires the keys of `indices` in one request, and enters their sections. With `cancel`, drops
+/// the request if it is still pending after one yield.
+async fn lock_and_enter(
+    backend: &MemoryBackend,
+    indices: &[usize],
+    sections: &[CriticalSection],
+    cancel: bool,
+) {
+    let keys = indices.iter().map(|index| key(&format!("room-{index}")));
     let id = backend.runtime().lease_id();
-    let request = AcquireRequest::for_keys(keys, id, ttl(3600)).unwrap();
+    let request = AcquireRequest::for_keys(keys, id, ttl_secs(3600)).unwrap();
+
     let acquire = backend.acquire(&request, Timestamp::MAX);
-    let outcome = if impatient {
+    let outcome = if cancel {
         match select(acquire, Box::pin(tokio::task::yield_now())).await {
             Either::Left((outcome, _)) => outcome,
             Either::Right(_) => return,
@@ -66,9 +73,10 @@ async fn visit(backend: &MemoryBackend, names: &[usize], rooms: &[Room], impatie
     } else {
         acquire.await
     };
-    acquired(&outcome.unwrap());
-    for name in names {
-        rooms[*name].visit().await;
+    expect_acquired(&outcome.unwrap());
+
+    for index in indices {
+        sections[*index].enter().await;
     }
     for key in request.keys() {
         backend.release(key, id).await.unwrap();
@@ -76,21 +84,25 @@ async fn visit(backend: &MemoryBackend, names: &[usize], rooms: &[Room], impatie
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn threads_that_wait_give_up_and_take_several_keys_never_meet_and_never_hang() {
-    const ROOMS: usize = 3;
+async fn cancelled_and_multi_key_acquires_never_overlap_or_hang() {
+    const KEYS: usize = 3;
     let backend = MemoryBackend::new();
-    let rooms: Arc<[Room]> = (0..ROOMS).map(|_| Room::default()).collect();
+    let sections: Arc<[CriticalSection]> = (0..KEYS).map(|_| CriticalSection::default()).collect();
+
     let tasks: Vec<_> = (0..8)
         .map(|worker| {
-            let (backend, rooms) = (backend.clone(), Arc::clone(&rooms));
+            let backend = backend.clone();
+            let sections = Arc::clone(&sections);
             tokio::spawn(async move {
                 for round in 0..300 {
-                    let one = (worker + round) % ROOMS;
-                    // Few take two rooms: they wait in no queue, and must pass those who do.
-                    let other = (one + 1) % ROOMS;
-                    let two = worker == 0 && round % 50 == 0;
-                    let names = if two { vec![one, other] } else { vec![one] };
-                    visit(&backend, &names, &rooms, round % 3 == 0 && !two).await;
+                    let one = (worker + round) % KEYS;
+                    // Multi-key requests are rare, since they don't queue and must overtake the
+                    // waiters.
+                    let other = (one + 1) % KEYS;
+                    let is_multi_key = worker == 0 && round % 50 == 0;
+                    let indices = if is_multi_key { vec![one, other] } else { vec![one] };
+                    lock_and_enter(&backend, &indices, &sections, round % 3 == 0 && !is_multi_key)
+                        .await;
                 }
             })
         })
@@ -98,50 +110,56 @@ async fn threads_that_wait_give_up_and_take_several_keys_never_meet_and_never_ha
     for task in tasks {
         task.await.unwrap();
     }
-    for name in 0..ROOMS {
-        let state = backend.inspect(&key(&format!("room-{name}"))).await.unwrap();
+
+    for index in 0..KEYS {
+        let state = backend.inspect(&key(&format!("room-{index}"))).await.unwrap();
         assert_eq!(state, KeyState::default());
-        assert!(rooms[name].visits.load(Ordering::SeqCst) > 0);
+        assert!(sections[index].entries.load(Ordering::SeqCst) > 0);
     }
 }
 
-/// Keys are forgotten all the time here: another thread makes new ones, and nothing is remembered.
+/// Cleanup runs constantly here, since one thread keeps creating keys and the retention is zero.
 #[test]
-fn a_key_forgotten_by_one_thread_is_not_lost_by_another() {
+fn concurrent_cleanup_loses_no_lease() {
     let (runtime, clock) = Runtime::manual(1);
     let retention = Retention { time: Duration::ZERO, ids: 0 };
     let backend = MemoryBackend::with_retention(runtime, retention);
-    let (room, done) = (Room::default(), AtomicUsize::new(0));
-    let visitor = |name: u8| {
+    let section = CriticalSection::default();
+    let done = AtomicUsize::new(0);
+
+    let contender = |index: u8| {
         for round in 0..20_000_u32 {
-            let mut bytes = [name; 16];
+            let mut bytes = [index; 16];
             bytes[..4].copy_from_slice(&round.to_le_bytes());
-            let request = AcquireRequest::new(key("k"), LeaseId::from_bytes(bytes), ttl(3600));
+            let request = AcquireRequest::new(key("k"), LeaseId::from_bytes(bytes), ttl_secs(3600));
+
             let outcome = block_on(backend.try_acquire(&request)).unwrap();
             if matches!(outcome, TryAcquire::Granted(_)) {
-                assert!(!room.taken.swap(true, Ordering::SeqCst), "two at once");
-                room.visits.fetch_add(1, Ordering::SeqCst);
-                room.taken.store(false, Ordering::SeqCst);
+                assert!(!section.occupied.swap(true, Ordering::SeqCst), "two at once");
+                section.entries.fetch_add(1, Ordering::SeqCst);
+                section.occupied.store(false, Ordering::SeqCst);
                 let released = block_on(backend.release(&key("k"), request.id())).unwrap();
                 assert_eq!(released, Release::Released, "a lease was lost");
             }
         }
         done.fetch_add(1, Ordering::SeqCst);
     };
-    let forgetter = || {
+
+    let trigger_cleanup = || {
         let mut number = 0;
         while done.load(Ordering::SeqCst) < 2 {
             number += 1;
             clock.jump_to(Timestamp::from_nanos(number * 10_000));
-            // A new key each time, so that old ones are reviewed.
+            // Each new key triggers the cleanup of old ones.
             let fresh = key(&format!("fresh-{number}"));
             block_on(backend.release(&fresh, id(9))).unwrap();
         }
     };
+
     std::thread::scope(|scope| {
-        scope.spawn(|| visitor(1));
-        scope.spawn(|| visitor(2));
-        scope.spawn(forgetter);
+        scope.spawn(|| contender(1));
+        scope.spawn(|| contender(2));
+        scope.spawn(trigger_cleanup);
     });
-    assert!(room.visits.load(Ordering::SeqCst) > 1000);
+    assert!(section.entries.load(Ordering::SeqCst) > 1000);
 }

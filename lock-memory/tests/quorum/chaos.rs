@@ -1,4 +1,4 @@
-//! Clients that compete while servers stop, lose their data and drift, at random.
+//! Tests competing clients while nodes randomly pause, lose their data and drift.
 
 use std::{
     sync::{Arc, Mutex},
@@ -14,197 +14,229 @@ use leasehold::{
 };
 
 use crate::{
-    node::{Away, Node},
+    node::{Node, Outage},
     searches::seeds,
-    support::{drifting, key, ms, quorum, secs, ttl},
+    support::{drifting_node, key, ms, quorum_of, secs, ttl},
 };
 
 const CLIENTS: usize = 3;
-const LONGEST_TTL: Duration = secs(4);
-/// How far apart the clocks of two nodes are at the most.
-const APART: Duration = secs(3);
-/// Longer than any lease, and than the clocks are apart.
+const MAX_TTL: Duration = secs(4);
+/// The maximum offset between two nodes' clocks.
+const MAX_SKEW: Duration = secs(3);
+/// Longer than both the maximum TTL and the maximum skew.
 const QUARANTINE: Duration = secs(5);
-const LASTS: Duration = secs(12);
+const RUN_TIME: Duration = secs(12);
 
-/// What is wrong with the nodes, beside their faults.
+/// Deliberate bugs in the nodes, which the oracle must detect.
 #[derive(Clone, Copy)]
-struct Flaw {
+struct Bugs {
     forgets_tokens: bool,
     quarantine: Duration,
 }
 
-const NONE: Flaw = Flaw { forgets_tokens: false, quarantine: QUARANTINE };
+const NO_BUGS: Bugs = Bugs { forgets_tokens: false, quarantine: QUARANTINE };
 
-/// What the clients believe, and what they were granted.
+/// Checks mutual exclusion and token order, as the clients observe them.
 #[derive(Default)]
-struct Seen {
-    /// Who believes to hold the key, and until when.
+struct Oracle {
+    /// The clients that consider their lease valid, and until when.
     holders: Vec<(usize, Timestamp)>,
-    /// When each token was known.
+    /// Each token, with the time at which its client received it.
     tokens: Vec<(Timestamp, FencingToken)>,
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
-impl Seen {
-    fn holds(&mut self, client: usize, now: Timestamp, until: Timestamp) {
+impl Oracle {
+    fn record_validity(&mut self, client: usize, now: Timestamp, until: Timestamp) {
         self.holders.retain(|(holder, until)| *holder != client && *until > now);
         if until > now {
             if !self.holders.is_empty() {
-                self.wrong.get_or_insert(format!("G1: {client} beside {:?}", self.holders));
+                self.violation.get_or_insert(format!("G1: {client} beside {:?}", self.holders));
             }
             self.holders.push((client, until));
         }
     }
 
-    fn granted(&mut self, now: Timestamp, since: Timestamp, token: FencingToken) {
+    fn record_grant(&mut self, now: Timestamp, since: Timestamp, token: FencingToken) {
         let before = self.tokens.iter().filter(|(known, _)| *known <= since);
         if let Some(greater) = before.map(|(_, before)| *before).find(|before| *before >= token) {
-            self.wrong.get_or_insert(format!("G2: {token} after {greater}"));
+            self.violation.get_or_insert(format!("G2: {token} after {greater}"));
         }
         self.tokens.push((now, token));
     }
 }
 
 /// Random choices of one actor.
-struct Dice(Box<dyn Entropy>);
+struct Rng(Box<dyn Entropy>);
 
-impl Dice {
+impl Rng {
     fn below(&self, bound: Duration) -> Duration {
         bound.mul_f64(self.0.unit())
     }
 
-    fn one_of(&self, sides: u32) -> bool {
+    fn one_in(&self, sides: u32) -> bool {
         self.0.unit() * f64::from(sides) < 1.0
     }
 
     fn index(&self, len: usize) -> usize {
-        (0..len).find(|_| self.one_of(3)).unwrap_or(len - 1)
+        (0..len).find(|_| self.one_in(3)).unwrap_or(len - 1)
     }
 }
 
-async fn compete(client: usize, quorum: QuorumBackend, dice: Dice, seen: Arc<Mutex<Seen>>) {
-    let (runtime, drift) = (quorum.runtime().clone(), DriftAllowance::default());
-    let end = runtime.now() + LASTS;
+async fn compete(client: usize, quorum: QuorumBackend, rng: Rng, oracle: Arc<Mutex<Oracle>>) {
+    let runtime = quorum.runtime().clone();
+    let drift = DriftAllowance::default();
+    let end = runtime.now() + RUN_TIME;
+
     while runtime.now() < end {
-        let length = ttl(ms(200) + dice.below(LONGEST_TTL - ms(200)));
-        let request = AcquireRequest::new(key(), runtime.lease_id(), length);
-        let deadline = runtime.now() + dice.below(secs(3));
+        let lease_ttl = ttl(ms(200) + rng.below(MAX_TTL - ms(200)));
+        let request = AcquireRequest::new(key(), runtime.lease_id(), lease_ttl);
+        let deadline = runtime.now() + rng.below(secs(3));
+
         if let Ok(Acquire::Granted(grant)) = quorum.acquire(&request, deadline).await {
             let now = runtime.now();
             let mut until = drift.valid_until(grant.since, grant.ttl);
-            seen.lock().unwrap().granted(now, grant.since, grant.token);
-            seen.lock().unwrap().holds(client, now, until);
-            while !dice.one_of(3) && runtime.now() < until {
-                runtime.sleep(dice.below(length.get() / 2)).await;
-                let asked = runtime.now();
-                match quorum.extend(&key(), request.id(), length).await {
+            oracle.lock().unwrap().record_grant(now, grant.since, grant.token);
+            oracle.lock().unwrap().record_validity(client, now, until);
+
+            while !rng.one_in(3) && runtime.now() < until {
+                runtime.sleep(rng.below(lease_ttl.get() / 2)).await;
+                let sent_at = runtime.now();
+                match quorum.extend(&key(), request.id(), lease_ttl).await {
                     Ok(Extension::Extended) => {
-                        until = until.max(drift.valid_until(asked, length));
-                        seen.lock().unwrap().holds(client, runtime.now(), until);
+                        until = until.max(drift.valid_until(sent_at, lease_ttl));
+                        oracle.lock().unwrap().record_validity(client, runtime.now(), until);
                     }
                     Ok(Extension::Lost) => {
-                        seen.lock().unwrap().holds(client, runtime.now(), Timestamp::ORIGIN);
+                        oracle.lock().unwrap().record_validity(
+                            client,
+                            runtime.now(),
+                            Timestamp::ORIGIN,
+                        );
                         break;
                     }
                     Err(_) => {}
                 }
             }
-            // One that crashed never releases.
-            if dice.one_of(8) {
-                runtime.sleep(length.get()).await;
+
+            // Simulate a crash, which never releases the lease.
+            if rng.one_in(8) {
+                runtime.sleep(lease_ttl.get()).await;
                 continue;
             }
-            seen.lock().unwrap().holds(client, runtime.now(), Timestamp::ORIGIN);
+            oracle.lock().unwrap().record_validity(client, runtime.now(), Timestamp::ORIGIN);
         }
-        let _released_or_over = quorum.release(&key(), request.id()).await;
-        runtime.sleep(dice.below(ms(300))).await;
+
+        let _released_or_expired = quorum.release(&key(), request.id()).await;
+        runtime.sleep(rng.below(ms(300))).await;
     }
 }
 
-async fn disturb(nodes: Vec<Node>, runtime: Runtime, dice: Dice, quarantine: Duration) {
-    let end = runtime.now() + LASTS;
+async fn inject_faults(nodes: Vec<Node>, runtime: Runtime, rng: Rng, quarantine: Duration) {
+    let end = runtime.now() + RUN_TIME;
     while runtime.now() < end {
-        runtime.sleep(dice.below(secs(1))).await;
-        let node = &nodes[dice.index(nodes.len())];
-        match dice.index(5) {
-            0 => node.come_back(),
-            1 => node.go(Away::Stopped),
+        runtime.sleep(rng.below(secs(1))).await;
+        let node = &nodes[rng.index(nodes.len())];
+        match rng.index(5) {
+            0 => node.recover(),
+            1 => node.fail(Outage::Paused),
             2 => node.restart(quarantine),
-            3 => node.answer_after(dice.below(ms(200))),
-            _ => node.go(Away::Refusing),
+            3 => node.set_latency(rng.below(ms(200))),
+            _ => node.fail(Outage::Refusing),
         }
     }
+
     nodes.iter().for_each(|node| {
-        node.come_back();
-        node.answer_after(Duration::ZERO);
+        node.recover();
+        node.set_latency(Duration::ZERO);
     });
 }
 
-/// One run: how many leases there were, or what went wrong.
-async fn run(seed: u64, flaw: Flaw) -> Result<usize, String> {
+/// Runs one seed, and returns the number of grants or the first violation.
+async fn run(seed: u64, bugs: Bugs) -> Result<usize, String> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let entropy = Arc::new(SeededEntropy::new(seed));
     let runtime = Runtime::new(Arc::clone(&clock), entropy, Arc::new(TokioSpawn));
-    let dice =
-        |actor: u64| Dice(Box::new(SeededEntropy::new(seed.wrapping_mul(97).wrapping_add(actor))));
-    let (setting, count) = (dice(0), if seed.is_multiple_of(3) { 5 } else { 3 });
+    let rng =
+        |actor: u64| Rng(Box::new(SeededEntropy::new(seed.wrapping_mul(97).wrapping_add(actor))));
+
+    let setup_rng = rng(0);
+    let count = if seed.is_multiple_of(3) { 5 } else { 3 };
     let nodes: Vec<_> = (0..count)
         .map(|number| {
-            let faster = if setting.one_of(2) { 2_000 } else { 0 };
-            drifting(&runtime, Arc::clone(&clock), setting.below(APART), faster * number % 4_000)
+            let faster = if setup_rng.one_in(2) { 2_000 } else { 0 };
+            drifting_node(
+                &runtime,
+                Arc::clone(&clock),
+                setup_rng.below(MAX_SKEW),
+                faster * number % 4_000,
+            )
         })
         .collect();
-    if flaw.forgets_tokens {
+    if bugs.forgets_tokens {
         nodes.iter().for_each(Node::forget_tokens);
     }
-    let seen = Arc::new(Mutex::new(Seen::default()));
+
+    let oracle = Arc::new(Mutex::new(Oracle::default()));
     let mut actors = Vec::new();
     for client in 0..CLIENTS {
-        let competing = compete(client, quorum(&nodes), dice(client as u64 + 1), Arc::clone(&seen));
+        let competing =
+            compete(client, quorum_of(&nodes), rng(client as u64 + 1), Arc::clone(&oracle));
         actors.push(tokio::spawn(competing));
     }
-    actors.push(tokio::spawn(disturb(nodes.clone(), runtime.clone(), dice(9), flaw.quarantine)));
+    actors.push(tokio::spawn(inject_faults(
+        nodes.clone(),
+        runtime.clone(),
+        rng(9),
+        bugs.quarantine,
+    )));
+
     for actor in actors {
-        let ended = timeout_at(&*clock, runtime.now() + 10 * LASTS, actor).await;
-        ended.expect("nobody waits for ever").unwrap();
+        let result = timeout_at(&*clock, runtime.now() + 10 * RUN_TIME, actor).await;
+        result.expect("nobody waits for ever").unwrap();
     }
-    // Until the last quarantine and the last lease are over.
+
+    // Wait until the last quarantine has ended and the last lease has expired.
     runtime.sleep(2 * QUARANTINE).await;
-    let latecomer = quorum(&nodes);
+    let latecomer = quorum_of(&nodes);
     let request = AcquireRequest::new(key(), runtime.lease_id(), ttl(secs(1)));
     let outcome = latecomer.try_acquire(&request).await;
     if !matches!(outcome, Ok(leasehold::backend::TryAcquire::Granted(_))) {
         return Err(format!("G7: all are back, and the key is free: {outcome:?}"));
     }
-    let seen = std::mem::take(&mut *seen.lock().unwrap());
-    seen.wrong.map_or(Ok(seen.tokens.len()), Err)
+
+    let oracle = std::mem::take(&mut *oracle.lock().unwrap());
+    oracle.violation.map_or(Ok(oracle.tokens.len()), Err)
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_two_hold_a_key_and_tokens_grow_whatever_happens_to_the_nodes() {
-    let (mut leases, seeds) = (0, seeds(100));
-    let least = 3 * usize::try_from(seeds.end).unwrap();
+async fn exclusion_and_token_order_hold_under_random_faults() {
+    let mut leases = 0;
+    let seeds = seeds(100);
+    let min_leases = 3 * usize::try_from(seeds.end).unwrap();
+
     for seed in seeds {
-        leases += run(seed, NONE).await.unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
+        leases +=
+            run(seed, NO_BUGS).await.unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     }
-    assert!(leases > least, "{leases}");
+    assert!(leases > min_leases, "{leases}");
 }
 
-/// The first thing that goes wrong.
-async fn first_wrong(flaw: Flaw) -> Option<String> {
+/// The first violation that any of 500 seeds finds.
+async fn first_violation(bugs: Bugs) -> Option<String> {
     for seed in 0..500 {
-        if let Err(wrong) = run(seed, flaw).await {
-            return Some(wrong);
+        if let Err(violation) = run(seed, bugs).await {
+            return Some(violation);
         }
     }
     None
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_that_are_not_written_back_and_nodes_without_a_quarantine_are_found_out() {
-    let wrong = first_wrong(Flaw { forgets_tokens: true, ..NONE }).await.unwrap();
-    assert!(wrong.starts_with("G2"), "{wrong}");
-    let wrong = first_wrong(Flaw { quarantine: Duration::ZERO, ..NONE }).await.unwrap();
-    assert!(wrong.starts_with("G1"), "{wrong}");
+async fn oracle_detects_missing_token_write_back_and_quarantine() {
+    let violation = first_violation(Bugs { forgets_tokens: true, ..NO_BUGS }).await.unwrap();
+    assert!(violation.starts_with("G2"), "{violation}");
+
+    let violation = first_violation(Bugs { quarantine: Duration::ZERO, ..NO_BUGS }).await.unwrap();
+    assert!(violation.starts_with("G1"), "{violation}");
 }

@@ -1,10 +1,10 @@
-//! A quorum keeps every promise of the contract, also while a minority of its nodes is away.
+//! Runs the conformance suite on quorums, including one with a minority of its nodes down.
 
 use leasehold::wrap::QuorumBackend;
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::suite::{Fixture, Running};
 
-use crate::{node::Away, support::nodes};
+use crate::{node::Outage, support::manual_nodes};
 
 struct OfThree;
 
@@ -19,28 +19,28 @@ impl Fixture for OfThree {
     }
 }
 
-/// Two of them don't answer.
+/// Five nodes, of which two are down.
 struct ThreeOfFive;
 
 impl Fixture for ThreeOfFive {
     type Backend = QuorumBackend;
 
     async fn start(&self) -> Running<QuorumBackend> {
-        let (nodes, clock) = nodes(5, 7);
-        nodes[1].go(Away::Stopped);
-        nodes[4].go(Away::Refusing);
+        let (nodes, clock) = manual_nodes(5, 7);
+        nodes[1].fail(Outage::Paused);
+        nodes[4].fail(Outage::Refusing);
         Running::on_virtual_time(QuorumBackend::new(nodes).unwrap(), clock)
     }
 }
 
-/// Both are needed.
+/// Two nodes, which must both grant a lease.
 struct AllOfTwo;
 
 impl Fixture for AllOfTwo {
     type Backend = QuorumBackend;
 
     async fn start(&self) -> Running<QuorumBackend> {
-        let (nodes, clock) = nodes(2, 7);
+        let (nodes, clock) = manual_nodes(2, 7);
         Running::on_virtual_time(QuorumBackend::all(nodes).unwrap(), clock)
     }
 }

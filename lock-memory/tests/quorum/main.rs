@@ -1,4 +1,4 @@
-//! A quorum of servers in memory, which stop, lose their data and have clocks of their own.
+//! Tests `QuorumBackend` on in-memory nodes that pause, lose their data and have drifting clocks.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
@@ -9,11 +9,11 @@ mod call;
 mod chaos;
 #[cfg(feature = "__slow_tests")]
 mod conformance;
-mod crowd;
+mod connect;
+mod contention;
 mod faults;
-mod in_turn;
 mod inspect;
-mod joining;
+mod migration;
 mod minority;
 mod node;
 #[cfg(feature = "__slow_tests")]

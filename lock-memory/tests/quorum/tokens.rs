@@ -1,39 +1,46 @@
-//! Tokens grow though the clocks of the nodes differ.
+//! Tests that tokens increase despite clock skew between nodes.
 
 use std::sync::Arc;
 
 use leasehold::{LockBackend as _, Runtime};
 
 use crate::{
-    node::{Away, Node},
-    support::{drifting, granted, key, ms, quorum, request, secs},
+    node::{Node, Outage},
+    support::{drifting_node, expect_granted, key, ms, new_request, quorum_of, secs},
 };
 
-/// How many of 200 tokens were not greater than the one before, with one clock of three 3 s ahead
-/// and a node away by turns.
-async fn not_grown(spoil: impl Fn(&Node)) -> usize {
+/// Counts how many of 200 tokens fail to exceed the previous one. One of three clocks is 3 s ahead,
+/// and the nodes are down in turn.
+async fn count_regressions(configure: impl Fn(&Node)) -> usize {
     let (runtime, clock) = Runtime::manual(1);
-    let node = |ahead| drifting(&runtime, Arc::new(clock.clone()), ahead, 0);
+    let node = |ahead| drifting_node(&runtime, Arc::new(clock.clone()), ahead, 0);
     let nodes = [node(secs(0)), node(secs(3)), node(ms(1))];
-    nodes.iter().for_each(spoil);
-    let quorum = quorum(&nodes);
-    let (mut last, mut not_grown) = (None, 0);
+    nodes.iter().for_each(configure);
+    let quorum = quorum_of(&nodes);
+
+    let mut last = None;
+    let mut regressions = 0;
     for round in 0..200 {
-        let away = &nodes[round % 3];
-        away.go(Away::Refusing);
-        let request = request(&quorum);
-        let token = granted(quorum.try_acquire(&request).await).token;
-        not_grown += usize::from(last >= Some(token));
+        let down = &nodes[round % 3];
+        down.fail(Outage::Refusing);
+
+        let request = new_request(&quorum);
+        let token = expect_granted(quorum.try_acquire(&request).await).token;
+        regressions += usize::from(last >= Some(token));
         last = Some(token);
+
         quorum.release(&key(), request.id()).await.unwrap();
-        away.come_back();
+        down.recover();
         clock.advance(ms(10)).await;
     }
-    not_grown
+    regressions
 }
 
 #[tokio::test]
-async fn tokens_grow_though_the_clock_of_a_node_is_ahead() {
-    assert_eq!(not_grown(|_| {}).await, 0);
-    assert!(not_grown(Node::forget_tokens).await > 20, "they would without being written back");
+async fn tokens_increase_although_one_clock_is_ahead() {
+    assert_eq!(count_regressions(|_| {}).await, 0);
+    assert!(
+        count_regressions(Node::forget_tokens).await > 20,
+        "they would without being written back"
+    );
 }

@@ -1,4 +1,4 @@
-//! Several keys in one request.
+//! Tests multi-key requests.
 
 use leasehold::{
     LockBackend, Release,
@@ -12,30 +12,34 @@ use leasehold_memory::{
 use crate::{script::*, support::*};
 
 #[test]
-fn several_keys_are_granted_all_or_none() {
+fn try_acquire_all_grants_all_keys_or_none() {
     let mut free = State::default();
-    let mut taken = script([(0, tries(by(1)), "granted 1")]);
-    let (before, both) = ((free.clone(), taken.clone()), by(3));
+    let mut taken = assert_script([(0, try_acquire(exclusive_request(1)), "granted 1")]);
+    let before = (free.clone(), taken.clone());
+    let both = exclusive_request(3);
+
     let held = try_acquire_all(at(1), &both, &mut [&mut free, &mut taken]).unwrap();
     assert!(matches!(held, TryAcquire::Held(_)));
     assert_eq!((&free, &taken), (&before.0, &before.1));
 
     // A grant that lost one of its keys is not granted again.
     let mut other = State::default();
-    granted(&try_acquire_all(at(1), &both, &mut [&mut free, &mut other]).unwrap());
+    expect_granted(&try_acquire_all(at(1), &both, &mut [&mut free, &mut other]).unwrap());
     other.revoke(at(2));
     let repeated = try_acquire_all(at(2), &both, &mut [&mut free, &mut other]);
     assert_eq!(repeated, Err(Refusal::IdReused));
 }
 
-/// Enough for some to be kept under one lock.
+/// With this many keys, some share a shard of the backend's map.
 #[tokio::test]
-async fn as_many_keys_as_a_request_can_have_are_taken_at_once() {
+async fn request_with_max_keys_is_granted_with_one_token() {
     let (backend, _clock) = MemoryBackend::manual(1);
     let keys = (0..AcquireRequest::MAX_KEYS).map(|number| key(&format!("k-{number}")));
-    let all = AcquireRequest::for_keys(keys, id(1), ttl(10)).unwrap();
-    let token = granted(&backend.try_acquire(&all).await.unwrap()).token;
+    let all = AcquireRequest::for_keys(keys, id(1), ttl_secs(10)).unwrap();
+
+    let token = expect_granted(&backend.try_acquire(&all).await.unwrap()).token;
     assert_eq!(backend.keys(), AcquireRequest::MAX_KEYS);
+
     for key in all.keys() {
         let leases = backend.inspect(key).await.unwrap().leases;
         assert_eq!(leases.iter().map(|lease| lease.token).collect::<Vec<_>>(), [token]);
