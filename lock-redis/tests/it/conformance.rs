@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::suite::{Case, Erased, Fixture, Running};
 
-use crate::support::{RedisServer, at, defaults, shared::SharedServer};
+use crate::support::{RedisServer, defaults, shared::SharedServer, without_recovery_at};
 
 /// Settings, and a server for the cases that don't crash theirs. Clients of one server must agree
 /// on the quarantine.
@@ -22,7 +22,7 @@ impl OnARealServer {
 
     fn without_quarantine() -> Self {
         static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
-        Self { config: at, shared: &SHARED }
+        Self { config: without_recovery_at, shared: &SHARED }
     }
 
     async fn connect(&self, url: String) -> Running<RedisBackend> {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use leasehold::Locker;
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, without_recovery};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
 async fn process(server: &RedisServer) -> Locker {
-    Locker::new(builder(server).connect().await.unwrap())
+    Locker::new(without_recovery(server).connect().await.unwrap())
 }
 
 /// Ends the lockers, so that their clean-up is done, then looks at the keys.
@@ -58,7 +58,7 @@ async fn a_leader_that_resigns_is_followed_by_who_campaigned_next() {
 async fn a_leader_that_crashed_is_followed_once_its_lease_has_run_out() {
     let server = RedisServer::start();
     let follower = process(&server).await;
-    let url = builder(&server).runtime(leasehold::Runtime::tokio());
+    let url = without_recovery(&server).runtime(leasehold::Runtime::tokio());
     let crashed = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

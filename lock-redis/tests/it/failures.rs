@@ -7,8 +7,8 @@ use futures::future::join_all;
 use leasehold::{Effect, Error, ErrorKind, Extension, LockBackend, Release, backend::AdminBackend};
 
 use crate::support::{
-    self, RedisServer, builder, defaults, exclusive, fixture, granted, granted_after_recovery, key,
-    long, server::until, shared,
+    self, RedisServer, defaults, exclusive, expect_granted, fixture, key, long_ttl, server::until,
+    shared, wait_until_granted, without_recovery,
 };
 
 /// Everything an error can show.
@@ -32,7 +32,7 @@ async fn a_replica_is_unavailable_not_held() {
         backend.try_acquire(&mine).await.map(drop).unwrap_err(),
         backend.try_acquire(&shared("k", 1, 2)).await.map(drop).unwrap_err(),
         backend.release(&key("k"), mine.id()).await.map(drop).unwrap_err(),
-        backend.extend(&key("k"), mine.id(), long()).await.map(drop).unwrap_err(),
+        backend.extend(&key("k"), mine.id(), long_ttl()).await.map(drop).unwrap_err(),
         backend.inspect(&key("k")).await.map(drop).unwrap_err(),
     ];
     for error in errors {
@@ -44,7 +44,7 @@ async fn a_replica_is_unavailable_not_held() {
     }
     // Once it is a primary, a new connection serves.
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    granted_after_recovery(&backend, &mine).await;
+    wait_until_granted(&backend, &mine).await;
 }
 
 #[tokio::test]
@@ -52,8 +52,8 @@ async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
     let (server, backend) = fixture().await;
     let mine = [exclusive("mine"), shared("shared", 1, 2)];
     for request in &mine {
-        granted(&backend, request).await;
-        let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
+        expect_granted(&backend, request).await;
+        let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
     }
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
@@ -65,7 +65,7 @@ async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
     );
     for request in &mine {
         let (key, id) = (request.key(), request.id());
-        let extended = backend.extend(key, id, support::ttl(90_000)).await.unwrap();
+        let extended = backend.extend(key, id, support::ttl_ms(90_000)).await.unwrap();
         assert_eq!(extended, Extension::Extended);
         assert!(backend.inspect(key).await.unwrap().is_locked());
         assert_eq!(backend.release(key, id).await.unwrap(), Release::Released);
@@ -108,7 +108,7 @@ async fn a_server_that_still_loads_is_unavailable() {
 async fn the_backend_reconnects_after_the_server_restarts() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
-    granted(&backend, &exclusive("before")).await;
+    expect_granted(&backend, &exclusive("before")).await;
     server.restart_empty();
     let mut failures = 0;
     while let Err(error) = backend.try_acquire(&exclusive("after")).await {
@@ -117,7 +117,7 @@ async fn the_backend_reconnects_after_the_server_restarts() {
     }
     // At most the command that found out.
     assert!(failures <= 1, "{failures}");
-    granted_after_recovery(&backend, &exclusive("more")).await;
+    wait_until_granted(&backend, &exclusive("more")).await;
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn while_the_server_is_gone_each_call_fails_at_once_and_says_why() {
     // Less than a few times the limit for connecting.
     assert!(clock.now().since(before) < Duration::from_secs(15));
     server.start_again();
-    granted_after_recovery(&backend, &exclusive("k")).await;
+    wait_until_granted(&backend, &exclusive("k")).await;
 }
 
 /// Does this while the server stands still. Time jumps to the end of each wait: no limit has to be
@@ -167,8 +167,9 @@ fn connection(server: &RedisServer) -> String {
 #[tokio::test]
 async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_nothing() {
     let server = RedisServer::start();
-    let backend = builder(&server).runtime(support::runtime()).lanes(1).connect().await.unwrap();
-    granted(&backend, &exclusive("warm")).await;
+    let backend =
+        without_recovery(&server).runtime(support::runtime()).lanes(1).connect().await.unwrap();
+    expect_granted(&backend, &exclusive("warm")).await;
     for is_long in [false, true, false, true] {
         let request = exclusive("k");
         let before = connection(&server);
@@ -194,23 +195,23 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
 #[tokio::test]
 async fn scripts_that_are_sent_together_time_out_together() {
     let (server, timeout) = (RedisServer::start(), Duration::from_secs(20));
-    let config = builder(&server).runtime(support::runtime()).response_timeout(timeout);
+    let config = without_recovery(&server).runtime(support::runtime()).response_timeout(timeout);
     let backend = config.lanes(1).connect().await.unwrap();
-    granted(&backend, &shared("warm", 1, 0)).await;
+    expect_granted(&backend, &shared("warm", 1, 0)).await;
     // Each is a script of its own.
     let requests = ["a", "b", "c", "d"].map(|name| shared(name, 1, 0));
-    let began = backend.runtime().now();
+    let started = backend.runtime().now();
     let answers =
         unanswered(&server, join_all(requests.iter().map(|it| backend.try_acquire(it)))).await;
     assert!(answers.iter().all(Result::is_err), "{answers:?}");
-    let took = backend.runtime().now().since(began);
+    let took = backend.runtime().now().since(started);
     assert!(took < timeout * 2, "{took:?}");
 }
 
 #[tokio::test]
 async fn a_dropped_call_is_cleaned_up_by_the_release_that_follows_it() {
     let (_server, backend) = fixture().await;
-    granted(&backend, &exclusive("k2")).await;
+    expect_granted(&backend, &exclusive("k2")).await;
     for polls in 0..6 {
         let request = exclusive("k");
         let mut call = Box::pin(backend.try_acquire(&request));
@@ -232,17 +233,20 @@ async fn a_dropped_call_is_cleaned_up_by_the_release_that_follows_it() {
 async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
     let server = RedisServer::start();
     let quick = Duration::from_millis(500);
-    let backend =
-        builder(&server).response_timeout(quick).connection_timeout(quick * 5).connect().await;
+    let backend = without_recovery(&server)
+        .response_timeout(quick)
+        .connection_timeout(quick * 5)
+        .connect()
+        .await;
     let backend = backend.unwrap();
     // The server knows the script: what it finds when it goes on is an acquire, not an unknown
     // digest.
-    granted(&backend, &exclusive("warm")).await;
+    expect_granted(&backend, &exclusive("warm")).await;
     for hold in [Duration::ZERO, Duration::from_micros(1)] {
         let name = format!("held for {hold:?}");
         let request = exclusive(&name).with_min_hold(hold).unwrap();
         if !hold.is_zero() {
-            granted(&backend, &request).await;
+            expect_granted(&backend, &request).await;
         }
         server.pause();
         backend.try_acquire(&request).await.unwrap_err();
@@ -253,7 +257,7 @@ async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
         // The record remembers four ids by itself.
         for _ in 0..5 {
             let other = exclusive(&name);
-            granted(&backend, &other).await;
+            expect_granted(&backend, &other).await;
             backend.release(&key(&name), other.id()).await.unwrap();
         }
         let error = backend.try_acquire(&request).await.unwrap_err();
@@ -264,12 +268,12 @@ async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
 /// Only who was told that it holds something keeps it for the minimum time.
 #[tokio::test]
 async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
-    let (server, backend) = support::fixture_here().await;
-    granted(&backend, &exclusive("warm")).await;
+    let (server, backend) = support::fixture_on_test_executor().await;
+    expect_granted(&backend, &exclusive("warm")).await;
     for heard in [false, true] {
         let request = exclusive("k").with_min_hold(Duration::from_secs(30)).unwrap();
         if heard {
-            granted(&backend, &request).await;
+            expect_granted(&backend, &request).await;
         }
         unanswered(&server, backend.try_acquire(&request)).await.unwrap_err();
         let released = backend.release(&key("k"), request.id()).await.unwrap();
@@ -284,7 +288,7 @@ async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
         backend.revoke(&key("k")).await.unwrap();
         for _ in 0..5 {
             let other = exclusive("k");
-            granted(&backend, &other).await;
+            expect_granted(&backend, &other).await;
             backend.release(&key("k"), other.id()).await.unwrap();
         }
         let error = backend.try_acquire(&request).await.unwrap_err();
@@ -295,7 +299,7 @@ async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
 #[tokio::test]
 async fn a_minimum_hold_does_not_outlast_a_wait_that_was_dropped() {
     let (server, backend) = fixture().await;
-    granted(&backend, &exclusive("warm")).await;
+    expect_granted(&backend, &exclusive("warm")).await;
     let request = exclusive("k").with_min_hold(Duration::from_secs(30)).unwrap();
     let deadline = backend.runtime().now() + Duration::from_secs(20);
     server.pause();

@@ -7,7 +7,7 @@ use leasehold::{
 use leasehold_redis::FencedRedis;
 use leasehold_testkit::suite::check_fenced_store;
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, without_recovery};
 
 fn fence(token: u64, owner: u8) -> Fence {
     let (token, owner) = (FencingToken::new(token).unwrap(), LeaseId::from_bytes([owner; 16]));
@@ -19,7 +19,7 @@ fn is_stale<T>(access: &FencedAccess<T>) -> bool {
 }
 
 async fn store(server: &RedisServer) -> FencedRedis {
-    FencedRedis::connect(builder(server)).await.unwrap()
+    FencedRedis::connect(without_recovery(server)).await.unwrap()
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn a_token_from_the_future_locks_nobody_out() {
 async fn no_update_is_lost_when_a_paused_holder_wakes_up() {
     let server = RedisServer::start();
     let store = store(&server).await;
-    let locker = Locker::new(builder(&server).connect().await.unwrap());
+    let locker = Locker::new(without_recovery(&server).connect().await.unwrap());
     let paused = locker.acquire("n").await.unwrap();
     let shown = paused.fence();
     assert_eq!(store.read("n", shown).await.unwrap(), FencedAccess::Done(None));
@@ -67,6 +67,6 @@ async fn a_foreign_value_is_left_alone() {
 async fn a_store_that_could_lose_its_fences_is_not_connected_to() {
     let options = ["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"];
     let server = RedisServer::start_with(&options);
-    let error = FencedRedis::connect(builder(&server)).await.unwrap_err();
+    let error = FencedRedis::connect(without_recovery(&server)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
 }

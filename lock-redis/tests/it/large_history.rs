@@ -23,7 +23,7 @@ use leasehold_testkit::{
     report::Evidence,
 };
 
-use crate::support::{self, RedisServer, builder};
+use crate::support::{self, RedisServer, without_recovery};
 
 const OPERATIONS: usize = 8_000;
 const CLIENTS: usize = 32;
@@ -109,7 +109,7 @@ async fn record() -> History {
     let load = Load { recording: Recording::new(&runtime), operations: AtomicUsize::new(0) };
     let mut connections: Vec<Arc<dyn LockBackend>> = Vec::new();
     for _ in 0..CONNECTIONS {
-        let connecting = builder(&server).runtime(runtime.clone()).connect();
+        let connecting = without_recovery(&server).runtime(runtime.clone()).connect();
         connections.push(Arc::new(connecting.await.unwrap()));
     }
     let client = |number| load.client(number, Arc::clone(&connections[number % CONNECTIONS]));

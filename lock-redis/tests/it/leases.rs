@@ -3,24 +3,24 @@
 
 use leasehold::{Downgrade, Effect, ErrorKind, LockBackend, Mode, Release};
 
-use crate::support::{exclusive, fixture, granted, held, key, long, shared};
+use crate::support::{exclusive, expect_granted, expect_held, fixture, key, long_ttl, shared};
 
 #[tokio::test]
 async fn a_released_id_is_never_granted_again() {
     let (_server, backend) = fixture().await;
     let first = exclusive("k");
-    granted(&backend, &first).await;
+    expect_granted(&backend, &first).await;
     assert_eq!(backend.release(&key("k"), first.id()).await.unwrap(), Release::Released);
     // Also after others came and went, as far as the record remembers.
     for _ in 0..4 {
         let error = backend.try_acquire(&first).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IdReused);
         let other = exclusive("k");
-        granted(&backend, &other).await;
+        expect_granted(&backend, &other).await;
         backend.release(&key("k"), other.id()).await.unwrap();
     }
     let reader = shared("k", 1, 0);
-    granted(&backend, &reader).await;
+    expect_granted(&backend, &reader).await;
     backend.release(&key("k"), reader.id()).await.unwrap();
     let error = backend.try_acquire(&reader).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdReused);
@@ -30,13 +30,13 @@ async fn a_released_id_is_never_granted_again() {
 async fn a_downgrade_forgets_no_released_id_and_remembers_its_own_only_once_released() {
     let (_server, backend) = fixture().await;
     let (earlier, writer) = (exclusive("k"), exclusive("k"));
-    granted(&backend, &earlier).await;
+    expect_granted(&backend, &earlier).await;
     backend.release(&key("k"), earlier.id()).await.unwrap();
-    let token = granted(&backend, &writer).await.token;
+    let token = expect_granted(&backend, &writer).await.token;
     let downgraded = backend.downgrader().unwrap().downgrade(&key("k"), writer.id()).await;
     assert_eq!(downgraded.unwrap(), Downgrade::Downgraded);
     let as_reader = writer.clone().with_mode(Mode::READ, 1).unwrap();
-    assert_eq!(granted(&backend, &as_reader).await.token, token);
+    assert_eq!(expect_granted(&backend, &as_reader).await.token, token);
     for late in [&earlier, &writer] {
         let error = backend.try_acquire(late).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::IdReused, Effect::None));
@@ -48,7 +48,7 @@ async fn a_downgrade_forgets_no_released_id_and_remembers_its_own_only_once_rele
         let error = backend.try_acquire(late).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::IdReused, Effect::None));
     }
-    assert!(granted(&backend, &exclusive("k")).await.token > token);
+    assert!(expect_granted(&backend, &exclusive("k")).await.token > token);
 }
 
 #[tokio::test]
@@ -56,15 +56,15 @@ async fn readers_share_without_limit_and_keep_a_writer_out() {
     let (_server, backend) = fixture().await;
     let readers: Vec<_> = (0..10).map(|_| shared("k", 1, 0)).collect();
     for reader in &readers {
-        granted(&backend, reader).await;
+        expect_granted(&backend, reader).await;
     }
     let writer = exclusive("k");
-    assert_eq!(held(&backend, &writer).await.holders.len(), 5);
+    assert_eq!(expect_held(&backend, &writer).await.holders.len(), 5);
     for reader in &readers {
         backend.release(&key("k"), reader.id()).await.unwrap();
     }
-    granted(&backend, &writer).await;
-    held(&backend, &shared("k", 1, 0)).await;
+    expect_granted(&backend, &writer).await;
+    expect_held(&backend, &shared("k", 1, 0)).await;
 }
 
 #[tokio::test]
@@ -73,12 +73,12 @@ async fn inspect_tells_what_is_live_and_changes_nothing() {
     assert_eq!(backend.inspect(&key("k")).await.unwrap(), leasehold::KeyState::default());
     assert!(server.names().is_empty());
     let request = shared("k", 2, 5);
-    let grant = granted(&backend, &request).await;
+    let grant = expect_granted(&backend, &request).await;
     let before = server.command(&["GET", "lh:{k}"]);
     let state = backend.inspect(&key("k")).await.unwrap();
     let lease = &state.leases[0];
     assert_eq!((lease.token, lease.permits, lease.mode), (grant.token, 2, request.mode()));
     assert_eq!(&lease.holder, request.holder());
-    assert!(!lease.released && lease.remaining <= long().get());
+    assert!(!lease.released && lease.remaining <= long_ttl().get());
     assert_eq!(server.command(&["GET", "lh:{k}"]), before);
 }

@@ -35,7 +35,7 @@ async fn connect(server: &RedisServer) -> RedisBackend {
 }
 
 /// What the server refused this user, but for what the client library does without.
-pub(crate) fn refused(server: &RedisServer) -> Vec<String> {
+pub(crate) fn acl_denials(server: &RedisServer) -> Vec<String> {
     let log = server.command(&["ACL", "LOG"]).list().into_iter();
     log.map(|entry| format!("{:?}", entry.list()))
         .filter(|entry| !entry.contains("client|setinfo") && !entry.contains("Text(\"client\")"))
@@ -48,7 +48,7 @@ struct Watched(RedisServer);
 impl Drop for Watched {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            let refused = refused(&self.0);
+            let refused = acl_denials(&self.0);
             assert!(refused.is_empty(), "the server refused: {refused:?}");
         }
     }
@@ -89,11 +89,11 @@ async fn only_listing_needs_more_than_locks_do() {
     // The registry has lists of its own.
     let careful = RedisBackend::connect(server.url_as("locks", "pw")).await.unwrap();
     let other = support::exclusive("other");
-    support::granted(&careful, &other).await;
+    support::expect_granted(&careful, &other).await;
     careful.release(other.key(), other.id()).await.unwrap();
     assert_eq!(locker.revoke("k").await.unwrap().leases, 1);
     drop(guard);
-    assert_eq!(refused(&server), Vec::<String>::new());
+    assert_eq!(acl_denials(&server), Vec::<String>::new());
     let error = locker.list("").await.unwrap_err();
     assert_eq!((error.kind(), error.code()), (leasehold::ErrorKind::Denied, Some("NOPERM")));
     assert_eq!(error.operation(), Some("list"));
@@ -110,7 +110,7 @@ async fn the_rule_for_the_preflight_lets_it_read_everything() {
     }
     let found = connect(&server).await.preflight().await.unwrap();
     assert_eq!(found.findings(), [], "{found}");
-    assert_eq!(refused(&server), Vec::<String>::new());
+    assert_eq!(acl_denials(&server), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn plain_keys_need_a_few_commands_more() {
     let plain = PlainRedis::connect(config.connection_timeout(patient)).await.unwrap();
     let locker = Locker::new(plain.clone());
     let guard = locker.lock("order:7").min_hold(patient).keep_alive().await.unwrap();
-    let extended = plain.extend(guard.key(), support::id(), support::long()).await.unwrap();
+    let extended = plain.extend(guard.key(), support::id(), support::long_ttl()).await.unwrap();
     assert_eq!(extended, leasehold::Extension::Lost);
     let waiting = locker.lock("order:7").wait(Duration::from_millis(300)).await;
     assert_eq!(waiting.unwrap_err().kind(), leasehold::ErrorKind::Contended);
@@ -133,5 +133,5 @@ async fn plain_keys_need_a_few_commands_more() {
     assert_eq!(locker.revoke("order:7").await.unwrap().leases, 1);
     server.command(&["HSET", "order:8", "a", "1"]);
     assert!(locker.try_acquire("order:8").await.unwrap().is_none());
-    assert_eq!(refused(&server), Vec::<String>::new());
+    assert_eq!(acl_denials(&server), Vec::<String>::new());
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use leasehold::{Cursor, Effect, ErrorKind, ListRequest, LockBackend, LockKey, Locker, Release};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{RedisServer, builder, exclusive, fixture, granted, shared};
+use crate::support::{RedisServer, exclusive, expect_granted, fixture, shared, without_recovery};
 
 async fn pages(backend: &RedisBackend, request: ListRequest) -> Vec<Vec<LockKey>> {
     let (mut pages, mut next) = (Vec::new(), Some(request.clone()));
@@ -26,7 +26,7 @@ async fn keys_that_look_like_the_servers_own_names_are_listed_as_themselves() {
     let (_server, backend) = fixture().await;
     let keys = ["a", "a:w", "a}:x", "{a}", "%61", "lh:{a}", "lh:epoch:x", "a*}", "*", "\\"];
     for key in keys {
-        granted(&backend, &exclusive(key)).await;
+        expect_granted(&backend, &exclusive(key)).await;
     }
     let all = pages(&backend, ListRequest::new("").unwrap()).await.concat();
     assert_eq!(text(all), keys.map(str::to_owned).into());
@@ -37,7 +37,7 @@ async fn keys_that_look_like_the_servers_own_names_are_listed_as_themselves() {
 #[tokio::test]
 async fn what_is_not_leaseholds_is_passed_over_and_left_alone() {
     let (server, backend) = fixture().await;
-    granted(&backend, &exclusive("mine")).await;
+    expect_granted(&backend, &exclusive("mine")).await;
     let foreign = ["lh:{text}", "lh:{}", "lh:{%6Dine}", "lh:other", "other:{mine}", "lh:{\u{7f}}"];
     for name in foreign {
         server.command(&["SET", name, "something else"]);
@@ -51,10 +51,10 @@ async fn what_is_not_leaseholds_is_passed_over_and_left_alone() {
 #[tokio::test]
 async fn backends_of_other_prefixes_do_not_see_each_other() {
     let server = RedisServer::start();
-    let one = builder(&server).prefix("one").connect().await.unwrap();
-    let two = builder(&server).prefix("one:two").connect().await.unwrap();
-    granted(&one, &exclusive("a")).await;
-    granted(&two, &exclusive("b")).await;
+    let one = without_recovery(&server).prefix("one").connect().await.unwrap();
+    let two = without_recovery(&server).prefix("one:two").connect().await.unwrap();
+    expect_granted(&one, &exclusive("a")).await;
+    expect_granted(&two, &exclusive("b")).await;
     for (backend, key) in [(&one, "a"), (&two, "b")] {
         let all = pages(backend, ListRequest::new("").unwrap()).await.concat();
         assert_eq!(text(all), [key.to_owned()].into());
@@ -67,7 +67,7 @@ async fn a_key_held_all_the_while_is_listed_while_others_come_and_go() {
     let mut held = BTreeSet::new();
     for number in 0..300 {
         let name = format!("held:{number}");
-        granted(&backend, &exclusive(&name)).await;
+        expect_granted(&backend, &exclusive(&name)).await;
         held.insert(name);
     }
     let request = ListRequest::new("held:").unwrap().page_size(20).unwrap();
@@ -81,7 +81,7 @@ async fn a_key_held_all_the_while_is_listed_while_others_come_and_go() {
             server.command(&["SET", &format!("noise:{round}:{number}"), "x"]);
         }
         let short = exclusive(&format!("other:{round}"));
-        granted(&backend, &short).await;
+        expect_granted(&backend, &short).await;
         assert_eq!(backend.release(short.key(), short.id()).await.unwrap(), Release::Released);
         round += 1;
     }
@@ -118,7 +118,7 @@ async fn a_word_that_is_no_cursor_is_refused() {
 async fn a_replica_does_not_list() {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
-    let backend = builder(&replica).connect().await.unwrap();
+    let backend = without_recovery(&replica).connect().await.unwrap();
     let request = ListRequest::new("").unwrap();
     let error = backend.admin().unwrap().list(&request).await.unwrap_err();
     assert_eq!((error.kind(), error.code()), (ErrorKind::Unavailable, Some("READONLY")));
@@ -138,12 +138,12 @@ async fn redis_cli_alone_says_who_holds_a_key_now() {
     };
     assert_eq!(holders(), Vec::<String>::new());
     let alone = exclusive("k");
-    granted(&backend, &alone).await;
+    expect_granted(&backend, &alone).await;
     assert_eq!(holders(), ["tester"]);
     assert_eq!(backend.release(alone.key(), alone.id()).await.unwrap(), Release::Released);
     assert_eq!(holders(), Vec::<String>::new());
     for _ in 0..2 {
-        granted(&backend, &shared("k", 1, 2)).await;
+        expect_granted(&backend, &shared("k", 1, 2)).await;
     }
     assert_eq!(holders(), ["tester", "tester"]);
 }
@@ -152,7 +152,7 @@ async fn redis_cli_alone_says_who_holds_a_key_now() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn far_from_a_server_with_many_other_keys_a_page_takes_few_round_trips() {
     let (server, near) = fixture().await;
-    granted(&near, &exclusive("k")).await;
+    expect_granted(&near, &exclusive("k")).await;
     server.command(&["EVAL", "for n = 1, 1500 do redis.call('SET', n, '') end", "0"]);
     let relay = leasehold_test_servers::Relay::to(&server);
     let far = RedisBackend::builder(relay.url()).without_quarantine().connect().await.unwrap();

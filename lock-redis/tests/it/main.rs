@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
-mod access;
+mod auth;
 #[cfg(feature = "__slow_tests")]
-mod access_refusals;
+mod auth_errors;
 #[cfg(feature = "__slow_tests")]
 mod blocking;
 #[cfg(feature = "__slow_tests")]
@@ -13,10 +13,10 @@ mod chaos;
 mod cluster;
 mod config;
 mod conformance;
+#[cfg(feature = "__slow_tests")]
+mod connect_lazy;
 mod elections;
 mod expiry;
-#[cfg(feature = "__slow_tests")]
-mod facade;
 #[cfg(feature = "__slow_tests")]
 mod failures;
 mod fenced;
@@ -30,8 +30,6 @@ mod handover;
 mod knocks;
 #[cfg(feature = "__slow_tests")]
 mod large_history;
-#[cfg(feature = "__slow_tests")]
-mod late_server;
 mod layers;
 mod leases;
 #[cfg(feature = "__slow_tests")]
@@ -39,10 +37,14 @@ mod least_privilege;
 #[cfg(feature = "__slow_tests")]
 mod listing;
 #[cfg(feature = "__slow_tests")]
+mod locker;
+#[cfg(feature = "__slow_tests")]
 mod managed;
 mod metrics;
 #[cfg(feature = "__slow_tests")]
 mod parity;
+#[cfg(feature = "__slow_tests")]
+mod paused_client;
 #[cfg(feature = "__slow_tests")]
 mod plain;
 #[cfg(feature = "__slow_tests")]
@@ -52,7 +54,7 @@ mod queue;
 #[cfg(feature = "__slow_tests")]
 mod quorum;
 #[cfg(feature = "__slow_tests")]
-mod quorum_as_a_whole;
+mod quorum_health;
 #[cfg(feature = "__slow_tests")]
 mod reconnect;
 #[cfg(feature = "__slow_tests")]
@@ -60,13 +62,11 @@ mod recovery;
 #[cfg(feature = "__slow_tests")]
 mod sentinel;
 #[cfg(feature = "__slow_tests")]
-mod sentinel_login;
+mod sentinel_auth;
 mod server_side;
 mod sharded;
 #[cfg(feature = "__slow_tests")]
 mod slow;
-#[cfg(feature = "__slow_tests")]
-mod stopped;
 #[cfg(feature = "__slow_tests")]
 mod summary_cost;
 mod support;
@@ -76,7 +76,7 @@ mod timers;
 mod tls;
 mod urls;
 #[cfg(feature = "__slow_tests")]
-mod warnings;
+mod wait_during_outage;
 #[cfg(feature = "__slow_tests")]
-mod ways_to_wait;
+mod warnings;
 mod with_lock;

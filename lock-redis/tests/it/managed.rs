@@ -10,8 +10,8 @@ use leasehold::{
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{
-    self, RedisServer, cluster::Cluster, eventually, exclusive, granted, held, long,
-    stand_in::StandIn,
+    self, RedisServer, cluster::Cluster, eventually, exclusive, expect_granted, expect_held,
+    long_ttl, stub_proxy::StubProxy,
 };
 
 fn config(url: String) -> RedisConfig {
@@ -47,35 +47,35 @@ local redis = setmetatable({
 #[tokio::test]
 async fn a_service_without_a_clock_for_scripts_is_refused_when_connecting() {
     let server = RedisServer::start();
-    let service = StandIn::with_scripts_behind(&server, forbidding!("TIME"));
+    let service = StubProxy::with_lua_prelude(&server, forbidding!("TIME"));
     for config in [config(service.url()), config(service.url()).without_quarantine()] {
         says(config.connect().await, &["`TIME`", "not allowed from script", "another server"]);
     }
 }
 
 /// A service that shows no `run_id` to anybody.
-fn without_run_id(server: &RedisServer) -> StandIn {
+fn without_run_id(server: &RedisServer) -> StubProxy {
     let info = "# Server\r\nredis_version:7.2.4\r\n";
-    StandIn::before(server, move |command| {
+    StubProxy::intercepting(server, move |command| {
         command.starts_with("INFO").then(|| format!("${}\r\n{info}", info.len()))
     })
 }
 
 /// No other process gets a key over ten restarts without data, and its holder keeps it.
-async fn leases_outlive_restarts(server: &mut RedisServer, service: &StandIn) {
+async fn leases_outlive_restarts(server: &mut RedisServer, service: &StubProxy) {
     let (holder, lease) = (config(service.url()).connect().await.unwrap(), exclusive("k"));
-    granted(&holder, &lease).await;
+    expect_granted(&holder, &lease).await;
     let other = config(service.url()).connect().await.unwrap();
     for _ in 0..10 {
         server.restart_empty();
         let answer = other.try_acquire(&exclusive("k")).await;
         assert!(!matches!(answer, Ok(TryAcquire::Granted(_))));
         eventually("it is renewed", async || {
-            let extended = holder.extend(lease.key(), lease.id(), long()).await;
+            let extended = holder.extend(lease.key(), lease.id(), long_ttl()).await;
             extended.inspect(|it| assert_eq!(*it, Extension::Extended)).is_ok()
         })
         .await;
-        assert_eq!(held(&other, &exclusive("k")).await.reason, ContentionReason::Lease);
+        assert_eq!(expect_held(&other, &exclusive("k")).await.reason, ContentionReason::Lease);
     }
     assert_eq!(Locker::new(other.clone()).list("").await.unwrap().len(), 1);
     let found = other.preflight().await.unwrap().to_string();
@@ -85,7 +85,7 @@ async fn leases_outlive_restarts(server: &mut RedisServer, service: &StandIn) {
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_outlive_restarts_of_a_service_without_info_in_scripts() {
     let mut server = RedisServer::start();
-    let service = StandIn::with_scripts_behind(&server, forbidding!("INFO"));
+    let service = StubProxy::with_lua_prelude(&server, forbidding!("INFO"));
     leases_outlive_restarts(&mut server, &service).await;
 }
 
@@ -102,9 +102,9 @@ async fn a_stored_mark_shows_at_once_that_the_data_is_gone() {
     let server = RedisServer::start();
     let service = without_run_id(&server);
     let backend = config(service.url()).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     server.command(&["FLUSHALL"]);
-    assert_eq!(held(&backend, &exclusive("k")).await.reason, ContentionReason::Lease);
+    assert_eq!(expect_held(&backend, &exclusive("k")).await.reason, ContentionReason::Lease);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,11 +118,11 @@ end })";
         [(missing, (|config| config) as fn(_) -> _), (failing, RedisConfig::without_fast_paths)]
     {
         let server = RedisServer::start();
-        let service = StandIn::with_scripts_behind(&server, lua);
+        let service = StubProxy::with_lua_prelude(&server, lua);
         // Other settings make other scripts, so that it can't run those of the waiter.
         let holder = path(config(service.url())).tombstone_ttl(Duration::from_secs(60));
         let (holder, lease) = (holder.connect().await.unwrap(), exclusive("k"));
-        granted(&holder, &lease).await;
+        expect_granted(&holder, &lease).await;
         let waiter = Locker::new(config(server.url()).connect().await.unwrap());
         let (guard, ()) = futures::join!(waiter.acquire("k"), async {
             eventually("it waits", async || !waiter.inspect("k").await.unwrap().waiters.is_empty())
@@ -140,11 +140,11 @@ end })";
 #[tokio::test]
 async fn a_service_that_knows_no_script_flags_is_served_whatever_its_version() {
     let server = RedisServer::start();
-    let service = StandIn::before(&server, |command| {
+    let service = StubProxy::intercepting(&server, |command| {
         let error = "-ERR user_script:1: unexpected symbol near '#'";
         command.starts_with("EVAL #!LUA").then(|| error.to_owned())
     });
-    granted(&config(service.url()).connect().await.unwrap(), &exclusive("k")).await;
+    expect_granted(&config(service.url()).connect().await.unwrap(), &exclusive("k")).await;
 }
 
 /// Behind a proxy scripts may run on another server than the one that answers `INFO`.
@@ -152,7 +152,7 @@ async fn a_service_that_knows_no_script_flags_is_served_whatever_its_version() {
 async fn a_proxy_before_several_servers_is_not_taken_for_one() {
     let (server, other) = (RedisServer::start(), RedisServer::start());
     let info = other.command(&["INFO", "server"]).text();
-    let proxy = StandIn::before(&server, move |command| {
+    let proxy = StubProxy::intercepting(&server, move |command| {
         (command == "INFO SERVER").then(|| format!("${}\r\n{info}", info.len()))
     });
     says(config(proxy.url()).connect().await, &["another server", "`without_quarantine()`"]);
@@ -161,7 +161,7 @@ async fn a_proxy_before_several_servers_is_not_taken_for_one() {
 #[tokio::test]
 async fn a_service_that_wants_every_name_declared_is_refused_by_that() {
     let server = RedisServer::start();
-    let service = StandIn::with_scripts_behind(
+    let service = StubProxy::with_lua_prelude(
         &server,
         "local real = redis
 local redis = setmetatable({ pcall = function(name, key, ...)
@@ -192,7 +192,7 @@ async fn a_command_that_was_taken_from_scripts_is_named_when_connecting() {
 #[tokio::test]
 async fn a_server_is_tried_once() {
     let server = RedisServer::start();
-    let backend = support::builder(&server).lanes(4).connect().await.unwrap();
+    let backend = support::without_recovery(&server).lanes(4).connect().await.unwrap();
     let trials = || server.calls("zremrangebyscore");
     assert_eq!(trials(), 1);
     server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
@@ -205,7 +205,7 @@ async fn a_server_is_tried_once() {
 async fn a_server_with_another_primary_is_refused() {
     let server = RedisServer::start();
     let info = "# Replication\r\nrole:active-replica\r\nslave_read_only:0\r\nconnected_slaves:1\r\nmaster_replid:0123456789abcdef\r\n";
-    let service = StandIn::before(&server, move |command| {
+    let service = StubProxy::intercepting(&server, move |command| {
         (command == "INFO REPLICATION").then(|| format!("${}\r\n{info}", info.len()))
     });
     says(config(service.url()).connect().await, &["last write wins", "without `active-replica`"]);

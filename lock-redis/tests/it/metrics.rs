@@ -12,7 +12,9 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LockBackend, Locker, observe};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-use crate::support::{self, RedisServer, builder, defaults, eventually, exclusive, granted};
+use crate::support::{
+    self, RedisServer, defaults, eventually, exclusive, expect_granted, without_recovery,
+};
 
 /// Everything that reaches the recorder on this thread.
 struct Seen {
@@ -120,7 +122,7 @@ async fn what_a_server_refuses_as_a_whole_is_a_failure_and_no_contention() {
     let server = RedisServer::start();
     let fresh = leasehold_redis::RedisBackend::builder(server.url()).full_quarantine();
     let fresh = fresh.runtime(support::runtime()).connect().await.unwrap();
-    let full = builder(&server).runtime(support::runtime()).connect().await.unwrap();
+    let full = without_recovery(&server).runtime(support::runtime()).connect().await.unwrap();
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     let mut seen = Seen::of(&recorder);
     for (count, backend) in [(2, full), (4, fresh)] {
@@ -141,10 +143,10 @@ async fn a_handover_shows_its_queue_and_its_latency() {
     let _listening = metrics::set_default_local_recorder(&recorder);
     observe::describe();
     let server = RedisServer::start();
-    let backend = builder(&server).runtime(support::runtime()).connect().await.unwrap();
+    let backend = without_recovery(&server).runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     let holder = exclusive("k");
-    granted(&backend, &holder).await;
+    expect_granted(&backend, &holder).await;
     let waiting = locker.lock("k").wait(Duration::from_secs(60)).acquire();
     let releasing = async {
         while locker.inspect("k").await.unwrap().waiters.is_empty() {}

@@ -9,15 +9,15 @@ use leasehold_redis::{
 };
 
 use crate::support::{
-    RedisServer, Relay, builder, defaults, exclusive, granted, sentinels::watched,
-    stand_in::StandIn,
+    RedisServer, Relay, defaults, exclusive, expect_granted, sentinels::watched,
+    stub_proxy::StubProxy, without_recovery,
 };
 
 /// Settings of a server in which nothing is to be found.
 const FIT: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 async fn preflight(server: &RedisServer) -> Preflight {
-    builder(server).connect().await.unwrap().preflight().await.unwrap()
+    without_recovery(server).connect().await.unwrap().preflight().await.unwrap()
 }
 
 /// The only finding of this check.
@@ -48,7 +48,8 @@ async fn an_eviction_policy_is_refused_where_memory_is_limited_and_warned_of_whe
     let found = preflight(&server).await;
     assert_eq!(only(&found, Check::Eviction).severity, Severity::Warn);
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
-    let backend = builder(&server).unsafe_settings(UnsafeSettings::Warn).connect().await.unwrap();
+    let backend =
+        without_recovery(&server).unsafe_settings(UnsafeSettings::Warn).connect().await.unwrap();
     let found = backend.preflight().await.unwrap();
     let eviction = only(&found, Check::Eviction);
     assert_eq!(eviction.severity, Severity::Refuse);
@@ -66,16 +67,16 @@ async fn an_eviction_policy_is_refused_where_memory_is_limited_and_warned_of_whe
 async fn a_server_that_evicts_is_not_connected_to_unless_it_is_said() {
     let options = ["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"];
     let server = RedisServer::start_with(&options);
-    let error = builder(&server).connect().await.map(drop).unwrap_err();
+    let error = without_recovery(&server).connect().await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));
     let text = error.to_string();
     assert!(text.contains("allkeys-lru") && text.contains("noeviction"), "{text}");
     for policy in [UnsafeSettings::Warn, UnsafeSettings::Ignore] {
-        let backend = builder(&server).unsafe_settings(policy).connect().await.unwrap();
-        granted(&backend, &exclusive(&format!("{policy:?}"))).await;
+        let backend = without_recovery(&server).unsafe_settings(policy).connect().await.unwrap();
+        expect_granted(&backend, &exclusive(&format!("{policy:?}"))).await;
     }
     server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-    builder(&server).connect().await.map(drop).unwrap();
+    without_recovery(&server).connect().await.map(drop).unwrap();
 }
 
 #[tokio::test]
@@ -186,13 +187,13 @@ async fn a_replica_that_takes_writes_is_not_connected_to() {
     let primary = RedisServer::start_with(&FIT);
     let replica = RedisServer::replica_of(&primary);
     // One that takes none can be connected to: it refuses each lock until it is promoted.
-    builder(&replica).connect().await.map(drop).unwrap();
+    without_recovery(&replica).connect().await.map(drop).unwrap();
     replica.command(&["CONFIG", "SET", "replica-read-only", "no"]);
-    let error = builder(&replica).connect().await.map(drop).unwrap_err();
+    let error = without_recovery(&replica).connect().await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));
     assert!(error.to_string().contains("replica that takes writes"), "{error}");
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    granted(&builder(&replica).connect().await.unwrap(), &exclusive("k")).await;
+    expect_granted(&without_recovery(&replica).connect().await.unwrap(), &exclusive("k")).await;
 }
 
 /// As Valkey 8.0.0 and 8.0.1 refuse `UNSUBSCRIBE` outside of a subscription, and as a server of
@@ -203,10 +204,10 @@ async fn an_unknown_answer_is_a_finding_and_not_the_end() {
     for answer in
         ["-NOSUB 'unsubscribe' command executed not in subscribed mode", "-NEW of tomorrow"]
     {
-        let stand_in = StandIn::before(&server, move |command| {
+        let stub_proxy = StubProxy::intercepting(&server, move |command| {
             command.starts_with("UNSUBSCRIBE").then(|| answer.to_owned())
         });
-        let config = RedisBackend::builder(stand_in.url()).without_quarantine();
+        let config = RedisBackend::builder(stub_proxy.url()).without_quarantine();
         let config = config.response_timeout(Duration::from_secs(5));
         let found = config.connect().await.unwrap().preflight().await.unwrap();
         let [finding] = found.findings() else {
@@ -292,7 +293,8 @@ async fn the_remedy_works_for_a_user_of_all_keys_too() {
 async fn the_remedy_grants_nothing_to_another_user_and_no_more_than_is_needed() {
     let server = RedisServer::start_with(&FIT);
     user(&server, &[RULE, PREFLIGHT, "-pubsub|numsub"]);
-    let backend = builder(&server).login(Credentials::new("locks", "pw")).connect().await.unwrap();
+    let backend =
+        without_recovery(&server).login(Credentials::new("locks", "pw")).connect().await.unwrap();
 
     let finding = only(&backend.preflight().await.unwrap(), Check::Permissions);
     assert_eq!(finding.remedy, "ACL SETUSER <user> +pubsub|numsub");
@@ -330,8 +332,8 @@ async fn what_could_not_be_read_is_a_finding() {
 #[tokio::test]
 async fn a_preflight_changes_nothing() {
     let server = RedisServer::start_with(&FIT);
-    let backend = builder(&server).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    let backend = without_recovery(&server).connect().await.unwrap();
+    expect_granted(&backend, &exclusive("k")).await;
     let (names, record) = (server.names(), server.command(&["GET", "lh:{k}"]));
     assert!(backend.preflight().await.unwrap().is_fit());
     assert_eq!(server.names(), names);
@@ -341,7 +343,7 @@ async fn a_preflight_changes_nothing() {
 #[tokio::test]
 async fn health_is_whether_a_script_runs_on_the_primary_now() {
     let mut server = RedisServer::start();
-    let backend = builder(&server).connect().await.unwrap();
+    let backend = without_recovery(&server).connect().await.unwrap();
     let health = backend.health().await.unwrap();
     assert_eq!(health.quarantine, Duration::ZERO);
     assert!(!health.round_trip.is_zero());
@@ -364,7 +366,7 @@ async fn health_is_whether_a_script_runs_on_the_primary_now() {
 async fn health_fails_with_what_stops_a_lock() {
     let server = RedisServer::start();
     let config = |name: &str, value: &str| server.command(&["CONFIG", "SET", name, value]);
-    let backend = builder(&server).connect().await.unwrap();
+    let backend = without_recovery(&server).connect().await.unwrap();
     for (setting, fault, fine, code) in
         [("maxmemory", "1", "0", "OOM"), ("min-replicas-to-write", "1", "0", "NOREPLICAS")]
     {

@@ -14,7 +14,8 @@ use leasehold::{
 use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
 use crate::support::{
-    RedisServer, Relay, builder, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
+    RedisServer, Relay, defaults, eventually, exclusive, expect_granted, id, key, runtime, ttl_ms,
+    without_recovery,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -37,17 +38,17 @@ async fn quorum(servers: &[RedisServer], runtime: &Runtime) -> QuorumBackend {
 async fn a_dead_server_and_one_that_stands_still_hold_nobody_up() {
     let mut servers = servers(5);
     let quorum = quorum(&servers, &runtime()).await;
-    granted(&quorum, &exclusive("first")).await;
+    expect_granted(&quorum, &exclusive("first")).await;
     servers[0].kill();
     servers[1].pause();
 
     let mut took = Vec::new();
     for turn in 0..300 {
         // Each node has 500 ms to answer. So a lock that waits for the silent one fails the test.
-        let request = AcquireRequest::new(key(&format!("k:{}", turn % 7)), id(), ttl(5_000));
-        let began = quorum.runtime().now();
-        granted(&quorum, &request).await;
-        took.push(quorum.runtime().now().since(began));
+        let request = AcquireRequest::new(key(&format!("k:{}", turn % 7)), id(), ttl_ms(5_000));
+        let started = quorum.runtime().now();
+        expect_granted(&quorum, &request).await;
+        took.push(quorum.runtime().now().since(started));
         let released = quorum.release(request.key(), request.id()).await;
         assert_eq!(released.unwrap(), Release::Released);
     }
@@ -60,7 +61,7 @@ async fn a_lease_outlives_servers_that_restart_empty_one_after_the_other() {
     let mut servers = servers(3);
     let quorum = quorum(&servers, &runtime()).await;
     let (lease, rival) = (exclusive("k"), exclusive("k"));
-    let token = granted(&quorum, &lease).await.token;
+    let token = expect_granted(&quorum, &lease).await.token;
     for server in &mut servers {
         server.restart_empty();
         let clock = quorum.runtime();
@@ -68,12 +69,12 @@ async fn a_lease_outlives_servers_that_restart_empty_one_after_the_other() {
         while clock.now() < again {
             let extended = quorum.extend(lease.key(), lease.id(), lease.ttl()).await;
             assert_eq!(extended.unwrap(), Extension::Extended);
-            crate::support::held(&quorum, &rival).await;
+            crate::support::expect_held(&quorum, &rival).await;
             clock.sleep(SECOND / 2).await;
         }
     }
     assert_eq!(quorum.release(lease.key(), lease.id()).await.unwrap(), Release::Released);
-    assert!(granted(&quorum, &exclusive("k")).await.token > token);
+    assert!(expect_granted(&quorum, &exclusive("k")).await.token > token);
 }
 
 /// What a lock protects: it counts in two steps, and remembers the greatest token.
@@ -138,7 +139,7 @@ async fn a_quorum_on_plain_keys_respects_other_libraries() {
     let nodes = futures::future::join_all(servers.iter().map(connect)).await;
     let quorum = QuorumBackend::new(nodes).unwrap();
     let lease = exclusive("order:7");
-    let token = granted(&quorum, &lease).await.token;
+    let token = expect_granted(&quorum, &lease).await.token;
 
     let set = |server: &RedisServer, value| {
         server.try_command(&["SET", "order:7", value, "NX", "PX", "30000"]).text()
@@ -151,10 +152,10 @@ async fn a_quorum_on_plain_keys_respects_other_libraries() {
     eventually("all have released", async || votes() == 0).await;
     assert!(servers[1..].iter().all(|server| set(server, "redlock") == "OK"));
     let rival = exclusive("order:7");
-    let held = crate::support::held(&quorum, &rival).await;
+    let held = crate::support::expect_held(&quorum, &rival).await;
     assert!(held.holders.iter().all(leasehold::Holder::is_foreign), "{held}");
     servers[1..].iter().for_each(|server| drop(server.command(&["DEL", "order:7"])));
-    assert!(granted(&quorum, &rival).await.token > token);
+    assert!(expect_granted(&quorum, &rival).await.token > token);
 }
 
 async fn is_empty(server: &RedisServer, name: &str) -> bool {
@@ -167,7 +168,7 @@ async fn is_empty(server: &RedisServer, name: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_try_that_was_dropped_is_not_in_the_way_of_its_repetition() {
     let servers = servers(3);
-    let connect = |server: &RedisServer| builder(server).connect();
+    let connect = |server: &RedisServer| without_recovery(server).connect();
     let nodes = futures::future::try_join_all(servers.iter().map(connect)).await.unwrap();
     let (quorum, request) = (QuorumBackend::new(nodes).unwrap(), exclusive("k"));
     servers.iter().for_each(RedisServer::pause);
@@ -178,7 +179,7 @@ async fn a_try_that_was_dropped_is_not_in_the_way_of_its_repetition() {
         eventually("it has voted", async || !is_empty(server, "k").await).await;
     }
     drop(trying);
-    granted(&quorum, &request).await;
+    expect_granted(&quorum, &request).await;
     assert_eq!(quorum.release(request.key(), request.id()).await.unwrap(), Release::Released);
     for server in &servers {
         eventually("no vote is left", async || is_empty(server, "k").await).await;

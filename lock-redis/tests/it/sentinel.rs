@@ -6,30 +6,31 @@ use leasehold::{ErrorKind, Locker, fenced::FencedStore};
 use leasehold_redis::{FencedRedis, RedisBackend};
 
 use crate::support::{
-    at, defaults, eventually, id, runtime,
+    contention::ContentionWorkload,
+    defaults, eventually, id, runtime,
     sentinels::{self, NAME},
     server::until,
-    storm::Storm,
+    without_recovery_at,
 };
 
 /// The old primary takes writes for some seconds more, from whoever has not heard of the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_failover_never_lets_two_in() {
     let (_primary, _replica, sentinels) = sentinels::watched();
-    let storm = Storm::begin(RedisBackend::builder(sentinels.url())).await;
-    storm.goes_on(100).await;
+    let workload = ContentionWorkload::start(RedisBackend::builder(sentinels.url())).await;
+    workload.wait_for_grants(100).await;
     let before = sentinels.port();
     sentinels.fail_over();
     until("another one is the primary", || sentinels.port() != before);
-    storm.goes_on(1_000).await;
-    let longest = storm.end().await;
+    workload.wait_for_grants(1_000).await;
+    let longest = workload.stop().await;
     assert!(longest < Duration::from_secs(10), "a release was lost: {longest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store() {
     let (primary, replica, sentinels) = sentinels::watched();
-    let locker = Locker::new(at(sentinels.url()).connect().await.unwrap());
+    let locker = Locker::new(without_recovery_at(sentinels.url()).connect().await.unwrap());
     let store = FencedRedis::connect(defaults(sentinels.url())).await.unwrap();
     let fence = locker.acquire("first").await.unwrap().fence();
     // The old primary is never demoted, so that only the Sentinels can tell of the new one.
@@ -58,14 +59,14 @@ async fn all_connections_share_one_search_while_the_primary_is_dead() {
     let locker = Locker::new(RedisBackend::connect(url).await.unwrap());
     replica.kill();
     primary.kill();
-    sentinels.judge_quickly();
+    sentinels.detect_failures_quickly();
     let (clock, before) = (runtime(), relay.round_trips());
-    let began = clock.now();
+    let started = clock.now();
     let waits =
         (0..8).map(|key| locker.lock(format!("k{key}")).wait(Duration::from_secs(3)).acquire());
     assert!(futures::future::join_all(waits).await.iter().all(Result::is_err));
     let searches = u64::try_from(relay.round_trips() - before).unwrap();
-    let most = 3 * (clock.now().since(began).as_secs() + 1);
+    let most = 3 * (clock.now().since(started).as_secs() + 1);
     assert!((2..=most).contains(&searches), "{searches} searches, at most {most}");
 }
 

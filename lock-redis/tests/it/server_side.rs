@@ -6,7 +6,8 @@ use futures::future::{join, join_all};
 use leasehold::{Downgrade, ErrorKind, Extension, LockBackend, Ttl, backend::AcquireRequest};
 
 use crate::support::{
-    RedisServer, Relay, at, builder, exclusive, fixture, granted, held, id, key, long, shared, ttl,
+    RedisServer, Relay, exclusive, expect_granted, expect_held, fixture, id, key, long_ttl, shared,
+    ttl_ms, without_recovery, without_recovery_at,
 };
 
 /// Every name has a time to live, and it is at least `least`.
@@ -31,7 +32,7 @@ async fn every_structure_expires_and_outlives_its_leases_after_every_operation()
             .with_mode(shared("s", 1, 2).mode(), 1)
             .unwrap(),
         exclusive("hold").with_min_hold(Duration::from_secs(20)).unwrap(),
-        AcquireRequest::for_keys([key("a"), key("b")], id(), long()).unwrap(),
+        AcquireRequest::for_keys([key("a"), key("b")], id(), long_ttl()).unwrap(),
     ];
     for request in &requests {
         let check = async |after: &str| {
@@ -46,20 +47,20 @@ async fn every_structure_expires_and_outlives_its_leases_after_every_operation()
             }
             all_expire(&server, after, Duration::from_millis(1));
         };
-        granted(&backend, request).await;
+        expect_granted(&backend, request).await;
         check("acquire").await;
-        granted(&backend, request).await;
+        expect_granted(&backend, request).await;
         check("acquire again").await;
         let other = exclusive(request.key().as_str());
-        held(&backend, &other).await;
+        expect_held(&backend, &other).await;
         check("a try in vain").await;
-        if let Ok(beside) =
-            AcquireRequest::new(request.key().clone(), id(), ttl(10)).with_mode(request.mode(), 1)
+        if let Ok(beside) = AcquireRequest::new(request.key().clone(), id(), ttl_ms(10))
+            .with_mode(request.mode(), 1)
         {
             let _beside = backend.try_acquire(&beside).await.unwrap();
             check("a shorter one beside it").await;
         }
-        let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
+        let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
         check("extend").await;
         for key in request.keys() {
@@ -84,15 +85,15 @@ async fn an_operation_is_one_command() {
     let request = exclusive("k");
     // The first call of each script may be sent twice: the server does not know it yet.
     let warm = exclusive("warm");
-    granted(&backend, &warm).await;
-    let _known = backend.extend(&key("warm"), warm.id(), long()).await.unwrap();
+    expect_granted(&backend, &warm).await;
+    let _known = backend.extend(&key("warm"), warm.id(), long_ttl()).await.unwrap();
     backend.inspect(&key("warm")).await.unwrap();
     backend.release(&key("warm"), warm.id()).await.unwrap();
 
     server.command(&["CONFIG", "RESETSTAT"]);
-    granted(&backend, &request).await;
-    held(&backend, &exclusive("k")).await;
-    let extended = backend.extend(&key("k"), request.id(), long()).await.unwrap();
+    expect_granted(&backend, &request).await;
+    expect_held(&backend, &exclusive("k")).await;
+    let extended = backend.extend(&key("k"), request.id(), long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Extended);
     backend.inspect(&key("k")).await.unwrap();
     backend.release(&key("k"), request.id()).await.unwrap();
@@ -114,7 +115,7 @@ async fn a_downgrade_is_one_command() {
     // The server does not know the script yet.
     let _known = downgrader.downgrade(&key("warm"), id()).await.unwrap();
     let writer = exclusive("k");
-    granted(&backend, &writer).await;
+    expect_granted(&backend, &writer).await;
     server.command(&["CONFIG", "RESETSTAT"]);
     let downgraded = downgrader.downgrade(&key("k"), writer.id()).await;
     assert_eq!(downgraded.unwrap(), Downgrade::Downgraded);
@@ -128,7 +129,7 @@ async fn an_uncontended_pair_is_eight_commands_inside_the_scripts() {
     for _ in 0..2 {
         let request = exclusive("k");
         server.command(&["CONFIG", "RESETSTAT"]);
-        granted(&backend, &request).await;
+        expect_granted(&backend, &request).await;
         backend.release(&key("k"), request.id()).await.unwrap();
     }
     let inside = ["time", "get", "set", "pexpire", "setrange"].map(|command| server.calls(command));
@@ -147,11 +148,11 @@ async fn connecting_without_a_quarantine_stores_nothing() {
 async fn scripts_are_loaded_again_after_they_were_flushed() {
     let (server, backend) = fixture().await;
     let request = exclusive("k");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     server.command(&["SCRIPT", "FLUSH"]);
     server.command(&["CONFIG", "RESETSTAT"]);
-    held(&backend, &exclusive("k")).await;
-    held(&backend, &exclusive("k")).await;
+    expect_held(&backend, &exclusive("k")).await;
+    expect_held(&backend, &exclusive("k")).await;
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (2, 1));
 }
 
@@ -159,14 +160,14 @@ async fn scripts_are_loaded_again_after_they_were_flushed() {
 async fn scripts_in_flight_at_a_flush_are_sent_again_together() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let backend = at(relay.url()).connect().await.unwrap();
-    granted(&backend, &shared("first", 1, 0)).await;
+    let backend = without_recovery_at(relay.url()).connect().await.unwrap();
+    expect_granted(&backend, &shared("first", 1, 0)).await;
     server.command(&["SCRIPT", "FLUSH"]);
     relay.delay(Duration::from_millis(5));
     let (before, texts) = (relay.round_trips(), server.calls("eval"));
     // Each is a script of its own.
     let requests: Vec<_> = (0..100).map(|number| shared(&number.to_string(), 1, 0)).collect();
-    join_all(requests.iter().map(|request| granted(&backend, request))).await;
+    join_all(requests.iter().map(|request| expect_granted(&backend, request))).await;
     let round_trips = relay.round_trips() - before;
     assert!(round_trips < 20, "{round_trips}");
     assert_eq!(server.calls("eval") - texts, 1);
@@ -176,7 +177,7 @@ async fn scripts_in_flight_at_a_flush_are_sent_again_together() {
 async fn a_read_does_not_overtake_a_release_after_a_flush() {
     let (server, backend) = fixture().await;
     let request = exclusive("k");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     backend.inspect(request.key()).await.unwrap();
     server.command(&["SCRIPT", "FLUSH"]);
     // The server knows this script again, but not that of the release.
@@ -197,7 +198,7 @@ async fn a_foreign_value_is_named_and_left_as_it_is() {
     server.command(&["SET", "lh:{text}", "somebody else's"]);
     server.command(&["RPUSH", "lh:{list}", "a"]);
     server.command(&["SET", "lh:{almost}", "lh1 - but not quite"]);
-    let request = AcquireRequest::for_keys([key("fine"), key("list")], id(), long()).unwrap();
+    let request = AcquireRequest::for_keys([key("fine"), key("list")], id(), long_ttl()).unwrap();
     let error = backend.try_acquire(&request).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Foreign, "{error}");
     assert!(error.to_string().contains("lh:{list}"), "{error}");
@@ -207,7 +208,7 @@ async fn a_foreign_value_is_named_and_left_as_it_is() {
         let errors = [
             backend.try_acquire(&exclusive(name)).await.unwrap_err(),
             backend.try_acquire(&shared(name, 1, 2)).await.unwrap_err(),
-            backend.extend(&key, id(), long()).await.unwrap_err(),
+            backend.extend(&key, id(), long_ttl()).await.unwrap_err(),
             backend.release(&key, id()).await.unwrap_err(),
             backend.inspect(&key).await.unwrap_err(),
         ];
@@ -227,11 +228,11 @@ async fn awkward_keys_do_not_collide() {
         "a", "a}:t", "{a}", "}a", "a:t", "a*", "a?", "[a]", "a\\", "100%", "100%25", "ключ", "a b",
     ];
     for name in names {
-        granted(&backend, &exclusive(name)).await;
-        granted(&backend, &shared(&format!("shared {name}"), 1, 2)).await;
+        expect_granted(&backend, &exclusive(name)).await;
+        expect_granted(&backend, &shared(&format!("shared {name}"), 1, 2)).await;
     }
     for name in names {
-        held(&backend, &exclusive(name)).await;
+        expect_held(&backend, &exclusive(name)).await;
         assert_eq!(backend.inspect(&key(name)).await.unwrap().leases.len(), 1);
     }
     assert_eq!(server.names().len(), names.len() * 4 + 1, "and the floor");
@@ -240,10 +241,10 @@ async fn awkward_keys_do_not_collide() {
 #[tokio::test]
 async fn prefixes_are_apart() {
     let server = RedisServer::start();
-    let one = builder(&server).prefix("one").connect().await.unwrap();
-    let two = builder(&server).prefix("two").connect().await.unwrap();
-    granted(&one, &exclusive("k")).await;
-    granted(&two, &exclusive("k")).await;
+    let one = without_recovery(&server).prefix("one").connect().await.unwrap();
+    let two = without_recovery(&server).prefix("two").connect().await.unwrap();
+    expect_granted(&one, &exclusive("k")).await;
+    expect_granted(&two, &exclusive("k")).await;
     assert_eq!(server.names(), ["one:floor", "one:{k}", "two:floor", "two:{k}"]);
 }
 
@@ -251,9 +252,9 @@ async fn prefixes_are_apart() {
 async fn a_record_is_kept_for_as_long_as_was_asked_for() {
     let server = RedisServer::start();
     let days = Duration::from_secs(2 * 24 * 3_600);
-    let backend = builder(&server).retention(days).connect().await.unwrap();
+    let backend = without_recovery(&server).retention(days).connect().await.unwrap();
     let request = exclusive("k");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     backend.release(&key("k"), request.id()).await.unwrap();
     all_expire(&server, "a release", days);
 }
@@ -262,7 +263,8 @@ async fn a_record_is_kept_for_as_long_as_was_asked_for() {
 #[tokio::test]
 async fn a_shorter_tombstone_does_not_cut_a_longer_one_short() {
     let (server, hasty) = fixture().await;
-    let patient = builder(&server).tombstone_ttl(Duration::from_secs(600)).connect().await.unwrap();
+    let patient =
+        without_recovery(&server).tombstone_ttl(Duration::from_secs(600)).connect().await.unwrap();
     let left = || server.command(&["PTTL", "lh:{k}:t"]).int();
     hasty.release(&key("k"), id()).await.unwrap();
     let short = left();

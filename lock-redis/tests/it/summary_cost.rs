@@ -9,8 +9,8 @@ use std::{
 use leasehold::{ListRequest, Locker};
 
 use crate::support::{
-    RedisServer, builder, defaults, eventually, exclusive, granted, process::Process,
-    server::until, shared,
+    RedisServer, defaults, eventually, exclusive, expect_granted, process::Process, server::until,
+    shared, without_recovery,
 };
 
 /// Commands that the server ran, by their names.
@@ -27,7 +27,7 @@ fn commands(server: &RedisServer) -> BTreeMap<String, u64> {
 #[test]
 fn a_look_at_a_leader_and_at_permits_does_not_grow_with_the_crowd() {
     let server = RedisServer::start();
-    let process = || Process::start(builder(&server).ticket_ttl(Duration::from_secs(60)));
+    let process = || Process::start(without_recovery(&server).ticket_ttl(Duration::from_secs(60)));
     // Stands still while the other one looks, and so sends nothing of its own.
     let (crowd, look) = (process(), process());
     let locker = Locker::new(Arc::clone(&look.backend));
@@ -49,15 +49,15 @@ fn a_look_at_a_leader_and_at_permits_does_not_grow_with_the_crowd() {
     let grow_to = |size: usize| {
         let grown = || look.run(locker.inspect("e")).unwrap().waiters.len();
         for _ in grown()..size {
-            crowd.run(granted(&*crowd.backend, &shared("s", 1, 10_000)));
-            let _waits = crowd.wait(&exclusive("e"), Duration::from_secs(600));
+            crowd.run(expect_granted(&*crowd.backend, &shared("s", 1, 10_000)));
+            let _waits = crowd.spawn_acquire(&exclusive("e"), Duration::from_secs(600));
         }
         until("all stand in the queue", || {
-            crowd.live(Duration::from_millis(5));
+            crowd.run_for(Duration::from_millis(5));
             grown() == size
         });
     };
-    crowd.run(granted(&*crowd.backend, &exclusive("e")));
+    crowd.run(expect_granted(&*crowd.backend, &exclusive("e")));
     grow_to(2);
     cost();
     let few = cost();
@@ -69,7 +69,7 @@ fn a_look_at_a_leader_and_at_permits_does_not_grow_with_the_crowd() {
 #[tokio::test]
 async fn a_listing_looks_at_many_free_keys_at_once() {
     let server = RedisServer::start();
-    let locker = Locker::new(builder(&server).connect().await.unwrap());
+    let locker = Locker::new(without_recovery(&server).connect().await.unwrap());
     for number in 0..1_000 {
         locker.acquire(format!("free:{number}")).await.unwrap().release().await.unwrap();
     }
@@ -89,7 +89,7 @@ async fn a_listing_that_meets_another_server_misses_nothing() {
     let mut held = BTreeSet::new();
     for number in 0..2_000 {
         let name = format!("k:{number}");
-        granted(&backend, &exclusive(&name)).await;
+        expect_granted(&backend, &exclusive(&name)).await;
         held.insert(name);
     }
     let request = ListRequest::new("").unwrap().page_size(20).unwrap();

@@ -8,7 +8,7 @@ use std::{cell::Cell, sync::Arc, thread};
 use futures::executor::block_on;
 use leasehold::{Guard, wrap::QuorumBackend};
 
-use crate::support::{RedisServer, defaults, patient};
+use crate::support::{RedisServer, defaults, lenient_locker};
 
 async fn two_clients() -> (RedisServer, cases::Clients) {
     let server = RedisServer::start();
@@ -49,7 +49,7 @@ fn the_thread_that_drops_the_last_guard_ends_after_the_sign_off() {
         let process = || {
             // Used first, so that it is destroyed last.
             KEPT.set(None);
-            let locker = patient(block_on(defaults(server.url()).connect()).unwrap());
+            let locker = lenient_locker(block_on(defaults(server.url()).connect()).unwrap());
             let guard = block_on(locker.lock("k")).unwrap();
             drop(locker);
             assert_ne!(registered(), nobody);

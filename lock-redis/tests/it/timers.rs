@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, Runtime, backend::AdminBackend as _};
 
-use crate::support::{RedisServer, builder, key};
+use crate::support::{RedisServer, key, without_recovery};
 
 #[tokio::test]
 async fn a_silent_server_is_noticed_while_a_virtual_clock_stands_still() {
     let (server, (runtime, _clock)) = (RedisServer::start(), Runtime::manual(0));
-    let config = builder(&server).runtime(runtime).response_timeout(Duration::from_secs(1));
+    let config =
+        without_recovery(&server).runtime(runtime).response_timeout(Duration::from_secs(1));
     let (backend, key) = (config.connect().await.unwrap(), key("k"));
     server.pause();
     let revoking = leasehold::__internal::timeout(

@@ -7,7 +7,7 @@ use leasehold::{Effect, Error, ErrorKind, LockBackend, Locker, backend::Acquire}
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{
-    RedisServer, connections, defaults, eventually, exclusive, granted, id, key,
+    RedisServer, connections, defaults, eventually, exclusive, expect_granted, id, key,
     secured::{Authority, Identity, Secured, SecuredSentinel, secured},
     server::free_port,
 };
@@ -27,7 +27,7 @@ async fn a_server_whose_authority_is_given_is_served_and_waited_on() {
     let secured = secured();
     let backend = trusting(&secured.url, &secured.authority).connect().await.unwrap();
     let first = exclusive("k");
-    granted(&backend, &first).await;
+    expect_granted(&backend, &first).await;
     // The subscription is secured too: a waiter hears of its grant.
     let (waiter, next) = (backend.clone(), exclusive("k"));
     let deadline = backend.runtime().now() + Duration::from_secs(20);
@@ -75,7 +75,7 @@ async fn a_connection_ends_with_close_notify() {
         (Authority::default(), ["--tls-auth-clients", "no", "--loglevel", "verbose"]);
     let secured = Secured::start(&authority.issue(&["localhost"]), &authority, &options);
     let backend = trusting(&secured.url, &secured.authority).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     drop(backend);
     eventually("its connections have ended", async || connections(&secured.server).is_empty())
         .await;

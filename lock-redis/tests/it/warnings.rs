@@ -7,7 +7,9 @@ use leasehold::{LockBackend as _, Locker, backend::AcquireRequest};
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::Log;
 
-use crate::support::{self, RedisServer, exclusive, granted, id, key, resp::Reply, shared, ttl};
+use crate::support::{
+    self, RedisServer, exclusive, expect_granted, id, key, resp::Reply, shared, ttl_ms,
+};
 
 /// Takes the lines from `INFO` on.
 fn aloud(log: &Log) -> Vec<String> {
@@ -19,14 +21,15 @@ fn aloud(log: &Log) -> Vec<String> {
 async fn each_refusal_that_needs_a_person_is_a_warning_once() {
     let server = RedisServer::start();
     let config = RedisBackend::builder(server.url()).response_timeout(Duration::from_secs(5));
-    let plain = support::builder(&server).runtime(support::runtime()).connect().await.unwrap();
+    let plain =
+        support::without_recovery(&server).runtime(support::runtime()).connect().await.unwrap();
     let careful = config
         .max_ttl(Duration::from_secs(60))
         .runtime(support::runtime())
         .connect()
         .await
         .unwrap();
-    granted(&plain, &shared("shared", 1, 2)).await;
+    expect_granted(&plain, &shared("shared", 1, 2)).await;
     server.command(&["SET", "lh:{foreign}", "something else"]);
     let log = Log::start();
     let refused = async |backend: &RedisBackend, request: AcquireRequest, words: [&str; 2]| {
@@ -43,7 +46,7 @@ async fn each_refusal_that_needs_a_person_is_a_warning_once() {
     };
     refused(&plain, shared("shared", 1, 3), ["shared", "limit"]).await;
     refused(&plain, exclusive("foreign"), ["lh:{foreign}", "not Leasehold's"]).await;
-    let long = AcquireRequest::new(key("long"), id(), ttl(61_000));
+    let long = AcquireRequest::new(key("long"), id(), ttl_ms(61_000));
     refused(&careful, long, ["max_ttl", "at most 60s"]).await;
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     refused(&plain, exclusive("k"), ["OOM", "raise its `maxmemory`"]).await;

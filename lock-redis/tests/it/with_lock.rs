@@ -6,10 +6,10 @@ use futures::FutureExt;
 use leasehold::{FencingToken, Locker, with_lock};
 use tokio::sync::Notify;
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, without_recovery};
 
 async fn locker(server: &RedisServer) -> Locker {
-    Locker::new(builder(server).connect().await.unwrap())
+    Locker::new(without_recovery(server).connect().await.unwrap())
 }
 
 /// What happens in the body is for the test to say.

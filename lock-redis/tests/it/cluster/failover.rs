@@ -5,7 +5,10 @@ use std::time::Duration;
 use leasehold::{LockBackend, Locker, Release};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{cluster::Cluster, defaults, exclusive, granted, server::until, storm::Storm};
+use crate::support::{
+    cluster::Cluster, contention::ContentionWorkload, defaults, exclusive, expect_granted,
+    server::until,
+};
 
 /// When the first primary comes back as a replica and its successor dies, nobody has told the
 /// clients that it is one.
@@ -33,13 +36,13 @@ async fn a_shard_that_fails_twice_serves_those_who_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_take_turns_let_nobody_in_twice() {
     let cluster = Cluster::start(2, true);
-    let storm = Storm::begin(defaults(cluster.url())).await;
+    let workload = ContentionWorkload::start(defaults(cluster.url())).await;
     for (replica, primary) in [(2, 0), (3, 1), (0, 2), (1, 3)] {
-        storm.goes_on(100).await;
+        workload.wait_for_grants(100).await;
         tokio::task::block_in_place(|| cluster.take_over(replica, primary));
     }
-    storm.goes_on(100).await;
-    storm.end().await;
+    workload.wait_for_grants(100).await;
+    workload.stop().await;
 }
 
 /// Servers that receive a successor's claims late refuse its keys until then.
@@ -48,7 +51,7 @@ async fn a_key_that_nobody_has_for_a_moment_is_released() {
     let cluster = Cluster::start(2, false);
     let backend = defaults(cluster.url()).connect().await.unwrap();
     let request = exclusive("nobody's");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     let slot = cluster.slot("nobody's");
     let (owner, slot) = (&cluster.nodes[cluster.owner(slot)].server, slot.to_string());
     owner.command(&["CLUSTER", "DELSLOTS", &slot]);

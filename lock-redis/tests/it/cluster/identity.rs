@@ -5,7 +5,8 @@ use leasehold_redis::RedisBackend;
 use leasehold_test_servers::Relay;
 
 use crate::support::{
-    RedisServer, cluster::Cluster, defaults, eventually, exclusive, granted, held, server::until,
+    RedisServer, cluster::Cluster, defaults, eventually, exclusive, expect_granted, expect_held,
+    server::until,
 };
 
 fn has_record(server: &RedisServer, key: &str) -> bool {
@@ -21,13 +22,13 @@ async fn leases_are_reclaimed_on_a_cluster_that_was_created_again_with_a_lower_e
     let (old, new) = (Cluster::start(3, false), Cluster::start(1, false));
     let name = Relay::to_port(old.nodes[0].port);
     let holder = defaults(name.url()).connect().await.unwrap();
-    granted(&holder, &exclusive("a")).await;
+    expect_granted(&holder, &exclusive("a")).await;
 
     name.redirect(&new.nodes[0].server);
     drop(old);
     eventually("the lease is reclaimed", async || has_record(&new.nodes[0].server, "a")).await;
-    held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
-    granted(&holder, &exclusive("b")).await;
+    expect_held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
+    expect_granted(&holder, &exclusive("b")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,7 +42,7 @@ async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answe
     let config = RedisBackend::builder(name.url())
         .address_map(move |host, port| (host.to_owned(), if port == real { named } else { port }));
     let backend = config.clone().connect().await.unwrap();
-    granted(&config.connect().await.unwrap(), &exclusive("b")).await;
+    expect_granted(&config.connect().await.unwrap(), &exclusive("b")).await;
 
     name.redirect(&stranger.server);
     drop_connections(&seed.server);
@@ -80,7 +81,7 @@ async fn the_other_hosts_are_asked_if_the_first_knows_only_its_own_slots() {
     assert!(error.to_string().contains("no server of the Cluster has slot 5461"), "{error}");
     let both = defaults(format!("{},127.0.0.1:{}", first.url(), second.port));
     let backend = both.connect().await.unwrap();
-    granted(&backend, &exclusive("a")).await;
+    expect_granted(&backend, &exclusive("a")).await;
     backend.health().await.unwrap();
 }
 
@@ -95,5 +96,5 @@ async fn a_node_without_the_hostname_that_it_should_announce_is_reached_at_its_i
         assert_eq!(host, "127.0.0.1", "not the host that answered");
         (host.to_owned(), port)
     });
-    granted(&backend.connect().await.unwrap(), &exclusive("a")).await;
+    expect_granted(&backend.connect().await.unwrap(), &exclusive("a")).await;
 }

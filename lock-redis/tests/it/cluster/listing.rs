@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use leasehold::{ErrorKind, ListRequest, LockBackend as _};
 use leasehold_test_servers::{sharded::ShardedProxy, until};
 
-use crate::support::{at, cluster::Cluster, exclusive, granted};
+use crate::support::{cluster::Cluster, exclusive, expect_granted, without_recovery_at};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
     let cluster = Cluster::start(2, false);
-    let holder = at(cluster.url()).connect().await.unwrap();
+    let holder = without_recovery_at(cluster.url()).connect().await.unwrap();
     let mut keys = [0, 1].map(|primary| cluster.keys_of(primary).next().unwrap());
     keys.sort();
     for key in &keys {
-        granted(&holder, &exclusive(key)).await;
+        expect_granted(&holder, &exclusive(key)).await;
     }
 
     for line in ["", "run_id:0123456789abcdef"] {
@@ -23,7 +23,7 @@ async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
             .iter()
             .map(|node| (node.port, ShardedProxy::replacing_run_id(&node.server, line)))
             .collect();
-        let config = at(proxies[&cluster.nodes[0].port].url())
+        let config = without_recovery_at(proxies[&cluster.nodes[0].port].url())
             .address_map(move |host, port| (host.to_owned(), proxies[&port].port()));
         let backend = config.connect().await.unwrap();
         let admin = backend.admin().unwrap();
@@ -43,9 +43,9 @@ async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_unavailable_while_the_cluster_is_down() {
     let cluster = Cluster::start(1, false);
-    let backend = at(cluster.url()).connect().await.unwrap();
+    let backend = without_recovery_at(cluster.url()).connect().await.unwrap();
     for key in ["a", "b"] {
-        granted(&backend, &exclusive(key)).await;
+        expect_granted(&backend, &exclusive(key)).await;
     }
 
     let server = &cluster.nodes[0].server;

@@ -4,4 +4,4 @@ mod conformance;
 mod failover;
 mod identity;
 mod listing;
-mod moving;
+mod slot_migration;

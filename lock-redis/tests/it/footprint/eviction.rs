@@ -7,12 +7,12 @@ use leasehold::{
 };
 use leasehold_redis::{FencedRedis, PlainRedis, RedisBackend};
 
-use super::{config, of_keys, pttl};
+use super::{config, per_lock_names, pttl};
 use crate::{
     least_privilege::{allow, rule},
     support::{
-        RedisServer, cluster::Cluster, eventually, exclusive, granted, held, id, key, long,
-        runtime, shared, ttl,
+        RedisServer, cluster::Cluster, eventually, exclusive, expect_granted, expect_held, id, key,
+        long_ttl, runtime, shared, ttl_ms,
     },
 };
 
@@ -41,18 +41,18 @@ async fn hold(backend: &RedisBackend, count: usize) -> Vec<AcquireRequest> {
         names.map(|(odd, name)| if odd == 1 { shared(&name, 1, 1) } else { exclusive(&name) });
     let leases: Vec<_> = leases.collect();
     for lease in &leases {
-        granted(backend, lease).await;
+        expect_granted(backend, lease).await;
     }
     leases
 }
 
 async fn none_is_lost(holder: &RedisBackend, other: &RedisBackend, leases: &[AcquireRequest]) {
     for lease in leases {
-        held(other, &exclusive(lease.key())).await;
-        let extended = holder.extend(lease.key(), lease.id(), long()).await.unwrap();
+        expect_held(other, &exclusive(lease.key())).await;
+        let extended = holder.extend(lease.key(), lease.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended, "{}", lease.key());
     }
-    granted(other, &exclusive("fresh")).await;
+    expect_granted(other, &exclusive("fresh")).await;
 }
 
 /// With no more permissions than the locks and the store have always needed.
@@ -95,15 +95,17 @@ async fn what_can_not_be_made_safe_is_refused() {
 async fn sweeps(url: String, servers: &[&RedisServer]) {
     let crashed = config(url.clone()).connect().await.unwrap();
     for number in 0..20 {
-        let brief = AcquireRequest::new(key(&format!("k{number}")), id(), ttl(50));
+        let brief = AcquireRequest::new(key(&format!("k{number}")), id(), ttl_ms(50));
         let mode = [exclusive("k").mode(), shared("k", 1, 2).mode()][number % 2];
-        granted(&crashed, &brief.with_mode(mode, 1).unwrap()).await;
+        expect_granted(&crashed, &brief.with_mode(mode, 1).unwrap()).await;
     }
-    granted(&crashed, &exclusive("live")).await;
+    expect_granted(&crashed, &exclusive("live")).await;
     drop(crashed);
-    let left = || servers.iter().flat_map(|server| of_keys(server)).collect::<Vec<_>>();
+    let left = || servers.iter().flat_map(|server| per_lock_names(server)).collect::<Vec<_>>();
     assert!(
-        servers.iter().all(|server| of_keys(server).iter().all(|name| pttl(server, name) == -1))
+        servers
+            .iter()
+            .all(|server| per_lock_names(server).iter().all(|name| pttl(server, name) == -1))
     );
     assert!(left().len() > 20);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{ContentionReason, LockBackend as _, Locker, backend::TryAcquire};
 
 use super::config;
-use crate::support::{RedisServer, eventually, exclusive, granted, runtime};
+use crate::support::{RedisServer, eventually, exclusive, expect_granted, runtime};
 
 fn listed(server: &RedisServer) -> i64 {
     server.command(&["ZCARD", "lh:here"]).int()
@@ -39,7 +39,7 @@ async fn an_idle_process_still_remembers_a_holder_that_the_server_forgets() {
     let mut server = RedisServer::start();
     let idle = config(server.url()).connect().await.unwrap();
     let silent = config(server.url()).connect().await.unwrap();
-    granted(&silent, &exclusive("k")).await;
+    expect_granted(&silent, &exclusive("k")).await;
     drop(silent);
     let reads = server.calls("zrangebyscore");
     // The answer to the first has arrived when the second is sent.

@@ -1,9 +1,9 @@
 //! What Leasehold costs a server, and what it needs of one that is a cache too.
 
-mod deleted;
 mod eviction;
 mod idle;
 mod memory;
+mod short_holds;
 mod tokens;
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn config(url: String) -> RedisConfig {
 }
 
 /// The names on a server that belong to a key.
-fn of_keys(server: &RedisServer) -> Vec<String> {
+fn per_lock_names(server: &RedisServer) -> Vec<String> {
     let is_fixed = |name: &String| {
         ["lh:floor", "lh:life", "lh:here", "lh:awaited", "lh:notes", "lh:noted"]
             .iter()

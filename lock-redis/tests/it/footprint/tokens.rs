@@ -5,10 +5,10 @@ use std::time::Duration;
 use leasehold::{Extension, FencingToken, LockBackend, backend::VotingBackend as _};
 use leasehold_redis::{PlainRedis, RedisConfig};
 
-use super::{config, of_keys, pttl};
+use super::{config, per_lock_names, pttl};
 use crate::support::{
-    CLOCK_THAT_STEPS, RedisServer, Relay, at, cluster::Cluster, defaults, eventually, exclusive,
-    granted, granted_after_recovery, long, process::Process, shared,
+    CLOCK_WITH_OFFSET, RedisServer, Relay, cluster::Cluster, defaults, eventually, exclusive,
+    expect_granted, long_ttl, process::Process, shared, wait_until_granted, without_recovery_at,
 };
 
 /// For a process that comes after the server's clock has stepped back by half an hour.
@@ -22,14 +22,14 @@ local now = string.format('%016d', (t[1] - 1800) * 1000000 + t[2])
 
 async fn take_and_release(backend: &dyn LockBackend) -> FencingToken {
     let request = exclusive("k");
-    let token = granted(backend, &request).await.token;
+    let token = expect_granted(backend, &request).await.token;
     backend.release(request.key(), request.id()).await.unwrap();
     token
 }
 
 /// Does at once what the server does a few seconds later.
 fn expire_records(server: &RedisServer) {
-    for name in of_keys(server) {
+    for name in per_lock_names(server) {
         assert!((1..=15_000).contains(&pttl(server, &name)), "{name}");
         server.command(&["DEL", &name]);
     }
@@ -39,9 +39,12 @@ fn expire_records(server: &RedisServer) {
 async fn tokens_grow_over_a_step_back_of_the_clock() {
     for path in [|config| config, RedisConfig::without_fast_paths] {
         let server = RedisServer::start();
-        let last = take_and_release(&path(at(server.url())).connect().await.unwrap()).await;
+        let last =
+            take_and_release(&path(without_recovery_at(server.url())).connect().await.unwrap())
+                .await;
         expire_records(&server);
-        let next = path(after_a_step_back(at(server.url()))).connect().await.unwrap();
+        let next =
+            path(after_a_step_back(without_recovery_at(server.url()))).connect().await.unwrap();
         // This leaves a record without a token.
         next.release(exclusive("k").key(), exclusive("k").id()).await.unwrap();
         assert!(take_and_release(&next).await > last);
@@ -53,22 +56,22 @@ async fn tokens_grow_over_a_step_back_of_the_clock() {
 #[tokio::test]
 async fn tokens_grow_for_a_user_who_may_not_delete() {
     let server = RedisServer::start();
-    let last = take_and_release(&at(server.url()).connect().await.unwrap()).await;
+    let last = take_and_release(&without_recovery_at(server.url()).connect().await.unwrap()).await;
     expire_records(&server);
-    let next = after_a_step_back(at(server.url())).connect().await.unwrap();
+    let next = after_a_step_back(without_recovery_at(server.url())).connect().await.unwrap();
     server.command(&["ACL", "SETUSER", "default", "-del"]);
-    assert!(granted(&next, &exclusive("k")).await.token > last);
+    assert!(expect_granted(&next, &exclusive("k")).await.token > last);
 }
 
 #[tokio::test]
 async fn no_token_is_given_or_forgotten_while_the_floor_can_not_be_raised() {
     let (server, lease) = (RedisServer::start(), exclusive("held"));
-    let backend = at(server.url()).connect().await.unwrap();
-    granted(&backend, &lease).await;
+    let backend = without_recovery_at(server.url()).connect().await.unwrap();
+    expect_granted(&backend, &lease).await;
     server.command(&["DEL", "lh:floor"]);
     server.command(&["RPUSH", "lh:floor", "foreign"]);
     let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
-    assert_eq!(of_keys(&server), ["lh:{held}"], "{error}");
+    assert_eq!(per_lock_names(&server), ["lh:{held}"], "{error}");
     backend.release(lease.key(), lease.id()).await.unwrap_err();
     assert!(pttl(&server, "lh:{held}") > 60_000);
 }
@@ -76,9 +79,12 @@ async fn no_token_is_given_or_forgotten_while_the_floor_can_not_be_raised() {
 #[tokio::test]
 async fn tokens_grow_on_plain_keys() {
     let server = RedisServer::start();
-    let last = take_and_release(&PlainRedis::connect(at(server.url())).await.unwrap()).await;
+    let last =
+        take_and_release(&PlainRedis::connect(without_recovery_at(server.url())).await.unwrap())
+            .await;
     expire_records(&server);
-    let next = PlainRedis::connect(after_a_step_back(at(server.url()))).await.unwrap();
+    let next =
+        PlainRedis::connect(after_a_step_back(without_recovery_at(server.url()))).await.unwrap();
     assert!(take_and_release(&next).await > last);
 }
 
@@ -98,7 +104,7 @@ async fn tokens_grow_after_another_server_of_a_quorum_raised_the_token() {
     let (server, request) = (RedisServer::start(), exclusive("k"));
     let backend = config(server.url()).connect().await.unwrap();
     let ahead = Duration::from_secs(1_800);
-    let token = granted(&backend, &request).await.token.get();
+    let token = expect_granted(&backend, &request).await.token.get();
     let raised = FencingToken::new(token + u64::try_from(ahead.as_micros()).unwrap()).unwrap();
     let _raised = backend.raise(request.key(), request.id(), raised).await.unwrap();
     backend.release(request.key(), request.id()).await.unwrap();
@@ -115,7 +121,7 @@ async fn a_revoked_lease_is_not_reclaimed_after_a_restart() {
     let operator = leasehold::Locker::new(config(server.url()).connect().await.unwrap());
     let leases = [shared("read", 1, 0), shared("permit", 1, 2), exclusive("alone")];
     for lease in &leases {
-        granted(&holder, lease).await;
+        expect_granted(&holder, lease).await;
         assert_eq!(operator.revoke(lease.key()).await.unwrap().leases, 1);
         assert!(pttl(&server, &format!("lh:{{{}}}", lease.key())) > 50_000, "as long as the lease");
     }
@@ -126,7 +132,10 @@ async fn a_revoked_lease_is_not_reclaimed_after_a_restart() {
     .await;
     for lease in &leases {
         assert!(!holder.inspect(lease.key()).await.unwrap().is_locked(), "{}", lease.key());
-        assert_eq!(holder.extend(lease.key(), lease.id(), long()).await.unwrap(), Extension::Lost);
+        assert_eq!(
+            holder.extend(lease.key(), lease.id(), long_ttl()).await.unwrap(),
+            Extension::Lost
+        );
     }
 }
 
@@ -146,7 +155,7 @@ async fn tokens_grow_after_an_older_lease_was_reclaimed() {
         let (relay, request) = (Relay::to(&server), exclusive("k"));
         let first = connect(defaults(relay.url()), plain).await;
         let second = connect(config(server.url()), plain).await;
-        granted(&*first, &request).await;
+        expect_granted(&*first, &request).await;
         relay.partition();
         let mut releasing = first.release(request.key(), request.id());
         assert!(futures::poll!(&mut releasing).is_pending());
@@ -157,7 +166,7 @@ async fn tokens_grow_after_an_older_lease_was_reclaimed() {
         server.restart_with_data();
         relay.heal();
         releasing.await.unwrap();
-        granted_after_recovery(&*second, &exclusive("other")).await;
+        wait_until_granted(&*second, &exclusive("other")).await;
         let next = connect(after_a_step_back(defaults(server.url())), plain).await;
         assert!(take_and_release(&*next).await > last, "plain: {plain}");
     }
@@ -169,23 +178,23 @@ async fn tokens_grow_after_an_older_lease_was_reclaimed() {
 fn tokens_grow_when_a_reclaimed_lease_is_handed_on() {
     let grown = [true, false].map(|has_tombstone| {
         let (mut server, request) = (RedisServer::start(), exclusive("k"));
-        let start = |url| Process::start(defaults(url).script_clock(CLOCK_THAT_STEPS));
+        let start = |url| Process::start(defaults(url).script_clock(CLOCK_WITH_OFFSET));
         let late = start(server.url());
-        late.run(granted(&*late.backend, &request));
+        late.run(expect_granted(&*late.backend, &request));
         server.restart_empty();
         let next = start(server.url());
         let last = next.run(take_and_release(&*next.backend));
         server.command(&["DEL", "lh:{k}"]);
-        let extended = late.run(late.backend.extend(request.key(), request.id(), long()));
+        let extended = late.run(late.backend.extend(request.key(), request.id(), long_ttl()));
         assert_eq!(extended.unwrap(), Extension::Lost);
         if !has_tombstone {
             server.command(&["DEL", "lh:{k}:t"]);
         }
 
         server.command(&["SET", "step", "-1800000000"]);
-        let waiting = next.queue(&exclusive("k"), 0);
+        let waiting = next.enqueue(&exclusive("k"), 0);
         late.run(late.backend.release(request.key(), request.id())).unwrap();
-        next.granted(waiting).token > last
+        next.wait_for_grant(waiting).token > last
     });
     assert_eq!(grown, [true; 2]);
 }

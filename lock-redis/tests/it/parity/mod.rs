@@ -1,12 +1,12 @@
 //! What the kinds of locks do alike on Redis and in memory, in real time, seen from two processes.
 
-mod busy;
+mod common_methods;
 mod fenced;
-mod lost;
-mod once;
-mod permits;
-mod scopes;
-mod vocabulary;
+mod lease_loss;
+mod lock_all;
+mod min_hold;
+mod reentrant;
+mod semaphore;
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use leasehold::{LockBackend, Locker, fenced::FencedStore};
 use leasehold_memory::{FencedMemory, MemoryBackend};
 use leasehold_redis::FencedRedis;
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, without_recovery};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -49,11 +49,11 @@ async fn on_both(test: impl AsyncFn(Processes)) {
     })
     .await;
     let server = Arc::new(RedisServer::start());
-    let process = async || Locker::new(builder(&server).connect().await.unwrap());
+    let process = async || Locker::new(without_recovery(&server).connect().await.unwrap());
     test(Processes {
         one: process().await,
         other: process().await,
-        store: Box::new(FencedRedis::connect(builder(&server)).await.unwrap()),
+        store: Box::new(FencedRedis::connect(without_recovery(&server)).await.unwrap()),
         server: Some(Arc::clone(&server)),
     })
     .await;

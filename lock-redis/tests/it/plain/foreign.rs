@@ -5,29 +5,29 @@ use leasehold::{
     backend::AdminBackend,
 };
 
-use super::{Bare, connect, expire};
-use crate::support::{RedisServer, exclusive, granted, held, key, long};
+use super::{ForeignClient, connect, expire};
+use crate::support::{RedisServer, exclusive, expect_granted, expect_held, key, long_ttl};
 
 #[tokio::test]
 async fn a_late_release_ends_no_lock_of_another_library() {
     let server = RedisServer::start();
-    let (plain, mut other) = (connect(&server).await, Bare::new(&server));
+    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
     assert!(other.try_lock("order:7"));
     let mine = exclusive("order:7");
-    let by = held(&plain, &mine).await;
+    let by = expect_held(&plain, &mine).await;
     assert_eq!(by.reason, ContentionReason::Lease);
     assert!(by.retry_after.is_some());
     let shown = other.value[..16].to_owned();
     assert_eq!(by.holders, [Holder::foreign(shown)]);
 
     expire(&server, "order:7");
-    let grant = granted(&plain, &mine).await;
+    let grant = expect_granted(&plain, &mine).await;
     assert!(!other.unlock("order:7") && !other.try_lock("order:7"));
     assert_eq!(plain.inspect(&key("order:7")).await.unwrap().leases[0].token, grant.token);
 
     expire(&server, "order:7");
     assert!(other.try_lock("order:7"));
-    let extended = plain.extend(mine.key(), mine.id(), long()).await.unwrap();
+    let extended = plain.extend(mine.key(), mine.id(), long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Lost);
     assert_eq!(plain.release(mine.key(), mine.id()).await.unwrap(), Release::NotHeld);
     assert!(other.unlock("order:7"), "its lock was touched");
@@ -59,11 +59,11 @@ async fn whatever_stands_at_a_key_holds_it_and_stays_as_it_is() {
         server.command(command);
         let before = server.command(&["DUMP", "k"]);
         let (request, holder) = (exclusive("k"), Holder::foreign(shown));
-        let by = held(&plain, &request).await;
+        let by = expect_held(&plain, &request).await;
         assert_eq!((by.retry_after, &by.holders[..]), (None, &[holder.clone()][..]));
         let state = plain.inspect(request.key()).await.unwrap();
         assert_eq!(state.leases, [LeaseInfo::foreign(holder, None)]);
-        let extended = plain.extend(request.key(), request.id(), long()).await.unwrap();
+        let extended = plain.extend(request.key(), request.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Lost);
         assert_eq!(plain.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
         let revoked = plain.revoke(request.key()).await.unwrap_err();

@@ -2,17 +2,17 @@
 
 use leasehold::{ErrorKind, ListRequest, LockBackend, Release, backend::AdminBackend};
 
-use super::{Bare, connect};
-use crate::support::{RedisServer, exclusive, granted, key};
+use super::{ForeignClient, connect};
+use crate::support::{RedisServer, exclusive, expect_granted, key};
 
 #[tokio::test]
 async fn keys_that_were_locked_here_are_listed_with_their_holder_of_now() {
     let server = RedisServer::start();
-    let (plain, mut other) = (connect(&server).await, Bare::new(&server));
+    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
     // With a hash tag, with glob characters, and with what looks like a part of our names.
     for name in ["a{b}c", "{b}", "b", "a*[x]?\\", "a}:plain"] {
         let request = exclusive(name);
-        granted(&plain, &request).await;
+        expect_granted(&plain, &request).await;
         assert_eq!(plain.release(request.key(), request.id()).await.unwrap(), Release::Released);
         assert!(other.try_lock(name));
     }
@@ -31,11 +31,11 @@ async fn keys_that_were_locked_here_are_listed_with_their_holder_of_now() {
 async fn a_revoked_lease_stays_away_and_a_request_that_does_not_fit_says_so() {
     let server = RedisServer::start();
     let (plain, request) = (connect(&server).await, exclusive("k"));
-    let token = granted(&plain, &request).await.token;
+    let token = expect_granted(&plain, &request).await.token;
     assert_eq!(plain.revoke(&key("k")).await.unwrap().leases, 1);
     let again = plain.try_acquire(&request).await.unwrap_err();
     assert_eq!(again.kind(), ErrorKind::IdReused);
-    assert!(granted(&plain, &exclusive("k")).await.token > token);
+    assert!(expect_granted(&plain, &exclusive("k")).await.token > token);
     let shared = plain.try_acquire(&crate::support::shared("k", 1, 2)).await.unwrap_err();
     assert!(shared.to_string().contains("shared leases: use `RedisBackend`"), "{shared}");
 }

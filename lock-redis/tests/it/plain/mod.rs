@@ -3,20 +3,20 @@
 mod conformance;
 mod foreign;
 mod listing;
-mod moving;
+mod migration;
+mod notifications;
 mod restart;
 mod stored;
 mod tokens;
-mod waking;
 
 use std::time::Duration;
 
 use leasehold_redis::PlainRedis;
 
-use crate::support::{self, RedisServer, builder, resp::Client};
+use crate::support::{self, RedisServer, resp::Client, without_recovery};
 
 /// What redis-py, redlock, redsync and many others do, in the bare commands.
-struct Bare {
+struct ForeignClient {
     client: Client,
     value: String,
 }
@@ -25,7 +25,7 @@ struct Bare {
 const COMPARE_AND_DELETE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-impl Bare {
+impl ForeignClient {
     fn new(server: &RedisServer) -> Self {
         Self { client: server.client(), value: support::id().expose_hex() }
     }
@@ -66,7 +66,7 @@ impl Bare {
 }
 
 async fn connect(server: &RedisServer) -> PlainRedis {
-    PlainRedis::connect(builder(server)).await.unwrap()
+    PlainRedis::connect(without_recovery(server)).await.unwrap()
 }
 
 /// A lease or another's lock is over before its time.

@@ -5,7 +5,7 @@ use leasehold::{
 };
 
 use super::connect;
-use crate::support::{RedisServer, exclusive, granted, key, long};
+use crate::support::{RedisServer, exclusive, expect_granted, key, long_ttl};
 
 const ID: &str = "000102030405060708090a0b0c0d0e0f";
 const LEASE: &str =
@@ -22,7 +22,7 @@ async fn a_stored_lease_is_shown_extended_and_released() {
         (shown.known_token().unwrap().get(), &shown.holder),
         (1_795_000_000_000_000, &holder)
     );
-    let extended = plain.extend(&key("order:7"), id, long()).await.unwrap();
+    let extended = plain.extend(&key("order:7"), id, long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Extended);
     assert_eq!(plain.release(&key("order:7"), id).await.unwrap(), Release::Released);
 }
@@ -33,8 +33,8 @@ async fn a_stored_token_and_a_stored_id_are_respected() {
     let (plain, id) = (connect(&server).await, LeaseId::from_hex(ID).unwrap());
     server.command(&["SET", "lh:{order:7}:plain", "8000000000000000"]);
     server.command(&["SET", &format!("lh:{{order:7}}:gone:{ID}"), "r"]);
-    let reused = plain.try_acquire(&AcquireRequest::new(key("order:7"), id, long())).await;
+    let reused = plain.try_acquire(&AcquireRequest::new(key("order:7"), id, long_ttl())).await;
     assert_eq!(reused.unwrap_err().kind(), ErrorKind::IdReused);
-    let token = granted(&plain, &exclusive("order:7")).await.token;
+    let token = expect_granted(&plain, &exclusive("order:7")).await.token;
     assert_eq!(token.get(), 8_000_000_000_000_001);
 }

@@ -8,8 +8,8 @@ use leasehold::{
 };
 use leasehold_redis::RedisBackend;
 
-use super::{hold, listen};
-use crate::support::{RedisServer, Relay, builder, process::Process, server::until};
+use super::{hold, subscribe_to_grants};
+use crate::support::{RedisServer, Relay, process::Process, server::until, without_recovery};
 
 /// Two servers, and an address that leads to the first of them, until it is said to lead to the
 /// other. Connections stay where they are.
@@ -24,13 +24,13 @@ impl Moving {
         let old = RedisServer::start();
         let new = RedisServer::replica_of(&old);
         let moving = Self { old, new, folder: tempfile::tempdir().unwrap() };
-        moving.lead_to(&moving.old);
+        moving.point_to(&moving.old);
         moving
     }
 
-    fn lead_to(&self, server: &RedisServer) {
+    fn point_to(&self, server: &RedisServer) {
         let address = self.folder.path().join("primary");
-        let _none = std::fs::remove_file(&address);
+        let _may_not_exist = std::fs::remove_file(&address);
         let socket = server.url().replace("redis+unix://", "");
         std::os::unix::fs::symlink(socket, &address).unwrap();
     }
@@ -43,7 +43,7 @@ impl Moving {
 
     /// By a process without quarantine: others wait for those that are still at the old server.
     fn held_at_the_new_server(&self) -> AcquireRequest {
-        hold(&Process::start(builder(&self.new)), "k")
+        hold(&Process::start(without_recovery(&self.new)), "k")
     }
 }
 
@@ -52,13 +52,13 @@ impl Moving {
 fn commands_do_not_stay_on_another_server_than_grants() {
     let moving = Moving::start();
     let (holder, waiter) = (moving.process(), moving.process());
-    listen(&waiter, &holder);
+    subscribe_to_grants(&waiter, &holder);
     moving.new.command(&["REPLICAOF", "NO", "ONE"]);
-    moving.lead_to(&moving.new);
+    moving.point_to(&moving.new);
     moving.old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     let lease = moving.held_at_the_new_server();
     until("it sees what is held at the new server", || {
-        waiter.live(Duration::from_millis(50));
+        waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key())).unwrap();
         !state.leases.is_empty()
     });
@@ -82,13 +82,13 @@ fn a_revocation_is_heard_at_a_replica_too() {
 fn after_a_failover_a_process_listens_where_its_commands_go() {
     let moving = Moving::start();
     let (holder, waiter) = (moving.process(), moving.process());
-    listen(&waiter, &holder);
+    subscribe_to_grants(&waiter, &holder);
     let Moving { old, new, .. } = &moving;
     new.command(&["REPLICAOF", "NO", "ONE"]);
     old.command(&["REPLICAOF", "127.0.0.1", &new.listen().to_string()]);
-    moving.lead_to(new);
+    moving.point_to(new);
     until("it listens at the new primary", || {
-        waiter.live(Duration::from_millis(50));
+        waiter.run_for(Duration::from_millis(50));
         !new.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
     });
 }
@@ -104,11 +104,11 @@ fn a_subscription_that_fell_silent_is_made_anew() {
         .connection_timeout(Duration::from_secs(3))
         .ticket_ttl(Duration::from_millis(600));
     let (holder, waiter) = (Process::start(config.clone()), Process::start(config));
-    listen(&waiter, &holder);
+    subscribe_to_grants(&waiter, &holder);
     relay.silence_subscriptions();
     let before = relay.subscriptions();
     until("it listens anew", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         relay.subscriptions() > before
     });
 }
@@ -119,13 +119,13 @@ fn a_subscription_that_fell_silent_is_made_anew() {
 fn a_process_does_not_stay_with_a_primary_that_lost_its_replicas() {
     let moving = Moving::start();
     let (holder, waiter) = (moving.process(), moving.process());
-    listen(&waiter, &holder);
+    subscribe_to_grants(&waiter, &holder);
     moving.old.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     moving.new.command(&["REPLICAOF", "NO", "ONE"]);
-    moving.lead_to(&moving.new);
+    moving.point_to(&moving.new);
     let lease = moving.held_at_the_new_server();
     until("it sees what is held at the new server", || {
-        waiter.live(Duration::from_millis(50));
+        waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key()));
         state.is_ok_and(|state| !state.leases.is_empty())
     });

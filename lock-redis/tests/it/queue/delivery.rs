@@ -5,30 +5,33 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{LockBackend, backend::AcquireRequest};
 use leasehold_redis::RedisBackend;
 
-use super::{SOON, hold, listen, patient, process_channel, release, timed, two};
+use super::{
+    BEFORE_POLL, expect_released, hold, process_channel, push_only_config, subscribe_to_grants,
+    timed, two_processes,
+};
 use crate::support::{
-    RedisServer, Relay, at, cluster::Cluster, defaults, exclusive, granted, id, key,
-    process::Process, server::until, ttl,
+    RedisServer, Relay, cluster::Cluster, defaults, exclusive, expect_granted, id, key,
+    process::Process, server::until, ttl_ms, without_recovery_at,
 };
 
 #[test]
 fn a_push_that_overtakes_its_answer_is_not_lost() {
-    let (_server, holder, waiter) = two(patient);
+    let (_server, holder, waiter) = two_processes(push_only_config);
     // Listening already, so that the first call of the next wait stands in the queue at once.
-    listen(&waiter, &holder);
+    subscribe_to_grants(&waiter, &holder);
     for _ in 0..20 {
         let first = hold(&holder, "k");
         let next = exclusive("k");
-        let waiting = waiter.wait(&next, Duration::from_secs(20));
+        let waiting = waiter.spawn_acquire(&next, Duration::from_secs(20));
         // Lives just long enough to send; the answer stays in the socket beside the push.
         until("it stands in the queue", || {
             waiter.run(tokio::task::yield_now());
             !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
         });
-        release(&holder, &first);
-        let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
-        assert!(took < SOON, "{took:?}");
-        release(&waiter, &next);
+        expect_released(&holder, &first);
+        let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));
+        assert!(took < BEFORE_POLL, "{took:?}");
+        expect_released(&waiter, &next);
     }
 }
 
@@ -39,7 +42,7 @@ fn release_unheard(server: &RedisServer, process: &Process, request: &AcquireReq
     let (backend, request) = (Arc::clone(&process.backend), request.clone());
     process.spawn(async move { backend.release(request.key(), request.id()).await });
     until("the release is at the server", || {
-        process.live(Duration::from_millis(2));
+        process.run_for(Duration::from_millis(2));
         server.info("clients", "blocked_clients").unwrap() != "0"
     });
     let before = server.calls("publish");
@@ -49,15 +52,15 @@ fn release_unheard(server: &RedisServer, process: &Process, request: &AcquireReq
 
 #[test]
 fn a_grant_that_is_mostly_over_when_it_is_heard_is_extended_first() {
-    let (server, other, waiter) = two(patient);
+    let (server, other, waiter) = two_processes(push_only_config);
     let clock = waiter.backend.runtime().clone();
     let first = hold(&waiter, "k");
-    let next = AcquireRequest::new(key("k"), id(), ttl(10_000));
-    let waiting = waiter.queue(&next, 0);
+    let next = AcquireRequest::new(key("k"), id(), ttl_ms(10_000));
+    let waiting = waiter.enqueue(&next, 0);
     release_unheard(&server, &waiter, &first);
-    other.live(Duration::from_millis(5_500));
+    other.run_for(Duration::from_millis(5_500));
     let resumed = clock.now();
-    let grant = waiter.granted(waiting);
+    let grant = waiter.wait_for_grant(waiting);
     assert!(grant.since >= resumed);
     let remaining = other.run(other.backend.inspect(&key("k"))).unwrap().leases[0].remaining;
     assert!(remaining > Duration::from_secs(5), "{remaining:?}");
@@ -65,48 +68,48 @@ fn a_grant_that_is_mostly_over_when_it_is_heard_is_extended_first() {
 
 #[test]
 fn a_grant_that_is_over_when_it_is_heard_is_queued_for_again() {
-    let (server, other, waiter) = two(patient);
+    let (server, other, waiter) = two_processes(push_only_config);
     let first = hold(&waiter, "k");
-    let next = AcquireRequest::new(key("k"), id(), ttl(200));
-    let waiting = waiter.queue(&next, 0);
+    let next = AcquireRequest::new(key("k"), id(), ttl_ms(200));
+    let waiting = waiter.enqueue(&next, 0);
     release_unheard(&server, &waiter, &first);
-    other.live(Duration::from_millis(400));
+    other.run_for(Duration::from_millis(400));
     let between = exclusive("k");
-    let lost = other.run(granted(&*other.backend, &between)).token;
+    let lost = other.run(expect_granted(&*other.backend, &between)).token;
     until("it stands in the queue again", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         !other.run(other.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
-    release(&other, &between);
-    assert!(waiter.granted(waiting).token > lost);
+    expect_released(&other, &between);
+    assert!(waiter.wait_for_grant(waiting).token > lost);
 }
 
 #[test]
 fn a_late_word_of_a_grant_from_before_the_last_answer_is_not_believed() {
-    let (server, holder, waiter) = two(patient);
-    listen(&waiter, &holder);
+    let (server, holder, waiter) = two_processes(push_only_config);
+    subscribe_to_grants(&waiter, &holder);
     let first = hold(&holder, "k");
     let next = exclusive("k");
-    let waiting = waiter.queue(&next, 0);
+    let waiting = waiter.enqueue(&next, 0);
     // Granted long ago, over since, and queued for again: nothing of that lease is left but this
     // word.
     let asked = server.calls("evalsha");
     say_granted(&server, &next, Duration::from_secs(60));
     until("it asks rather than believe it", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         assert!(!waiting.is_finished());
         server.calls("evalsha") > asked
     });
     let state = holder.run(holder.backend.inspect(&key("k"))).unwrap();
     assert_eq!((state.leases.len(), state.waiters.len()), (1, 1));
-    release(&holder, &first);
-    assert!(waiter.granted(waiting).token > state.leases[0].token);
+    expect_released(&holder, &first);
+    assert!(waiter.wait_for_grant(waiting).token > state.leases[0].token);
 }
 
 #[test]
 fn a_grant_pushed_to_nobody_is_given_back() {
-    let (server, process, other) = two(patient);
-    listen(&process, &other);
+    let (server, process, other) = two_processes(push_only_config);
+    subscribe_to_grants(&process, &other);
     stray_is_given_back(&server, &process, &other);
 }
 
@@ -116,7 +119,7 @@ fn stray_is_given_back(server: &RedisServer, process: &Process, other: &Process)
     let stray = hold(other, "stray");
     say_granted(server, &stray, Duration::ZERO);
     until("it is given back", || {
-        process.live(Duration::from_millis(5));
+        process.run_for(Duration::from_millis(5));
         !other.run(other.backend.inspect(stray.key())).unwrap().is_locked()
     });
 }
@@ -136,8 +139,8 @@ fn say_granted(server: &RedisServer, request: &AcquireRequest, ago: Duration) {
 /// by itself.
 #[test]
 fn stale_grant_message_is_ignored() {
-    let (server, process, other) = two(patient);
-    listen(&process, &other);
+    let (server, process, other) = two_processes(push_only_config);
+    subscribe_to_grants(&process, &other);
     let held = hold(&other, "k");
     say_granted(&server, &held, Duration::from_secs(60));
     stray_is_given_back(&server, &process, &other);
@@ -149,11 +152,11 @@ fn stale_grant_message_is_ignored() {
 fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
     let cluster = Cluster::start(3, false);
     let [process, other] = [(); 2].map(|()| Process::start(defaults(cluster.url())));
-    listen(&process, &other);
+    subscribe_to_grants(&process, &other);
     let held = hold(&process, "k");
     for node in &cluster.nodes {
         until("it listens there", || {
-            process.live(Duration::from_millis(5));
+            process.run_for(Duration::from_millis(5));
             !node.server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
         });
         say_granted(&node.server, &held, Duration::from_secs(60));
@@ -167,19 +170,20 @@ fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
 fn a_late_word_of_a_grant_gives_nothing_back_though_the_first_answer_was_lost() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let holder = Process::start(patient(&server));
-    let waiter = Process::start(at(relay.url()).ticket_ttl(Duration::from_secs(60)));
-    listen(&waiter, &holder);
+    let holder = Process::start(push_only_config(&server));
+    let waiter =
+        Process::start(without_recovery_at(relay.url()).ticket_ttl(Duration::from_secs(60)));
+    subscribe_to_grants(&waiter, &holder);
     let (first, next) = (hold(&holder, "k"), exclusive("k"));
     relay.cut_an_answer();
-    let waiting = waiter.wait(&next, Duration::from_secs(20));
+    let waiting = waiter.spawn_acquire(&next, Duration::from_secs(20));
     until("it is queued", || {
         waiter.run(tokio::task::yield_now());
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
     until("its answer is lost", || relay.uncut() == 0);
-    release(&holder, &first);
-    waiter.granted(waiting);
+    expect_released(&holder, &first);
+    waiter.wait_for_grant(waiting);
     say_granted(&server, &next, Duration::ZERO);
     stray_is_given_back(&server, &waiter, &holder);
     assert!(holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
@@ -195,10 +199,10 @@ fn without_any_message_a_waiter_finds_the_key_free_by_polling() {
         .ticket_ttl(Duration::from_millis(600));
     let process = Process::start(mute);
     let first = hold(&process, "k");
-    let waiting = process.queue(&exclusive("k"), 0);
-    release(&process, &first);
-    let (_grant, took) = timed(&process, || process.granted(waiting));
-    assert!(took < SOON, "{took:?}");
+    let waiting = process.enqueue(&exclusive("k"), 0);
+    expect_released(&process, &first);
+    let (_grant, took) = timed(&process, || process.wait_for_grant(waiting));
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 /// A waiter whose user may do everything but listen.
@@ -212,13 +216,13 @@ fn deaf(server: &RedisServer, ticket: Duration) -> Process {
 #[test]
 fn nobody_stands_in_the_queue_before_its_process_is_known_to_listen() {
     let server = RedisServer::start();
-    let holder = Process::start(patient(&server));
+    let holder = Process::start(push_only_config(&server));
     let waiter = deaf(&server, Duration::from_secs(60));
     let first = hold(&holder, "k");
-    let waiting = waiter.wait(&exclusive("k"), Duration::from_secs(600));
+    let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(600));
     // The second refusal comes well after whatever followed the first answer.
     until("it tried to listen twice", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         let stats = server.info("commandstats", "cmdstat_subscribe").unwrap_or_default();
         let refused = stats.split("rejected_calls=").nth(1).and_then(|rest| rest.split(',').next());
         refused.is_some_and(|refused| refused.parse::<u32>().unwrap() >= 2)
@@ -227,39 +231,39 @@ fn nobody_stands_in_the_queue_before_its_process_is_known_to_listen() {
     assert_eq!(state.waiters.len(), 0);
     server.command(&["ACL", "SETUSER", "deaf", "+subscribe"]);
     until("it stands in the queue", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
-    release(&holder, &first);
-    let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
-    assert!(took < SOON, "{took:?}");
+    expect_released(&holder, &first);
+    let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 #[test]
 fn a_process_that_may_not_listen_is_granted_by_trying_again() {
     let server = RedisServer::start();
-    let holder = Process::start(patient(&server));
+    let holder = Process::start(push_only_config(&server));
     let waiter = deaf(&server, Duration::from_millis(600));
     let first = hold(&holder, "k");
-    let waiting = waiter.wait(&exclusive("k"), Duration::from_secs(600));
-    waiter.live(Duration::from_millis(50));
-    release(&holder, &first);
-    let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
-    assert!(took < SOON, "{took:?}");
+    let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(600));
+    waiter.run_for(Duration::from_millis(50));
+    expect_released(&holder, &first);
+    let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 /// A replica repeats what is published on its primary: who listens there would hear of grants that
 /// are not made.
 #[test]
 fn a_grant_is_said_only_where_its_listeners_are_counted() {
-    let (server, holder, waiter) = two(patient);
+    let (server, holder, waiter) = two_processes(push_only_config);
     let replica = RedisServer::replica_of(&server);
     let mut there = replica.client();
     there.call(&["PSUBSCRIBE", "lh:process:*"]).unwrap();
     let held = hold(&holder, "k");
-    let waiting = waiter.queue(&exclusive("k"), 0);
-    release(&holder, &held);
-    waiter.granted(waiting);
+    let waiting = waiter.enqueue(&exclusive("k"), 0);
+    expect_released(&holder, &held);
+    waiter.wait_for_grant(waiting);
     server.command(&["PUBLISH", "lh:process:end", "end"]);
     assert_eq!(there.read().unwrap().list().pop().unwrap().text(), "end");
 }

@@ -5,33 +5,38 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use leasehold::{Config, LockBackend, Locker, Loss};
 
-use super::{SOON, hold, listen, listen_for_revocations, patient, release, timed, two};
-use crate::support::{RedisServer, builder, exclusive, key, process::Process, server::until};
+use super::{
+    BEFORE_POLL, expect_released, hold, push_only_config, subscribe_to_grants, timed,
+    two_processes, wait_for_revocation_subscription,
+};
+use crate::support::{
+    RedisServer, exclusive, key, process::Process, server::until, without_recovery,
+};
 
 #[test]
 fn the_backend_listens_for_grants_again_on_a_new_executor() {
-    let (_server, holder, waiter) = two(patient);
-    listen(&waiter, &holder);
+    let (_server, holder, waiter) = two_processes(push_only_config);
+    subscribe_to_grants(&waiter, &holder);
     let waiter = waiter.on_a_new_executor();
     let held = hold(&holder, "k");
-    let waiting = waiter.queue(&exclusive("k"), 0);
-    release(&holder, &held);
-    let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
-    assert!(took < SOON, "{took:?}");
+    let waiting = waiter.enqueue(&exclusive("k"), 0);
+    expect_released(&holder, &held);
+    let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 #[test]
 fn the_backend_listens_for_revocations_again_on_a_new_executor() {
-    let (server, holder, operator) = two(patient);
+    let (server, holder, operator) = two_processes(push_only_config);
     let locker = Locker::from_arc(Arc::clone(&holder.backend), Config::default());
     holder.run(async { drop(locker.acquire("before").await.unwrap()) });
     let holder = holder.on_a_new_executor();
     let guard = holder.run(locker.lock("k").acquire()).unwrap();
-    listen_for_revocations(&holder, &server);
+    wait_for_revocation_subscription(&holder, &server);
     assert_eq!(operator.run(locker_of(&operator.backend).revoke("k")).unwrap().leases, 1);
     let (loss, took) = timed(&holder, || holder.run(guard.lost()));
     assert_eq!(loss, Loss::Revoked);
-    assert!(took < SOON, "{took:?}");
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 fn locker_of(
@@ -42,13 +47,13 @@ fn locker_of(
 
 #[test]
 fn a_dropped_wait_leaves_the_queue_all_the_same() {
-    let (_server, holder, waiter) = two(patient);
+    let (_server, holder, waiter) = two_processes(push_only_config);
     let _held = hold(&holder, "k");
     let waiter = waiter.on_a_new_executor();
-    let waiting = waiter.queue(&exclusive("k"), 0);
+    let waiting = waiter.enqueue(&exclusive("k"), 0);
     waiting.abort();
     until("it has left", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
 }
@@ -56,10 +61,10 @@ fn a_dropped_wait_leaves_the_queue_all_the_same() {
 /// A process whose attempt to connect hangs: the server stands still.
 fn connecting() -> (RedisServer, Process) {
     let server = RedisServer::start();
-    let process = Process::start(builder(&server).lanes(1));
+    let process = Process::start(without_recovery(&server).lanes(1));
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     // It was closed by then; the process only has to live to notice.
-    process.live(Duration::from_millis(10));
+    process.run_for(Duration::from_millis(10));
     server.pause();
     process.run(async {
         let key = key("k");
@@ -78,12 +83,12 @@ fn a_caller_connects_again_if_the_attempt_ends_with_another_executor() {
     let elsewhere = Process::start_with(Arc::clone(&process.backend));
     let backend = Arc::clone(&process.backend);
     let waiting = elsewhere.spawn(async move { backend.inspect(&key("k")).await });
-    elsewhere.live(Duration::from_millis(50));
+    elsewhere.run_for(Duration::from_millis(50));
     drop(process);
     server.resume();
     let (state, took) = timed(&elsewhere, || elsewhere.run(waiting));
     assert!(state.unwrap().is_ok());
-    assert!(took < SOON, "{took:?}");
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 /// It was asked for, and the executor ended before it began.
@@ -91,13 +96,13 @@ fn a_caller_connects_again_if_the_attempt_ends_with_another_executor() {
 fn an_attempt_to_connect_that_never_began_is_made_by_the_next() {
     let server = RedisServer::start();
     // Its connection ended with its first executor.
-    let process = Process::start(builder(&server).lanes(1)).on_a_new_executor();
+    let process = Process::start(without_recovery(&server).lanes(1)).on_a_new_executor();
     let asked = process.run(async { process.backend.inspect(&key("k")).now_or_never() });
     assert!(asked.is_none());
     let process = process.on_a_new_executor();
     let (state, took) = timed(&process, || process.run(process.backend.inspect(&key("k"))));
     assert!(state.is_ok(), "{state:?}");
-    assert!(took < SOON, "{took:?}");
+    assert!(took < BEFORE_POLL, "{took:?}");
 }
 
 /// The pool counts such an attempt as on its way for ever, and would make no other.
@@ -114,13 +119,13 @@ fn an_attempt_to_connect_that_ended_with_it_is_made_again() {
 fn an_attempt_to_connect_that_stands_still_is_made_elsewhere() {
     let server = RedisServer::start();
     let short = Duration::from_millis(500);
-    let config = builder(&server).response_timeout(short).connection_timeout(short);
+    let config = without_recovery(&server).response_timeout(short).connection_timeout(short);
     let process = Process::start(config.lanes(1));
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     // It was closed by then; the process only has to live to notice. Its attempt to connect can't
     // end.
     server.pause();
-    process.live(Duration::from_millis(10));
+    process.run_for(Duration::from_millis(10));
     let asked = process.run(async { process.backend.inspect(&key("k")).now_or_never() });
     assert!(asked.is_none());
     server.resume();
@@ -139,7 +144,8 @@ fn an_attempt_to_connect_that_stands_still_is_made_elsewhere() {
 #[test]
 fn a_connection_whose_executor_stands_still_is_replaced_after_a_group() {
     let server = RedisServer::start();
-    let config = builder(&server).client_name("ours").response_timeout(Duration::from_secs(1));
+    let config =
+        without_recovery(&server).client_name("ours").response_timeout(Duration::from_secs(1));
     let process = Process::start(config);
     let elsewhere = Process::start_with(Arc::clone(&process.backend));
     let (backend, [a, b]) = (&elsewhere.backend, [exclusive("a"), exclusive("b")]);
@@ -149,7 +155,7 @@ fn a_connection_whose_executor_stands_still_is_replaced_after_a_group() {
     until("it has a second connection", || {
         // One poll begins to connect. An operation that timed out would replace the connection too.
         let _unanswered = elsewhere.run(async { backend.inspect(a.key()).now_or_never() });
-        elsewhere.live(Duration::from_millis(2));
+        elsewhere.run_for(Duration::from_millis(2));
         server.command(&["CLIENT", "LIST"]).text().matches(" name=ours ").count() > 1
     });
 }

@@ -7,16 +7,18 @@ use leasehold::{
     backend::{AcquireRequest, TryAcquire},
 };
 
-use super::{hold, patient, two};
-use crate::support::{exclusive, granted, held, id, key, server::until, shared, ttl};
+use super::{hold, push_only_config, two_processes};
+use crate::support::{
+    exclusive, expect_granted, expect_held, id, key, server::until, shared, ttl_ms,
+};
 
 #[test]
 fn another_limit_is_refused_without_a_walk_over_the_queue() {
-    let (server, holder, waiter) = two(patient);
+    let (server, holder, waiter) = two_processes(push_only_config);
     hold(&holder, "k");
     let mut looks = Vec::new();
     for ahead in 0..6 {
-        let _waiting = waiter.queue(&shared("k", 1, 3), ahead);
+        let _waiting = waiter.enqueue(&shared("k", 1, 3), ahead);
         server.command(&["CONFIG", "RESETSTAT"]);
         let refused = holder.run(holder.backend.try_acquire(&shared("k", 1, 4))).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::LimitMismatch);
@@ -27,10 +29,10 @@ fn another_limit_is_refused_without_a_walk_over_the_queue() {
 
 #[test]
 fn waiters_that_are_gone_from_the_server_refuse_no_other_limit() {
-    let (server, holder, waiter) = two(patient);
-    let short = AcquireRequest::new(key("k"), id(), ttl(500));
-    holder.run(granted(&*holder.backend, &short));
-    let _waiting = waiter.queue(&shared("k", 1, 3), 0);
+    let (server, holder, waiter) = two_processes(push_only_config);
+    let short = AcquireRequest::new(key("k"), id(), ttl_ms(500));
+    holder.run(expect_granted(&*holder.backend, &short));
+    let _waiting = waiter.enqueue(&shared("k", 1, 3), 0);
     server.command(&["DEL", "lh:{k}:w"]);
     until("the key is free for a permit under another limit", || {
         let tried = holder.run(holder.backend.try_acquire(&shared("k", 1, 4)));
@@ -40,14 +42,14 @@ fn waiters_that_are_gone_from_the_server_refuse_no_other_limit() {
 
 #[test]
 fn a_refused_request_extends_no_lease() {
-    let (_server, holder, _other) = two(patient);
+    let (_server, holder, _other) = two_processes(push_only_config);
     let both = vec![key("a"), key("b")];
-    let request = AcquireRequest::for_keys(both, exclusive("a").id(), ttl(30_000)).unwrap();
+    let request = AcquireRequest::for_keys(both, exclusive("a").id(), ttl_ms(30_000)).unwrap();
     let request = request.with_min_hold(Duration::from_secs(20)).unwrap();
-    holder.run(granted(&*holder.backend, &request));
+    holder.run(expect_granted(&*holder.backend, &request));
     holder.run(holder.backend.release(&key("b"), request.id())).unwrap();
     let remaining = || holder.run(holder.backend.inspect(&key("a"))).unwrap().leases[0].remaining;
     let before = remaining();
-    holder.run(held(&*holder.backend, &request));
+    holder.run(expect_held(&*holder.backend, &request));
     assert!(remaining() <= before);
 }

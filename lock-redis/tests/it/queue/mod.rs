@@ -1,14 +1,14 @@
 //! Waiting, rule by rule: several processes on one real server, each of which can stand still.
 
-mod administering;
+mod admin;
 mod connections;
-mod crowds;
-mod dead;
+mod dead_waiters;
 mod delivery;
-mod ending;
 mod executors;
-mod granting;
+mod failed_waits;
+mod handoff;
 mod limits;
+mod many_waiters;
 
 use std::time::Duration;
 
@@ -16,28 +16,29 @@ use leasehold::{LockBackend, backend::AcquireRequest};
 use leasehold_redis::RedisConfig;
 
 use crate::support::{
-    RedisServer, builder, exclusive, granted,
-    process::{Process, release},
+    RedisServer, exclusive, expect_granted,
+    process::{Process, expect_released},
     server::until,
+    without_recovery,
 };
 
 /// Sooner than a patient waiter looks by itself, which is after 18 s at the earliest.
-const SOON: Duration = Duration::from_secs(15);
+const BEFORE_POLL: Duration = Duration::from_secs(15);
 
-fn two(config: impl Fn(&RedisServer) -> RedisConfig) -> (RedisServer, Process, Process) {
+fn two_processes(config: impl Fn(&RedisServer) -> RedisConfig) -> (RedisServer, Process, Process) {
     let server = RedisServer::start();
     let (one, other) = (Process::start(config(&server)), Process::start(config(&server)));
     (server, one, other)
 }
 
 /// Waiters that look by themselves so rarely that only a push wakes them in time.
-fn patient(server: &RedisServer) -> RedisConfig {
-    builder(server).ticket_ttl(Duration::from_secs(60))
+fn push_only_config(server: &RedisServer) -> RedisConfig {
+    without_recovery(server).ticket_ttl(Duration::from_secs(60))
 }
 
 fn hold(process: &Process, name: &str) -> AcquireRequest {
     let request = exclusive(name);
-    process.run(granted(&*process.backend, &request));
+    process.run(expect_granted(&*process.backend, &request));
     request
 }
 
@@ -50,9 +51,9 @@ fn timed<T>(process: &Process, work: impl FnOnce() -> T) -> (T, Duration) {
 }
 
 /// Lives until it would hear of a revocation.
-fn listen_for_revocations(process: &Process, server: &RedisServer) {
+fn wait_for_revocation_subscription(process: &Process, server: &RedisServer) {
     until("it listens for revocations", || {
-        process.live(Duration::from_millis(5));
+        process.run_for(Duration::from_millis(5));
         server.command(&["PUBSUB", "NUMSUB", "lh:revoked"]).list().pop().unwrap().int() == 1
     });
 }
@@ -63,9 +64,9 @@ fn process_channel(server: &RedisServer) -> String {
 }
 
 /// Lets the process wait once, so that it listens from now on and is not told anew.
-fn listen(process: &Process, other: &Process) {
+fn subscribe_to_grants(process: &Process, other: &Process) {
     let warm = hold(other, "warm");
-    let waiting = process.queue(&exclusive("warm"), 0);
-    release(other, &warm);
-    process.granted(waiting);
+    let waiting = process.enqueue(&exclusive("warm"), 0);
+    expect_released(other, &warm);
+    process.wait_for_grant(waiting);
 }

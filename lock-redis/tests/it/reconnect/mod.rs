@@ -1,10 +1,10 @@
 //! Nobody notices the connection: whatever ends it, operations go on over the next one, for as long
 //! as their callers have time.
 
-mod connecting;
-mod crowd;
-mod ended;
-mod forgotten;
+mod bursts;
+mod closed;
+mod connect;
+mod lost_release;
 mod outage;
-mod overtaken;
-mod repeated;
+mod release_order;
+mod retries;

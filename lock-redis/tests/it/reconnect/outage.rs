@@ -6,8 +6,8 @@ use leasehold::{Effect, ErrorKind, LockBackend as _, Locker, Release, backend::A
 use leasehold_redis::RedisBackend;
 
 use crate::support::{
-    RedisServer, Relay, builder, defaults, eventually, exclusive, granted, granted_after_recovery,
-    key, process::Process, server::until,
+    RedisServer, Relay, defaults, eventually, exclusive, expect_granted, key, process::Process,
+    server::until, wait_until_granted, without_recovery,
 };
 
 /// Does this to the server after a while, with everything else going on.
@@ -38,12 +38,12 @@ async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
     let mine = exclusive("mine");
-    granted(&backend, &mine).await;
+    expect_granted(&backend, &mine).await;
     kill_noticeably(&mut server, &backend).await;
     let starting = later(server, RedisServer::start_again);
     let request = exclusive("k");
     backend.try_acquire(&request).await.unwrap();
-    granted_after_recovery(&backend, &request).await;
+    wait_until_granted(&backend, &request).await;
     // It had nothing stored, so this lease was reclaimed.
     assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::Released);
     drop(starting.join().unwrap());
@@ -83,17 +83,17 @@ async fn a_wait_that_never_reaches_the_server_ends_at_its_deadline_and_says_why(
 #[test]
 fn an_outage_is_never_reported_as_contention() {
     let server = RedisServer::start();
-    let config = |server| builder(server).ticket_ttl(Duration::from_millis(300));
+    let config = |server| without_recovery(server).ticket_ttl(Duration::from_millis(300));
     let (holder, waiter) = (Process::start(config(&server)), Process::start(config(&server)));
     let held = exclusive("k");
-    holder.run(granted(&*holder.backend, &held));
-    let waiting = waiter.wait(&exclusive("k"), Duration::from_secs(2));
+    holder.run(expect_granted(&*holder.backend, &held));
+    let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(2));
     until("it stands in the queue", || {
-        waiter.live(Duration::from_millis(5));
+        waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(held.key())).unwrap().waiters.is_empty()
     });
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let error = waiter.ended(waiting).unwrap_err();
+    let error = waiter.join(waiting).unwrap_err();
     assert_eq!(
         (error.kind(), error.effect(), error.code()),
         (ErrorKind::Unavailable, Effect::None, Some("OOM")),
@@ -101,8 +101,8 @@ fn an_outage_is_never_reported_as_contention() {
     );
     // Nor is contention reported as an outage, once it is over.
     server.command(&["CONFIG", "SET", "maxmemory", "0"]);
-    let waiting = waiter.wait(&exclusive("k"), Duration::from_millis(300));
-    assert!(matches!(waiter.ended(waiting), Ok(Acquire::TimedOut(_))));
+    let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_millis(300));
+    assert!(matches!(waiter.join(waiting), Ok(Acquire::TimedOut(_))));
 }
 
 /// The name of a server that moves: the old one is stopped first.
@@ -111,16 +111,16 @@ async fn once_the_old_server_is_stopped_its_address_is_looked_up_again() {
     let (mut old, new) = (RedisServer::start(), RedisServer::start());
     let folder = tempfile::tempdir().unwrap();
     let address = folder.path().join("primary");
-    let lead_to = |server: &RedisServer| {
-        let _none = std::fs::remove_file(&address);
+    let point_to = |server: &RedisServer| {
+        let _may_not_exist = std::fs::remove_file(&address);
         std::os::unix::fs::symlink(server.url().replace("redis+unix://", ""), &address).unwrap();
     };
-    lead_to(&old);
+    point_to(&old);
     let url = format!("redis+unix://{}", address.display());
     let locker = Locker::new(RedisBackend::builder(url).connect().await.unwrap());
     drop(locker.lock("before").await.unwrap());
     old.kill();
-    lead_to(&new);
+    point_to(&new);
     let _guard = locker.lock("after").await.unwrap();
     assert!(new.names().contains(&"lh:{after}".to_owned()));
 }
@@ -142,9 +142,9 @@ async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() 
         } else {
             server.kill();
         }
-        let began = locker.runtime().now();
+        let started = locker.runtime().now();
         let left = locker.shutdown(Duration::from_secs(10)).await;
-        let took = locker.runtime().now().since(began);
+        let took = locker.runtime().now().since(started);
         assert!(took < Duration::from_secs(5), "{took:?}");
         assert!(left.taken_away.is_empty());
         assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
@@ -161,9 +161,9 @@ async fn a_silent_server_is_dialled_each_second_after_its_connection_has_ended()
     relay.partition();
     backend.inspect(&key("k")).await.unwrap_err();
     backend.runtime().sleep(Duration::from_millis(200)).await;
-    let (before, began) = (relay.connections(), backend.runtime().now());
+    let (before, started) = (relay.connections(), backend.runtime().now());
     relay.disconnect();
     eventually("it has dialled three times", async || relay.connections() >= before + 3).await;
-    let took = backend.runtime().now().since(began);
+    let took = backend.runtime().now().since(started);
     assert!(took < Duration::from_secs(4), "{took:?}");
 }

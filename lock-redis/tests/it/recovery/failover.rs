@@ -12,7 +12,7 @@ pub(super) struct Address(tempfile::TempDir);
 impl Address {
     pub(super) fn of(server: &RedisServer) -> Self {
         let address = Self(tempfile::tempdir().unwrap());
-        address.lead_to(server);
+        address.point_to(server);
         address
     }
 
@@ -20,8 +20,8 @@ impl Address {
         self.0.path().join("s")
     }
 
-    pub(super) fn lead_to(&self, server: &RedisServer) {
-        let _none = std::fs::remove_file(self.path());
+    pub(super) fn point_to(&self, server: &RedisServer) {
+        let _may_not_exist = std::fs::remove_file(self.path());
         symlink(server.url().replace("redis+unix://", ""), self.path()).unwrap();
     }
 
@@ -30,7 +30,7 @@ impl Address {
     }
 
     fn config(&self) -> RedisConfig {
-        at(self.url()).quarantine_margin(SECOND * 6)
+        defaults(self.url()).quarantine_margin(SECOND * 6)
     }
 }
 
@@ -46,12 +46,12 @@ fn leases_come_along_when_an_address_moves_to_another_server() {
     let address = Address::of(&old);
     let holder = Process::start(address.config());
     let request = lease("k", 30);
-    holder.run(granted(&*holder.backend, &request));
-    address.lead_to(&new);
+    holder.run(expect_granted(&*holder.backend, &request));
+    address.point_to(&new);
     hang_up(&old);
-    holder.live(SECOND);
+    holder.run_for(SECOND);
     let next = Process::start(address.config());
-    next.run(is_held(&next.backend, "k"));
-    let extended = holder.run(holder.backend.extend(&key("k"), request.id(), ttl(40_000)));
+    next.run(assert_held(&next.backend, "k"));
+    let extended = holder.run(holder.backend.extend(&key("k"), request.id(), ttl_ms(40_000)));
     assert_eq!(extended.unwrap(), Extension::Extended);
 }

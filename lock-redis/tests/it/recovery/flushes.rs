@@ -13,7 +13,7 @@ async fn stays_held(backend: &dyn LockBackend, name: &str) {
         matches!(backend.try_acquire(&lease("free", 1)).await, Ok(TryAcquire::Granted(_)))
     })
     .await;
-    assert_eq!(held(backend, &lease(name, 30)).await.reason, ContentionReason::Lease);
+    assert_eq!(expect_held(backend, &lease(name, 30)).await.reason, ContentionReason::Lease);
 }
 
 /// The other process has come first, so it does not remember the holder yet.
@@ -23,8 +23,8 @@ async fn no_held_key_is_granted_after_a_flush() {
         let (server, request) = (RedisServer::start(), lease("k", 30));
         let other = config(&server).connect().await.unwrap();
         let holder = config(&server).connect().await.unwrap();
-        granted(&other, &lease("other", 30)).await;
-        granted(&holder, &request).await;
+        expect_granted(&other, &lease("other", 30)).await;
+        expect_granted(&holder, &request).await;
         server.command(flush);
         stays_held(&other, "k").await;
         assert_eq!(holder.release(request.key(), request.id()).await.unwrap(), Release::Released);

@@ -26,7 +26,7 @@ async fn processes(server: &RedisServer, count: usize) -> Vec<RedisBackend> {
 async fn hold(backend: &RedisBackend, names: impl Iterator<Item = String>, seconds: u64) {
     let requests: Vec<_> = names.map(|name| lease(&name, seconds)).collect();
     for some in requests.chunks(500) {
-        join_all(some.iter().map(|request| granted(backend, request))).await;
+        join_all(some.iter().map(|request| expect_granted(backend, request))).await;
     }
 }
 
@@ -39,12 +39,12 @@ async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
             hold(backend, (0..leases).map(|it| format!("{number}:{it}")), 3_600).await;
         }
         // Two heartbeats, in which each has copied the manifests of the others.
-        pass(&all[0], SECOND * 7).await;
-        let (began, before) =
+        sleep(&all[0], SECOND * 7).await;
+        let (started, before) =
             (all[0].runtime().now(), stat(&server, "stats", "total_net_output_bytes"));
-        pass(&all[0], SECOND * 6).await;
+        sleep(&all[0], SECOND * 6).await;
         let sent = stat(&server, "stats", "total_net_output_bytes") - before;
-        let rate = sent as f64 / all[0].runtime().now().since(began).as_secs_f64();
+        let rate = sent as f64 / all[0].runtime().now().since(started).as_secs_f64();
         assert!(rate < 3_000.0 * count as f64, "{rate} bytes a second for {leases} leases each");
     }
 }
@@ -105,13 +105,13 @@ fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
         }
         restart(&mut server, with_data);
         let next = witness.get_or_insert_with(|| block_on(config(&server).connect()).unwrap());
-        let took = block_on(opens(next));
+        let took = block_on(wait_out_quarantine(next));
         assert!(took < Duration::from_millis(6_500), "{took:?}");
         for number in (0..6_000).step_by(199) {
-            block_on(is_held(next, &format!("k{number}")));
+            block_on(assert_held(next, &format!("k{number}")));
         }
         // It reads the list again.
-        block_on(pass(next, SECOND * 4));
+        block_on(sleep(next, SECOND * 4));
     }
 }
 
@@ -135,18 +135,18 @@ async fn renewals_go_on_beside_any_number_of_absent_processes() {
         let mut server = RedisServer::start();
         let backend = config(&server).connect().await.unwrap();
         let request = lease("k", 30);
-        granted(&backend, &request).await;
+        expect_granted(&backend, &request).await;
         clone_process(&server, absent);
         server.restart_with_data();
         until("it is back", || server.calls("zadd") > 0);
-        let began = backend.runtime().now();
+        let started = backend.runtime().now();
         backend
             .extend(request.key(), request.id(), request.ttl())
             .await
             .unwrap()
             .or_lost()
             .unwrap();
-        let took = backend.runtime().now().since(began);
+        let took = backend.runtime().now().since(started);
         assert!(took < Duration::from_millis(1_500), "{took:?} beside {absent}");
     }
 }
@@ -156,7 +156,7 @@ async fn commands_until_open(count: usize) -> u64 {
     let mut server = RedisServer::start();
     let all = processes(&server, count).await;
     for (number, backend) in all.iter().enumerate() {
-        granted(backend, &lease(&number.to_string(), 600)).await;
+        expect_granted(backend, &lease(&number.to_string(), 600)).await;
     }
     // Two heartbeats, in which each has copied the manifests of the others.
     runtime().sleep(SECOND * 7).await;

@@ -1,15 +1,15 @@
 //! A server that may have lost data: who holds something says so again, and new locks come a second
 //! later.
 
-mod connecting;
+mod connect;
 mod drill;
 mod failover;
 mod flushes;
-mod late;
+mod late_reclaim;
 mod manifests;
 mod modes;
+mod paused_holders;
 mod restart;
-mod silent;
 mod unconfirmed_primary;
 
 use std::time::Duration;
@@ -20,21 +20,19 @@ use leasehold::{
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 
-use crate::support::{RedisServer, granted, held, id, key, process::Process, ttl};
+use crate::support::{
+    RedisServer, defaults, expect_granted, expect_held, id, key, process::Process, ttl_ms,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// As a service connects, with time enough for a busy machine.
 fn config(server: &RedisServer) -> RedisConfig {
-    at(server.url())
-}
-
-fn at(url: String) -> RedisConfig {
-    RedisBackend::builder(url).response_timeout(SECOND * 5).connection_timeout(SECOND * 5)
+    defaults(server.url())
 }
 
 fn lease(name: &str, seconds: u64) -> AcquireRequest {
-    AcquireRequest::new(key(name), id(), ttl(seconds * 1_000))
+    AcquireRequest::new(key(name), id(), ttl_ms(seconds * 1_000))
 }
 
 /// Kills the server and starts it again.
@@ -47,22 +45,26 @@ fn restart(server: &mut RedisServer, with_data: bool) {
 }
 
 /// Waits for a free key until it is granted; how long that took.
-async fn opens(backend: &RedisBackend) -> Duration {
-    let began = backend.runtime().now();
-    let acquired = backend.acquire(&lease("free", 1), began + SECOND * 60).await.unwrap();
+async fn wait_out_quarantine(backend: &RedisBackend) -> Duration {
+    let started = backend.runtime().now();
+    let acquired = backend.acquire(&lease("free", 1), started + SECOND * 60).await.unwrap();
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
-    backend.runtime().now().since(began)
+    backend.runtime().now().since(started)
 }
 
 /// Who is listed on the server as somebody who may hold something.
-fn listed(server: &RedisServer) -> usize {
+fn registered_count(server: &RedisServer) -> usize {
     server.command(&["ZRANGE", "lh:here", "0", "-1"]).list().len()
 }
 
-async fn is_held(backend: &RedisBackend, name: &str) {
-    assert_eq!(held(backend, &lease(name, 1)).await.reason, ContentionReason::Lease, "{name}");
+async fn assert_held(backend: &RedisBackend, name: &str) {
+    assert_eq!(
+        expect_held(backend, &lease(name, 1)).await.reason,
+        ContentionReason::Lease,
+        "{name}"
+    );
 }
 
-async fn pass(backend: &RedisBackend, time: Duration) {
+async fn sleep(backend: &RedisBackend, time: Duration) {
     backend.runtime().sleep(time).await;
 }

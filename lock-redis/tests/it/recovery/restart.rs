@@ -14,11 +14,11 @@ use crate::support::shared;
 async fn a_new_server_grants_a_moment_after_connecting_and_to_the_next_at_once() {
     let server = RedisServer::start();
     for longest in [2_500, 500] {
-        let began = crate::support::runtime();
-        let before = began.now();
+        let started = crate::support::runtime();
+        let before = started.now();
         let backend = config(&server).connect().await.unwrap();
-        granted(&backend, &lease(&longest.to_string(), 30)).await;
-        let took = began.now().since(before);
+        expect_granted(&backend, &lease(&longest.to_string(), 30)).await;
+        let took = started.now().since(before);
         assert!(took < Duration::from_millis(longest), "{took:?}");
     }
 }
@@ -32,14 +32,14 @@ async fn leases_outlive_a_restart_and_new_ones_come_within_three_seconds() {
         let writer = lease("writer", 30);
         let reader = lease("reader", 30).with_mode(Mode::READ, 1).unwrap();
         let permits = shared("permits", 2, 3);
-        let both = AcquireRequest::for_keys([key("a"), key("b")], id(), ttl(30_000)).unwrap();
+        let both = AcquireRequest::for_keys([key("a"), key("b")], id(), ttl_ms(30_000)).unwrap();
         let held = [&writer, &reader, &permits, &both];
         let mut tokens = Vec::new();
         for request in held {
-            tokens.push(granted(&mine, request).await.token);
+            tokens.push(expect_granted(&mine, request).await.token);
         }
         let fewer = shared("fewer", 3, 3);
-        granted(&mine, &fewer).await;
+        expect_granted(&mine, &fewer).await;
         let kept = mine.keep_permits(fewer.key(), fewer.id(), 2).await.unwrap();
         assert_eq!(kept, Downgrade::Downgraded);
         let states = async || {
@@ -49,10 +49,10 @@ async fn leases_outlive_a_restart_and_new_ones_come_within_three_seconds() {
         let before = states().await;
 
         restart(&mut server, with_data);
-        let took = opens(&other).await;
+        let took = wait_out_quarantine(&other).await;
         assert!(took < SECOND * 3, "with data: {with_data}, {took:?}");
         for name in ["writer", "reader", "a", "b"] {
-            is_held(&other, name).await;
+            assert_held(&other, name).await;
         }
         let after = states().await;
         for (before, after) in before.iter().zip(&after) {
@@ -63,13 +63,13 @@ async fn leases_outlive_a_restart_and_new_ones_come_within_three_seconds() {
             assert_eq!(terms(&after), terms(&before));
             assert!(after.age >= before.age && after.remaining <= before.remaining);
         }
-        let next = granted(&other, &lease("next", 1)).await.token;
+        let next = expect_granted(&other, &lease("next", 1)).await.token;
         assert!(tokens.iter().all(|token| *token < next));
         for (request, token) in held.into_iter().zip(tokens) {
             let again = mine.try_acquire(request).await.unwrap();
             assert!(matches!(again, TryAcquire::Granted(again) if again.token == token));
             for key in request.keys() {
-                let extended = mine.extend(key, request.id(), ttl(40_000)).await.unwrap();
+                let extended = mine.extend(key, request.id(), ttl_ms(40_000)).await.unwrap();
                 assert_eq!(extended, Extension::Extended);
                 let released = mine.release(key, request.id()).await.unwrap();
                 assert_eq!(released, Release::Released);
@@ -87,7 +87,7 @@ async fn what_was_released_or_revoked_does_not_come_back() {
     let [released, revoked] = [lease("released", 30), lease("revoked", 30)];
     let hold = lease("hold", 30).with_min_hold(SECOND * 20).unwrap();
     for request in [&released, &revoked, &hold] {
-        granted(&mine, request).await;
+        expect_granted(&mine, request).await;
     }
     for request in [&released, &hold] {
         mine.release(request.key(), request.id()).await.unwrap();
@@ -95,11 +95,11 @@ async fn what_was_released_or_revoked_does_not_come_back() {
     // Nobody of that process listens: it does not hear of it.
     assert_eq!(other.revoke(&key("revoked")).await.unwrap().leases, 1);
     server.restart_with_data();
-    opens(&other).await;
+    wait_out_quarantine(&other).await;
     for name in ["released", "revoked"] {
-        granted(&other, &lease(name, 1)).await;
+        expect_granted(&other, &lease(name, 1)).await;
     }
-    is_held(&other, "hold").await;
+    assert_held(&other, "hold").await;
     assert!(other.inspect(&key("hold")).await.unwrap().leases[0].released);
 }
 
@@ -108,25 +108,25 @@ async fn a_process_that_holds_nothing_is_not_registered() {
     let mut server = RedisServer::start();
     let backend = Arc::new(config(&server).connect().await.unwrap());
     let request = lease("k", 30);
-    assert_eq!(listed(&server), 0);
-    granted(&backend, &request).await;
-    assert_eq!(listed(&server), 1);
-    pass(&backend, SECOND * 4).await;
-    assert_eq!(listed(&server), 1, "for as long as it does");
+    assert_eq!(registered_count(&server), 0);
+    expect_granted(&backend, &request).await;
+    assert_eq!(registered_count(&server), 1);
+    sleep(&backend, SECOND * 4).await;
+    assert_eq!(registered_count(&server), 1, "for as long as it does");
     backend.release(&key("k"), request.id()).await.unwrap();
     // It says so at its next beat; at once if it is told that this is the end.
-    pass(&backend, SECOND * 4).await;
-    assert_eq!(listed(&server), 0);
+    sleep(&backend, SECOND * 4).await;
+    assert_eq!(registered_count(&server), 0);
     let locker = Locker::new(Arc::clone(&backend));
     let guard = locker.acquire("k").await.unwrap();
-    assert_eq!(listed(&server), 1);
+    assert_eq!(registered_count(&server), 1);
     guard.release().await.unwrap();
     assert!(locker.shutdown(SECOND).await.is_clean());
-    assert_eq!(listed(&server), 0);
+    assert_eq!(registered_count(&server), 0);
     drop((locker, backend));
     server.restart_with_data();
     let next = config(&server).connect().await.unwrap();
-    granted(&next, &lease("k", 1)).await;
+    expect_granted(&next, &lease("k", 1)).await;
 }
 
 #[tokio::test]
@@ -134,13 +134,13 @@ async fn a_full_quarantine_waits_for_every_lease_there_can_have_been() {
     let server = RedisServer::start();
     let config = || config(&server).max_ttl(SECOND * 5).quarantine_margin(SECOND).full_quarantine();
     let backend = config().connect().await.unwrap();
-    let began = backend.runtime().now();
-    let reason = held(&backend, &lease("k", 1)).await;
+    let started = backend.runtime().now();
+    let reason = expect_held(&backend, &lease("k", 1)).await;
     assert_eq!(reason.reason, ContentionReason::Quarantine);
     let left = reason.retry_after.unwrap();
     assert!(left > SECOND && left < SECOND * 4, "{left:?}");
-    opens(&backend).await;
-    let took = backend.runtime().now().since(began);
+    wait_out_quarantine(&backend).await;
+    let took = backend.runtime().now().since(started);
     assert!(
         took + Duration::from_millis(20) >= left && took < left + SECOND,
         "{took:?} for {left:?}"
@@ -159,13 +159,13 @@ async fn older_versions_are_waited_for_as_they_do_it_themselves() {
         let epoch_id = info("server", "run_id") + &info("replication", "master_replid");
         server.command(&["SET", &format!("lh:epoch:{epoch_id}"), "1"]);
         // Seen at the next beat.
-        pass(&backend, Duration::from_millis(3_200)).await;
+        sleep(&backend, Duration::from_millis(3_200)).await;
         restart(&mut server, with_data);
-        pass(&backend, SECOND * 2).await;
-        let held = held(&backend, &lease("free", 1)).await;
+        sleep(&backend, SECOND * 2).await;
+        let held = expect_held(&backend, &lease("free", 1)).await;
         assert_eq!(held.reason, ContentionReason::Quarantine);
         assert!(held.holders[0].label().unwrap().starts_with("older versions"), "{held}");
-        let took = opens(&backend).await;
+        let took = wait_out_quarantine(&backend).await;
         assert!(took < SECOND * 5, "with data: {with_data}, {took:?}");
     }
 }

@@ -14,7 +14,7 @@ async fn a_process_that_votes_in_a_quorum_is_waited_for_though_it_has_a_locker_t
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
     let relay = Relay::to(&primary);
-    let connect = |url| at(url).quarantine_margin(SECOND * 5).connect();
+    let connect = |url| defaults(url).quarantine_margin(SECOND * 5).connect();
     let backend = connect(relay.url()).await.unwrap();
     let direct = Locker::new(backend.clone());
     drop(direct.lock("other").ttl(SECOND).await.unwrap());
@@ -23,15 +23,15 @@ async fn a_process_that_votes_in_a_quorum_is_waited_for_though_it_has_a_locker_t
     let quorum = Locker::new(QuorumBackend::all(nodes).unwrap());
     let hold = async |key| quorum.lock(key).ttl(SECOND * 12).wait(SECOND * 5).await.unwrap();
     let _listed = hold("first").await;
-    pass(&backend, SECOND * 3).await;
+    sleep(&backend, SECOND * 3).await;
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    let began = backend.runtime().now();
+    let started = backend.runtime().now();
     let _lost = hold("lost").await;
     relay.partition();
 
     let next = Locker::new(connect(replica.url()).await.unwrap());
     let _guard = next.lock("lost").wait(SECOND * 60).await.unwrap();
-    let after = backend.runtime().now().since(began);
+    let after = backend.runtime().now().since(started);
     assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
 }
 
@@ -42,13 +42,13 @@ async fn outlives_its_replica(
     primary: &RedisServer,
     replica: &RedisServer,
 ) {
-    let backend = at(url).connect().await.unwrap();
+    let backend = defaults(url).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     replica.pause();
-    pass(&backend, SECOND * 5).await;
+    sleep(&backend, SECOND * 5).await;
     let guard = locker.acquire(key).await.unwrap();
     primary.pause();
-    pass(&backend, SECOND * 6).await;
+    sleep(&backend, SECOND * 6).await;
     primary.resume();
     assert_eq!(guard.loss(), None);
 }
@@ -56,7 +56,7 @@ async fn outlives_its_replica(
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_confirm_a_primary_whose_replica_hangs() {
     let (primary, replica, sentinels) = sentinels::watched();
-    sentinels.judge_quickly();
+    sentinels.detect_failures_quickly();
     outlives_its_replica(sentinels.url(), "k", &primary, &replica).await;
 }
 

@@ -1,6 +1,6 @@
 //! A Redis that is sharded behind one address works with a hash tag as the prefix.
 
-mod connecting;
+mod connect;
 #[cfg(feature = "__slow_tests")]
 mod locking;
 mod names;

@@ -4,7 +4,7 @@ use leasehold::fenced::FencedStore as _;
 use leasehold_redis::{FencedRedis, RedisConfig};
 use leasehold_test_servers::sharded::ShardedProxy;
 
-use crate::support::{RedisServer, at, exclusive, granted, patient};
+use crate::support::{RedisServer, exclusive, expect_granted, lenient_locker, without_recovery_at};
 
 const KEYS: [&str; 14] = [
     "a",
@@ -26,8 +26,8 @@ const KEYS: [&str; 14] = [
 #[tokio::test]
 async fn odd_keys_are_locked_fenced_and_listed_with_one_pair_of_braces() {
     let server = RedisServer::start();
-    let config = at(ShardedProxy::strict(&server).url()).prefix("{lh}");
-    let locker = patient(config.clone().connect().await.unwrap());
+    let config = without_recovery_at(ShardedProxy::strict(&server).url()).prefix("{lh}");
+    let locker = lenient_locker(config.clone().connect().await.unwrap());
     let store = FencedRedis::connect(config).await.unwrap();
 
     let mut guards = Vec::new();
@@ -41,7 +41,11 @@ async fn odd_keys_are_locked_fenced_and_listed_with_one_pair_of_braces() {
     }
 
     for other in ["lh", "{lh:}", "{l}"] {
-        granted(&at(server.url()).prefix(other).connect().await.unwrap(), &exclusive("a")).await;
+        expect_granted(
+            &without_recovery_at(server.url()).prefix(other).connect().await.unwrap(),
+            &exclusive("a"),
+        )
+        .await;
     }
     for prefix in KEYS.into_iter().chain([""]) {
         let expected = KEYS.iter().filter(|key| key.starts_with(prefix)).count();

@@ -1,8 +1,8 @@
 //! A slow server costs time, never a lock. All settings are the defaults.
 
-mod answers;
 mod fleet;
-mod refusals;
+mod rejections;
+mod responses;
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::support::{RedisServer, runtime, timed};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn process(url: String) -> Locker {
+async fn connect_locker(url: String) -> Locker {
     Locker::new(RedisBackend::connect(url).await.unwrap())
 }
 

@@ -1,5 +1,4 @@
-//! A process that can be stopped: a backend on a runtime of its own, which only lives while
-//! something is run on it.
+//! A simulated client process that the test can pause.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -16,6 +15,8 @@ fn executor() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
+/// A backend on its own single-threaded executor. The process is paused, including its background
+/// tasks, except while the test runs a future on it.
 pub struct Process {
     runtime: Runtime,
     pub backend: Arc<RedisBackend>,
@@ -29,12 +30,12 @@ impl Process {
         Self { runtime, backend }
     }
 
-    /// Another executor that uses the same backend.
+    /// Starts another executor for an existing backend.
     pub fn start_with(backend: Arc<RedisBackend>) -> Self {
         Self { runtime: executor(), backend }
     }
 
-    /// Starts a task, which goes on while it lives.
+    /// Spawns a task, which makes progress only while the process runs.
     pub fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -42,59 +43,69 @@ impl Process {
         self.runtime.spawn(task)
     }
 
-    /// Ends every task and connection, as a test does that shares its backend with others.
+    /// Replaces the executor, which ends all tasks and connections. The same happens between tests
+    /// that share a `static` backend.
     pub fn on_a_new_executor(self) -> Self {
         let Self { runtime, backend } = self;
         drop(runtime);
         Self { runtime: executor(), backend }
     }
 
-    /// Lives until this is done, then stands still again.
+    /// Runs the process until `work` completes.
     pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(work)
     }
 
-    /// Lives for a while.
-    pub fn live(&self, time: Duration) {
-        // Inside, where time may have been made to jump.
-        self.run(async { self.backend.runtime().sleep(time).await });
+    /// Runs the process for `duration`.
+    pub fn run_for(&self, duration: Duration) {
+        // The timer is created inside the executor, whose clock the test may have advanced.
+        self.run(async { self.backend.runtime().sleep(duration).await });
     }
 
-    /// Starts to wait, with a deadline that does not come, and lives until it stands in the queue
-    /// behind `ahead`.
-    pub fn queue(&self, request: &AcquireRequest, ahead: usize) -> JoinHandle<Result<Acquire>> {
-        let waiting = self.wait(request, Duration::from_secs(600));
+    /// Spawns an `acquire` with a distant deadline, and runs the process until the request is
+    /// queued behind `ahead` other waiters.
+    pub fn enqueue(&self, request: &AcquireRequest, ahead: usize) -> JoinHandle<Result<Acquire>> {
+        let waiting = self.spawn_acquire(request, Duration::from_secs(600));
         until("it stands in the queue", || {
-            self.live(Duration::from_millis(2));
+            self.run_for(Duration::from_millis(2));
             self.run(self.backend.inspect(request.key())).unwrap().waiters.len() > ahead
         });
         waiting
     }
 
-    pub fn wait(&self, request: &AcquireRequest, timeout: Duration) -> JoinHandle<Result<Acquire>> {
-        let (backend, request) = (Arc::clone(&self.backend), request.clone());
+    pub fn spawn_acquire(
+        &self,
+        request: &AcquireRequest,
+        timeout: Duration,
+    ) -> JoinHandle<Result<Acquire>> {
+        let backend = Arc::clone(&self.backend);
+        let request = request.clone();
         let deadline = backend.runtime().now() + timeout;
         self.runtime.spawn(async move { backend.acquire(&request, deadline).await })
     }
 
-    /// Lives until the wait ends, with a grant.
-    pub fn granted(&self, waiting: JoinHandle<Result<Acquire>>) -> leasehold::backend::Grant {
-        match self.ended(waiting).unwrap() {
+    /// Runs the process until the spawned `acquire` returns, and panics unless it was granted.
+    pub fn wait_for_grant(
+        &self,
+        waiting: JoinHandle<Result<Acquire>>,
+    ) -> leasehold::backend::Grant {
+        match self.join(waiting).unwrap() {
             Acquire::Granted(grant) => grant,
             Acquire::TimedOut(held) => panic!("timed out: {held}"),
         }
     }
 
-    pub fn ended(&self, waiting: JoinHandle<Result<Acquire>>) -> Result<Acquire> {
+    /// Runs the process until the spawned `acquire` returns, and panics after 20 s.
+    pub fn join(&self, waiting: JoinHandle<Result<Acquire>>) -> Result<Acquire> {
         let clock = self.backend.runtime().clone();
-        let limit = clock.now() + Duration::from_secs(20);
-        let ended = self.run(leasehold::timeout_at(clock.clock(), limit, waiting));
-        ended.unwrap_or_else(|| panic!("the wait does not end")).unwrap()
+        let deadline = clock.now() + Duration::from_secs(20);
+        let result = self.run(leasehold::timeout_at(clock.clock(), deadline, waiting));
+        result.unwrap_or_else(|| panic!("the wait does not end")).unwrap()
     }
 }
 
-/// Releases a lease that the process must still hold.
-pub fn release(process: &Process, request: &AcquireRequest) {
+/// Releases a lease, and panics unless it was still held.
+pub fn expect_released(process: &Process, request: &AcquireRequest) {
     let released = process.run(process.backend.release(request.key(), request.id()));
     assert_eq!(released.unwrap(), Release::Released);
 }

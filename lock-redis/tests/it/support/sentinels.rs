@@ -1,4 +1,4 @@
-//! Three Sentinels that watch a server of a test's own.
+//! Three Sentinels that monitor a test's primary.
 #![allow(
     clippy::unwrap_used,
     clippy::missing_panics_doc,
@@ -18,10 +18,10 @@ use super::{
     server::{RedisServer, binary, free_port, pause, resume, until},
 };
 
-/// What they call the primary.
+/// The name under which the Sentinels monitor the primary.
 pub const NAME: &str = "lease";
 
-/// They end with the value.
+/// The Sentinel processes, which are killed on drop.
 pub struct Sentinels(Vec<Sentinel>);
 
 struct Sentinel {
@@ -31,43 +31,44 @@ struct Sentinel {
 }
 
 impl Sentinels {
-    /// Watches the primary that listens on this port, and waits until they know each other and its
-    /// replica.
+    /// Starts Sentinels for the primary at `port`, and waits until they have discovered each other
+    /// and the replica.
     pub fn watch(port: u16) -> Self {
-        let all = Self((0..3).map(|_| Sentinel::start(port)).collect());
+        let sentinels = Self((0..3).map(|_| Sentinel::start(port)).collect());
         until("the Sentinels know each other", || {
-            all.0.iter().all(|sentinel| {
-                let known = sentinel.primary();
-                known("num-slaves") == "1" && known("num-other-sentinels") == "2"
+            sentinels.0.iter().all(|sentinel| {
+                let field = sentinel.primary();
+                field("num-slaves") == "1" && field("num-other-sentinels") == "2"
             })
         });
-        all
+        sentinels
     }
 
     pub fn url(&self) -> String {
         self.url_of(0..3)
     }
 
-    /// The url that names only these.
+    /// Returns a URL that lists only the given Sentinels.
     pub fn url_of(&self, numbers: impl IntoIterator<Item = usize>) -> String {
         let host = |number: usize| format!("127.0.0.1:{}", self.0[number].port);
         let hosts: Vec<_> = numbers.into_iter().map(host).collect();
         format!("redis+sentinel://{}/{NAME}", hosts.join(","))
     }
 
-    /// The url of all, with a relay in front of the first.
+    /// Returns a URL that lists all Sentinels, with a relay in front of the first.
     pub fn behind_a_relay(&self) -> (String, Relay) {
-        let (port, relay) = (self.0[0].port, Relay::to_port(self.0[0].port));
+        let port = self.0[0].port;
+        let relay = Relay::to_port(self.0[0].port);
         (self.url().replace(&format!(":{port},"), &format!(":{},", relay.port())), relay)
     }
 
-    /// Sends a command to one of them.
-    pub fn command(&self, number: usize, words: &[&str]) {
-        let answer = self.0[number].client().call(words).unwrap();
-        assert!(!matches!(answer, Reply::Error(_)), "{words:?}: {answer:?}");
+    /// Sends a command to one Sentinel, and panics on an error reply.
+    pub fn command(&self, number: usize, args: &[&str]) {
+        let reply = self.0[number].client().call(args).unwrap();
+        assert!(!matches!(reply, Reply::Error(_)), "{args:?}: {reply:?}");
     }
 
-    /// Makes one of them stand still.
+    /// Pauses one Sentinel's process.
     pub fn pause(&self, number: usize) {
         pause(&self.0[number].child.id().to_string());
     }
@@ -76,7 +77,7 @@ impl Sentinels {
         resume(&self.0[number].child.id().to_string());
     }
 
-    /// Kills one of them, and starts it again with what it has written to its file.
+    /// Kills one Sentinel, and restarts it with the configuration file that it has written.
     pub fn restart(&mut self, number: usize) {
         let sentinel = &mut self.0[number];
         sentinel.child.kill().unwrap();
@@ -84,39 +85,39 @@ impl Sentinels {
         sentinel.child = spawn(&sentinel.dir);
     }
 
-    /// Where one of them sees the primary.
+    /// Returns the primary's port according to one Sentinel.
     pub fn port_at(&self, number: usize) -> u16 {
         self.0[number].primary()("port").parse().unwrap()
     }
 
-    /// Has a replica take over, though the primary is well.
+    /// Starts a planned failover.
     pub fn fail_over(&self) {
-        let answer = self.0[0].client().call(&["SENTINEL", "FAILOVER", NAME]).unwrap();
-        assert_eq!(answer.text(), "OK");
+        let reply = self.0[0].client().call(&["SENTINEL", "FAILOVER", NAME]).unwrap();
+        assert_eq!(reply.text(), "OK");
     }
 
-    /// From now on a server that is silent for half a second is down. Until then it takes the
-    /// default of 30 s, so that a busy machine causes no failover.
-    pub fn judge_quickly(&self) {
+    /// Lowers `down-after-milliseconds` to 500. It starts at the default of 30 s, so that a busy
+    /// machine causes no failover.
+    pub fn detect_failures_quickly(&self) {
         for sentinel in &self.0 {
             let setting = ["SENTINEL", "SET", NAME, "down-after-milliseconds", "500"];
             assert_eq!(sentinel.client().call(&setting).unwrap().text(), "OK");
         }
     }
 
-    /// How many connections the first one has accepted so far.
+    /// Returns how many connections the first Sentinel has accepted so far.
     pub fn connections(&self) -> u64 {
         let stats = self.0[0].client().call(&["INFO", "stats"]).unwrap().text();
         let count = stats.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
         count.unwrap().trim().parse().unwrap()
     }
 
-    /// Whether all of them see the primary at this port.
-    pub fn all_name(&self, port: &str) -> bool {
+    /// Whether all Sentinels report the primary at `port`.
+    pub fn all_report_primary(&self, port: &str) -> bool {
         self.0.iter().all(|sentinel| sentinel.primary()("port") == port)
     }
 
-    /// Where the first one sees the primary.
+    /// Returns the primary's port according to the first Sentinel.
     pub fn port(&self) -> u16 {
         self.port_at(0)
     }
@@ -128,13 +129,16 @@ impl Sentinel {
         let number = NUMBER.fetch_add(1, Relaxed);
         let dir = env::temp_dir().join(format!("lh-s-{}-{number}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let (port, file) = (free_port(), dir.join("conf"));
+
+        let port = free_port();
+        let file = dir.join("conf");
         let settings = format!(
             "port {port}\nbind 127.0.0.1\nunixsocket {}\nsentinel monitor {NAME} 127.0.0.1 {primary} 2\n\
              sentinel failover-timeout {NAME} 5000\n",
             dir.join("s").display()
         );
         fs::write(&file, settings).unwrap();
+
         Self { child: spawn(&dir), dir, port }
     }
 
@@ -142,13 +146,13 @@ impl Sentinel {
         Client::connect(&self.dir.join("s")).unwrap()
     }
 
-    /// The fields that it knows of the primary.
+    /// Returns a lookup function for the fields of `SENTINEL MASTER`.
     fn primary(&self) -> impl Fn(&str) -> String {
         let fields = self.client().call(&["SENTINEL", "MASTER", NAME]).unwrap().list();
         let fields: Vec<_> = fields.into_iter().map(Reply::text).collect();
         move |name| {
-            let place = fields.iter().position(|field| field == name);
-            place.map(|place| fields[place + 1].clone()).unwrap_or_default()
+            let index = fields.iter().position(|field| field == name);
+            index.map(|index| fields[index + 1].clone()).unwrap_or_default()
         }
     }
 }
@@ -173,7 +177,7 @@ impl Drop for Sentinel {
     }
 }
 
-/// A primary, its replica, and those who watch them.
+/// Starts a primary, its replica, and their Sentinels.
 pub fn watched() -> (RedisServer, RedisServer, Sentinels) {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);

@@ -1,4 +1,4 @@
-//! A server for many tests, so that only the first of them wait for its quarantine.
+//! A server that many tests share, so that only the first ones wait for its quarantine.
 
 use std::{
     os::unix::process::CommandExt as _,
@@ -7,10 +7,11 @@ use std::{
 
 use super::RedisServer;
 
-/// Waits for the end of its input, and then removes the server `$1` and its folder `$2`.
+/// Waits until stdin is closed, then kills the process `$1` and removes the directory `$2`.
 const CLEAN_UP: &str = r#"read -r _; kill -9 "$1"; rm -rf "$2""#;
 
-/// A server for a `static`. That is never dropped, so a shell ends the server with this process.
+/// A server for use in a `static`. A `static` is never dropped, so a shell kills the server when
+/// the test process exits.
 pub struct SharedServer {
     server: RedisServer,
     _cleaner: Child,
@@ -22,7 +23,7 @@ impl SharedServer {
 
         let mut shell = Command::new("sh");
         shell.args(["-c", CLEAN_UP, "sh", &server.pid()]).arg(server.socket().parent().unwrap());
-        // In a group of its own, the shell outlives a Ctrl-C.
+        // In its own process group, the shell survives a Ctrl-C.
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
 
         Self { server, _cleaner: shell.spawn().unwrap() }

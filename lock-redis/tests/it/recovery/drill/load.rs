@@ -11,14 +11,14 @@ async fn all_of_100_requests_a_second_are_granted() {
     let seconds = std::env::var("LEASEHOLD_LOAD_SECONDS").map_or(20, |text| text.parse().unwrap());
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let locker = process(relay.url()).await;
+    let locker = connect_locker(relay.url()).await;
     let kept = locker.lock("kept").ttl(SECOND * 10).keep_alive().await.unwrap();
 
     let clock = runtime();
-    let began = clock.now();
+    let started = clock.now();
     let mut requests = Vec::new();
     for number in 0..RATE * seconds {
-        clock.sleep_until(began + SECOND * number / RATE).await;
+        clock.sleep_until(started + SECOND * number / RATE).await;
         if number == RATE {
             relay.delay(SECOND / 2);
         }

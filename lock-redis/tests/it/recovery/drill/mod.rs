@@ -26,7 +26,7 @@ use crate::support::{Relay, eventually, runtime, server::until, timed};
 const ALLOWANCE: Duration = Duration::from_millis(1_500);
 
 /// A process on default settings.
-async fn process(url: String) -> Locker {
+async fn connect_locker(url: String) -> Locker {
     Locker::new(RedisBackend::connect(url).await.unwrap())
 }
 
@@ -69,12 +69,12 @@ fn drill(mut servers: Servers, pauses: RangeInclusive<Duration>) {
     let requests = [holder.lock(&short).keep_alive(), holder.lock(&long).ttl(SECOND * 3_600)];
     let guards = requests.map(|request| frozen.run(request.acquire()).unwrap());
     // Replicas confirm within two seconds, and processes read each other's manifests every three.
-    frozen.live(SECOND * if is_single { 7 } else { 3 });
+    frozen.run_for(SECOND * if is_single { 7 } else { 3 });
 
-    servers.split();
+    servers.prepare_failover();
     // The next server may never see this.
     let _may_fail_but_goes_on = block_on(released_guard.release());
-    servers.switch();
+    servers.fail_over();
 
     let newcomer = connect(servers.config());
     let first = block_on(newcomer.lock(free).wait(SECOND * 60).acquire()).unwrap();

@@ -24,9 +24,13 @@ async fn beside_a_service(
     [kept, free]: [String; 2],
     work: impl FnOnce() + Send,
 ) -> Duration {
-    let guard = process(url.clone()).await.lock(kept).ttl(SECOND * 10).keep_alive().await.unwrap();
-    let [idle, leaving, busy] =
-        [process(url.clone()).await, process(url.clone()).await, process(url).await];
+    let guard =
+        connect_locker(url.clone()).await.lock(kept).ttl(SECOND * 10).keep_alive().await.unwrap();
+    let [idle, leaving, busy] = [
+        connect_locker(url.clone()).await,
+        connect_locker(url.clone()).await,
+        connect_locker(url).await,
+    ];
     for locker in [&idle, &leaving] {
         locker.lock(&free).await.unwrap().finish().await.unwrap();
     }
@@ -97,7 +101,7 @@ async fn a_failover_by_sentinels() {
     let port = port(&new);
     let pause = beside_a_service(sentinels.url(), keys(), || {
         sentinels.fail_over();
-        until("all Sentinels name it", || sentinels.all_name(&port));
+        until("all Sentinels name it", || sentinels.all_report_primary(&port));
     });
     assert!(pause.await < PAUSE + SECOND * 3);
 }
@@ -124,7 +128,7 @@ async fn a_clean_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_shuts_down_during_a_restart_is_not_awaited() {
     let mut server = RedisServer::start();
-    let leaving = process(server.url()).await;
+    let leaving = connect_locker(server.url()).await;
     leaving.lock("k").await.unwrap().finish().await.unwrap();
     server.command(&["SAVE"]);
     server.kill();
@@ -167,7 +171,7 @@ async fn the_slot_of_a_registry_moves() {
 async fn a_tool_that_follows_the_server_is_no_lagging_replica() {
     let server = RedisServer::start();
     let _tool = follow(&server);
-    let locker = process(server.url()).await;
+    let locker = connect_locker(server.url()).await;
     let guard = locker.lock("k").keep_alive().await.unwrap();
     server.command(&["CLIENT", "PAUSE", "5500", "WRITE"]);
     drop(locker.lock("free").await.unwrap());
@@ -177,8 +181,11 @@ async fn a_tool_that_follows_the_server_is_no_lagging_replica() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_keeps_the_order_of_waiters() {
     let server = RedisServer::start();
-    let lockers =
-        [process(server.url()).await, process(server.url()).await, process(server.url()).await];
+    let lockers = [
+        connect_locker(server.url()).await,
+        connect_locker(server.url()).await,
+        connect_locker(server.url()).await,
+    ];
     let first = lockers[0].lock("k").await.unwrap();
     let mut waiters = Vec::new();
     for number in 0..9 {
@@ -203,8 +210,8 @@ async fn a_backup_keeps_the_order_of_waiters() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_process_repeats_no_release() {
     let server = RedisServer::start();
-    drop(process(server.url()).await);
-    let locker = process(server.url()).await;
+    drop(connect_locker(server.url()).await);
+    let locker = connect_locker(server.url()).await;
     for number in 0..200 {
         locker.lock(format!("k{number}")).await.unwrap().finish().await.unwrap();
     }

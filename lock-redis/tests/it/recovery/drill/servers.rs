@@ -5,10 +5,11 @@ use std::array::from_fn;
 use leasehold_redis::RedisConfig;
 
 use crate::{
-    recovery::{at, failover::Address},
+    recovery::failover::Address,
     support::{
         RedisServer,
         cluster::Cluster,
+        defaults,
         sentinels::{self, Sentinels},
         server::until,
     },
@@ -46,7 +47,7 @@ impl Servers {
     }
 
     pub(super) fn config(&self) -> RedisConfig {
-        at(match self {
+        defaults(match self {
             Self::Single(server) => server.url(),
             Self::Cluster(cluster) => cluster.nodes[1].url(),
             Self::Sentinels(_, sentinels) => sentinels.url(),
@@ -73,7 +74,7 @@ impl Servers {
     }
 
     /// The next primary has all writes so far. Behind one address, it gets no later ones.
-    pub(super) fn split(&self) {
+    pub(super) fn prepare_failover(&self) {
         let offset = |server: &RedisServer| -> u64 {
             server.info("replication", "master_repl_offset").unwrap().parse().unwrap()
         };
@@ -86,7 +87,7 @@ impl Servers {
     }
 
     /// Kills the primary. Returns when new processes find the next one.
-    pub(super) fn switch(&mut self) {
+    pub(super) fn fail_over(&mut self) {
         match self {
             Self::Single(server) => server.restart_empty(),
             Self::Cluster(cluster) => {
@@ -95,12 +96,12 @@ impl Servers {
             }
             Self::Sentinels([old, next], sentinels) => {
                 old.kill();
-                sentinels.judge_quickly();
+                sentinels.detect_failures_quickly();
                 let port = next.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
-                until("all Sentinels name it", || sentinels.all_name(&port));
+                until("all Sentinels name it", || sentinels.all_report_primary(&port));
             }
             Self::Address([old, next], address) => {
-                address.lead_to(next);
+                address.point_to(next);
                 old.kill();
             }
         }

@@ -44,12 +44,12 @@ impl Sidecar {
 async fn a_holder_finds_the_replacement_server_before_a_new_process_gets_its_key() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let sidecar = Sidecar::start(&old, SETUP_TIME).await;
-    let guard = process(sidecar.url).await.lock("k").keep_alive().await.unwrap();
+    let guard = connect_locker(sidecar.url).await.lock("k").keep_alive().await.unwrap();
 
     old.pause();
     sidecar.upstream.send_replace(new.socket());
 
-    let rejected = process(new.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
+    let rejected = connect_locker(new.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
     assert_eq!(rejected.held().map(|held| held.reason), Some(ContentionReason::Lease));
     guard.finish().await.unwrap();
 }
@@ -57,7 +57,7 @@ async fn a_holder_finds_the_replacement_server_before_a_new_process_gets_its_key
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stall_causes_no_reconnect() {
     let server = RedisServer::start();
-    let locker = process(Sidecar::start(&server, SETUP_TIME).await.url).await;
+    let locker = connect_locker(Sidecar::start(&server, SETUP_TIME).await.url).await;
     let guard = locker.lock("k").keep_alive().await.unwrap();
     eventually("the process subscribes", async || server.calls("subscribe") > 0).await;
     let before = server.calls("hello");

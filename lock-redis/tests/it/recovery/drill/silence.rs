@@ -10,11 +10,12 @@ async fn a_holder_finds_the_successor_of_a_hung_server_before_a_new_process_gets
     let trial = async |hangs_for: Duration| {
         let [old, new] = [(); 2].map(|()| RedisServer::start());
         let address = Relay::to(&old);
-        let guard = process(address.url()).await.lock("k").keep_alive().await.unwrap();
+        let guard = connect_locker(address.url()).await.lock("k").keep_alive().await.unwrap();
         old.pause();
         runtime().sleep(hangs_for).await;
         address.redirect(&new);
-        let refused = process(address.url()).await.lock("k").wait(SECOND * 2).await.unwrap_err();
+        let refused =
+            connect_locker(address.url()).await.lock("k").wait(SECOND * 2).await.unwrap_err();
         assert!(refused.held().is_some_and(|it| it.reason == ContentionReason::Lease), "{refused}");
         guard.finish().await.unwrap();
     };
@@ -57,7 +58,7 @@ async fn tries_succeed_again_soon_after_the_response_timeout() {
 async fn paused_writes_cost_no_operation_and_three_connections() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let locker = process(relay.url()).await;
+    let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
     eventually("it listens", async || relay.connections() == 2).await;
     server.command(&["CLIENT", "PAUSE", "7000", "WRITE"]);
@@ -72,7 +73,7 @@ async fn a_holder_leaves_a_paused_primary_when_its_address_moves() {
     let old = RedisServer::start();
     let new = RedisServer::replica_of(&old);
     let address = Relay::to(&old);
-    let locker = process(address.url()).await;
+    let locker = connect_locker(address.url()).await;
     let guard = locker.lock("k").ttl(SECOND * 10).keep_alive().await.unwrap();
     // Its manifest has reached the replica by then.
     runtime().sleep(SECOND * 7).await;
@@ -88,7 +89,7 @@ async fn a_holder_leaves_a_paused_primary_when_its_address_moves() {
 async fn a_silent_connection_to_a_full_server_is_replaced_all_the_same() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let locker = process(relay.url()).await;
+    let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
     eventually("it listens", async || relay.subscriptions() > 0).await;
     server.command(&["CONFIG", "SET", "maxclients", "2"]);
@@ -123,7 +124,7 @@ async fn a_first_call_waits_for_a_new_server_but_not_for_a_slow_or_silent_one() 
 async fn a_stall_costs_no_connection_and_holds_no_waiter_beyond_its_deadline() {
     let server = RedisServer::start();
     let backend = RedisBackend::connect(server.tcp_url()).await.unwrap();
-    opens(&backend).await;
+    wait_out_quarantine(&backend).await;
     let before = server.calls("client|setname") + server.calls("client");
 
     server.pause();
@@ -133,7 +134,7 @@ async fn a_stall_costs_no_connection_and_holds_no_waiter_beyond_its_deadline() {
     assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(took < SECOND * 12, "{took:?}");
 
-    opens(&backend).await;
+    wait_out_quarantine(&backend).await;
     let made = server.calls("client|setname") + server.calls("client") - before;
     assert!(made <= 1, "{made} connections, where only the subscription may be new");
 }
@@ -151,7 +152,7 @@ async fn a_process_without_quarantine_leaves_a_hung_primary_when_it_is_replaced(
     assert_eq!(replica.calls("hello"), 1, "the searches share one connection");
     replica.command(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
 
-    let pause = opens(&backend).await;
+    let pause = wait_out_quarantine(&backend).await;
     assert!(pause < SECOND * 4, "{pause:?}");
 }
 
@@ -159,7 +160,7 @@ async fn a_process_without_quarantine_leaves_a_hung_primary_when_it_is_replaced(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_try_waits_for_a_far_server_with_tls() {
     let secured = crate::support::secured::secured();
-    let near = process(secured.server.url()).await;
+    let near = connect_locker(secured.server.url()).await;
     near.lock("scripts").await.unwrap().finish().await.unwrap();
     let far = Relay::to_port(secured.port);
     far.delay(Duration::from_millis(190));
@@ -172,10 +173,10 @@ async fn a_first_try_waits_for_a_far_server_with_tls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_first_host_costs_a_moment() {
     let cluster = crate::support::cluster::Cluster::start(3, false);
-    drop(process(cluster.url()).await);
+    drop(connect_locker(cluster.url()).await);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = cluster.nodes[0].url().replace("//", &format!("//{},", silent.local_addr().unwrap()));
-    let (locker, took) = timed(process(url)).await;
+    let (locker, took) = timed(connect_locker(url)).await;
     assert!(took < SECOND * 2, "{took:?}");
     assert!(locker.try_acquire("k").await.unwrap().is_some());
 }

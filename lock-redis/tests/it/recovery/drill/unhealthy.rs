@@ -175,7 +175,8 @@ async fn hold_while_loading(
 }
 
 async fn assert_key_is_kept(new_server: &RedisServer, guard: Guard) {
-    let rejected = process(new_server.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
+    let rejected =
+        connect_locker(new_server.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
     assert_eq!(rejected.held().map(|held| held.reason), Some(ContentionReason::Lease));
     guard.finish().await.unwrap();
 }
@@ -236,7 +237,7 @@ async fn time_to_follow(event: impl AsyncFnOnce(&RedisServer, &RedisBackend)) ->
     assert_eq!(moved.new.server.command(&["DBSIZE"]).int(), 0, "the holder did not wait");
 
     event(&moved.old.server, &moved.backend).await;
-    let took = opens(&moved.backend).await;
+    let took = wait_out_quarantine(&moved.backend).await;
     moved.guard.finish().await.unwrap();
     took
 }

@@ -1,7 +1,7 @@
 //! What processes cost a server that has little processor time, or has just come back.
 
 #[cfg(all(feature = "tls", feature = "tls-aws-lc-rs"))]
-mod secured;
+mod tls;
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ async fn a_process_brings_no_script_that_the_server_has() {
     let mut sent = Vec::new();
     for _ in 0..10 {
         let before = stat(&server, "total_net_input_bytes");
-        process(server.url()).await.lock("k").await.unwrap().finish().await.unwrap();
+        connect_locker(server.url()).await.lock("k").await.unwrap().finish().await.unwrap();
         sent.push(stat(&server, "total_net_input_bytes") - before);
     }
     let (brought, lacked) = (server.calls("eval"), server.refusals("NOSCRIPT"));
@@ -30,7 +30,7 @@ async fn a_process_brings_no_script_that_the_server_has() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_keeps_its_connection_to_each_sentinel() {
     let (_primary, _replica, sentinels) = watched();
-    let locker = process(sentinels.url()).await;
+    let locker = connect_locker(sentinels.url()).await;
     let _guard = locker.lock("k").keep_alive().await.unwrap();
     let before = sentinels.connections();
     runtime().sleep(SECOND * 10).await;
@@ -38,17 +38,17 @@ async fn a_process_keeps_its_connection_to_each_sentinel() {
 }
 
 /// How long it takes to get a free key.
-async fn until_granted(locker: &Locker) -> Duration {
+async fn wait_for_free_key(locker: &Locker) -> Duration {
     let clock = locker.runtime();
-    let began = clock.now();
+    let started = clock.now();
     locker.lock("free").wait(SECOND * 60).await.unwrap().finish().await.unwrap();
-    clock.now().since(began)
+    clock.now().since(started)
 }
 
 #[test]
 fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
     let mut server = RedisServer::start();
-    let present: Vec<_> = (0..4).map(|_| block_on(process(server.url()))).collect();
+    let present: Vec<_> = (0..4).map(|_| block_on(connect_locker(server.url()))).collect();
     let own = present.iter().zip(0..).map(|(it, own)| it.lock(format!("own:{own}")).keep_alive());
     let own: Vec<_> = own.map(|request| block_on(request.acquire()).unwrap()).collect();
     let dead = Process::start(RedisBackend::builder(server.url()));
@@ -59,12 +59,12 @@ fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
         guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
     }
     // The others copy its manifest.
-    dead.live(SECOND * 7);
+    dead.run_for(SECOND * 7);
     drop(dead);
 
     server.restart_empty();
     let _starved = server.starve(15);
-    let pause = block_on(until_granted(&present[0]));
+    let pause = block_on(wait_for_free_key(&present[0]));
     println!("pause: {pause:?}");
     assert!(pause < SECOND * 15, "{pause:?}");
     assert!(own.iter().all(|guard| guard.is_valid()));

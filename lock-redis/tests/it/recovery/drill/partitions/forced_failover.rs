@@ -104,7 +104,7 @@ async fn a_holder_keeps_its_key_over_a_forced_failover() {
 
     next.command(&["CONFIG", "SET", "masterauth", "wrong"]);
     next.command(&["CLIENT", "KILL", "TYPE", "master"]);
-    let holder = process(cluster.url()).await;
+    let holder = connect_locker(cluster.url()).await;
     let guard = holder.lock(&held).keep_alive().await.unwrap();
     assert_eq!(next.names(), [""; 0]);
 
@@ -113,7 +113,7 @@ async fn a_holder_keeps_its_key_over_a_forced_failover() {
     next.command(&["CLUSTER", "FAILOVER", "FORCE"]);
     eventually("the replica has taken over", async || is_primary(next)).await;
 
-    let newcomer = process(cluster.nodes[3].url()).await;
+    let newcomer = connect_locker(cluster.nodes[3].url()).await;
     let _after_the_quarantine = newcomer.lock(free).wait(SECOND * 20).await.unwrap();
     assert!(newcomer.try_acquire(&held).await.unwrap().is_none(), "two hold the key");
     assert!(next.names().contains(&format!("lh:{{{held}}}")), "the lease was not reclaimed");

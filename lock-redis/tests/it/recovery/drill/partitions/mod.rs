@@ -3,7 +3,7 @@
 //! Each side logs in as a user of its own, so a test can take commands or connections from one.
 
 mod forced_failover;
-mod moved_grants;
+mod migrated_grants;
 mod silent_sentinels;
 
 use leasehold_redis::Credentials;
@@ -52,7 +52,7 @@ impl Zones {
     }
 }
 
-fn is_granted(backend: &dyn LockBackend, name: &str) -> bool {
+fn try_lock(backend: &dyn LockBackend, name: &str) -> bool {
     matches!(block_on(backend.try_acquire(&lease(name, 1))), Ok(TryAcquire::Granted(_)))
 }
 
@@ -62,21 +62,22 @@ fn is_granted(backend: &dyn LockBackend, name: &str) -> bool {
 fn in_a_cluster_no_grant_counts_of_a_primary_that_is_cut_off_with_its_replica() {
     let cluster = Cluster::start(3, true);
     let key = cluster.keys_of(0).next().unwrap();
-    let config = || at(cluster.nodes[0].url()).connection_timeout(SECOND).response_timeout(SECOND);
+    let config =
+        || defaults(cluster.nodes[0].url()).connection_timeout(SECOND).response_timeout(SECOND);
     let running = block_on(config().connect()).unwrap();
-    assert!(is_granted(&running, &key));
+    assert!(try_lock(&running, &key));
     cluster.nodes[0].server.command(&["CONFIG", "SET", "cluster-node-timeout", "1000"]);
     let others = [1, 2, 4, 5].map(|node| &cluster.nodes[node].server);
     others.iter().for_each(|server| server.pause());
-    block_on(pass(&running, SECOND * 3));
-    let began = running.runtime().now();
-    while running.runtime().now().since(began) < LONG {
-        let after = running.runtime().now().since(began);
-        assert!(!is_granted(&running, &key), "granted after {after:?}");
+    block_on(sleep(&running, SECOND * 3));
+    let started = running.runtime().now();
+    while running.runtime().now().since(started) < LONG {
+        let after = running.runtime().now().since(started);
+        assert!(!try_lock(&running, &key), "granted after {after:?}");
         let new = block_on(config().connect());
-        assert!(!new.is_ok_and(|new| is_granted(&new, &key)), "a new one after {after:?}");
-        block_on(pass(&running, SECOND / 2));
+        assert!(!new.is_ok_and(|new| try_lock(&new, &key)), "a new one after {after:?}");
+        block_on(sleep(&running, SECOND / 2));
     }
     others.iter().for_each(|server| server.resume());
-    until("locks go on", || is_granted(&running, &key));
+    until("locks go on", || try_lock(&running, &key));
 }

@@ -40,16 +40,16 @@ fn near(url: &str) -> RedisConfig {
 /// `noticed`: how long the near Sentinel takes to miss the others.
 fn is_safe(zones: &Zones, url: &str, noticed: Duration) {
     let running = block_on(near(url).connect()).unwrap();
-    block_on(opens(&running));
+    block_on(wait_out_quarantine(&running));
     zones.silence_far_side();
-    block_on(pass(&running, noticed + CONFIRMED_FOR + SECOND / 2));
+    block_on(sleep(&running, noticed + CONFIRMED_FOR + SECOND / 2));
     for _ in 0..3 {
         let new = block_on(near(url).connect()).unwrap();
-        assert!(!is_granted(&new, "job"), "a new process has got a lock");
-        assert!(!is_granted(&running, "job"), "a running process has got a lock");
+        assert!(!try_lock(&new, "job"), "a new process has got a lock");
+        assert!(!try_lock(&running, "job"), "a running process has got a lock");
     }
     zones.heal();
-    let pause = block_on(opens(&running));
+    let pause = block_on(wait_out_quarantine(&running));
     assert!(pause < SECOND * 10, "{pause:?}");
 }
 
@@ -72,12 +72,12 @@ fn a_sentinel_that_does_not_list_the_others_confirms_only_while_it_reaches_them(
 fn a_sentinel_that_restarts_in_a_partition_confirms_nothing() {
     let mut zones = Zones::start();
     let url = zones.sentinels.url_of([0]);
-    block_on(opens(&block_on(near(&url).connect()).unwrap()));
+    block_on(wait_out_quarantine(&block_on(near(&url).connect()).unwrap()));
     zones.silence_far_side();
     zones.near.command(&["CLIENT", "KILL", "USER", "far"]);
     zones.sentinels.restart(0);
     let new = block_on(RedisBackend::connect(url)).unwrap();
-    assert!(!is_granted(&new, "job"));
+    assert!(!try_lock(&new, "job"));
 }
 
 /// The reports of its replica and the hellos of the far Sentinels have lain unread in its sockets.
@@ -85,7 +85,7 @@ fn a_sentinel_that_restarts_in_a_partition_confirms_nothing() {
 fn a_primary_that_has_stood_still_with_its_sentinel_takes_old_messages_for_no_confirmation() {
     let zones = Zones::start();
     let (url, clock) = (zones.sentinels.url_of([0]), leasehold::Runtime::background());
-    block_on(opens(&block_on(near(&url).connect()).unwrap()));
+    block_on(wait_out_quarantine(&block_on(near(&url).connect()).unwrap()));
     zones.near.pause();
     zones.sentinels.pause(0);
     block_on(clock.sleep(CONFIRMED_FOR));
@@ -93,7 +93,7 @@ fn a_primary_that_has_stood_still_with_its_sentinel_takes_old_messages_for_no_co
     block_on(clock.sleep(CONFIRMED_FOR + SECOND / 2));
     zones.near.resume();
     zones.sentinels.resume(0);
-    assert!(!is_granted(&block_on(near(&url).connect()).unwrap(), "job"));
+    assert!(!try_lock(&block_on(near(&url).connect()).unwrap(), "job"));
 }
 
 #[test]
@@ -101,11 +101,11 @@ fn replicas_confirm_the_primary_to_a_new_process_while_most_sentinels_are_silent
     let zones = Zones::start();
     let url = zones.sentinels.url();
     let running = block_on(near(&url).connect()).unwrap();
-    block_on(opens(&running));
+    block_on(wait_out_quarantine(&running));
     [1, 2].into_iter().for_each(|number| zones.sentinels.pause(number));
-    block_on(pass(&running, CONFIRMED_FOR * 2));
-    assert!(is_granted(&running, "job"));
-    let pause = block_on(opens(&block_on(near(&url).connect()).unwrap()));
+    block_on(sleep(&running, CONFIRMED_FOR * 2));
+    assert!(try_lock(&running, "job"));
+    let pause = block_on(wait_out_quarantine(&block_on(near(&url).connect()).unwrap()));
     assert!(pause < SECOND * 4 + ALLOWANCE, "{pause:?}");
 }
 
@@ -142,7 +142,7 @@ async fn a_sentinel_that_may_not_be_asked_about_the_others_is_believed_with_a_wa
     assert_eq!(log.count("unsafe url of Sentinels"), 1);
     zones.forbid(&["sentinels", "ckquorum"]);
     let backend = connect().await.unwrap();
-    opens(&backend).await;
+    wait_out_quarantine(&backend).await;
     assert!(warns(&backend).await);
     assert_eq!(log.count("unsafe url of Sentinels"), 2, "once for each backend");
 }

@@ -6,7 +6,10 @@ use leasehold::{
 };
 use leasehold_redis::{PlainRedis, RedisBackend};
 
-use crate::support::{RedisServer, Relay, at, exclusive, granted, held, key, long, shared};
+use crate::support::{
+    RedisServer, Relay, exclusive, expect_granted, expect_held, key, long_ttl, shared,
+    without_recovery_at,
+};
 
 /// The first answer from now on ends in its middle, with its connection.
 async fn start() -> (RedisServer, Relay, RedisBackend) {
@@ -17,8 +20,8 @@ async fn start() -> (RedisServer, Relay, RedisBackend) {
     let backend = config.response_timeout(patient).connection_timeout(patient).connect().await;
     // Otherwise the answer that is cut would only say that the server lacks the script.
     let (backend, warm) = (backend.unwrap(), exclusive("warm"));
-    granted(&backend, &warm).await;
-    backend.extend(warm.key(), warm.id(), long()).await.unwrap().or_lost().unwrap();
+    expect_granted(&backend, &warm).await;
+    backend.extend(warm.key(), warm.id(), long_ttl()).await.unwrap().or_lost().unwrap();
     backend.inspect(warm.key()).await.unwrap();
     assert_eq!(backend.downgrade(warm.key(), warm.id()).await.unwrap(), Downgrade::Downgraded);
     backend.revoke(warm.key()).await.unwrap();
@@ -32,9 +35,9 @@ async fn operations_on_a_lease_are_repeated_and_answered_as_if_sent_once() {
     for request in [exclusive("x"), shared("s", 1, 3)] {
         let (key, id) = (request.key(), request.id());
         relay.cut_an_answer();
-        granted(&backend, &request).await;
+        expect_granted(&backend, &request).await;
         relay.cut_an_answer();
-        assert_eq!(backend.extend(key, id, long()).await.unwrap(), Extension::Extended);
+        assert_eq!(backend.extend(key, id, long_ttl()).await.unwrap(), Extension::Extended);
         relay.cut_an_answer();
         assert_eq!(backend.inspect(key).await.unwrap().leases.len(), 1);
         if request.mode().is_exclusive() {
@@ -56,11 +59,11 @@ async fn an_id_that_was_written_twice_is_remembered_beyond_the_record() {
     let (_server, relay, backend) = start().await;
     let request = exclusive("k");
     relay.cut_an_answer();
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     backend.release(request.key(), request.id()).await.unwrap();
     for _ in 0..5 {
         let other = exclusive("k");
-        granted(&backend, &other).await;
+        expect_granted(&backend, &other).await;
         backend.release(other.key(), other.id()).await.unwrap();
     }
     let error = backend.try_acquire(&request).await.unwrap_err();
@@ -71,7 +74,7 @@ async fn an_id_that_was_written_twice_is_remembered_beyond_the_record() {
 async fn a_release_that_finds_a_lease_ended_or_revoked_says_so_when_it_is_repeated() {
     let (_server, relay, backend) = start().await;
     let request = exclusive("k");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     backend.revoke(request.key()).await.unwrap();
     relay.cut_an_answer();
     assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
@@ -81,9 +84,9 @@ async fn a_release_that_finds_a_lease_ended_or_revoked_says_so_when_it_is_repeat
 async fn a_repeated_release_of_a_revoked_lease_on_a_plain_key_finds_it_not_held() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let backend = PlainRedis::connect(at(relay.url()).lanes(1)).await.unwrap();
+    let backend = PlainRedis::connect(without_recovery_at(relay.url()).lanes(1)).await.unwrap();
     let request = exclusive("k");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     backend.revoke(request.key()).await.unwrap();
     backend.release(&key("warm"), request.id()).await.unwrap();
     relay.cut_an_answer();
@@ -95,7 +98,7 @@ async fn a_repeated_release_of_a_revoked_lease_on_a_plain_key_finds_it_not_held(
 #[tokio::test]
 async fn a_revocation_is_never_repeated() {
     let (server, relay, backend) = start().await;
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     relay.cut_an_answer();
     server.command(&["CONFIG", "RESETSTAT"]);
     let error = backend.revoke(&key("k")).await.unwrap_err();
@@ -106,6 +109,6 @@ async fn a_revocation_is_never_repeated() {
     );
     assert_eq!(server.calls("eval") + server.calls("evalsha"), 1);
     let next = exclusive("k");
-    granted(&backend, &next).await;
-    held(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &next).await;
+    expect_held(&backend, &exclusive("k")).await;
 }

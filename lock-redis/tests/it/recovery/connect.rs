@@ -27,7 +27,7 @@ fn a_first_try_succeeds_after_a_restart_from_which_a_holder_stays_absent() {
     let holder = Locker::new((*absent.backend).clone());
     let _guard = absent.run(holder.acquire("held")).unwrap();
     // It publishes its manifest in this time.
-    absent.live(SECOND);
+    absent.run_for(SECOND);
 
     server.restart_with_data();
     let newcomer = connect(&server);

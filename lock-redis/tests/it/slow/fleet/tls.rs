@@ -28,7 +28,7 @@ impl Fleet {
     /// Returns for how long new locks pause from now on, and checks that no lease is lost.
     async fn recover(&self, server: &RedisServer) -> Duration {
         let _starved = server.starve(50);
-        let pause = until_granted(&self.lockers[0]).await;
+        let pause = wait_for_free_key(&self.lockers[0]).await;
 
         // Each lease is renewed in this time.
         runtime().sleep(SECOND * 12).await;

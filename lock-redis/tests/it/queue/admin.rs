@@ -10,9 +10,10 @@ use leasehold::{
     backend::{AcquireRequest, AdminBackend, RevocationListener},
 };
 
-use super::{listen_for_revocations, release, two};
+use super::{expect_released, two_processes, wait_for_revocation_subscription};
 use crate::support::{
-    RedisServer, builder, exclusive, granted, id, key, process::Process, server::until, shared, ttl,
+    RedisServer, exclusive, expect_granted, id, key, process::Process, server::until, shared,
+    ttl_ms, without_recovery,
 };
 
 #[derive(Debug, Default)]
@@ -28,33 +29,33 @@ impl RevocationListener for Heard {
 
 #[test]
 fn a_revocation_that_finds_nothing_live_leaves_nothing_in_the_way() {
-    let (_server, holder, operator) = two(builder);
+    let (_server, holder, operator) = two_processes(without_recovery);
     let long = shared("k", 1, 0);
-    let short = AcquireRequest::new(key("k"), id(), ttl(50)).with_mode(long.mode(), 1).unwrap();
+    let short = AcquireRequest::new(key("k"), id(), ttl_ms(50)).with_mode(long.mode(), 1).unwrap();
     for lease in [&long, &short] {
-        holder.run(granted(&*holder.backend, lease));
+        holder.run(expect_granted(&*holder.backend, lease));
     }
-    release(&holder, &long);
-    holder.live(Duration::from_millis(60));
+    expect_released(&holder, &long);
+    holder.run_for(Duration::from_millis(60));
     assert_eq!(operator.run(operator.backend.revoke(&key("k"))).unwrap().leases, 0);
-    holder.run(granted(&*holder.backend, &exclusive("k")));
+    holder.run(expect_granted(&*holder.backend, &exclusive("k")));
 }
 
 #[test]
 fn a_revocation_reaches_the_holders_process() {
-    let (server, holder, operator) = two(builder);
+    let (server, holder, operator) = two_processes(without_recovery);
     let heard = Arc::new(Heard::default());
     let listener: Arc<dyn RevocationListener> = Arc::clone(&heard) as _;
     holder.run(async { holder.backend.watch_revocations(Arc::downgrade(&listener)) });
-    listen_for_revocations(&holder, &server);
+    wait_for_revocation_subscription(&holder, &server);
     let leases = [shared("k", 1, 0), shared("k", 1, 0)];
     for lease in &leases {
-        holder.run(granted(&*holder.backend, lease));
+        holder.run(expect_granted(&*holder.backend, lease));
     }
     let revoked = operator.run(operator.backend.revoke(&key("k"))).unwrap();
     assert_eq!(revoked.leases, 2);
     until("both were told", || {
-        holder.live(Duration::from_millis(5));
+        holder.run_for(Duration::from_millis(5));
         heard.0.lock().unwrap().len() == 2
     });
     let mut told = heard.0.lock().unwrap().clone();
@@ -66,21 +67,22 @@ fn a_revocation_reaches_the_holders_process() {
 
 #[test]
 fn a_minimum_hold_does_not_outlive_a_revocation() {
-    let (_server, holder, operator) = two(builder);
+    let (_server, holder, operator) = two_processes(without_recovery);
     let first = exclusive("k").with_min_hold(Duration::from_secs(50)).unwrap();
-    let before = holder.run(granted(&*holder.backend, &first)).token;
-    release(&holder, &first);
+    let before = holder.run(expect_granted(&*holder.backend, &first)).token;
+    expect_released(&holder, &first);
     assert_eq!(operator.run(operator.backend.revoke(&key("k"))).unwrap().leases, 1);
     let again = holder.run(holder.backend.try_acquire(&first)).unwrap_err();
     assert_eq!(again.kind(), ErrorKind::IdReused, "it was released before it was revoked");
-    let token: FencingToken = operator.run(granted(&*operator.backend, &exclusive("k"))).token;
+    let token: FencingToken =
+        operator.run(expect_granted(&*operator.backend, &exclusive("k"))).token;
     assert!(token > before);
 }
 
 #[test]
 fn many_leases_are_extended_in_few_commands_each_for_itself() {
     let server = RedisServer::start();
-    let process = Process::start(builder(&server).lanes(2));
+    let process = Process::start(without_recovery(&server).lanes(2));
     let batch = |request: &AcquireRequest, ttl: Ttl| leasehold::backend::ExtendRequest {
         key: request.key().clone(),
         id: request.id(),
@@ -92,7 +94,7 @@ fn many_leases_are_extended_in_few_commands_each_for_itself() {
     }
     server.command(&["SET", "lh:{k7}", "foreign"]);
     process.run(process.backend.release(&key("k8"), requests[8].id())).unwrap();
-    let leases: Vec<_> = requests.iter().map(|request| batch(request, ttl(90_000))).collect();
+    let leases: Vec<_> = requests.iter().map(|request| batch(request, ttl_ms(90_000))).collect();
     let extend =
         || process.run(process.backend.batch().unwrap().extend_many(&leases, Timestamp::MAX));
     extend();

@@ -5,7 +5,8 @@ use leasehold_redis::{FencedRedis, PlainRedis, Severity, UnsafeSettings};
 use leasehold_test_servers::{Log, sharded::ShardedProxy};
 
 use crate::support::{
-    RedisServer, at, defaults, exclusive, granted, patient, runtime, stand_in::StandIn,
+    RedisServer, defaults, exclusive, expect_granted, lenient_locker, runtime,
+    stub_proxy::StubProxy, without_recovery_at,
 };
 
 #[tokio::test]
@@ -29,18 +30,19 @@ async fn a_sharded_server_is_rejected_with_a_remedy_that_applies() {
 #[tokio::test]
 async fn a_client_without_quarantine_is_warned_once_and_takes_short_locks() {
     let server = RedisServer::start();
-    let config = at(ShardedProxy::lenient(&server).url()).lanes(4).runtime(runtime());
+    let config =
+        without_recovery_at(ShardedProxy::lenient(&server).url()).lanes(4).runtime(runtime());
     let log = Log::start();
 
     let backend = config.clone().connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     let found = backend.preflight().await.unwrap();
     let finding = found.findings().iter().find(|finding| finding.remedy.contains("`{lh}`"));
     assert_eq!(finding.map(|finding| finding.severity), Some(Severity::Warn), "{found}");
     assert_eq!(log.count("renewals will fail"), 1, "{:?}", log.lines());
 
     log.take();
-    granted(&PlainRedis::connect(config).await.unwrap(), &exclusive("k")).await;
+    expect_granted(&PlainRedis::connect(config).await.unwrap(), &exclusive("k")).await;
     assert_eq!((log.count("renewals will fail"), log.count("{lh}")), (1, 0), "{:?}", log.lines());
 }
 
@@ -50,8 +52,9 @@ async fn neither_a_hash_tag_nor_a_fenced_store_gets_a_warning() {
     let proxy = ShardedProxy::lenient(&server);
     let log = Log::start();
 
-    let backend = at(proxy.url()).prefix("{lh}").runtime(runtime()).connect().await.unwrap();
-    let guard = patient(backend).acquire("k").await.unwrap();
+    let backend =
+        without_recovery_at(proxy.url()).prefix("{lh}").runtime(runtime()).connect().await.unwrap();
+    let guard = lenient_locker(backend).acquire("k").await.unwrap();
     let store = FencedRedis::connect(defaults(proxy.url()).runtime(runtime())).await.unwrap();
     store.write("k", guard.fence(), b"1").await.unwrap().or_lost().unwrap();
 
@@ -65,13 +68,13 @@ async fn another_error_for_the_extra_keys_neither_rejects_a_server_nor_skips_its
         "-NOPERM this user has no permissions to access one of the keys used as arguments",
     ] {
         let server = RedisServer::start();
-        let proxy = StandIn::before(&server, move |command| {
+        let proxy = StubProxy::intercepting(&server, move |command| {
             command.contains("LH:PROBE:1").then(|| error.to_owned())
         });
 
-        let backend = at(proxy.url()).connect().await.unwrap();
+        let backend = without_recovery_at(proxy.url()).connect().await.unwrap();
         assert_eq!(server.calls("zremrangebyscore"), 1, "the trial script must run: {error}");
-        granted(&backend, &exclusive("k")).await;
+        expect_granted(&backend, &exclusive("k")).await;
     }
 }
 

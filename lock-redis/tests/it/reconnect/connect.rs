@@ -11,7 +11,9 @@ use futures::FutureExt as _;
 use leasehold::{ErrorKind, Locker};
 use leasehold_redis::{Credentials, RedisBackend, RedisConfig};
 
-use crate::support::{RedisServer, builder, connections, eventually, exclusive, granted};
+use crate::support::{
+    RedisServer, connections, eventually, exclusive, expect_granted, without_recovery,
+};
 
 /// Which names its connections have, in order.
 fn names(server: &RedisServer) -> Vec<String> {
@@ -24,8 +26,9 @@ fn names(server: &RedisServer) -> Vec<String> {
 #[tokio::test]
 async fn every_connection_has_the_programs_name_or_the_given_one() {
     let server = RedisServer::start();
-    let locker = Locker::new(builder(&server).connect().await.unwrap());
-    let _named = builder(&server).client_name("checkout-7").lanes(1).connect().await.unwrap();
+    let locker = Locker::new(without_recovery(&server).connect().await.unwrap());
+    let _named =
+        without_recovery(&server).client_name("checkout-7").lanes(1).connect().await.unwrap();
     let guard = locker.lock("k").await.unwrap();
     let program = std::env::current_exe().unwrap();
     let program = program.file_name().unwrap().to_str().unwrap();
@@ -42,9 +45,9 @@ async fn every_connection_has_the_programs_name_or_the_given_one() {
 async fn a_password_apart_from_the_url_needs_no_escaping() {
     let server = RedisServer::start();
     server.command(&["CONFIG", "SET", "requirepass", "aB3/x+Yz#9="]);
-    let config = builder(&server).login(Credentials::new("default", "aB3/x+Yz#9="));
+    let config = without_recovery(&server).login(Credentials::new("default", "aB3/x+Yz#9="));
     assert!(!format!("{config:?}").contains("aB3"));
-    granted(&config.connect().await.unwrap(), &exclusive("k")).await;
+    expect_granted(&config.connect().await.unwrap(), &exclusive("k")).await;
 }
 
 /// As managed services do it: what was valid an hour ago is refused.
@@ -59,15 +62,15 @@ async fn credentials_that_change_are_asked_for_at_each_connection() {
     rotate("first");
     let current = Arc::new(Mutex::new("first"));
     let given = Arc::clone(&current);
-    let config = builder(&server).credentials(move || {
+    let config = without_recovery(&server).credentials(move || {
         let password = *given.lock().unwrap();
         async move { Ok::<_, std::io::Error>(Credentials::new("locks", password)) }
     });
     let backend = config.connect().await.unwrap();
-    granted(&backend, &exclusive("before")).await;
+    expect_granted(&backend, &exclusive("before")).await;
     *current.lock().unwrap() = "second";
     rotate("second");
-    granted(&backend, &exclusive("after")).await;
+    expect_granted(&backend, &exclusive("after")).await;
     assert!(!format!("{:?}", Credentials::new("locks", "second")).contains("second"));
 }
 
@@ -105,7 +108,7 @@ async fn a_failure_to_connect_says_in_one_line_where_and_why() {
 #[test]
 fn without_tokio_it_says_which_executor_is_missing() {
     let server = RedisServer::start();
-    let config = builder(&server).runtime(leasehold::Runtime::tokio());
+    let config = without_recovery(&server).runtime(leasehold::Runtime::tokio());
     let error = config.connect().now_or_never().unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
     assert!(error.to_string().contains("tokio"), "{error}");
@@ -118,5 +121,5 @@ async fn what_a_program_has_for_its_other_data_connects_locks_too() {
     let client = redis::Client::open(server.url()).unwrap();
     let info = client.get_connection_info().clone();
     let config = RedisConfig::from_connection_info(info).without_quarantine();
-    granted(&config.connect().await.unwrap(), &exclusive("k")).await;
+    expect_granted(&config.connect().await.unwrap(), &exclusive("k")).await;
 }

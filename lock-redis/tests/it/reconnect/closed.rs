@@ -5,20 +5,25 @@ use std::time::Duration;
 use leasehold::{Extension, LockBackend as _, Locker, Release, backend::AdminBackend as _};
 
 use crate::support::{
-    RedisServer, builder, connections, exclusive, granted, key, long, server::until,
+    RedisServer, connections, exclusive, expect_granted, key, long_ttl, server::until,
+    without_recovery,
 };
 
 /// A service that was quiet for longer than the server keeps a connection.
 #[tokio::test]
 async fn the_first_calls_after_a_quiet_time_do_not_fail() {
     let server = RedisServer::start_with(&["--timeout", "1"]);
-    let backend =
-        builder(&server).runtime(leasehold::Runtime::tokio()).lanes(4).connect().await.unwrap();
+    let backend = without_recovery(&server)
+        .runtime(leasehold::Runtime::tokio())
+        .lanes(4)
+        .connect()
+        .await
+        .unwrap();
     let locker = Locker::new(backend.clone());
     let (mine, other) = (exclusive("mine"), exclusive("other"));
     assert_eq!(locker.list("").await.unwrap().len(), 0);
-    granted(&backend, &mine).await;
-    granted(&backend, &other).await;
+    expect_granted(&backend, &mine).await;
+    expect_granted(&backend, &other).await;
     for noticed in [false, true] {
         // Nothing here runs meanwhile: a closed connection is found by writing to it.
         until("the server has closed all connections", || connections(&server).is_empty());
@@ -28,9 +33,9 @@ async fn the_first_calls_after_a_quiet_time_do_not_fail() {
             assert_eq!(backend.revoke(&key("other")).await.unwrap().leases, 1);
         }
         for number in 0..16 {
-            granted(&backend, &exclusive(&format!("{noticed} {number}"))).await;
+            expect_granted(&backend, &exclusive(&format!("{noticed} {number}"))).await;
         }
-        let extended = backend.extend(mine.key(), mine.id(), long()).await.unwrap();
+        let extended = backend.extend(mine.key(), mine.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
         assert!(backend.inspect(mine.key()).await.unwrap().is_locked());
         assert!(!locker.list("mine").await.unwrap().is_empty());
@@ -42,7 +47,7 @@ async fn the_first_calls_after_a_quiet_time_do_not_fail() {
 #[tokio::test]
 async fn pairs_go_on_while_connections_are_killed() {
     let server = RedisServer::start();
-    let locker = Locker::new(builder(&server).connect().await.unwrap());
+    let locker = Locker::new(without_recovery(&server).connect().await.unwrap());
     for turn in 0..200 {
         if turn % 10 == 0 {
             server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
@@ -59,8 +64,8 @@ async fn pairs_go_on_while_connections_are_killed() {
 #[tokio::test]
 async fn a_listing_has_a_connection_beside_those_of_locks() {
     let server = RedisServer::start();
-    let backend = builder(&server).lanes(1).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    let backend = without_recovery(&server).lanes(1).connect().await.unwrap();
+    expect_granted(&backend, &exclusive("k")).await;
     assert_eq!(connections(&server).len(), 1);
     let locker = Locker::new(backend);
     for _ in 0..2 {
@@ -73,7 +78,7 @@ async fn a_listing_has_a_connection_beside_those_of_locks() {
 #[tokio::test]
 async fn connections_close_with_the_last_locker() {
     let server = RedisServer::start();
-    let config = builder(&server).ticket_ttl(Duration::from_secs(60));
+    let config = without_recovery(&server).ticket_ttl(Duration::from_secs(60));
     let backend = config.connect().await.unwrap();
     let runtime = backend.runtime().clone();
     let locker = Locker::new(backend);

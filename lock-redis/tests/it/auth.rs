@@ -5,7 +5,7 @@ use std::{error::Error as _, time::Duration};
 use leasehold::{Effect, Error, ErrorKind, LockBackend};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{self, RedisServer, exclusive, granted};
+use crate::support::{self, RedisServer, exclusive, expect_granted};
 
 const SECRET: &str = "Zeus9secret";
 
@@ -97,7 +97,7 @@ async fn the_password_never_shows() {
         .await
         .unwrap();
     assert!(!format!("{right:?}").contains("pass="), "{right:?}");
-    granted(&right, &exclusive("k")).await;
+    expect_granted(&right, &exclusive("k")).await;
     let none = refused(&server.url()).await;
     assert_eq!((none.kind(), none.code()), (ErrorKind::Denied, Some("NOAUTH")));
     let tcp = refused(&format!("redis://user:{SECRET}@127.0.0.1:1/")).await;

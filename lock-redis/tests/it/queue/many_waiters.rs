@@ -13,7 +13,7 @@ use futures::{executor::block_on, future::join_all};
 use leasehold::{Limit, LockBackend as _, Locker, Mode, backend::AcquireRequest};
 
 use crate::support::{
-    RedisServer, defaults, eventually, id, key, process::Process, server::until, ttl,
+    RedisServer, defaults, eventually, id, key, process::Process, server::until, ttl_ms,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -58,12 +58,12 @@ async fn crowd(count: usize, shared: bool) -> Vec<usize> {
     eventually("all are in the queue", async || queued(&server) == count).await;
     // Longer than a ticket.
     locker.runtime().sleep(SECOND * 4).await;
-    let (began, before) = (locker.runtime().now(), commands(&server));
+    let (started, before) = (locker.runtime().now(), commands(&server));
     polls.store(0, SeqCst);
     locker.runtime().sleep(SECOND * 6).await;
     assert_eq!(polls.load(SeqCst), 0, "a task is woken while it waits");
     let rate =
-        (commands(&server) - before) as f64 / locker.runtime().now().since(began).as_secs_f64();
+        (commands(&server) - before) as f64 / locker.runtime().now().since(started).as_secs_f64();
     assert!(rate < 50.0, "{count} waiters send {rate} commands a second");
 
     first.finish().await.unwrap();
@@ -102,19 +102,19 @@ fn g7_waiters_that_stand_still_delay_the_next_by_seconds_whatever_their_ttl() {
         let first = block_on(locker.acquire("k")).unwrap();
         let frozen = Process::start(defaults(server.url()));
         for _ in 0..count {
-            let request = AcquireRequest::new(key("k"), id(), ttl(seconds * 1_000));
-            frozen.wait(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
+            let request = AcquireRequest::new(key("k"), id(), ttl_ms(seconds * 1_000));
+            frozen.spawn_acquire(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
         }
         until("all are in the queue", || {
-            frozen.live(SECOND / 2);
+            frozen.run_for(SECOND / 2);
             queued(&server) == count
         });
-        frozen.live(SECOND / 2);
+        frozen.run_for(SECOND / 2);
 
         block_on(first.finish()).unwrap();
-        let began = frozen.backend.runtime().now();
+        let started = frozen.backend.runtime().now();
         let _next = block_on(locker.lock("k").wait(SECOND * 20)).unwrap();
-        let took = frozen.backend.runtime().now().since(began);
+        let took = frozen.backend.runtime().now().since(started);
         assert!(took < Duration::from_millis(7_500), "{took:?} behind {count} with {seconds} s");
     }
 }

@@ -10,8 +10,9 @@ use futures::future::join_all;
 use leasehold::{Effect, LockBackend, Release};
 
 use crate::support::{
-    self, RedisServer, at, builder, exclusive, granted, key,
+    self, RedisServer, exclusive, expect_granted, key,
     server::{pause, resume, until},
+    without_recovery, without_recovery_at,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,9 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[tokio::test]
 async fn an_answer_that_came_in_time_counts_although_it_is_read_late() {
     let server = RedisServer::start();
-    let config = builder(&server).runtime(support::runtime()).response_timeout(TIMEOUT);
+    let config = without_recovery(&server).runtime(support::runtime()).response_timeout(TIMEOUT);
     let (backend, request) = (config.connect().await.unwrap(), exclusive("k"));
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     server.pause();
     let mut releasing = backend.release(request.key(), request.id());
     assert!(futures::poll!(&mut releasing).is_pending());
@@ -38,15 +39,15 @@ async fn an_answer_that_came_in_time_counts_although_it_is_read_late() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_counts_although_the_process_was_stopped() {
     if let Ok(url) = env::var("STOPPED_URL") {
-        let backend = at(url).response_timeout(TIMEOUT).connect().await.unwrap();
-        granted(&backend, &exclusive("connected")).await;
+        let backend = without_recovery_at(url).response_timeout(TIMEOUT).connect().await.unwrap();
+        expect_granted(&backend, &exclusive("connected")).await;
         io::stdin().read_line(&mut String::new()).unwrap();
-        granted(&backend, &exclusive("k")).await;
+        expect_granted(&backend, &exclusive("k")).await;
         return;
     }
     let server = RedisServer::start();
     let mut same = Command::new(env::current_exe().unwrap());
-    same.args(["stopped::an_answer_counts_although_the_process_was_stopped", "--exact"]);
+    same.args(["paused_client::an_answer_counts_although_the_process_was_stopped", "--exact"]);
     same.env("STOPPED_URL", server.url()).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = same.spawn().unwrap();
     until("it has connected", || server.names().iter().any(|name| name.contains("connected")));
@@ -65,7 +66,8 @@ async fn an_answer_counts_although_the_process_was_stopped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_get_no_answer_fail_together() {
     let server = RedisServer::start();
-    let backend = builder(&server).response_timeout(TIMEOUT).lanes(1).connect().await.unwrap();
+    let backend =
+        without_recovery(&server).response_timeout(TIMEOUT).lanes(1).connect().await.unwrap();
     let (clock, key) = (backend.runtime(), &key("k"));
     let ask = async |_| (backend.inspect(key).await, clock.now());
     // Quick answers widen the window.

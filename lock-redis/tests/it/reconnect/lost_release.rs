@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use leasehold::{ErrorKind, Extension, Guard, LeaseId, LockBackend as _, Locker, Release, Result};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{RedisServer, Relay, defaults, eventually, long, patient};
+use crate::support::{RedisServer, Relay, defaults, eventually, lenient_locker, long_ttl};
 
 struct Scene {
     relay: Relay,
@@ -22,7 +22,7 @@ impl Scene {
         let relay = Relay::to(&server);
         let connect = |url| defaults(url).connect();
         let backend = Arc::new(connect(relay.url()).await.unwrap());
-        let holder = patient(Arc::clone(&backend));
+        let holder = lenient_locker(Arc::clone(&backend));
         let direct = Arc::new(connect(server.url()).await.unwrap());
         let other = Locker::new(Arc::clone(&direct));
         // The first lease of a process is published, and so is no short hold.
@@ -83,7 +83,8 @@ async fn a_lost_answer_is_no_loss_though_a_renewal_is_repeated_first() {
     let (backend, guard) = (&scene.backend, scene.guard(false).await);
     let (key, id) = (guard.key(), guard.id());
     scene.relay.partition();
-    let (mut renewing, mut releasing) = (backend.extend(key, id, long()), backend.release(key, id));
+    let (mut renewing, mut releasing) =
+        (backend.extend(key, id, long_ttl()), backend.release(key, id));
     assert!(futures::poll!(&mut renewing).is_pending());
     assert!(futures::poll!(&mut releasing).is_pending());
     scene.until_sent(id).await;

@@ -24,7 +24,7 @@ fn start() -> Cluster {
 }
 
 fn near_config(cluster: &Cluster) -> RedisConfig {
-    at(cluster.nodes[FROM].url().replace("//", "//near:near@"))
+    defaults(cluster.nodes[FROM].url().replace("//", "//near:near@"))
 }
 
 /// From now on only this primary gives the near side a slot map, or a confirmation.
@@ -58,7 +58,7 @@ fn a_grant_that_gets_its_confirmation_after_the_move_follows_its_slot() {
     near_may_ask_only(&cluster, FROM);
     cluster.nodes[FROM + 3].server.command(&["CONFIG", "SET", "masterauth", "wrong"]);
     cluster.nodes[FROM].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
-    block_on(pass(&near, CONFIRMATION_ENDS));
+    block_on(sleep(&near, CONFIRMATION_ENDS));
     let request = lease("k", 60);
     let mut trying = near.try_acquire(&request);
     until("the server has granted it, and the answer is unread", || {

@@ -9,7 +9,7 @@ use std::{
 use leasehold::{Effect, Error, ErrorKind, LockBackend};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
-use crate::support::{RedisServer, exclusive, granted, shared, stand_in::StandIn};
+use crate::support::{RedisServer, exclusive, expect_granted, shared, stub_proxy::StubProxy};
 
 const SECRET: &str = "Zeus9secret";
 
@@ -98,7 +98,7 @@ const AT_THE_DOOR: [(&str, ErrorKind, &str, &str); 11] = [
 #[tokio::test]
 async fn a_client_that_is_turned_away_learns_why() {
     for (words, kind, code, advice) in AT_THE_DOOR {
-        let server = StandIn::turning_away(words);
+        let server = StubProxy::rejecting(words);
         let error = refused(&format!("{}?protocol=resp3&user=u&pass={SECRET}", server.url())).await;
         says(&error, kind, Some(code), advice);
     }
@@ -266,7 +266,7 @@ async fn a_refused_lock_says_why_on_every_version() {
     let real = RedisServer::start();
     let words = Arc::<Mutex<&str>>::default();
     let said = Arc::clone(&words);
-    let server = StandIn::before(&real, move |command| {
+    let server = StubProxy::intercepting(&real, move |command| {
         let said = (*said.lock().unwrap()).to_owned();
         (command.starts_with("EVAL") && !said.is_empty()).then_some(said)
     });
@@ -352,7 +352,7 @@ async fn a_database_with_a_number_needs_a_permission_that_is_named() {
     says(&refused(&url).await, ErrorKind::Denied, Some("NOPERM"), "+select");
     server.command(&["ACL", "SETUSER", "locks", "+select"]);
     let backend = config(&url).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     let beyond = refused(&url.replace("/1", "/99")).await;
     says(&beyond, ErrorKind::Invalid, Some("ERR"), "`databases`");
 }
@@ -364,7 +364,7 @@ async fn a_key_pattern_that_is_too_narrow_is_denied_by_name() {
     let rule = "ACL SETUSER locks reset on >pw ~lh:{k} ~lh:floor &* +@all";
     server.command(&rule.split(' ').collect::<Vec<_>>());
     let backend = config(&server.url_as("locks", "pw")).connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
+    expect_granted(&backend, &exclusive("k")).await;
     let deadline = backend.runtime().now() + Duration::from_secs(5);
     let error = backend.acquire(&exclusive("k"), deadline).await.unwrap_err();
     says(&error, ErrorKind::Denied, Some("NOPERM"), "~lh:*");

@@ -9,7 +9,7 @@ use super::*;
 /// Holds `k` for so long, and stands still from then on.
 fn holder(server: &RedisServer, request: &AcquireRequest) -> Process {
     let process = Process::start(config(server));
-    process.run(granted(&*process.backend, request));
+    process.run(expect_granted(&*process.backend, request));
     process
 }
 
@@ -29,10 +29,10 @@ fn a_process_without_a_manifest_is_waited_for_until_its_lease_is_over() {
         let survivor = (!with_data).then(|| Process::start(config(&server)));
         restart(&mut server, with_data);
         let survivor = survivor.unwrap_or_else(|| Process::start(config(&server)));
-        let took = survivor.run(opens(&survivor.backend));
+        let took = survivor.run(wait_out_quarantine(&survivor.backend));
         // The restart itself took a part of the lease.
         assert!(took > SECOND * 6 && took < SECOND * 12, "with data: {with_data}, {took:?}");
-        let extended = silent.run(silent.backend.extend(&key("k"), request.id(), ttl(3_000)));
+        let extended = silent.run(silent.backend.extend(&key("k"), request.id(), ttl_ms(3_000)));
         assert_eq!(extended.unwrap(), Extension::Lost);
     }
 }
@@ -42,8 +42,8 @@ async fn short_holds_cost_no_manifests() {
     let server = RedisServer::start();
     let locker = Locker::new(config(&server).connect().await.unwrap());
     let (clock, before) = (locker.runtime(), server.calls("hset"));
-    let (began, mut pairs) = (clock.now(), 0);
-    while clock.now().since(began) < SECOND * 2 {
+    let (started, mut pairs) = (clock.now(), 0);
+    while clock.now().since(started) < SECOND * 2 {
         locker.acquire("k").await.unwrap().finish().await.unwrap();
         pairs += 1;
     }
@@ -63,13 +63,13 @@ fn a_wait_behind_an_absent_process_lasts_to_its_deadline_and_says_for_whom() {
     let locker = Locker::new(Arc::clone(&next.backend));
     let refused = |wait| {
         let clock = next.backend.runtime();
-        let began = clock.now();
+        let started = clock.now();
         let asked = next.run(async { locker.lock("free").wait(wait).await });
-        (clock.now().since(began), asked.map(drop).unwrap_err())
+        (clock.now().since(started), asked.map(drop).unwrap_err())
     };
     let (took, _) = refused(SECOND * 2);
     assert!(took >= SECOND * 2, "{took:?}");
-    next.live(SECOND * 4);
+    next.run_for(SECOND * 4);
     let (took, error) = refused(SECOND * 2);
     assert!(took >= SECOND * 2, "{took:?}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
@@ -82,5 +82,5 @@ fn a_wait_behind_an_absent_process_lasts_to_its_deadline_and_says_for_whom() {
     assert!(left > SECOND * 40 && left <= SECOND * 65, "{left:?}");
     // An operator knows that they are gone for good.
     server.command(&["SET", "lh:life", "open"]);
-    assert!(next.run(opens(&next.backend)) < SECOND);
+    assert!(next.run(wait_out_quarantine(&next.backend)) < SECOND);
 }

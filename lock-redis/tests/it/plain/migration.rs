@@ -7,8 +7,8 @@ use futures::future::join_all;
 use leasehold::{Config, LockBackend, Locker, wrap::QuorumBackend};
 use rslock::LockManager;
 
-use super::{Bare, connect};
-use crate::support::{RedisServer, builder, resp::Client};
+use super::{ForeignClient, connect};
+use crate::support::{RedisServer, resp::Client, without_recovery};
 
 /// How a version of a service locks the stock.
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +39,12 @@ fn add_one(client: &mut Client) {
 }
 
 async fn serve(server: Arc<RedisServer>, version: Version) {
-    let (mut client, mut other) = (server.client(), Bare::new(&server));
+    let (mut client, mut other) = (server.client(), ForeignClient::new(&server));
     let mut rslock = LockManager::new(vec![server.url()]);
     rslock.set_retry(u32::MAX, Duration::from_millis(1));
     let patient = Config::builder().op_timeout(TIMEOUT / 6).wait(TIMEOUT).build().unwrap();
     let plain = Locker::with_config(connect(&server).await, patient.clone());
-    let record = builder(&server).connect().await.unwrap();
+    let record = without_recovery(&server).connect().await.unwrap();
     let kinds: [Arc<dyn LockBackend>; 2] =
         [Arc::new(connect(&server).await), Arc::new(record.clone())];
     let together = Locker::with_config(QuorumBackend::all(kinds).unwrap(), patient.clone());

@@ -9,10 +9,12 @@ use std::{
 
 use leasehold::{Config, Effect, ErrorKind, Extension, KeyState, Locker, Loss, Release};
 
-use crate::support::{CLOCK_THAT_STEPS, RedisServer, builder, defaults, step};
+use crate::support::{
+    CLOCK_WITH_OFFSET, RedisServer, defaults, set_clock_offset, without_recovery,
+};
 
 async fn locker(server: &RedisServer) -> Locker {
-    Locker::new(builder(server).connect().await.unwrap())
+    Locker::new(without_recovery(server).connect().await.unwrap())
 }
 
 /// Polls a future, and ends with `None` when it is pending for the `left`-th time.
@@ -114,7 +116,7 @@ async fn a_body_is_stopped_while_the_server_is_frozen() {
 async fn a_lease_survives_a_server_that_freezes_for_less_than_its_validity() {
     let server = RedisServer::start();
     let config = Config::builder().ttl(Duration::from_secs(3)).keep_alive(true).build().unwrap();
-    let locker = Locker::with_config(builder(&server).connect().await.unwrap(), config);
+    let locker = Locker::with_config(without_recovery(&server).connect().await.unwrap(), config);
     let guard = locker.acquire("k").await.unwrap();
     let runtime = locker.runtime().clone();
     for _ in 0..2 {
@@ -202,10 +204,11 @@ async fn until_seen(locker: &Locker, seen: impl Fn() -> bool + Send) {
 #[tokio::test]
 async fn a_forward_step_that_eats_a_lease_is_told_at_once() {
     let server = RedisServer::start();
-    let backend = builder(&server).script_clock(CLOCK_THAT_STEPS).connect().await.unwrap();
+    let backend =
+        without_recovery(&server).script_clock(CLOCK_WITH_OFFSET).connect().await.unwrap();
     let locker = Locker::new(backend);
     let guard = locker.lock("k").ttl(Duration::from_secs(50)).await.unwrap();
-    step(&server, Duration::from_secs(60));
+    set_clock_offset(&server, Duration::from_secs(60));
     until_seen(&locker, || !guard.is_valid()).await;
     // By the clock, or by the answer to a question whether it is still held.
     assert!(matches!(guard.lost().await, Loss::Expired | Loss::Refused));
@@ -217,11 +220,12 @@ async fn a_forward_step_that_eats_a_lease_is_told_at_once() {
 #[tokio::test]
 async fn a_forward_step_shortens_what_is_believed_until_it_is_extended() {
     let server = RedisServer::start();
-    let backend = builder(&server).script_clock(CLOCK_THAT_STEPS).connect().await.unwrap();
+    let backend =
+        without_recovery(&server).script_clock(CLOCK_WITH_OFFSET).connect().await.unwrap();
     let locker = Locker::new(backend);
     let guard = locker.lock("k").ttl(Duration::from_secs(50)).await.unwrap();
     let believed = guard.valid_until();
-    step(&server, Duration::from_secs(20));
+    set_clock_offset(&server, Duration::from_secs(20));
     until_seen(&locker, || guard.valid_until() < believed).await;
     let remaining = locker.inspect("k").await.unwrap().leases[0].remaining;
     assert!(guard.is_valid());

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::*;
-use crate::support::{eventually, stand_in::StandIn};
+use crate::support::{eventually, stub_proxy::StubProxy};
 
 /// As a proxy does that has connected to its server again, without the client's login.
 #[tokio::test(flavor = "multi_thread")]
@@ -17,13 +17,13 @@ async fn a_connection_on_which_everything_is_refused_is_replaced() {
     let on_old_connections = async |words: &'static str| {
         let (server, age) = (RedisServer::start(), Arc::new(AtomicUsize::new(0)));
         let now = Arc::clone(&age);
-        let proxy = StandIn::before(&server, move |_| {
+        let proxy = StubProxy::intercepting(&server, move |_| {
             // Each connection has its own thread.
             thread_local!(static MADE: OnceCell<usize> = const { OnceCell::new() });
             let now = now.load(SeqCst);
             (MADE.with(|made| *made.get_or_init(|| now)) < now).then(|| words.to_owned())
         });
-        let locker = process(proxy.url()).await;
+        let locker = connect_locker(proxy.url()).await;
         let guard = locker.lock("kept").ttl(SECOND * 12).keep_alive().await.unwrap();
         age.store(1, SeqCst);
         runtime().sleep(SECOND * 13).await;
@@ -38,14 +38,14 @@ async fn a_connection_on_which_everything_is_refused_is_replaced() {
 async fn a_wait_and_an_election_outlast_a_quota() {
     let (server, used_up) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
     let refused = Arc::new(AtomicUsize::new(0));
-    let proxy = StandIn::before(&server, {
+    let proxy = StubProxy::intercepting(&server, {
         let (used_up, refused) = (Arc::clone(&used_up), Arc::clone(&refused));
         move |_| {
             let count = || refused.fetch_add(1, SeqCst);
             used_up.load(SeqCst).then(count).map(|_| "-ERR max requests limit exceeded".to_owned())
         }
     });
-    let locker = process(proxy.url()).await;
+    let locker = connect_locker(proxy.url()).await;
     locker.lock("first").await.unwrap().finish().await.unwrap();
     used_up.store(true, SeqCst);
     let error = locker.try_acquire("k").await.unwrap_err();

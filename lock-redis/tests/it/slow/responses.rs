@@ -11,7 +11,7 @@ use crate::support::{Relay, eventually};
 async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
     let server = RedisServer::start();
     let (old, new) = (Relay::to(&server), Relay::to(&server));
-    let locker = process(old.url()).await;
+    let locker = connect_locker(old.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
     // The server now has the scripts. The first use of each would take another answer.
     locker.lock("a").await.unwrap().finish().await.unwrap();
@@ -26,7 +26,7 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
             runtime().sleep(SECOND * 2).await;
         }
     };
-    let starting = async { drop(process(new.url()).await.lock("new").await.unwrap()) };
+    let starting = async { drop(connect_locker(new.url()).await.lock("new").await.unwrap()) };
     // Each of its two connections is probed once a second until its first late answer has come.
     let probing = async {
         runtime().sleep(SECOND * 10).await;
@@ -47,7 +47,7 @@ async fn of_2_s_cost_no_listing() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let backend = RedisBackend::connect(relay.url()).await.unwrap();
-    let _guard = process(server.tcp_url()).await.lock("k").keep_alive().await.unwrap();
+    let _guard = connect_locker(server.tcp_url()).await.lock("k").keep_alive().await.unwrap();
     relay.delay(SECOND);
     let page = backend.admin().unwrap().list(&ListRequest::new("").unwrap()).await.unwrap();
     assert_eq!(page.keys.len(), 1);
@@ -57,7 +57,7 @@ async fn of_2_s_cost_no_listing() {
 async fn without_answers_a_try_fails_soon_and_a_loss_is_told_on_time() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let locker = process(relay.url()).await;
+    let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").ttl(SECOND * 6).keep_alive().await.unwrap();
     relay.partition();
     let trying = async {

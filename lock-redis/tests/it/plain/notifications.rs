@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{LockBackend, backend::Acquire};
 
-use super::{Bare, connect};
+use super::{ForeignClient, connect};
 use crate::support::{RedisServer, eventually, exclusive};
 
 /// By polling alone most handoffs would take longer than that: its pauses are up to 250 ms.
@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_millis(40);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_hears_of_a_key_that_another_library_frees() {
     let server = RedisServer::start_with(&["--notify-keyspace-events", "Kgx"]);
-    let (plain, mut other) = (connect(&server).await, Bare::new(&server));
+    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
     let mut took = Vec::new();
     for _ in 0..12 {
         assert!(other.try_lock("order:7"));

@@ -7,14 +7,13 @@ use leasehold::{Extension, LockBackend, Locker, Release, backend::Acquire};
 use leasehold_redis::{PlainRedis, RedisBackend};
 
 use crate::support::{
-    at,
     cluster::Cluster,
-    defaults, eventually, exclusive, granted, held, id, key, long,
+    contention::{ContentionWorkload, KEYS},
+    defaults, eventually, exclusive, expect_granted, expect_held, id, key, long_ttl,
     resp::Reply,
     runtime,
     server::until,
-    shared,
-    storm::{KEYS, Storm},
+    shared, without_recovery_at,
 };
 
 /// A lease goes with its key, and so does the memory of it.
@@ -23,16 +22,16 @@ async fn a_lease_outlives_the_move_of_its_slot() {
     let cluster = Cluster::start(2, false);
     let backend = defaults(cluster.url()).connect().await.unwrap();
     let request = exclusive("moved");
-    let grant = granted(&backend, &request).await;
+    let grant = expect_granted(&backend, &request).await;
     let slot = cluster.slot("moved");
     let to = 1 - cluster.owner(slot);
     cluster.move_slot(slot, to);
 
-    held(&backend, &exclusive("moved")).await;
-    let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
+    expect_held(&backend, &exclusive("moved")).await;
+    let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Extended);
     assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::Released);
-    let next = granted(&backend, &exclusive("moved")).await;
+    let next = expect_granted(&backend, &exclusive("moved")).await;
     assert!(next.token > grant.token);
 }
 
@@ -43,14 +42,14 @@ async fn a_plain_key_moves_with_its_lease() {
     for name in ["moved", "tag{moved}"] {
         let backend = PlainRedis::connect(defaults(cluster.url())).await.unwrap();
         let request = exclusive(name);
-        granted(&backend, &request).await;
+        expect_granted(&backend, &request).await;
         let slot = cluster.slot(name);
         cluster.move_slot(slot, 1 - cluster.owner(slot));
-        held(&backend, &exclusive(name)).await;
-        let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
+        expect_held(&backend, &exclusive(name)).await;
+        let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
         assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::Released);
-        granted(&backend, &exclusive(name)).await;
+        expect_granted(&backend, &exclusive(name)).await;
     }
 }
 
@@ -61,7 +60,7 @@ async fn a_key_that_is_half_way_is_left_alone_until_all_of_it_is_there() {
     let backend = defaults(cluster.url()).connect().await.unwrap();
     let requests = [shared("permits", 1, 2), shared("permits", 1, 2)];
     for request in &requests {
-        granted(&backend, request).await;
+        expect_granted(&backend, request).await;
     }
     let slot = cluster.slot("permits");
     let moving = cluster.open(slot, 1 - cluster.owner(slot));
@@ -77,8 +76,8 @@ async fn a_key_that_is_half_way_is_left_alone_until_all_of_it_is_there() {
     moving.carry(&others);
     moving.close();
     assert_eq!(releasing.await.unwrap(), Release::Released);
-    granted(&backend, &shared("permits", 1, 2)).await;
-    held(&backend, &shared("permits", 1, 2)).await;
+    expect_granted(&backend, &shared("permits", 1, 2)).await;
+    expect_held(&backend, &shared("permits", 1, 2)).await;
 }
 
 /// A server that gives a slot away refuses each missing name, also one that the script itself has
@@ -88,7 +87,7 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     let cluster = Cluster::start(2, false);
     let backend = defaults(cluster.url()).connect().await.unwrap();
     let [first, next] = [(); 2].map(|()| shared("permits", 1, 1));
-    granted(&backend, &first).await;
+    expect_granted(&backend, &first).await;
     let (waits, request) = (backend.clone(), next.clone());
     let deadline = backend.runtime().now() + Duration::from_secs(30);
     let waiting = tokio::spawn(async move { waits.acquire(&request, deadline).await.unwrap() });
@@ -114,7 +113,7 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     assert_eq!(releasing.await.unwrap().unwrap(), Release::Released);
     assert!(matches!(waiting.await.unwrap(), Acquire::Granted(_)));
     assert_eq!(backend.release(next.key(), next.id()).await.unwrap(), Release::Released);
-    granted(&backend, &exclusive("permits")).await;
+    expect_granted(&backend, &exclusive("permits")).await;
 }
 
 async fn granted_soon(backend: &RedisBackend, name: &str) -> bool {
@@ -179,7 +178,7 @@ async fn waiter_follows_slot_migration() {
     }
     let slot = cluster.slot("moved");
     cluster.move_slot(slot, 1 - cluster.owner(slot));
-    held(&backend, &exclusive("moved")).await;
+    expect_held(&backend, &exclusive("moved")).await;
     let state = backend.inspect(&key("moved")).await.unwrap();
     assert_eq!(state.waiters.len(), 3, "they keep their places");
     holder.release().await.unwrap();
@@ -193,14 +192,14 @@ async fn waiter_follows_slot_migration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slots_that_move_disturb_nobody() {
     let cluster = Cluster::start(3, false);
-    let storm = Storm::begin(defaults(cluster.url())).await;
+    let workload = ContentionWorkload::start(defaults(cluster.url())).await;
     let slots: Vec<_> = (0..KEYS).map(|key| cluster.slot(&format!("room:{key}"))).collect();
     for turn in 0..12 * KEYS {
         let slot = slots[turn % KEYS];
         tokio::task::block_in_place(|| cluster.move_slot(slot, (cluster.owner(slot) + 1) % 3));
-        storm.goes_on(10).await;
+        workload.wait_for_grants(10).await;
     }
-    let longest = storm.end().await;
+    let longest = workload.stop().await;
     assert!(longest < Duration::from_secs(2), "somebody waited {longest:?}");
 }
 
@@ -209,15 +208,15 @@ async fn slots_that_move_disturb_nobody() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_hears_of_a_grant_that_is_not_made() {
     let cluster = Cluster::start(2, false);
-    let backend = at(cluster.url()).connect().await.unwrap();
+    let backend = without_recovery_at(cluster.url()).connect().await.unwrap();
     let request = exclusive("waited-for");
-    granted(&backend, &request).await;
+    expect_granted(&backend, &request).await;
     let owner = &cluster.nodes[cluster.owner(cluster.slot("waited-for"))].server;
     let mut servers = cluster.nodes.iter().map(|node| &node.server);
     let other = servers.find(|node| node.pid() != owner.pid()).unwrap();
 
     let executor = tokio::runtime::Runtime::new().unwrap();
-    let config = at(cluster.url()).runtime(leasehold::Runtime::tokio());
+    let config = without_recovery_at(cluster.url()).runtime(leasehold::Runtime::tokio());
     executor.spawn(async move {
         let locker = Locker::new(config.connect().await.unwrap());
         locker.lock("waited-for").wait(Duration::from_secs(30)).await.map(drop)
@@ -251,13 +250,13 @@ async fn servers_are_reached_where_the_map_says() {
         let mut hosts = slots.flat_map(Reply::list).map(|range| range.list().remove(2).list());
         hosts.all(|mut primary| primary.remove(0) == Reply::Text("container".to_owned()))
     });
-    let config = at(cluster.url()).address_map(|host, port| {
+    let config = without_recovery_at(cluster.url()).address_map(|host, port| {
         assert_eq!(host, "container");
         ("127.0.0.1".to_owned(), port)
     });
     let backend = config.connect().await.unwrap();
     for name in ["a", "b", "c", "d"] {
-        granted(&backend, &exclusive(name)).await;
+        expect_granted(&backend, &exclusive(name)).await;
     }
 }
 

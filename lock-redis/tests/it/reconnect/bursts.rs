@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{LockBackend as _, Locker};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
-use crate::support::{RedisServer, builder, exclusive, granted, runtime};
+use crate::support::{RedisServer, exclusive, expect_granted, runtime, without_recovery};
 
 const CROWD: usize = 8_000;
 
@@ -13,7 +13,7 @@ const CROWD: usize = 8_000;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_that_asks_for_free_keys_gets_in() {
     let server = RedisServer::start();
-    let config = builder(&server).response_timeout(Duration::from_millis(500));
+    let config = without_recovery(&server).response_timeout(Duration::from_millis(500));
     let locker = Locker::new(config.connect().await.unwrap());
     let tasks: Vec<_> = (0..CROWD)
         .map(|number| {
@@ -34,7 +34,7 @@ async fn ask_at_once(backend: &RedisBackend, crowd: usize) {
     let clone = backend.clone();
     let asking = backend.runtime().run(async move {
         let requests: Vec<_> = (0..crowd).map(|it| exclusive(&format!("{crowd}:{it}"))).collect();
-        futures::future::join_all(requests.iter().map(|it| granted(&clone, it))).await
+        futures::future::join_all(requests.iter().map(|it| expect_granted(&clone, it))).await
     });
     asking.await;
 }
@@ -42,7 +42,7 @@ async fn ask_at_once(backend: &RedisBackend, crowd: usize) {
 #[tokio::test]
 async fn a_new_server_gets_each_script_once_for_a_connection() {
     let server = RedisServer::start();
-    let backend = builder(&server).lanes(2).connect().await.unwrap();
+    let backend = without_recovery(&server).lanes(2).connect().await.unwrap();
     let before = server.calls("eval");
     ask_at_once(&backend, 300).await;
     // One connection may bring it before the other has asked.
@@ -58,8 +58,8 @@ async fn a_new_server_gets_each_script_once_for_a_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crowd_at_an_idle_server_goes_in_two_halves() {
     let server = RedisServer::start();
-    let backend = builder(&server).connect().await.unwrap();
-    granted(&backend, &exclusive("first")).await;
+    let backend = without_recovery(&server).connect().await.unwrap();
+    expect_granted(&backend, &exclusive("first")).await;
     for (crowd, scripts) in [(47, 1), (48, 2), (64, 2)] {
         let before = server.calls("evalsha");
         ask_at_once(&backend, crowd).await;
@@ -70,7 +70,7 @@ async fn a_crowd_at_an_idle_server_goes_in_two_halves() {
 /// No operation overtakes the release of a dropped guard, although both wait for their turn.
 async fn what_was_dropped_is_free(configure: impl Fn(RedisConfig) -> RedisConfig) {
     let server = RedisServer::start();
-    let locker = Locker::new(configure(builder(&server)).connect().await.unwrap());
+    let locker = Locker::new(configure(without_recovery(&server)).connect().await.unwrap());
     let tasks: Vec<_> = (0..600)
         .map(|number| {
             let locker = locker.clone();
