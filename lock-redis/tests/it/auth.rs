@@ -1,4 +1,4 @@
-//! Urls, settings, credentials and permissions: what is refused, and that no password shows.
+//! Tests the errors for invalid URLs, settings, credentials and ACLs, and that they hide passwords.
 
 use std::{error::Error as _, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::support::{self, RedisServer, exclusive, expect_granted};
 
 const SECRET: &str = "Zeus9secret";
 
-/// Everything an error can show.
+/// Returns the `Display` and `Debug` output of an error and of all its sources.
 fn all_text(error: &Error) -> String {
     let mut text = format!("{error} {error:?}");
     let mut source = error.source();
@@ -20,12 +20,12 @@ fn all_text(error: &Error) -> String {
     text
 }
 
-async fn refused(url: &str) -> Error {
+async fn expect_connect_error(url: &str) -> Error {
     RedisBackend::connect(url).await.map(drop).unwrap_err()
 }
 
 #[tokio::test]
-async fn a_url_that_is_none_is_refused_without_showing_it() {
+async fn invalid_url_is_rejected_and_redacted() {
     for url in [
         "",
         "localhost",
@@ -37,7 +37,7 @@ async fn a_url_that_is_none_is_refused_without_showing_it() {
         "Zeus9secret",
         "redis://host/?protocol=Zeus9",
     ] {
-        let error = refused(url).await;
+        let error = expect_connect_error(url).await;
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Invalid, Effect::None), "{url}");
         let text = all_text(&error);
         assert!(text.contains("invalid url") && !text.contains("Zeus9"), "{url}: {text}");
@@ -45,9 +45,10 @@ async fn a_url_that_is_none_is_refused_without_showing_it() {
 }
 
 #[tokio::test]
-async fn settings_out_of_bounds_are_refused_by_name_before_connecting() {
+async fn out_of_range_setting_is_named_before_connecting() {
     let base = || RedisBackend::builder("redis://127.0.0.1:1/");
     let week = Duration::from_secs(7 * 86_400);
+
     for (field, config) in [
         ("prefix", base().prefix("a{b")),
         ("lanes", base().lanes(0)),
@@ -67,45 +68,51 @@ async fn settings_out_of_bounds_are_refused_by_name_before_connecting() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_told_at_once() {
+async fn connect_fails_fast_if_no_server_listens() {
     let clock = support::runtime();
-    let before = clock.now();
+    let started = clock.now();
+
     for (url, address) in [
         ("redis://user:Zeus9@127.0.0.1:1/", "at 127.0.0.1:1: connection refused"),
         ("redis+unix:///nowhere/at/all", "at /nowhere/at/all: connection refused"),
     ] {
-        let patient = RedisBackend::builder(url).connection_timeout(Duration::from_secs(60));
-        let error = patient.connect().await.map(drop).unwrap_err();
+        let config = RedisBackend::builder(url).connection_timeout(Duration::from_secs(60));
+        let error = config.connect().await.map(drop).unwrap_err();
         assert!(error.to_string().contains(address), "{error}");
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
         assert!(all_text(&error).contains("os error"), "{}", all_text(&error));
     }
-    assert!(clock.now().since(before) < Duration::from_secs(15));
+
+    assert!(clock.now().since(started) < Duration::from_secs(15));
 }
 
 #[tokio::test]
-async fn the_password_never_shows() {
+async fn password_never_appears_in_errors_or_debug_output() {
     let server = RedisServer::start_with(&["--requirepass", "right"]);
-    let wrong = RedisBackend::builder(server.url_as("default", SECRET));
-    assert!(!format!("{wrong:?}").contains(SECRET));
-    let error = wrong.connect().await.map(drop).unwrap_err();
+
+    let wrong_config = RedisBackend::builder(server.url_as("default", SECRET));
+    assert!(!format!("{wrong_config:?}").contains(SECRET));
+    let error = wrong_config.connect().await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Denied, Effect::None));
     assert!(!all_text(&error).contains(SECRET), "{}", all_text(&error));
-    let right = RedisBackend::builder(server.url_as("default", "right"))
+
+    let backend = RedisBackend::builder(server.url_as("default", "right"))
         .without_quarantine()
         .connect()
         .await
         .unwrap();
-    assert!(!format!("{right:?}").contains("pass="), "{right:?}");
-    expect_granted(&right, &exclusive("k")).await;
-    let none = refused(&server.url()).await;
-    assert_eq!((none.kind(), none.code()), (ErrorKind::Denied, Some("NOAUTH")));
-    let tcp = refused(&format!("redis://user:{SECRET}@127.0.0.1:1/")).await;
-    assert!(!all_text(&tcp).contains(SECRET), "{}", all_text(&tcp));
+    assert!(!format!("{backend:?}").contains("pass="), "{backend:?}");
+    expect_granted(&backend, &exclusive("k")).await;
+
+    let no_password = expect_connect_error(&server.url()).await;
+    assert_eq!((no_password.kind(), no_password.code()), (ErrorKind::Denied, Some("NOAUTH")));
+
+    let unreachable = expect_connect_error(&format!("redis://user:{SECRET}@127.0.0.1:1/")).await;
+    assert!(!all_text(&unreachable).contains(SECRET), "{}", all_text(&unreachable));
 }
 
 #[tokio::test]
-async fn a_missing_permission_is_denied_with_its_code() {
+async fn missing_acl_permission_is_denied_with_noperm() {
     let server = RedisServer::start();
     let rule = "ACL SETUSER locks reset on >pw ~lh:other:* -@all +ping +hello +auth +info +eval +evalsha +get +set +time";
     server.command(&rule.split(' ').collect::<Vec<_>>());
@@ -114,12 +121,14 @@ async fn a_missing_permission_is_denied_with_its_code() {
         .connect()
         .await
         .unwrap();
+
     let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
     assert_eq!(
         (error.kind(), error.effect(), error.code()),
         (ErrorKind::Denied, Effect::None, Some("NOPERM"))
     );
-    // Inside the script too.
+
+    // A command that is denied inside a script has the same error.
     server.command(&["ACL", "SETUSER", "locks", "~*", "-set"]);
     let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
     assert_eq!(

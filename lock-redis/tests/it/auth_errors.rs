@@ -1,4 +1,5 @@
-//! Every refusal says why, and what to do: in one line, on every version, without a secret.
+//! Tests that each rejection by any server version is reported in one line, with its cause and a
+//! remedy, and without the password.
 
 use std::{
     error::Error as _,
@@ -14,34 +15,42 @@ use crate::support::{RedisServer, exclusive, expect_granted, shared, stub_proxy:
 const SECRET: &str = "Zeus9secret";
 
 fn config(url: &str) -> RedisConfig {
-    let patient = Duration::from_secs(5);
+    let timeout = Duration::from_secs(5);
     let config = RedisBackend::builder(url).without_quarantine();
-    config.response_timeout(patient).connection_timeout(patient)
+    config.response_timeout(timeout).connection_timeout(timeout)
 }
 
-async fn refused(url: &str) -> Error {
+async fn expect_connect_error(url: &str) -> Error {
     config(url).connect().await.map(drop).unwrap_err()
 }
 
-/// The error is of this kind, nothing was done, and its one line has this advice. Nothing of it
-/// shows the secret, and no cause stands in it twice.
+/// Asserts the error's kind, code and advice, and that the request had no effect. The error must
+/// neither reveal the password nor repeat a source in its message.
 #[track_caller]
-fn says(error: &Error, kind: ErrorKind, code: Option<&str>, advice: &str) {
-    let line = error.to_string();
-    assert_eq!((error.kind(), error.effect(), error.code()), (kind, Effect::None, code), "{line}");
-    assert!(line.contains(advice), "no `{advice}` in: {line}");
-    let mut chain = vec![line.clone(), format!("{error:?}")];
+fn assert_error(error: &Error, kind: ErrorKind, code: Option<&str>, advice: &str) {
+    let message = error.to_string();
+    assert_eq!(
+        (error.kind(), error.effect(), error.code()),
+        (kind, Effect::None, code),
+        "{message}"
+    );
+    assert!(message.contains(advice), "no `{advice}` in: {message}");
+
+    let mut chain = vec![message.clone(), format!("{error:?}")];
     let mut source = error.source();
     while let Some(inner) = source {
-        assert!(!line.contains(&inner.to_string()) || inner.source().is_none(), "twice: {line}");
+        assert!(
+            !message.contains(&inner.to_string()) || inner.source().is_none(),
+            "twice: {message}"
+        );
         chain.extend([inner.to_string(), format!("{inner:?}")]);
         source = inner.source();
     }
     assert!(chain.iter().all(|text| !text.contains("Zeus9")), "{chain:#?}");
 }
 
-/// What a server answers to a client that connects.
-const AT_THE_DOOR: [(&str, ErrorKind, &str, &str); 11] = [
+/// Error replies to a connecting client, each with the expected kind, code and advice.
+const HANDSHAKE_ERRORS: [(&str, ErrorKind, &str, &str); 11] = [
     (
         "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface.",
         ErrorKind::Denied,
@@ -96,16 +105,19 @@ const AT_THE_DOOR: [(&str, ErrorKind, &str, &str); 11] = [
 ];
 
 #[tokio::test]
-async fn a_client_that_is_turned_away_learns_why() {
-    for (words, kind, code, advice) in AT_THE_DOOR {
-        let server = StubProxy::rejecting(words);
-        let error = refused(&format!("{}?protocol=resp3&user=u&pass={SECRET}", server.url())).await;
-        says(&error, kind, Some(code), advice);
+async fn handshake_errors_have_kind_code_and_advice() {
+    for (reply, kind, code, advice) in HANDSHAKE_ERRORS {
+        let server = StubProxy::rejecting(reply);
+        let error =
+            expect_connect_error(&format!("{}?protocol=resp3&user=u&pass={SECRET}", server.url()))
+                .await;
+        assert_error(&error, kind, Some(code), advice);
     }
 }
 
-/// What servers from Redis 6.2 to 8.2 and Valkey 8.1 to 9.1 answer to a script.
-const TO_A_SCRIPT: [(&str, ErrorKind, &str, &str); 28] = [
+/// Error replies of Redis 6.2 to 8.2 and Valkey 8.1 to 9.1 to a script, each with the expected
+/// kind, code and advice.
+const SCRIPT_ERRORS: [(&str, ErrorKind, &str, &str); 28] = [
     (
         "-NOPERM this user has no permissions to run the 'evalsha' command or its subcommand",
         ErrorKind::Denied,
@@ -262,28 +274,30 @@ const TO_A_SCRIPT: [(&str, ErrorKind, &str, &str); 28] = [
 ];
 
 #[tokio::test]
-async fn a_refused_lock_says_why_on_every_version() {
+async fn script_errors_of_every_version_have_kind_code_and_advice() {
     let real = RedisServer::start();
-    let words = Arc::<Mutex<&str>>::default();
-    let said = Arc::clone(&words);
+    let next_reply = Arc::<Mutex<&str>>::default();
+    let stub = Arc::clone(&next_reply);
     let server = StubProxy::intercepting(&real, move |command| {
-        let said = (*said.lock().unwrap()).to_owned();
-        (command.starts_with("EVAL") && !said.is_empty()).then_some(said)
+        let stub = (*stub.lock().unwrap()).to_owned();
+        (command.starts_with("EVAL") && !stub.is_empty()).then_some(stub)
     });
     let backend = config(&server.url()).connect().await.unwrap();
-    for (answer, kind, code, advice) in TO_A_SCRIPT {
-        *words.lock().unwrap() = answer;
+
+    for (reply, kind, code, advice) in SCRIPT_ERRORS {
+        *next_reply.lock().unwrap() = reply;
         let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
-        says(&error, kind, Some(code), advice);
+        assert_error(&error, kind, Some(code), advice);
     }
 }
 
-/// A command that the scripts need was taken away: what they did before stays done.
+/// Redis does not roll back the writes that a script made before it failed.
 #[tokio::test]
-async fn a_script_that_fails_in_the_middle_may_have_had_an_effect() {
-    // Connecting does not try this one: it could only do so by writing.
+async fn script_that_fails_midway_has_unknown_effect() {
+    // `connect` does not check `HSET`, since it would have to write.
     let server = RedisServer::start_with(&["--rename-command", "HSET", ""]);
     let backend = config(&server.url()).connect().await.unwrap();
+
     let error = backend.try_acquire(&shared("k", 1, 2)).await.unwrap_err();
     assert_eq!(
         (error.kind(), error.effect()),
@@ -294,36 +308,56 @@ async fn a_script_that_fails_in_the_middle_may_have_had_an_effect() {
 }
 
 #[tokio::test]
-async fn a_full_server_is_named_with_its_setting() {
+async fn connection_limit_error_names_maxclients() {
     let server = RedisServer::start();
     let url = format!("{}?protocol=resp3", server.tcp_url());
-    let mut the_one = server.client();
-    the_one.call(&["CONFIG", "SET", "maxclients", "1"]).unwrap();
-    let error = refused(&url).await;
-    says(&error, ErrorKind::Unavailable, Some("ERR"), "`maxclients`");
+    let mut only_client = server.client();
+    only_client.call(&["CONFIG", "SET", "maxclients", "1"]).unwrap();
+
+    let error = expect_connect_error(&url).await;
+    assert_error(&error, ErrorKind::Unavailable, Some("ERR"), "`maxclients`");
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_from_one_too_many_and_from_none() {
+async fn unknown_user_and_wrong_or_missing_password_are_denied() {
     let server = RedisServer::start();
     let resp3 = |url: String| format!("{url}&protocol=resp3");
-    let named = refused(&resp3(server.url_as("nobody", SECRET))).await;
-    says(&named, ErrorKind::Denied, Some("WRONGPASS"), "refused the user or the password");
+
+    let unknown_user = expect_connect_error(&resp3(server.url_as("nobody", SECRET))).await;
+    assert_error(
+        &unknown_user,
+        ErrorKind::Denied,
+        Some("WRONGPASS"),
+        "refused the user or the password",
+    );
+
     let port = server.listen();
     let mut admin = server.client();
     admin.call(&["CONFIG", "SET", "requirepass", "right"]).unwrap();
-    let wrong = refused(&resp3(server.url_as("default", SECRET))).await;
-    says(&wrong, ErrorKind::Denied, Some("WRONGPASS"), "refused the user or the password");
-    // Without a colon it is the user.
+    let wrong_password = expect_connect_error(&resp3(server.url_as("default", SECRET))).await;
+    assert_error(
+        &wrong_password,
+        ErrorKind::Denied,
+        Some("WRONGPASS"),
+        "refused the user or the password",
+    );
+
+    // Without a colon, the secret is parsed as a user name.
     for url in [format!("redis://127.0.0.1:{port}"), format!("redis://{SECRET}@127.0.0.1:{port}")] {
-        says(&refused(&url).await, ErrorKind::Denied, Some("NOAUTH"), "redis://:PASSWORD@host");
+        assert_error(
+            &expect_connect_error(&url).await,
+            ErrorKind::Denied,
+            Some("NOAUTH"),
+            "redis://:PASSWORD@host",
+        );
     }
+
     let log = format!("{:?}", admin.call(&["ACL", "LOG"]));
     assert!(log.contains("nobody") && !log.contains(SECRET), "{log}");
 }
 
 #[tokio::test]
-async fn a_renamed_command_does_not_bring_the_password_to_light() {
+async fn renamed_command_error_does_not_reveal_the_password() {
     for command in ["HELLO", "INFO"] {
         let server = RedisServer::start_with(&["--rename-command", command, ""]);
         server.command(&[
@@ -336,42 +370,49 @@ async fn a_renamed_command_does_not_bring_the_password_to_light() {
             "&*",
             "+@all",
         ]);
-        let error = refused(&format!("{}&protocol=resp3", server.url_as("locks", SECRET))).await;
-        says(&error, ErrorKind::Unsupported, Some("ERR"), &format!("`{command}`"));
+
+        let error =
+            expect_connect_error(&format!("{}&protocol=resp3", server.url_as("locks", SECRET)))
+                .await;
+        assert_error(&error, ErrorKind::Unsupported, Some("ERR"), &format!("`{command}`"));
     }
 }
 
-/// `-@all` and what the documentation allows, but for a database with a number.
+/// The documented ACL is for database 0, so it lacks `SELECT`.
 #[tokio::test]
-async fn a_database_with_a_number_needs_a_permission_that_is_named() {
+async fn nonzero_database_needs_the_select_permission() {
     let server = RedisServer::start();
     let rule = "ACL SETUSER locks reset on >pw ~lh:* resetchannels &lh:* -@all +ping +hello +auth +info +eval +evalsha +time \
 +get +set +hget";
     server.command(&rule.split(' ').collect::<Vec<_>>());
     let url = format!("redis://locks:pw@127.0.0.1:{}/1", server.listen());
-    says(&refused(&url).await, ErrorKind::Denied, Some("NOPERM"), "+select");
+
+    assert_error(&expect_connect_error(&url).await, ErrorKind::Denied, Some("NOPERM"), "+select");
+
     server.command(&["ACL", "SETUSER", "locks", "+select"]);
     let backend = config(&url).connect().await.unwrap();
     expect_granted(&backend, &exclusive("k")).await;
-    let beyond = refused(&url.replace("/1", "/99")).await;
-    says(&beyond, ErrorKind::Invalid, Some("ERR"), "`databases`");
+
+    let out_of_range = expect_connect_error(&url.replace("/1", "/99")).await;
+    assert_error(&out_of_range, ErrorKind::Invalid, Some("ERR"), "`databases`");
 }
 
-/// A pattern that fits the key, and not what stands beside it when it is contended.
+/// The pattern matches the key's record, but not the Redis keys that a waiter needs.
 #[tokio::test]
-async fn a_key_pattern_that_is_too_narrow_is_denied_by_name() {
+async fn narrow_acl_key_pattern_is_denied_with_the_right_pattern() {
     let server = RedisServer::start();
     let rule = "ACL SETUSER locks reset on >pw ~lh:{k} ~lh:floor &* +@all";
     server.command(&rule.split(' ').collect::<Vec<_>>());
     let backend = config(&server.url_as("locks", "pw")).connect().await.unwrap();
     expect_granted(&backend, &exclusive("k")).await;
+
     let deadline = backend.runtime().now() + Duration::from_secs(5);
     let error = backend.acquire(&exclusive("k"), deadline).await.unwrap_err();
-    says(&error, ErrorKind::Denied, Some("NOPERM"), "~lh:*");
+    assert_error(&error, ErrorKind::Denied, Some("NOPERM"), "~lh:*");
 }
 
 #[tokio::test]
-async fn a_password_that_cuts_its_url_is_not_taken_for_a_server() {
+async fn unescaped_password_in_url_is_not_parsed_as_an_address() {
     for url in [
         "redis://localhost:39201#Zeus9@host",
         "redis://user:39201/Zeus9@host",
@@ -382,9 +423,10 @@ async fn a_password_that_cuts_its_url_is_not_taken_for_a_server() {
         "redis+unix:///tmp/s?user=locks&pass=a#Zeus9",
     ] {
         let error = config(url).validate().unwrap_err();
-        says(&error, ErrorKind::Invalid, None, "user and password percent-encoded");
+        assert_error(&error, ErrorKind::Invalid, None, "user and password percent-encoded");
         assert!(!error.to_string().contains("39201"), "{error}");
     }
+
     for url in ["redis://u:p%23@host/1?protocol=resp3", "redis://u:p@ss@host", "redis://host/#note"]
     {
         config(url).validate().unwrap();

@@ -1,5 +1,5 @@
-//! Connections break and the server stands still, again and again: nobody meets another under a
-//! lock, tokens grow, everybody gets on, and nothing stays behind.
+//! Tests mutual exclusion, token order, progress and cleanup while connections are killed and the
+//! server is paused repeatedly.
 
 use std::{
     sync::{
@@ -16,51 +16,56 @@ use crate::support::{RedisServer, defaults, process::Process, server::until};
 
 const PROCESSES: u64 = 4;
 const TASKS: u64 = 6;
-const TURNS: usize = 60;
-/// From one fault to the next.
-const GRANTS: usize = 40;
+const ROUNDS: usize = 60;
+const GRANTS_PER_FAULT: usize = 40;
 
-/// What a key protects. Leases last far longer than anybody stays.
+/// The state that one key protects. Leases last far longer than any task stays inside.
 #[derive(Default)]
-struct Room {
+struct CriticalSection {
     readers: AtomicUsize,
     writers: AtomicUsize,
-    newest_writer: AtomicU64,
+    last_writer_token: AtomicU64,
 }
 
 #[derive(Default)]
-struct House {
-    rooms: [Room; 3],
+struct Workload {
+    sections: [CriticalSection; 3],
     grants: AtomicUsize,
 }
 
-impl Room {
-    async fn visit(&self, guard: &Guard<RedisBackend>, reads: bool) {
-        let there = if reads { &self.readers } else { &self.writers };
-        let alike = there.fetch_add(1, SeqCst);
-        assert!(reads || alike == 0, "two writers");
-        if !reads {
-            let (token, newest) = (guard.token().get(), &self.newest_writer);
-            assert!(newest.swap(token, SeqCst) < token, "a token went back");
+impl CriticalSection {
+    async fn enter(&self, guard: &Guard<RedisBackend>, is_reader: bool) {
+        let same_mode = if is_reader { &self.readers } else { &self.writers };
+        let already_inside = same_mode.fetch_add(1, SeqCst);
+        assert!(is_reader || already_inside == 0, "two writers");
+        if !is_reader {
+            let token = guard.token().get();
+            let last_token = &self.last_writer_token;
+            assert!(last_token.swap(token, SeqCst) < token, "a token went back");
         }
+
         tokio::task::yield_now().await;
-        let others = if reads { &self.writers } else { &self.readers };
-        assert_eq!(others.load(SeqCst), 0, "a writer beside a reader");
-        there.fetch_sub(1, SeqCst);
+        let other_mode = if is_reader { &self.writers } else { &self.readers };
+        assert_eq!(other_mode.load(SeqCst), 0, "a writer beside a reader");
+        same_mode.fetch_sub(1, SeqCst);
     }
 }
 
-/// Some come to read, some give up on the way, and some let go without waiting for the answer.
-async fn visit(house: Arc<House>, locker: Locker<RedisBackend>, seed: u64) {
-    let (dice, _clock) = Runtime::manual(seed);
-    let throw = |share: f64| dice.entropy().unit() < share;
-    for turn in 0..TURNS {
-        let (room, reads) = (turn % house.rooms.len(), throw(0.2));
-        let key = format!("room:{room}");
-        let request = if reads { locker.read(key) } else { locker.lock(key) };
+/// Acquires the keys in turn. At random, the task takes a read lock, cancels its acquire, or drops
+/// its guard instead of awaiting the release.
+async fn run_task(workload: Arc<Workload>, locker: Locker<RedisBackend>, seed: u64) {
+    let (seeded, _clock) = Runtime::manual(seed);
+    let chance = |probability: f64| seeded.entropy().unit() < probability;
+
+    for round in 0..ROUNDS {
+        let index = round % workload.sections.len();
+        let is_reader = chance(0.2);
+        let key = format!("room:{index}");
+        let request = if is_reader { locker.read(key) } else { locker.lock(key) };
         let mut waiting = Box::pin(request.wait_forever().acquire());
-        if throw(0.2) {
-            for _ in 0..turn % 7 {
+
+        if chance(0.2) {
+            for _ in 0..round % 7 {
                 if futures::poll!(&mut waiting).is_ready() {
                     break;
                 }
@@ -68,11 +73,12 @@ async fn visit(house: Arc<House>, locker: Locker<RedisBackend>, seed: u64) {
             }
             continue;
         }
+
         match waiting.await {
             Ok(guard) => {
-                house.rooms[room].visit(&guard, reads).await;
-                house.grants.fetch_add(1, SeqCst);
-                if throw(0.5) {
+                workload.sections[index].enter(&guard, is_reader).await;
+                workload.grants.fetch_add(1, SeqCst);
+                if chance(0.5) {
                     let _unknown = guard.release().await;
                 }
             }
@@ -81,24 +87,28 @@ async fn visit(house: Arc<House>, locker: Locker<RedisBackend>, seed: u64) {
     }
 }
 
-fn live(process: &Process, house: &Arc<House>, number: u64) {
+fn run_process(process: &Process, workload: &Arc<Workload>, number: u64) {
     let locker = Locker::from_arc(Arc::clone(&process.backend), leasehold::Config::default());
-    let visitors =
-        (0..TASKS).map(|task| visit(Arc::clone(house), locker.clone(), number * TASKS + task));
+    let tasks = (0..TASKS)
+        .map(|task| run_task(Arc::clone(workload), locker.clone(), number * TASKS + task));
+
     process.run(async {
-        futures::future::join_all(visitors).await;
+        futures::future::join_all(tasks).await;
         assert!(locker.shutdown(Duration::from_secs(20)).await.is_clean());
     });
 }
 
-/// One after the other, each once the last one is overcome.
-fn faults(server: &RedisServer, house: &House, is_over: impl Fn() -> bool) {
+/// Injects one fault after another, and waits for progress between them.
+fn inject_faults(server: &RedisServer, workload: &Workload, is_done: impl Fn() -> bool) {
     for fault in 0.. {
-        let before = house.grants.load(SeqCst);
-        until("they get on", || is_over() || house.grants.load(SeqCst) >= before + GRANTS);
-        if is_over() {
+        let before = workload.grants.load(SeqCst);
+        until("they get on", || {
+            is_done() || workload.grants.load(SeqCst) >= before + GRANTS_PER_FAULT
+        });
+        if is_done() {
             return;
         }
+
         match fault % 3 {
             0 => drop(server.command(&["CLIENT", "KILL", "TYPE", "normal"])),
             1 => drop(server.command(&["CLIENT", "KILL", "TYPE", "pubsub"])),
@@ -113,21 +123,27 @@ fn faults(server: &RedisServer, house: &House, is_over: impl Fn() -> bool) {
 }
 
 #[test]
-fn nobody_meets_another_and_everybody_gets_on() {
-    let (server, house) = (RedisServer::start(), Arc::new(House::default()));
+fn locks_stay_exclusive_and_make_progress_under_faults() {
+    let server = RedisServer::start();
+    let workload = Arc::new(Workload::default());
+
     std::thread::scope(|scope| {
         let processes: Vec<_> = (0..PROCESSES)
             .map(|number| {
                 let process = Process::start(defaults(server.url()));
-                let house = &house;
-                scope.spawn(move || live(&process, house, number))
+                let workload = &workload;
+                scope.spawn(move || run_process(&process, workload, number))
             })
             .collect();
-        faults(&server, &house, || {
+        inject_faults(&server, &workload, || {
             processes.iter().all(std::thread::ScopedJoinHandle::is_finished)
         });
     });
-    assert!(house.grants.load(SeqCst) > GRANTS * 3, "a fault of each kind at the least");
-    let left: Vec<_> = server.names().into_iter().filter(|name| name.ends_with(":w")).collect();
-    assert!(left.is_empty(), "{left:?}");
+
+    assert!(
+        workload.grants.load(SeqCst) > GRANTS_PER_FAULT * 3,
+        "a fault of each kind at the least"
+    );
+    let queues: Vec<_> = server.names().into_iter().filter(|name| name.ends_with(":w")).collect();
+    assert!(queues.is_empty(), "{queues:?}");
 }

@@ -1,4 +1,4 @@
-//! One set of settings, filled by a builder, from variables or by serde, and checked once.
+//! Tests that the builder, environment variables and serde set and validate `RedisConfig` alike.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,7 +7,7 @@ use leasehold_redis::{RedisConfig, UnsafeSettings};
 
 const URL: &str = "redis://127.0.0.1:1/";
 
-/// Every setting, by its variable, and a value that is not the default.
+/// The variable of each setting, with a value that is not the default.
 const ALL: [(&str, &str); 12] = [
     ("PREFIX", "shop"),
     ("LANES", "3"),
@@ -23,7 +23,7 @@ const ALL: [(&str, &str); 12] = [
     ("UNSAFE_SETTINGS", "warn"),
 ];
 
-fn built() -> RedisConfig {
+fn from_builder() -> RedisConfig {
     RedisConfig::new(URL)
         .prefix("shop")
         .lanes(3)
@@ -39,120 +39,139 @@ fn built() -> RedisConfig {
         .unsafe_settings(UnsafeSettings::Warn)
 }
 
-fn from(variables: &[(&str, &str)]) -> leasehold::Result<RedisConfig> {
+fn from_variables(variables: &[(&str, &str)]) -> leasehold::Result<RedisConfig> {
     let variables: BTreeMap<_, _> = variables.iter().copied().collect();
     RedisConfig::new(URL).variables(|name| variables.get(name).map(ToString::to_string))
 }
 
 #[test]
-fn variables_fill_every_setting_as_the_builder_does() {
-    assert_eq!(format!("{:?}", from(&ALL).unwrap()), format!("{:?}", built()));
-    assert_eq!(format!("{:?}", from(&[]).unwrap()), format!("{:?}", RedisConfig::new(URL)));
-    // Each of them shows, so that the first comparison means something.
+fn variables_set_every_setting_like_the_builder() {
+    assert_eq!(format!("{:?}", from_variables(&ALL).unwrap()), format!("{:?}", from_builder()));
+    assert_eq!(
+        format!("{:?}", from_variables(&[]).unwrap()),
+        format!("{:?}", RedisConfig::new(URL))
+    );
+
+    // The first comparison is only meaningful if each setting appears in the `Debug` output.
     for (name, value) in ALL.into_iter().filter(|(name, _)| *name != "QUARANTINE_MARGIN") {
-        let one = format!("{:?}", from(&[(name, value)]).unwrap());
-        assert_ne!(one, format!("{:?}", RedisConfig::new(URL)), "{name} changes nothing");
+        let changed = format!("{:?}", from_variables(&[(name, value)]).unwrap());
+        assert_ne!(changed, format!("{:?}", RedisConfig::new(URL)), "{name} changes nothing");
     }
 }
 
 #[test]
-fn variables_are_read_as_people_type_and_save_them() {
+fn variables_tolerate_whitespace_quotes_and_upper_case() {
     let forms: [fn(&str) -> String; 3] = [
-        |it| format!("{it}\r"),
-        |it| format!(" \"{it}\" "),
-        |it| it.to_uppercase().replace("1M", "60"),
+        |value| format!("{value}\r"),
+        |value| format!(" \"{value}\" "),
+        |value| value.to_uppercase().replace("1M", "60"),
     ];
+
     for form in forms {
         let typed = ALL.map(|(name, value)| (name, form(value).replace("SHOP", "shop")));
         let typed = typed.each_ref().map(|(name, value)| (*name, value.as_str()));
-        assert_eq!(format!("{:?}", from(&typed).unwrap()), format!("{:?}", built()), "{typed:?}");
+        assert_eq!(
+            format!("{:?}", from_variables(&typed).unwrap()),
+            format!("{:?}", from_builder()),
+            "{typed:?}"
+        );
     }
 }
 
 #[test]
-fn a_url_from_a_variable_is_checked_and_never_shown() {
-    let config = from(&[("URL", "nonsense://:Zeus9secret@host")]).unwrap();
+fn url_variable_is_validated_and_redacted() {
+    let config = from_variables(&[("URL", "nonsense://:Zeus9secret@host")]).unwrap();
     assert!(!format!("{config:?}").contains("Zeus9"));
+
     let error = config.validate().unwrap_err();
     assert!(error.to_string().contains("invalid url"), "{error}");
     assert!(!format!("{error:?}").contains("Zeus9"), "{error:?}");
 }
 
 #[test]
-fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
+fn unparsable_variable_is_named_and_its_value_redacted() {
     for (name, _) in ALL.into_iter().filter(|(name, _)| *name != "PREFIX") {
-        let error = from(&[(name, "7Zeus9secret")]).map(drop).unwrap_err();
+        let error = from_variables(&[(name, "7Zeus9secret")]).map(drop).unwrap_err();
+
         assert_eq!(error.kind(), ErrorKind::Invalid);
-        let begin = format!("invalid {}: must be ", name.to_lowercase());
-        assert!(error.to_string().starts_with(&begin), "{error}");
+        let prefix = format!("invalid {}: must be ", name.to_lowercase());
+        assert!(error.to_string().starts_with(&prefix), "{error}");
         assert!(error.to_string().ends_with("value=`12 bytes, not shown`"), "{error}");
         assert!(!format!("{error:?}").contains("Zeus9"), "{error:?}");
     }
 }
 
 #[test]
-fn variables_are_checked_like_everything() {
+fn validate_rejects_out_of_range_variables() {
     for (name, value) in
         [("LANES", "17"), ("PREFIX", "a{b"), ("RETENTION", "1s"), ("MAX_TTL", "0s")]
     {
-        let error = from(&[(name, value)]).unwrap().validate().unwrap_err();
+        let error = from_variables(&[(name, value)]).unwrap().validate().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);
         assert!(error.to_string().contains(&name.to_lowercase()), "{error}");
     }
-    from(&ALL).unwrap().validate().unwrap();
+
+    from_variables(&ALL).unwrap().validate().unwrap();
 }
 
-/// Variables are set for a process as it starts, so this test runs itself with them.
+/// The test runs itself in a subprocess, to set environment variables safely.
 #[test]
-fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
+fn env_error_names_the_variable_with_its_prefix() {
     use std::{env, process::Command};
 
     if env::var_os("SHOP_LANES").is_some() {
         let error = RedisConfig::new(URL).env("SHOP_").unwrap().validate().unwrap_err();
         let expected = "invalid lanes: must be 1 to 16, value=`17`, variable=`SHOP_LANES`";
         assert_eq!(error.to_string(), expected);
+
         let empty = RedisConfig::new(URL).env("EMPTY_").unwrap();
         assert_eq!(format!("{empty:?}"), format!("{:?}", RedisConfig::new(URL)));
         return;
     }
-    let test = "config::what_is_wrong_with_a_variable_is_said_under_its_whole_name";
-    let mut same = Command::new(env::current_exe().unwrap());
-    let ran =
-        same.args([test, "--exact"]).env("SHOP_LANES", "17").env("EMPTY_MAX_TTL", "").output();
-    let ran = ran.unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout);
-    assert!(ran.status.success() && said.contains("1 passed"), "{said}");
+
+    let test = "config::env_error_names_the_variable_with_its_prefix";
+    let mut command = Command::new(env::current_exe().unwrap());
+    let output =
+        command.args([test, "--exact"]).env("SHOP_LANES", "17").env("EMPTY_MAX_TTL", "").output();
+    let output = output.unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
 }
 
 #[cfg(feature = "serde")]
 mod serde {
     use super::*;
 
-    fn read(json: &str) -> Result<RedisConfig, serde_json::Error> {
+    fn from_json(json: &str) -> Result<RedisConfig, serde_json::Error> {
         serde_json::from_str(json)
     }
 
     #[test]
-    fn serde_fills_every_setting_as_the_builder_does() {
-        let word = |value: &str| match value {
+    fn serde_sets_every_setting_like_the_builder() {
+        let to_json = |value: &str| match value {
             "3" | "false" => value.to_owned(),
             text => format!("{text:?}"),
         };
-        let fields = ALL.map(|(name, value)| format!("{:?}: {}", name.to_lowercase(), word(value)));
+        let fields =
+            ALL.map(|(name, value)| format!("{:?}: {}", name.to_lowercase(), to_json(value)));
         let json = format!("{{\"url\": {URL:?}, {}}}", fields.join(", "));
-        assert_eq!(format!("{:?}", read(&json).unwrap()), format!("{:?}", built()));
-        let bare = read(&format!("{{\"url\": {URL:?}}}")).unwrap();
-        assert_eq!(format!("{bare:?}"), format!("{:?}", RedisConfig::new(URL)));
+        assert_eq!(format!("{:?}", from_json(&json).unwrap()), format!("{:?}", from_builder()));
+
+        let url_only = from_json(&format!("{{\"url\": {URL:?}}}")).unwrap();
+        assert_eq!(format!("{url_only:?}"), format!("{:?}", RedisConfig::new(URL)));
     }
 
     #[test]
-    fn serde_refuses_unknown_names_and_a_missing_url_and_validate_the_rest() {
-        assert!(read("{}").unwrap_err().to_string().contains("url"));
+    fn serde_rejects_bad_fields_and_validate_checks_ranges() {
+        assert!(from_json("{}").unwrap_err().to_string().contains("url"));
+
         let unknown = format!("{{\"url\": {URL:?}, \"lane\": 3}}");
-        assert!(read(&unknown).unwrap_err().to_string().contains("lane"));
+        assert!(from_json(&unknown).unwrap_err().to_string().contains("lane"));
+
         let policy = format!("{{\"url\": {URL:?}, \"unsafe_settings\": \"maybe\"}}");
-        assert!(read(&policy).is_err());
-        let lanes = read(&format!("{{\"url\": {URL:?}, \"lanes\": 99}}")).unwrap();
+        assert!(from_json(&policy).is_err());
+
+        let lanes = from_json(&format!("{{\"url\": {URL:?}, \"lanes\": 99}}")).unwrap();
         assert_eq!(lanes.validate().unwrap_err().kind(), ErrorKind::Invalid);
     }
 }

@@ -1,4 +1,4 @@
-//! The Redis backend keeps every promise of the contract, on a real server.
+//! Runs the conformance suite on a single Redis server.
 
 use std::sync::LazyLock;
 
@@ -7,8 +7,8 @@ use leasehold_testkit::suite::{Case, Erased, Fixture, Running};
 
 use crate::support::{RedisServer, defaults, shared::SharedServer, without_recovery_at};
 
-/// Settings, and a server for the cases that don't crash theirs. Clients of one server must agree
-/// on the quarantine.
+/// A configuration, and a shared server for the cases that need no restart. All clients of one
+/// server must have the same quarantine setting.
 struct OnARealServer {
     config: fn(String) -> RedisConfig,
     shared: &'static LazyLock<SharedServer>,
@@ -43,11 +43,13 @@ impl Fixture for OnARealServer {
         if !case.restarts() {
             return self.start().await;
         }
-        // Redis appends each write to its file before it answers, so a kill loses none.
+
+        // Redis appends each write to the AOF before it responds, so a kill loses no data.
         let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
         let running = self.connect(server.url()).await;
-        // Only the heartbeat, which records the server's epoch, protects leases that the server
-        // lost. The generated restarts ask for more than that: the server must have every lease.
+
+        // Lost leases are only protected if a heartbeat has recorded the server's epoch. The
+        // generated cases need more: the server must keep every lease.
         let may_lose_data =
             server.command(&["EXISTS", "lh:life"]).int() == 1 && !case.name().contains("generated");
         running.with_restart(move || {
@@ -65,7 +67,7 @@ leasehold_testkit::conformance!(mod by_value: OnARealServer::with_quarantine());
 
 #[cfg(feature = "__slow_tests")]
 leasehold_testkit::conformance! {
-    // All that differs from it: behind a trait object, several operations in one script, no
-    // quarantine.
+    // Covers all differences from `by_value` at once: a trait object, several operations in one
+    // script, and no quarantine.
     mod erased: Erased(OnARealServer::without_quarantine()),
 }

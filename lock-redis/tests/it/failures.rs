@@ -1,5 +1,4 @@
-//! What goes wrong on the way to the server, on it, and on the way back; and that each says its
-//! effect.
+//! Tests the error kind and `Effect` of failures in the network and on the server.
 
 use std::{error::Error as _, time::Duration};
 
@@ -11,7 +10,7 @@ use crate::support::{
     shared, wait_until_granted, without_recovery,
 };
 
-/// Everything an error can show.
+/// Returns the `Display` and `Debug` output of an error and of all its sources.
 fn all_text(error: &Error) -> String {
     let mut text = format!("{error} {error:?}");
     let mut source = error.source();
@@ -23,16 +22,17 @@ fn all_text(error: &Error) -> String {
 }
 
 #[tokio::test]
-async fn a_replica_is_unavailable_not_held() {
+async fn replica_is_unavailable_until_promoted() {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
     let backend = defaults(replica.url()).connect().await.unwrap();
-    let mine = exclusive("k");
+    let request = exclusive("k");
+
     let errors = [
-        backend.try_acquire(&mine).await.map(drop).unwrap_err(),
+        backend.try_acquire(&request).await.map(drop).unwrap_err(),
         backend.try_acquire(&shared("k", 1, 2)).await.map(drop).unwrap_err(),
-        backend.release(&key("k"), mine.id()).await.map(drop).unwrap_err(),
-        backend.extend(&key("k"), mine.id(), long_ttl()).await.map(drop).unwrap_err(),
+        backend.release(&key("k"), request.id()).await.map(drop).unwrap_err(),
+        backend.extend(&key("k"), request.id(), long_ttl()).await.map(drop).unwrap_err(),
         backend.inspect(&key("k")).await.map(drop).unwrap_err(),
     ];
     for error in errors {
@@ -42,20 +42,22 @@ async fn a_replica_is_unavailable_not_held() {
             "{error:?}"
         );
     }
-    // Once it is a primary, a new connection serves.
+
+    // After the promotion, the backend reconnects.
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    wait_until_granted(&backend, &mine).await;
+    wait_until_granted(&backend, &request).await;
 }
 
 #[tokio::test]
-async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
+async fn oom_rejects_acquire_but_allows_extend_and_release() {
     let (server, backend) = fixture().await;
-    let mine = [exclusive("mine"), shared("shared", 1, 2)];
-    for request in &mine {
+    let leases = [exclusive("mine"), shared("shared", 1, 2)];
+    for request in &leases {
         expect_granted(&backend, request).await;
         let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
     }
+
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     let error = backend.try_acquire(&exclusive("new")).await.unwrap_err();
     assert_eq!(
@@ -63,8 +65,10 @@ async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
         (ErrorKind::Unavailable, Effect::None, Some("OOM")),
         "{error:?}"
     );
-    for request in &mine {
-        let (key, id) = (request.key(), request.id());
+
+    for request in &leases {
+        let key = request.key();
+        let id = request.id();
         let extended = backend.extend(key, id, support::ttl_ms(90_000)).await.unwrap();
         assert_eq!(extended, Extension::Extended);
         assert!(backend.inspect(key).await.unwrap().is_locked());
@@ -75,24 +79,27 @@ async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
 }
 
 #[tokio::test]
-async fn a_server_that_still_loads_is_unavailable() {
+async fn loading_server_is_unavailable() {
     let mut server = RedisServer::start_with(&["--rdbcompression", "no"]);
-    // It loads for longer than this waits.
+    // These timeouts are shorter than the time that loading takes.
     let second = Duration::from_secs(1);
     let config = defaults(server.url()).response_timeout(second).connection_timeout(second);
     let backend = config.connect().await.unwrap();
-    // While it loads, it looks at its clients every 2 MB.
+
+    // A loading server serves its clients once per 2 MB that it reads.
     for number in 0..200 {
         server.command(&["SET", &format!("fill:{number}"), &"x".repeat(200_000)]);
     }
     server.command(&["SAVE"]);
+
     server.kill();
     server.start_again_with(&["--key-load-delay", "20000"]);
+
     let error = loop {
         match backend.try_acquire(&exclusive("k")).await {
-            // One copy went to the server that was killed.
+            // The request was sent to the server that was killed.
             Err(error) if error.effect() == Effect::Unknown => {}
-            // The last attempt to connect that has ended is from before the start.
+            // The last completed connection attempt was made before the restart.
             Err(error) if error.to_string().contains("no server listens there") => {}
             other => break other.map(drop).unwrap_err(),
         }
@@ -109,54 +116,60 @@ async fn the_backend_reconnects_after_the_server_restarts() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
     expect_granted(&backend, &exclusive("before")).await;
+
     server.restart_empty();
     let mut failures = 0;
     while let Err(error) = backend.try_acquire(&exclusive("after")).await {
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         failures += 1;
     }
-    // At most the command that found out.
+
+    // Only the request that detects the closed connection may fail.
     assert!(failures <= 1, "{failures}");
     wait_until_granted(&backend, &exclusive("more")).await;
 }
 
 #[tokio::test]
-async fn while_the_server_is_gone_each_call_fails_at_once_and_says_why() {
+async fn calls_fail_fast_with_the_os_error_while_the_server_is_down() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
+
     server.kill();
     let clock = support::runtime();
-    let before = clock.now();
-    let mut last = None;
+    let started = clock.now();
+    let mut last_error = None;
     for _ in 0..5 {
-        last = backend.try_acquire(&exclusive("k")).await.err();
+        last_error = backend.try_acquire(&exclusive("k")).await.err();
     }
-    let error = last.unwrap();
+
+    let error = last_error.unwrap();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
     assert!(all_text(&error).contains("os error"), "{}", all_text(&error));
-    // Less than a few times the limit for connecting.
-    assert!(clock.now().since(before) < Duration::from_secs(15));
+    // Five calls that each waited for the connection timeout would take 25 s.
+    assert!(clock.now().since(started) < Duration::from_secs(15));
+
     server.start_again();
     wait_until_granted(&backend, &exclusive("k")).await;
 }
 
-/// Does this while the server stands still. Time jumps to the end of each wait: no limit has to be
-/// short, and whatever else is asked has all of it.
-async fn unanswered<T>(server: &RedisServer, calls: impl Future<Output = T>) -> T {
+/// Runs `calls` while the server is paused. Tokio's clock skips ahead to each timeout, so the test
+/// needs no short timeouts that other requests could miss.
+async fn with_paused_server<T>(server: &RedisServer, calls: impl Future<Output = T>) -> T {
     server.pause();
     tokio::time::pause();
-    let done = calls.await;
+    let output = calls.await;
     tokio::time::resume();
     server.resume();
-    done
+    output
 }
 
-/// The one connection of a backend with a single lane, once those it replaced are closed.
-fn connection(server: &RedisServer) -> String {
+/// Waits until a single-lane backend has closed its replaced connections, and returns the client id
+/// of the remaining one.
+fn wait_for_connection_id(server: &RedisServer) -> String {
     let mut ids = Vec::new();
     until("it has one connection", || {
         let id = |client: String| client.split(' ').next().unwrap().to_owned();
-        // A probe has no name, and this thread can't close it while it waits here.
+        // Skip probes, which have no name. The backend can't close them while this thread blocks.
         let is_named = |client: &String| !client.contains(" name= ");
         ids = support::connections(server).into_iter().filter(is_named).map(id).collect();
         ids.len() == 1
@@ -165,28 +178,32 @@ fn connection(server: &RedisServer) -> String {
 }
 
 #[tokio::test]
-async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_nothing() {
+async fn timeout_has_unknown_effect_and_release_cleans_up() {
     let server = RedisServer::start();
     let backend =
         without_recovery(&server).runtime(support::runtime()).lanes(1).connect().await.unwrap();
     expect_granted(&backend, &exclusive("warm")).await;
+
     for is_long in [false, true, false, true] {
         let request = exclusive("k");
-        let before = connection(&server);
-        unanswered(&server, async {
+        let before = wait_for_connection_id(&server);
+
+        with_paused_server(&server, async {
             let error = backend.try_acquire(&request).await.unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
             assert!(error.to_string().contains("the server is slow or unreachable"), "{error}");
             if is_long {
-                // Longer than a connection may be silent, even with its whole server.
+                // After this much silence, a connection is replaced even if the whole server hangs.
                 backend.runtime().sleep(Duration::from_secs(32)).await;
             }
         })
         .await;
+
         backend.release(&key("k"), request.id()).await.unwrap();
-        // After a long silence the clean-up travels on another connection than the acquire.
-        assert_eq!(connection(&server) != before, is_long);
+        // After a long silence, the release uses a different connection than the acquire.
+        assert_eq!(wait_for_connection_id(&server) != before, is_long);
         assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
+
         let error = backend.try_acquire(&request).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IdReused, "{error}");
     }
@@ -194,24 +211,31 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
 
 #[tokio::test]
 async fn scripts_that_are_sent_together_time_out_together() {
-    let (server, timeout) = (RedisServer::start(), Duration::from_secs(20));
+    let server = RedisServer::start();
+    let timeout = Duration::from_secs(20);
     let config = without_recovery(&server).runtime(support::runtime()).response_timeout(timeout);
     let backend = config.lanes(1).connect().await.unwrap();
     expect_granted(&backend, &shared("warm", 1, 0)).await;
-    // Each is a script of its own.
+
+    // Shared requests are not batched, so each is a separate script call.
     let requests = ["a", "b", "c", "d"].map(|name| shared(name, 1, 0));
     let started = backend.runtime().now();
-    let answers =
-        unanswered(&server, join_all(requests.iter().map(|it| backend.try_acquire(it)))).await;
-    assert!(answers.iter().all(Result::is_err), "{answers:?}");
+    let results = with_paused_server(
+        &server,
+        join_all(requests.iter().map(|request| backend.try_acquire(request))),
+    )
+    .await;
+
+    assert!(results.iter().all(Result::is_err), "{results:?}");
     let took = backend.runtime().now().since(started);
     assert!(took < timeout * 2, "{took:?}");
 }
 
 #[tokio::test]
-async fn a_dropped_call_is_cleaned_up_by_the_release_that_follows_it() {
+async fn release_cleans_up_after_a_cancelled_try_acquire() {
     let (_server, backend) = fixture().await;
     expect_granted(&backend, &exclusive("k2")).await;
+
     for polls in 0..6 {
         let request = exclusive("k");
         let mut call = Box::pin(backend.try_acquire(&request));
@@ -222,39 +246,45 @@ async fn a_dropped_call_is_cleaned_up_by_the_release_that_follows_it() {
             tokio::task::yield_now().await;
         }
         drop(call);
+
         backend.release(&key("k"), request.id()).await.unwrap();
         assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
+
         let error = backend.try_acquire(&request).await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IdReused);
     }
 }
 
 #[tokio::test]
-async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
+async fn id_of_a_timed_out_acquire_gets_a_tombstone() {
     let server = RedisServer::start();
-    let quick = Duration::from_millis(500);
+    let timeout = Duration::from_millis(500);
     let backend = without_recovery(&server)
-        .response_timeout(quick)
-        .connection_timeout(quick * 5)
+        .response_timeout(timeout)
+        .connection_timeout(timeout * 5)
         .connect()
         .await;
     let backend = backend.unwrap();
-    // The server knows the script: what it finds when it goes on is an acquire, not an unknown
-    // digest.
+
+    // Load the script, so that the resumed server runs the acquire instead of replying `NOSCRIPT`.
     expect_granted(&backend, &exclusive("warm")).await;
+
     for hold in [Duration::ZERO, Duration::from_micros(1)] {
         let name = format!("held for {hold:?}");
         let request = exclusive(&name).with_min_hold(hold).unwrap();
         if !hold.is_zero() {
             expect_granted(&backend, &request).await;
         }
+
         server.pause();
         backend.try_acquire(&request).await.unwrap_err();
         server.resume();
         until("the server answers", || server.try_command(&["PING"]).text() == "PONG");
+
         let released = backend.release(&key(&name), request.id()).await.unwrap();
         assert_eq!(released, Release::Released, "it was granted after all");
-        // The record remembers four ids by itself.
+
+        // Push the id out of the record, which stores the last four.
         for _ in 0..5 {
             let other = exclusive(&name);
             expect_granted(&backend, &other).await;
@@ -265,26 +295,27 @@ async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
     }
 }
 
-/// Only who was told that it holds something keeps it for the minimum time.
 #[tokio::test]
-async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
+async fn min_hold_applies_only_if_the_caller_received_the_grant() {
     let (server, backend) = support::fixture_on_test_executor().await;
     expect_granted(&backend, &exclusive("warm")).await;
-    for heard in [false, true] {
+
+    for received in [false, true] {
         let request = exclusive("k").with_min_hold(Duration::from_secs(30)).unwrap();
-        if heard {
+        if received {
             expect_granted(&backend, &request).await;
         }
-        unanswered(&server, backend.try_acquire(&request)).await.unwrap_err();
+
+        with_paused_server(&server, backend.try_acquire(&request)).await.unwrap_err();
         let released = backend.release(&key("k"), request.id()).await.unwrap();
         assert_eq!(
             released,
             Release::Released,
-            "it was granted, granted_after_recovery, heard: {heard}"
+            "it was granted, granted_after_recovery, heard: {received}"
         );
-        assert_eq!(backend.inspect(&key("k")).await.unwrap().is_locked(), heard);
-        // Given up for good: also when the record has forgotten it, which remembers three ids by
-        // itself.
+        assert_eq!(backend.inspect(&key("k")).await.unwrap().is_locked(), received);
+
+        // The id stays rejected after other leases have pushed it out of the record.
         backend.revoke(&key("k")).await.unwrap();
         for _ in 0..5 {
             let other = exclusive("k");
@@ -292,16 +323,17 @@ async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
             backend.release(&key("k"), other.id()).await.unwrap();
         }
         let error = backend.try_acquire(&request).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::IdReused, "heard: {heard}");
+        assert_eq!(error.kind(), ErrorKind::IdReused, "heard: {received}");
     }
 }
 
 #[tokio::test]
-async fn a_minimum_hold_does_not_outlast_a_wait_that_was_dropped() {
+async fn min_hold_does_not_apply_to_a_cancelled_acquire() {
     let (server, backend) = fixture().await;
     expect_granted(&backend, &exclusive("warm")).await;
     let request = exclusive("k").with_min_hold(Duration::from_secs(30)).unwrap();
     let deadline = backend.runtime().now() + Duration::from_secs(20);
+
     server.pause();
     let mut call = Box::pin(backend.acquire(&request, deadline));
     for _ in 0..200 {
@@ -310,8 +342,9 @@ async fn a_minimum_hold_does_not_outlast_a_wait_that_was_dropped() {
     }
     server.resume();
     until("it is granted", || server.command(&["EXISTS", "lh:{k}"]).int() == 1);
+
     drop(call);
-    // Whichever comes first, this or the backend's own cleaning up.
+    // This release races with the backend's own cleanup, and either may win.
     backend.release(&key("k"), request.id()).await.unwrap();
     assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
 }

@@ -1,4 +1,4 @@
-//! Which fronts with TLS react to a knock, as the preflight reports it.
+//! Tests the preflight's check that a TLS endpoint reacts to a knock.
 
 use std::{io, sync::Arc};
 
@@ -16,17 +16,18 @@ use crate::support::{
 };
 
 async fn ignores_knocks(config: RedisConfig) -> bool {
-    let found = config.connect().await.unwrap().preflight().await.unwrap();
-    let mut findings = found.findings().iter();
+    let report = config.connect().await.unwrap().preflight().await.unwrap();
+    let mut findings = report.findings().iter();
     findings.any(|finding| finding.check == Check::Network && finding.reason.contains("knock"))
 }
 
-/// Starts a proxy on rustls, which keeps silent if a client begins with fewer than `least` bytes.
-async fn front(server: &RedisServer, least: usize) -> RedisConfig {
+/// Starts a rustls proxy that never responds if a client's first write is shorter than `min_bytes`.
+async fn start_tls_proxy(server: &RedisServer, min_bytes: usize) -> RedisConfig {
     let authority = Authority::default();
     let identity = authority.issue(&["localhost"]);
     let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
+
     // `ServerConfig::builder` would install a provider for all other tests in this process.
     #[allow(deprecated, reason = "`ring` is the provider of the `tls` feature")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -40,7 +41,7 @@ async fn front(server: &RedisServer, least: usize) -> RedisConfig {
     let upstream = server.listen();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(forward(client, acceptor.clone(), upstream, least));
+            tokio::spawn(forward(client, acceptor.clone(), upstream, min_bytes));
         }
     });
     defaults(url).root_certificate(authority.certificate)
@@ -50,9 +51,9 @@ async fn forward(
     client: TcpStream,
     tls: TlsAcceptor,
     upstream: u16,
-    least: usize,
+    min_bytes: usize,
 ) -> io::Result<()> {
-    if client.peek(&mut [0; 100]).await? < least {
+    if client.peek(&mut [0; 100]).await? < min_bytes {
         return std::future::pending().await;
     }
     let mut client = tls.accept(client).await?;
@@ -61,17 +62,19 @@ async fn forward(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_front_on_rustls_reacts_and_one_that_keeps_silent_is_warned_of() {
+async fn preflight_warns_only_if_a_tls_proxy_ignores_knocks() {
     let server = RedisServer::start();
-    assert!(!ignores_knocks(front(&server, 0).await).await);
-    assert!(ignores_knocks(front(&server, 100).await).await);
+
+    assert!(!ignores_knocks(start_tls_proxy(&server, 0).await).await);
+    assert!(ignores_knocks(start_tls_proxy(&server, 100).await).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_asks_for_client_certificates_reacts() {
+async fn server_with_mutual_tls_reacts_to_knocks() {
     let authority = Authority::default();
     let secured = Secured::start(&authority.issue(&["localhost"]), &authority, &[]);
     let client = authority.issue(&["client"]);
     let config = defaults(secured.url.clone()).root_certificate(authority.certificate);
+
     assert!(!ignores_knocks(config.client_certificate(client.certificate, client.key)).await);
 }

@@ -1,6 +1,5 @@
-//! A large history of a real server: tens of clients over several connections, short leases. It is
-//! accepted, and the same data are refused with one wrong token, one wrong outcome, and if leases
-//! were a fraction of a millisecond shorter than they are said to be.
+//! Checks a large history of many clients with short leases. The checker must accept it, and must
+//! reject copies with one wrong token, one wrong outcome, or slightly shorter TTLs.
 
 use std::{
     sync::{
@@ -31,21 +30,20 @@ const CONNECTIONS: usize = 4;
 const KEYS: usize = 4;
 const TTL: Duration = Duration::from_millis(20);
 
-/// The scripts compare microseconds, so this is our own slack: a microsecond, and what one
-/// machine's two clocks may differ by in rate. Nothing else.
+/// Allows only for the scripts' resolution of 1 µs, and for drift between one machine's two clocks.
 const SLACK: Slack = Slack { rate_ppm: 500, jitter_ns: 0, resolution_ns: 1_000 };
 
-/// So much shorter, and leases no longer explain what was read of them (100 µs was enough on a busy
-/// machine, 20 µs not).
-const SHORTER: Duration = Duration::from_micros(500);
+/// TTLs that are this much shorter contradict the recorded reads. On a busy machine, 100 µs was
+/// enough for that, and 20 µs was not.
+const TTL_ERROR: Duration = Duration::from_micros(500);
 
-/// What all clients share.
-struct Load {
+/// The state that all clients share.
+struct Workload {
     recording: Recording,
     operations: AtomicUsize,
 }
 
-impl Load {
+impl Workload {
     async fn count<T>(&self, call: impl Future<Output = leasehold::Result<T>>) -> T {
         self.operations.fetch_add(1, Ordering::Relaxed);
         call.await.unwrap()
@@ -61,13 +59,13 @@ impl Load {
         state.leases.iter().any(|lease| lease.token == token)
     }
 
-    /// A client that asks, looks, extends and gives back, again and again; every third lease runs
-    /// out.
+    /// Keeps acquiring, inspecting, extending and releasing one key. Every third lease expires.
     async fn client(&self, number: usize, backend: Arc<dyn LockBackend>) {
         let backend = Recorder::over(backend, self.recording.clone(), format!("c{number}"));
         let runtime = backend.runtime().clone();
-        let (key, ttl) =
-            (support::key(&format!("large:{}", number % KEYS)), Ttl::new(TTL).unwrap());
+        let key = support::key(&format!("large:{}", number % KEYS));
+        let ttl = Ttl::new(TTL).unwrap();
+
         let mut round = number;
         while self.operations.load(Ordering::Relaxed) < OPERATIONS {
             round += 1;
@@ -85,17 +83,19 @@ impl Load {
                 }
             };
             self.count(backend.inspect(&key)).await;
+
             if let (Some(token), true) = (granted, round.is_multiple_of(3)) {
                 runtime.sleep(TTL - Duration::from_millis(1)).await;
-                // Every other time up to its end, which shows how long it lasts however busy the
-                // machine is.
+                // In every other round, poll until the lease expires. That records its length even
+                // on a busy machine.
                 while self.is_held(&backend, &key, token).await && round.is_multiple_of(2) {}
                 let _lost = self.count(backend.extend(&key, request.id(), ttl)).await;
-                // Over for certain, by whichever clock.
+                // After this sleep, the lease has expired on both clocks.
                 runtime.sleep(TTL + Duration::from_millis(1)).await;
             } else if granted.is_some() {
                 let _lost = self.count(backend.extend(&key, request.id(), ttl)).await;
             }
+
             if granted.is_some() {
                 self.count(backend.release(&key, request.id())).await;
             }
@@ -106,32 +106,38 @@ impl Load {
 async fn record() -> History {
     let server = RedisServer::start();
     let runtime = Runtime::tokio();
-    let load = Load { recording: Recording::new(&runtime), operations: AtomicUsize::new(0) };
+    let workload =
+        Workload { recording: Recording::new(&runtime), operations: AtomicUsize::new(0) };
+
     let mut connections: Vec<Arc<dyn LockBackend>> = Vec::new();
     for _ in 0..CONNECTIONS {
         let connecting = without_recovery(&server).runtime(runtime.clone()).connect();
         connections.push(Arc::new(connecting.await.unwrap()));
     }
-    let client = |number| load.client(number, Arc::clone(&connections[number % CONNECTIONS]));
+
+    let client = |number| workload.client(number, Arc::clone(&connections[number % CONNECTIONS]));
     join_all((0..CLIENTS).map(client)).await;
-    load.recording.history()
+    workload.recording.history()
 }
 
 fn verdict(history: &History) -> Verdict {
     check(history, &Options { slack: SLACK, ..Options::default() }).verdict
 }
 
-/// The first operation, once the load is under way, whose outcome this changes; with its change.
+/// Returns a copy of the history with the first outcome that `change` applies to replaced.
 ///
-/// Not at the end: to refuse a history for good, everything up to the contradiction is searched for
-/// grants that nobody saw, which takes many times as long as to accept it. And on the key that is
-/// checked first.
+/// The operation is near the start, and on the key that is checked first. To reject a history, the
+/// checker searches everything before the contradiction for unobserved grants, which is slow.
 fn corrupted(history: &History, change: fn(&Outcome) -> Option<Outcome>) -> History {
-    let late = &history.operations()[history.len() / 50..];
-    let of = |op: &Operation| op.outcome().and_then(change).map(|outcome| (op.id, outcome));
-    let first = support::key("large:0");
-    let (id, wrong) =
-        late.iter().filter(|op| *op.call.keys()[0] == *first.as_str()).find_map(of).unwrap();
+    let after_warm_up = &history.operations()[history.len() / 50..];
+    let try_change = |op: &Operation| op.outcome().and_then(change).map(|outcome| (op.id, outcome));
+    let first_key = support::key("large:0");
+    let (id, wrong) = after_warm_up
+        .iter()
+        .filter(|op| *op.call.keys()[0] == *first_key.as_str())
+        .find_map(try_change)
+        .unwrap();
+
     history.map(|op| {
         if let (true, Some((_, outcome))) = (op.id == id, &mut op.returned) {
             *outcome = wrong.clone();
@@ -139,7 +145,7 @@ fn corrupted(history: &History, change: fn(&Outcome) -> Option<Outcome>) -> Hist
     })
 }
 
-/// As if leases were this much shorter than what was asked for.
+/// Returns a copy of the history with every TTL reduced.
 fn shortened(history: &History, by: Duration) -> History {
     let by = u64::try_from(by.as_nanos()).unwrap();
     history.map(|op| {
@@ -155,19 +161,22 @@ fn shortened(history: &History, by: Duration) -> History {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_history_is_accepted_and_refused_once_it_is_wrong() {
+async fn large_history_is_accepted_and_corrupted_copies_are_rejected() {
     let history = record().await;
     let evidence = Evidence::of(&history);
     assert!(history.len() >= OPERATIONS, "{evidence}");
     assert!(!evidence.is_vacuous(), "{evidence}");
     assert_eq!(verdict(&history), Verdict::Ok, "{evidence}");
-    assert!(verdict(&shortened(&history, SHORTER)).is_violation());
+
+    assert!(verdict(&shortened(&history, TTL_ERROR)).is_violation());
+
     let old_token = corrupted(&history, |outcome| match outcome {
         Outcome::Granted { ttl_ns, .. } => Some(Outcome::Granted { token: 1, ttl_ns: *ttl_ns }),
         _ => None,
     });
     assert!(verdict(&old_token).is_violation());
-    // Not the other way: a busy machine can let any lease run out.
+
+    // The reverse change could be valid, since any lease may expire on a busy machine.
     let released = corrupted(&history, |outcome| match outcome {
         Outcome::NotHeld => Some(Outcome::Released),
         _ => None,

@@ -1,4 +1,4 @@
-//! The modules of the library form layers, and no files import each other.
+//! Tests that the library's modules form layers, without import cycles.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,22 +11,25 @@ const ORDER: &str = "timing watch key error scripts reply args config info fitne
     recovery node topology ops queue startup backend health preflight plain fenced quorum \
     __internal fuzzing vectors";
 
-/// The Rust files and the folders in a folder, by the names of their modules.
+/// Returns the Rust files and subfolders of `folder`, by module name.
 fn modules(folder: &Path) -> BTreeMap<String, PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let paths = paths.filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"));
+    let paths = paths.filter(|path| {
+        path.is_dir() || path.extension().is_some_and(|extension| extension == "rs")
+    });
     paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), path)).collect()
 }
 
-/// What the files at this path import from `root` (`crate` or `super`): the first name of each
-/// path.
+/// Returns the first segment of each import from `root` (`crate` or `super`) under `path`.
 fn imports(path: &Path, root: &str) -> BTreeSet<String> {
     if path.is_dir() {
         return modules(path).values().flat_map(|path| imports(path, root)).collect();
     }
+
     let mut names = BTreeSet::new();
     for statement in fs::read_to_string(path).unwrap().split(&format!("\nuse {root}::")).skip(1) {
-        let (mut depth, statement) = (0, statement.split(';').next().unwrap());
+        let mut depth = 0;
+        let statement = statement.split(';').next().unwrap();
         for item in statement.trim_start_matches('{').split(',') {
             if depth == 0 {
                 names.extend(item.split([':', '}']).next().map(|name| name.trim().to_owned()));
@@ -34,6 +37,7 @@ fn imports(path: &Path, root: &str) -> BTreeSet<String> {
             depth = (depth + item.matches('{').count()).saturating_sub(item.matches('}').count());
         }
     }
+
     names.remove("");
     names
 }
@@ -45,14 +49,15 @@ fn sources() -> BTreeMap<String, PathBuf> {
 }
 
 #[test]
-fn a_module_imports_only_lower_ones() {
+fn modules_import_only_lower_layers() {
     let rank = |name: &str| {
         let rank = ORDER.split_whitespace().position(|module| module == name);
         rank.unwrap_or_else(|| panic!("`{name}` is no module of the list"))
     };
+
     let mut checked = 0;
     for (module, path) in sources() {
-        for import in imports(&path, "crate").into_iter().filter(|it| *it != module) {
+        for import in imports(&path, "crate").into_iter().filter(|import| *import != module) {
             assert!(rank(&import) < rank(&module), "`{module}` imports `{import}`");
             checked += 1;
         }
@@ -66,27 +71,30 @@ fn the_files_of_a_module_form_no_cycle() {
     while let Some(folder) = folders.pop() {
         folders.extend(modules(&folder).into_values().filter(|path| path.is_dir()));
         let files = modules(&folder).into_iter();
-        let mut left: BTreeMap<_, _> =
+        let mut remaining: BTreeMap<_, _> =
             files.map(|(name, path)| (name, imports(&path, "super"))).collect();
-        while !left.is_empty() {
-            let names: BTreeSet<_> = left.keys().cloned().collect();
-            left.retain(|_, imports| !imports.is_disjoint(&names));
-            assert!(left.len() < names.len(), "a cycle in {}: {names:?}", folder.display());
+
+        // Keep removing the files that import no remaining file. Only a cycle stops that.
+        while !remaining.is_empty() {
+            let names: BTreeSet<_> = remaining.keys().cloned().collect();
+            remaining.retain(|_, imports| !imports.is_disjoint(&names));
+            assert!(remaining.len() < names.len(), "a cycle in {}: {names:?}", folder.display());
         }
     }
 }
 
 #[test]
-fn the_state_and_the_decisions_of_recovery_have_no_socket_task_clock_or_mutex() {
+fn recovery_logic_uses_no_socket_task_clock_or_mutex() {
     const PARTS: [&str; 4] = ["leases", "manifest", "server", "decisions"];
-    const OUTSIDE: [&str; 7] =
+    const FORBIDDEN: [&str; 7] =
         ["async", "Mutex", "Atomic", "Runtime", "tokio", "connection::", "observe"];
+
     for (rank, part) in PARTS.iter().enumerate() {
         for path in modules(&sources()["recovery"].join(part)).into_values() {
             let text = fs::read_to_string(&path).unwrap();
             let code = text.split("#[cfg(test)]").next().unwrap();
             let higher = PARTS[rank + 1..].iter().map(|higher| format!("{higher}::"));
-            for word in higher.chain(OUTSIDE.map(str::to_owned)) {
+            for word in higher.chain(FORBIDDEN.map(str::to_owned)) {
                 assert!(!code.contains(&word), "{} has `{word}`", path.display());
             }
         }

@@ -1,4 +1,4 @@
-//! The façade over a real server: what users hold, and what stays behind when they let go.
+//! Tests `Locker` on Redis: renewal, lease loss, cancel safety and steps of the server's clock.
 
 use std::{
     future::Future,
@@ -13,69 +13,76 @@ use crate::support::{
     CLOCK_WITH_OFFSET, RedisServer, defaults, set_clock_offset, without_recovery,
 };
 
-async fn locker(server: &RedisServer) -> Locker {
+async fn connect_locker(server: &RedisServer) -> Locker {
     Locker::new(without_recovery(server).connect().await.unwrap())
 }
 
-/// Polls a future, and ends with `None` when it is pending for the `left`-th time.
+/// Polls a future at most `polls_left` times, and returns `None` if it is still pending.
 struct DropAfter<'a, F> {
     future: Pin<&'a mut F>,
-    left: usize,
+    polls_left: usize,
 }
 
 impl<F: Future> Future for DropAfter<'_, F> {
     type Output = Option<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if self.left == 0 {
+        if self.polls_left == 0 {
             return Poll::Ready(None);
         }
-        self.left -= 1;
+        self.polls_left -= 1;
         match self.future.as_mut().poll(context) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
-            Poll::Pending if self.left == 0 => Poll::Ready(None),
+            Poll::Pending if self.polls_left == 0 => Poll::Ready(None),
             Poll::Pending => Poll::Pending,
         }
     }
 }
 
 async fn drop_after<F: Future>(polls: usize, future: F) -> Option<F::Output> {
-    DropAfter { future: pin!(future), left: polls }.await
+    DropAfter { future: pin!(future), polls_left: polls }.await
 }
 
-/// Ends the locker, so that its clean-up is done, then looks at the key.
-async fn left_behind(server: &RedisServer, used: Locker, name: &str) -> KeyState {
-    assert!(used.shutdown(Duration::from_secs(10)).await.is_clean());
-    locker(server).await.inspect(name).await.unwrap()
+/// Shuts `locker` down to complete its cleanup, and inspects the key from a new backend.
+async fn state_after_shutdown(server: &RedisServer, locker: Locker, name: &str) -> KeyState {
+    assert!(locker.shutdown(Duration::from_secs(10)).await.is_clean());
+    connect_locker(server).await.inspect(name).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_lease_is_taken_seen_and_given_back() {
+async fn lock_is_visible_to_other_lockers_until_released() {
     let server = RedisServer::start();
-    let (a, b) = (locker(&server).await, locker(&server).await);
+    let a = connect_locker(&server).await;
+    let b = connect_locker(&server).await;
+
     let guard = a.lock("k").label("worker-7").await.unwrap();
     assert!(b.try_acquire("k").await.unwrap().is_none());
-    let seen = b.inspect("k").await.unwrap();
-    assert_eq!(seen.leases[0].holder.label(), Some("worker-7"));
-    assert_eq!(seen.leases[0].token, guard.token());
+
+    let state = b.inspect("k").await.unwrap();
+    assert_eq!(state.leases[0].holder.label(), Some("worker-7"));
+    assert_eq!(state.leases[0].token, guard.token());
+
     assert_eq!(guard.release().await.unwrap(), Release::Released);
     let next = b.acquire("k").await.unwrap();
-    assert!(next.token() > seen.leases[0].token);
+    assert!(next.token() > state.leases[0].token);
 }
 
 #[tokio::test]
-async fn a_kept_lease_outlives_its_ttl_many_times() {
+async fn keep_alive_holds_the_lease_beyond_its_ttl() {
     let server = RedisServer::start();
-    let (a, b) = (locker(&server).await, locker(&server).await);
+    let a = connect_locker(&server).await;
+    let b = connect_locker(&server).await;
     let guard = a.lock("k").ttl(Duration::from_millis(1_500)).keep_alive().await.unwrap();
+
     let runtime = a.runtime().clone();
     for _ in 0..10 {
         runtime.sleep(Duration::from_millis(400)).await;
         assert!(b.try_acquire("k").await.unwrap().is_none());
     }
     assert!(guard.is_valid());
+
     assert_eq!(
-        left_behind(
+        state_after_shutdown(
             &server,
             {
                 drop(guard);
@@ -89,10 +96,11 @@ async fn a_kept_lease_outlives_its_ttl_many_times() {
 }
 
 #[tokio::test]
-async fn loss_is_told_while_the_server_is_frozen() {
+async fn lost_reports_expiry_while_the_server_is_paused() {
     let server = RedisServer::start();
-    let locker = locker(&server).await;
+    let locker = connect_locker(&server).await;
     let guard = locker.lock("k").ttl(Duration::from_millis(400)).keep_alive().await.unwrap();
+
     server.pause();
     assert_eq!(guard.lost().await, Loss::Expired);
     assert!(!guard.is_valid());
@@ -100,9 +108,10 @@ async fn loss_is_told_while_the_server_is_frozen() {
 }
 
 #[tokio::test]
-async fn a_body_is_stopped_while_the_server_is_frozen() {
+async fn with_cancels_its_body_on_expiry_while_the_server_is_paused() {
     let server = RedisServer::start();
-    let locker = locker(&server).await;
+    let locker = connect_locker(&server).await;
+
     let request = locker.lock("k").ttl(Duration::from_millis(400)).keep_alive();
     let stopped = request.with(async |_| {
         server.pause();
@@ -113,11 +122,12 @@ async fn a_body_is_stopped_while_the_server_is_frozen() {
 }
 
 #[tokio::test]
-async fn a_lease_survives_a_server_that_freezes_for_less_than_its_validity() {
+async fn lease_survives_server_pause_shorter_than_its_validity() {
     let server = RedisServer::start();
     let config = Config::builder().ttl(Duration::from_secs(3)).keep_alive(true).build().unwrap();
     let locker = Locker::with_config(without_recovery(&server).connect().await.unwrap(), config);
     let guard = locker.acquire("k").await.unwrap();
+
     let runtime = locker.runtime().clone();
     for _ in 0..2 {
         server.pause();
@@ -128,29 +138,38 @@ async fn a_lease_survives_a_server_that_freezes_for_less_than_its_validity() {
     assert!(guard.is_valid());
 }
 
-/// More polls than any of these futures takes.
+/// More polls than any future in these tests needs.
 const POLLS: usize = 12;
 
 #[tokio::test]
-async fn an_acquire_of_a_free_key_leaves_nothing_wherever_it_is_dropped() {
+async fn acquire_of_a_free_key_is_cancel_safe() {
     let server = RedisServer::start();
+
     let mut granted = 0;
     for polls in 0..POLLS {
-        let locker = locker(&server).await;
+        let locker = connect_locker(&server).await;
         let guard = drop_after(polls, locker.acquire("k")).await;
         granted += usize::from(guard.is_some());
         drop(guard);
-        assert_eq!(left_behind(&server, locker, "k").await, KeyState::default(), "{polls} polls");
+        assert_eq!(
+            state_after_shutdown(&server, locker, "k").await,
+            KeyState::default(),
+            "{polls} polls"
+        );
     }
+
     assert!(0 < granted && granted < POLLS, "some polls were too few, some enough");
 }
 
 #[tokio::test]
-async fn a_waiting_acquire_leaves_nothing_wherever_it_is_dropped() {
+async fn waiting_acquire_is_cancel_safe() {
     let server = RedisServer::start();
+
     for polls in 0..POLLS {
-        let (holder, waiter) = (locker(&server).await, locker(&server).await);
+        let holder = connect_locker(&server).await;
+        let waiter = connect_locker(&server).await;
         let held = holder.acquire("k").await.unwrap();
+
         let waiting = drop_after(polls, waiter.lock("k").wait_forever().acquire());
         let releasing = async {
             tokio::task::yield_now().await;
@@ -158,92 +177,108 @@ async fn a_waiting_acquire_leaves_nothing_wherever_it_is_dropped() {
         };
         let (guard, ()) = futures::future::join(waiting, releasing).await;
         drop(guard);
-        assert_eq!(left_behind(&server, waiter, "k").await, KeyState::default(), "{polls} polls");
+
+        assert_eq!(
+            state_after_shutdown(&server, waiter, "k").await,
+            KeyState::default(),
+            "{polls} polls"
+        );
     }
 }
 
 #[tokio::test]
-async fn extend_release_and_with_leave_nothing_wherever_they_are_dropped() {
+async fn extend_release_and_with_are_cancel_safe() {
     let server = RedisServer::start();
+
     for polls in 0..POLLS {
-        let locker = locker(&server).await;
+        let locker = connect_locker(&server).await;
         let guard = locker.acquire("k").await.unwrap();
+
         let _extended = drop_after(polls, guard.extend(Duration::from_secs(50))).await;
         let _released = drop_after(polls, guard.release()).await;
         let body = async |_| tokio::task::yield_now().await;
         let _output = drop_after(polls, locker.lock("other").keep_alive().with(body)).await;
+
         assert!(locker.shutdown(Duration::from_secs(10)).await.is_clean());
-        let looking = self::locker(&server).await;
+        let observer = connect_locker(&server).await;
         for name in ["k", "other"] {
-            assert_eq!(looking.inspect(name).await.unwrap(), KeyState::default(), "{polls} polls");
+            assert_eq!(observer.inspect(name).await.unwrap(), KeyState::default(), "{polls} polls");
         }
     }
 }
 
 #[tokio::test]
-async fn a_grant_whose_answer_comes_too_late_is_taken_back() {
+async fn grant_that_arrives_after_the_timeout_is_released() {
     let server = RedisServer::start();
-    let locker = locker(&server).await;
+    let locker = connect_locker(&server).await;
+
     server.pause();
     let request = locker.lock("k").ttl(Duration::from_secs(2)).fail_fast();
     let error = request.await.unwrap_err();
     assert_eq!(error.effect(), Effect::Unknown, "{error}");
+
     server.resume();
-    assert_eq!(left_behind(&server, locker, "k").await, KeyState::default());
+    assert_eq!(state_after_shutdown(&server, locker, "k").await, KeyState::default());
 }
 
-/// Asks for other keys until an answer has shown the server's clock, and `seen` says so.
-async fn until_seen(locker: &Locker, seen: impl Fn() -> bool + Send) {
-    let limit = locker.runtime().now() + Duration::from_secs(20);
-    while !seen() {
-        assert!(locker.runtime().now() < limit, "the step was never seen");
+/// Acquires another key, whose responses carry the server's time, until `is_noticed` is true.
+async fn wait_for_clock_step(locker: &Locker, is_noticed: impl Fn() -> bool + Send) {
+    let deadline = locker.runtime().now() + Duration::from_secs(20);
+    while !is_noticed() {
+        assert!(locker.runtime().now() < deadline, "the step was never seen");
         drop(locker.acquire("other").await.unwrap());
     }
 }
 
 #[tokio::test]
-async fn a_forward_step_that_eats_a_lease_is_told_at_once() {
+async fn clock_step_past_the_expiry_reports_the_loss_immediately() {
     let server = RedisServer::start();
     let backend =
         without_recovery(&server).script_clock(CLOCK_WITH_OFFSET).connect().await.unwrap();
     let locker = Locker::new(backend);
     let guard = locker.lock("k").ttl(Duration::from_secs(50)).await.unwrap();
+
     set_clock_offset(&server, Duration::from_secs(60));
-    until_seen(&locker, || !guard.is_valid()).await;
-    // By the clock, or by the answer to a question whether it is still held.
+    wait_for_clock_step(&locker, || !guard.is_valid()).await;
+    // Either the guard expires locally, or a check on the server finds the lease gone.
     assert!(matches!(guard.lost().await, Loss::Expired | Loss::Refused));
-    // What is asked for after the step is whole.
+
+    // A lease that is acquired after the step has its full validity.
     let next = locker.lock("k").ttl(Duration::from_secs(50)).await.unwrap();
     assert!(next.valid_until() > locker.runtime().now() + Duration::from_secs(40));
 }
 
 #[tokio::test]
-async fn a_forward_step_shortens_what_is_believed_until_it_is_extended() {
+async fn forward_clock_step_shortens_valid_until_and_extend_restores_it() {
     let server = RedisServer::start();
     let backend =
         without_recovery(&server).script_clock(CLOCK_WITH_OFFSET).connect().await.unwrap();
     let locker = Locker::new(backend);
     let guard = locker.lock("k").ttl(Duration::from_secs(50)).await.unwrap();
-    let believed = guard.valid_until();
+    let before_step = guard.valid_until();
+
     set_clock_offset(&server, Duration::from_secs(20));
-    until_seen(&locker, || guard.valid_until() < believed).await;
+    wait_for_clock_step(&locker, || guard.valid_until() < before_step).await;
     let remaining = locker.inspect("k").await.unwrap().leases[0].remaining;
     assert!(guard.is_valid());
     assert!(guard.valid_until() <= locker.runtime().now() + remaining);
+
     assert_eq!(guard.extend(Duration::from_secs(50)).await.unwrap(), Extension::Extended);
-    assert!(guard.valid_until() > believed);
+    assert!(guard.valid_until() > before_step);
 }
 
 #[tokio::test]
-async fn a_wait_for_a_server_that_died_ends_at_its_deadline_and_says_so() {
+async fn wait_fails_as_unavailable_at_its_deadline_if_the_server_dies() {
     let mut server = RedisServer::start();
     let locker = Locker::new(defaults(server.url()).connect().await.unwrap());
     let _holder = locker.acquire("k").await.unwrap();
+
     let waiter = locker.clone();
     let waiting = tokio::spawn(async move {
         waiter.lock("k").wait(Duration::from_secs(3)).await.map(drop).unwrap_err()
     });
     while locker.inspect("k").await.unwrap().waiters.is_empty() {}
+
     server.kill();
     let error = waiting.await.unwrap();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));

@@ -1,4 +1,4 @@
-//! The tests of the backend, on servers of their own.
+//! Integration tests of the Redis backend, on real servers that the tests start.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 

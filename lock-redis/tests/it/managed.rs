@@ -1,5 +1,5 @@
-//! Managed services let scripts do less than a server of one's own. What locks can't do without is
-//! said when connecting, with the setting that helps if there is one.
+//! Tests managed services that restrict scripts. If a required feature is missing, `connect` names
+//! it, together with any setting that helps.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use crate::support::{
 };
 
 fn config(url: String) -> RedisConfig {
-    let patient = Duration::from_secs(5);
-    RedisBackend::builder(url).response_timeout(patient).connection_timeout(patient)
+    let timeout = Duration::from_secs(5);
+    RedisBackend::builder(url).response_timeout(timeout).connection_timeout(timeout)
 }
 
 #[track_caller]
-fn says(refused: leasehold::Result<RedisBackend>, words: &[&str]) {
-    let error: Error = refused.map(drop).unwrap_err();
-    let line = error.to_string();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None), "{line}");
-    assert!(words.iter().all(|word| line.contains(word)), "{words:?}: {line}");
+fn assert_unsupported(result: leasehold::Result<RedisBackend>, phrases: &[&str]) {
+    let error: Error = result.map(drop).unwrap_err();
+    let message = error.to_string();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None), "{message}");
+    assert!(phrases.iter().all(|phrase| message.contains(phrase)), "{phrases:?}: {message}");
 }
 
-/// Lua behind which a command is none that scripts may run. The server has words of its own for
-/// that.
+/// A Lua prelude that forbids a command in scripts. It calls `AUTH` instead, so that the error is
+/// the server's own.
 macro_rules! forbidding {
     ($command:literal) => {
         concat!(
@@ -45,15 +45,19 @@ local redis = setmetatable({
 }
 
 #[tokio::test]
-async fn a_service_without_a_clock_for_scripts_is_refused_when_connecting() {
+async fn connect_rejects_a_service_without_time_in_scripts() {
     let server = RedisServer::start();
     let service = StubProxy::with_lua_prelude(&server, forbidding!("TIME"));
+
     for config in [config(service.url()), config(service.url()).without_quarantine()] {
-        says(config.connect().await, &["`TIME`", "not allowed from script", "another server"]);
+        assert_unsupported(
+            config.connect().await,
+            &["`TIME`", "not allowed from script", "another server"],
+        );
     }
 }
 
-/// A service that shows no `run_id` to anybody.
+/// Simulates a service whose `INFO` has no `run_id`.
 fn without_run_id(server: &RedisServer) -> StubProxy {
     let info = "# Server\r\nredis_version:7.2.4\r\n";
     StubProxy::intercepting(server, move |command| {
@@ -61,68 +65,77 @@ fn without_run_id(server: &RedisServer) -> StubProxy {
     })
 }
 
-/// No other process gets a key over ten restarts without data, and its holder keeps it.
-async fn leases_outlive_restarts(server: &mut RedisServer, service: &StubProxy) {
-    let (holder, lease) = (config(service.url()).connect().await.unwrap(), exclusive("k"));
+/// Asserts that a holder keeps its key, and no other client gets it, over ten empty restarts.
+async fn assert_lease_survives_restarts(server: &mut RedisServer, service: &StubProxy) {
+    let holder = config(service.url()).connect().await.unwrap();
+    let lease = exclusive("k");
     expect_granted(&holder, &lease).await;
     let other = config(service.url()).connect().await.unwrap();
+
     for _ in 0..10 {
         server.restart_empty();
-        let answer = other.try_acquire(&exclusive("k")).await;
-        assert!(!matches!(answer, Ok(TryAcquire::Granted(_))));
+        let outcome = other.try_acquire(&exclusive("k")).await;
+        assert!(!matches!(outcome, Ok(TryAcquire::Granted(_))));
+
         eventually("it is renewed", async || {
             let extended = holder.extend(lease.key(), lease.id(), long_ttl()).await;
-            extended.inspect(|it| assert_eq!(*it, Extension::Extended)).is_ok()
+            extended.inspect(|extension| assert_eq!(*extension, Extension::Extended)).is_ok()
         })
         .await;
         assert_eq!(expect_held(&other, &exclusive("k")).await.reason, ContentionReason::Lease);
     }
+
     assert_eq!(Locker::new(other.clone()).list("").await.unwrap().len(), 1);
-    let found = other.preflight().await.unwrap().to_string();
-    assert!(found.contains("a replica that lagged"), "the limit is stated: {found}");
+    let report = other.preflight().await.unwrap().to_string();
+    assert!(report.contains("a replica that lagged"), "the limit is stated: {report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_outlive_restarts_of_a_service_without_info_in_scripts() {
     let mut server = RedisServer::start();
     let service = StubProxy::with_lua_prelude(&server, forbidding!("INFO"));
-    leases_outlive_restarts(&mut server, &service).await;
+    assert_lease_survives_restarts(&mut server, &service).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_outlive_restarts_of_a_service_without_a_run_id() {
     let mut server = RedisServer::start();
     let service = without_run_id(&server);
-    leases_outlive_restarts(&mut server, &service).await;
+    assert_lease_survives_restarts(&mut server, &service).await;
 }
 
-/// The connection does not show it, as behind a proxy.
+/// The connection stays open, as it would behind a proxy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stored_mark_shows_at_once_that_the_data_is_gone() {
+async fn stored_epoch_id_reveals_a_flush_immediately() {
     let server = RedisServer::start();
     let service = without_run_id(&server);
     let backend = config(service.url()).connect().await.unwrap();
     expect_granted(&backend, &exclusive("k")).await;
+
     server.command(&["FLUSHALL"]);
     assert_eq!(expect_held(&backend, &exclusive("k")).await.reason, ContentionReason::Lease);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_handed_on_without_the_optional_functions_of_scripts() {
+async fn handoff_works_without_set_repl_and_acl_check_cmd() {
     let missing = "local real = redis
 local redis = setmetatable({}, { __index = function(_, name)
   if name ~= 'set_repl' and name ~= 'acl_check_cmd' then return real[name] end
 end })";
     let failing = "local redis = setmetatable({ set_repl = error, acl_check_cmd = error }, { __index = redis })";
-    for (lua, path) in
+
+    for (lua, configure) in
         [(missing, (|config| config) as fn(_) -> _), (failing, RedisConfig::without_fast_paths)]
     {
         let server = RedisServer::start();
         let service = StubProxy::with_lua_prelude(&server, lua);
-        // Other settings make other scripts, so that it can't run those of the waiter.
-        let holder = path(config(service.url())).tombstone_ttl(Duration::from_secs(60));
-        let (holder, lease) = (holder.connect().await.unwrap(), exclusive("k"));
+        // A different setting changes the scripts' digests, so the holder can't reuse the waiter's
+        // scripts, which lack the prelude.
+        let holder = configure(config(service.url())).tombstone_ttl(Duration::from_secs(60));
+        let holder = holder.connect().await.unwrap();
+        let lease = exclusive("k");
         expect_granted(&holder, &lease).await;
+
         let waiter = Locker::new(config(server.url()).connect().await.unwrap());
         let (guard, ()) = futures::join!(waiter.acquire("k"), async {
             eventually("it waits", async || !waiter.inspect("k").await.unwrap().waiters.is_empty())
@@ -138,28 +151,34 @@ end })";
 }
 
 #[tokio::test]
-async fn a_service_that_knows_no_script_flags_is_served_whatever_its_version() {
+async fn service_without_script_flags_works_despite_its_version() {
     let server = RedisServer::start();
     let service = StubProxy::intercepting(&server, |command| {
         let error = "-ERR user_script:1: unexpected symbol near '#'";
         command.starts_with("EVAL #!LUA").then(|| error.to_owned())
     });
+
     expect_granted(&config(service.url()).connect().await.unwrap(), &exclusive("k")).await;
 }
 
-/// Behind a proxy scripts may run on another server than the one that answers `INFO`.
+/// Behind a proxy, scripts and `INFO` may reach different servers.
 #[tokio::test]
-async fn a_proxy_before_several_servers_is_not_taken_for_one() {
-    let (server, other) = (RedisServer::start(), RedisServer::start());
+async fn connect_rejects_a_proxy_in_front_of_several_servers() {
+    let server = RedisServer::start();
+    let other = RedisServer::start();
     let info = other.command(&["INFO", "server"]).text();
     let proxy = StubProxy::intercepting(&server, move |command| {
         (command == "INFO SERVER").then(|| format!("${}\r\n{info}", info.len()))
     });
-    says(config(proxy.url()).connect().await, &["another server", "`without_quarantine()`"]);
+
+    assert_unsupported(
+        config(proxy.url()).connect().await,
+        &["another server", "`without_quarantine()`"],
+    );
 }
 
 #[tokio::test]
-async fn a_service_that_wants_every_name_declared_is_refused_by_that() {
+async fn connect_rejects_a_service_that_forbids_undeclared_keys() {
     let server = RedisServer::start();
     let service = StubProxy::with_lua_prelude(
         &server,
@@ -172,66 +191,78 @@ local redis = setmetatable({ pcall = function(name, key, ...)
   return real.pcall(name, key, ...)
 end }, { __index = real })",
     );
-    says(config(service.url()).connect().await, &["declare", "`allow-undeclared-keys`"]);
+
+    assert_unsupported(
+        config(service.url()).connect().await,
+        &["declare", "`allow-undeclared-keys`"],
+    );
 }
 
 #[tokio::test]
-async fn a_command_that_was_taken_from_scripts_is_named_when_connecting() {
+async fn connect_error_names_a_renamed_or_denied_command() {
     for command in ["SETRANGE", "HGET", "ZRANGEBYSCORE"] {
         let server = RedisServer::start_with(&["--rename-command", command, ""]);
-        let connecting = config(server.url()).connect().await;
-        says(connecting, &[&format!("`{command}`"), "was it renamed?"]);
+        let result = config(server.url()).connect().await;
+        assert_unsupported(result, &[&format!("`{command}`"), "was it renamed?"]);
     }
+
     let server = RedisServer::start();
     let rule = "ACL SETUSER locks reset on >pw ~* &* +@all -time";
     server.command(&rule.split(' ').collect::<Vec<_>>());
-    says(config(server.url_as("locks", "pw")).connect().await, &["`TIME`"]);
+    assert_unsupported(config(server.url_as("locks", "pw")).connect().await, &["`TIME`"]);
 }
 
-/// It costs a round trip, so not for each connection.
+/// The trial costs a round trip, so it is not repeated for each connection.
 #[tokio::test]
-async fn a_server_is_tried_once() {
+async fn trial_script_runs_once_per_server() {
     let server = RedisServer::start();
     let backend = support::without_recovery(&server).lanes(4).connect().await.unwrap();
     let trials = || server.calls("zremrangebyscore");
     assert_eq!(trials(), 1);
+
     server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     eventually("it is connected again", async || backend.health().await.is_ok()).await;
     assert_eq!(trials(), 1);
 }
 
-/// Two primaries that replicate each other: each grants what the other one has granted.
+/// Two primaries that replicate each other could both grant the same key.
 #[tokio::test]
-async fn a_server_with_another_primary_is_refused() {
+async fn connect_rejects_an_active_replica() {
     let server = RedisServer::start();
     let info = "# Replication\r\nrole:active-replica\r\nslave_read_only:0\r\nconnected_slaves:1\r\nmaster_replid:0123456789abcdef\r\n";
     let service = StubProxy::intercepting(&server, move |command| {
         (command == "INFO REPLICATION").then(|| format!("${}\r\n{info}", info.len()))
     });
-    says(config(service.url()).connect().await, &["last write wins", "without `active-replica`"]);
+
+    assert_unsupported(
+        config(service.url()).connect().await,
+        &["last write wins", "without `active-replica`"],
+    );
 }
 
-/// What connecting refuses is refused of a primary that comes later, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_is_reached_later_is_looked_at_as_well() {
+async fn primary_that_was_down_during_connect_is_checked_later() {
     let cluster = Cluster::start(2, false);
     let late = &cluster.nodes[1].server;
     late.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
     late.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+
     let connect = || config(cluster.url()).connection_timeout(Duration::from_millis(500));
     let error = connect().connect().await.map(drop).unwrap_err();
     assert!(error.to_string().contains("allkeys-lru"), "{error}");
 
     late.pause();
-    let connecting = connect().response_timeout(Duration::from_millis(500)).connect().await;
+    let result = connect().response_timeout(Duration::from_millis(500)).connect().await;
     late.resume();
-    let backend = connecting.unwrap();
+    let backend = result.unwrap();
+
     let name = cluster.keys_of(1).next().unwrap();
     eventually("its keys are refused", async || {
-        let refused = backend.try_acquire(&exclusive(&name)).await.unwrap_err();
-        refused.kind() == ErrorKind::Unsupported && refused.to_string().contains("allkeys-lru")
+        let rejection = backend.try_acquire(&exclusive(&name)).await.unwrap_err();
+        rejection.kind() == ErrorKind::Unsupported && rejection.to_string().contains("allkeys-lru")
     })
     .await;
+
     late.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     eventually("it is fit", async || backend.try_acquire(&exclusive(&name)).await.is_ok()).await;
 }

@@ -1,4 +1,4 @@
-//! What an operator reads of a quorum of real servers.
+//! Tests `health` and `preflight` on a quorum of real servers.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use leasehold_redis::{Check, PlainRedis, RedisBackend, RedisQuorum as _, Severit
 
 use crate::support::{RedisServer, defaults, eventually};
 
-fn connecting(
+fn connectors(
     servers: &[RedisServer],
 ) -> Vec<impl Fn() -> futures::future::BoxFuture<'static, leasehold::Result<RedisBackend>> + use<>>
 {
@@ -24,11 +24,12 @@ fn connecting(
 }
 
 #[tokio::test]
-async fn health_says_which_servers_are_away_and_fails_without_a_majority() {
+async fn health_reports_each_node_and_fails_without_a_majority() {
     let mut servers = [(); 3].map(|()| RedisServer::start());
     servers[1].kill();
-    // One is away from the beginning, and one comes to be.
-    let quorum = QuorumBackend::connect(connecting(&servers)).await.unwrap();
+
+    // One server is down from the start, and a second one fails later.
+    let quorum = QuorumBackend::connect(connectors(&servers)).await.unwrap();
     let health = quorum.health().await.unwrap();
     assert_eq!(health.whole.quarantine, Duration::ZERO);
     let healthy: Vec<_> = health.nodes.iter().map(Result::is_ok).collect();
@@ -52,13 +53,14 @@ async fn health_says_which_servers_are_away_and_fails_without_a_majority() {
     .await;
 }
 
-/// One server after the other is restarted when the last one grants again.
+/// A rolling restart uses each node's quarantine to decide when to restart the next server.
 #[tokio::test]
-async fn the_quarantine_of_a_minority_is_not_that_of_the_quorum() {
+async fn quarantine_of_one_node_does_not_quarantine_the_quorum() {
     let mut servers = [(); 3].map(|()| RedisServer::start());
     let connect = async |server: &RedisServer| RedisBackend::connect(server.url()).await.unwrap();
     let nodes = futures::future::join_all(servers.iter().map(connect)).await;
     let quorum = QuorumBackend::new(nodes).unwrap();
+
     servers[2].restart_empty();
     eventually("it says for how long it grants nothing new", async || {
         let health = quorum.health().await.unwrap();
@@ -66,6 +68,7 @@ async fn the_quarantine_of_a_minority_is_not_that_of_the_quorum() {
         health.nodes[2].as_ref().is_ok_and(|node| !node.quarantine.is_zero())
     })
     .await;
+
     eventually("it grants again", async || {
         let health = quorum.health().await.unwrap();
         health.nodes[2].as_ref().is_ok_and(|node| node.quarantine.is_zero())
@@ -75,35 +78,38 @@ async fn the_quarantine_of_a_minority_is_not_that_of_the_quorum() {
 
 #[tokio::test]
 async fn a_preflight_names_the_node_of_each_finding() {
-    let fit = ["--appendonly", "yes", "--appendfsync", "always"];
-    let mut servers = [(); 3].map(|()| RedisServer::start_with(&fit));
-    let quorum = QuorumBackend::connect(connecting(&servers)).await.unwrap();
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    let mut servers = [(); 3].map(|()| RedisServer::start_with(&durable));
+    let quorum = QuorumBackend::connect(connectors(&servers)).await.unwrap();
     assert_eq!(quorum.preflight().await.findings(), []);
 
     servers[1].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     servers[2].kill();
-    let found = quorum.preflight().await;
-    let [evicts, away] = found.findings() else { panic!("{found}") };
-    assert_eq!((away.check, away.severity), (Check::Quorum, Severity::Warn));
-    assert!(away.reason.starts_with("node 3 can't be checked: "), "{away}");
-    assert_eq!((evicts.check, evicts.severity), (Check::Eviction, Severity::Warn));
-    assert!(evicts.reason.starts_with("node 2 at "), "{evicts}");
+    let report = quorum.preflight().await;
+    let [eviction, down] = report.findings() else { panic!("{report}") };
+    assert_eq!((down.check, down.severity), (Check::Quorum, Severity::Warn));
+    assert!(down.reason.starts_with("node 3 can't be checked: "), "{down}");
+    assert_eq!((eviction.check, eviction.severity), (Check::Eviction, Severity::Warn));
+    assert!(eviction.reason.starts_with("node 2 at "), "{eviction}");
+
     servers[0].kill();
     let error = quorum.preflight().await.or_refuse().unwrap_err();
     assert!(error.to_string().contains("a lock needs 2 of 3 nodes"), "{error}");
 }
 
-/// Under two names, or two prefixes. It has one vote anyway.
+/// A server has one vote, even if it is listed under two addresses or two prefixes.
 #[tokio::test]
-async fn a_server_that_was_given_twice_is_found() {
+async fn preflight_detects_duplicate_servers() {
     let servers = [(); 2].map(|()| RedisServer::start());
     let tcp = defaults(servers[0].tcp_url()).connect().await.unwrap();
     let [first, second] = [0, 1].map(|number| defaults(servers[number].url()).connect());
     let nodes = [first.await.unwrap(), second.await.unwrap(), tcp];
-    let found = QuorumBackend::new(nodes).unwrap().preflight().await;
-    let twice = found.findings().iter().find(|finding| finding.check == Check::Quorum).unwrap();
-    assert!(twice.reason.starts_with("nodes 1 and 3 are the same server"), "{twice}");
-    assert_eq!(twice.severity, Severity::Warn);
+
+    let report = QuorumBackend::new(nodes).unwrap().preflight().await;
+    let duplicate =
+        report.findings().iter().find(|finding| finding.check == Check::Quorum).unwrap();
+    assert!(duplicate.reason.starts_with("nodes 1 and 3 are the same server"), "{duplicate}");
+    assert_eq!(duplicate.severity, Severity::Warn);
 
     let plain = PlainRedis::connect(defaults(servers[0].url())).await.unwrap();
     let quorum = QuorumBackend::new([plain.clone(), plain.clone(), plain]).unwrap();
@@ -111,7 +117,7 @@ async fn a_server_that_was_given_twice_is_found() {
 }
 
 #[tokio::test]
-async fn servers_are_checked_behind_wrappers() {
+async fn health_and_preflight_work_through_wrappers() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let connect = async |server: &RedisServer| {
         let plain = PlainRedis::connect(defaults(server.url())).await.unwrap();
@@ -119,6 +125,7 @@ async fn servers_are_checked_behind_wrappers() {
     };
     let nodes = futures::future::join_all(servers.iter().map(connect)).await;
     let quorum = QuorumBackend::new(nodes).unwrap();
+
     assert!(quorum.health().await.unwrap().nodes.iter().all(Result::is_ok));
     assert!(quorum.preflight().await.is_fit());
 }

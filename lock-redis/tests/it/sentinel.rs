@@ -1,4 +1,4 @@
-//! Sentinels say where the primary is, and it changes.
+//! Tests discovery of the primary through Sentinels, and planned failovers.
 
 use std::time::Duration;
 
@@ -13,27 +13,30 @@ use crate::support::{
     without_recovery_at,
 };
 
-/// The old primary takes writes for some seconds more, from whoever has not heard of the new one.
+/// For a few seconds, the old primary still accepts writes from clients that missed the failover.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_failover_never_lets_two_in() {
+async fn planned_failover_preserves_mutual_exclusion() {
     let (_primary, _replica, sentinels) = sentinels::watched();
     let workload = ContentionWorkload::start(RedisBackend::builder(sentinels.url())).await;
     workload.wait_for_grants(100).await;
+
     let before = sentinels.port();
     sentinels.fail_over();
     until("another one is the primary", || sentinels.port() != before);
+
     workload.wait_for_grants(1_000).await;
     let longest = workload.stop().await;
     assert!(longest < Duration::from_secs(10), "a release was lost: {longest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store() {
+async fn fenced_redis_and_backend_without_quarantine_follow_a_failover() {
     let (primary, replica, sentinels) = sentinels::watched();
     let locker = Locker::new(without_recovery_at(sentinels.url()).connect().await.unwrap());
     let store = FencedRedis::connect(defaults(sentinels.url())).await.unwrap();
     let fence = locker.acquire("first").await.unwrap().fence();
-    // The old primary is never demoted, so that only the Sentinels can tell of the new one.
+
+    // Prevent the old primary's demotion, so that only the Sentinels reveal the failover.
     primary.command(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
     let before = sentinels.port();
     sentinels.fail_over();
@@ -44,6 +47,7 @@ async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store
         store.write("value", fence, b"new").await.is_ok() && exists("lh:{value}:fenced")
     })
     .await;
+
     eventually("locks are taken on the new primary", async || {
         let key = id().expose_hex();
         locker.acquire(&key).await.is_ok() && exists(&format!("lh:{{{key}}}"))
@@ -53,27 +57,32 @@ async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_connections_share_one_search_while_the_primary_is_dead() {
+async fn connections_share_one_lookup_while_the_primary_is_down() {
     let (mut primary, mut replica, sentinels) = sentinels::watched();
     let (url, relay) = sentinels.behind_a_relay();
     let locker = Locker::new(RedisBackend::connect(url).await.unwrap());
+
     replica.kill();
     primary.kill();
     sentinels.detect_failures_quickly();
-    let (clock, before) = (runtime(), relay.round_trips());
+
+    let clock = runtime();
+    let before = relay.round_trips();
     let started = clock.now();
     let waits =
         (0..8).map(|key| locker.lock(format!("k{key}")).wait(Duration::from_secs(3)).acquire());
     assert!(futures::future::join_all(waits).await.iter().all(Result::is_err));
-    let searches = u64::try_from(relay.round_trips() - before).unwrap();
-    let most = 3 * (clock.now().since(started).as_secs() + 1);
-    assert!((2..=most).contains(&searches), "{searches} searches, at most {most}");
+
+    let lookups = u64::try_from(relay.round_trips() - before).unwrap();
+    let max = 3 * (clock.now().since(started).as_secs() + 1);
+    assert!((2..=max).contains(&lookups), "{lookups} searches, at most {max}");
 }
 
 #[tokio::test]
-async fn an_unknown_name_is_said() {
+async fn connect_error_names_an_unknown_primary() {
     let (_primary, _replica, sentinels) = sentinels::watched();
     let url = sentinels.url().replace(NAME, "other");
+
     let error = RedisBackend::connect(url).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
     assert!(error.to_string().contains("`other`"), "{error}");

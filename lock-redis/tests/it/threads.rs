@@ -1,4 +1,4 @@
-//! The façade's cases of threads and of futures that are left, on Redis.
+//! Runs the `Locker` tests for racing threads and abandoned futures on Redis.
 
 #[path = "../../../lock-api/tests/it/threads/cases.rs"]
 mod cases;
@@ -20,7 +20,7 @@ async fn two_clients() -> (RedisServer, cases::Clients) {
 cases::enrol!(two_clients);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_polls_late_gets_the_answers_of_a_quorum() {
+async fn late_poll_receives_the_responses_of_a_quorum() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let connect = async || {
         let urls = servers.each_ref().map(RedisServer::url);
@@ -28,34 +28,37 @@ async fn a_caller_that_polls_late_gets_the_answers_of_a_quorum() {
         QuorumBackend::connect(nodes).await.unwrap()
     };
     let (first, second) = tokio::join!(connect(), connect());
+
     cases::a_caller_that_polls_late_gets_the_answers([Arc::new(first), Arc::new(second)]).await;
 }
 
-/// The process could end with that thread.
+/// The process could exit together with that thread.
 #[test]
-fn the_thread_that_drops_the_last_guard_ends_after_the_sign_off() {
-    fn in_a_task(guard: Guard) {
+fn thread_that_drops_the_last_guard_deregisters_before_exit() {
+    fn drop_in_task(guard: Guard) {
         let tokio = tokio::runtime::Builder::new_current_thread().build().unwrap();
         tokio.block_on(tokio.spawn(async { drop(guard) })).unwrap();
     }
     thread_local! {
         static KEPT: Cell<Option<Guard>> = const { Cell::new(None) };
     }
+
     let server = RedisServer::start();
     let registered = || server.command(&["ZCARD", "lh:here"]);
-    let nobody = registered();
+    let empty = registered();
 
-    for end in [in_a_task, |guard| KEPT.set(Some(guard))].repeat(5) {
+    for dispose in [drop_in_task, |guard| KEPT.set(Some(guard))].repeat(5) {
         let process = || {
-            // Used first, so that it is destroyed last.
+            // Initialize this thread-local first, so that it is destroyed last.
             KEPT.set(None);
             let locker = lenient_locker(block_on(defaults(server.url()).connect()).unwrap());
             let guard = block_on(locker.lock("k")).unwrap();
             drop(locker);
-            assert_ne!(registered(), nobody);
-            end(guard);
+            assert_ne!(registered(), empty);
+            dispose(guard);
         };
+
         thread::scope(|scope| scope.spawn(process).join().unwrap());
-        assert_eq!(registered(), nobody);
+        assert_eq!(registered(), empty);
     }
 }

@@ -1,4 +1,4 @@
-//! Every promise of the contract, on a Cluster of three primaries.
+//! Runs the conformance suite on a Cluster of three primaries.
 
 use leasehold_redis::RedisBackend;
 use leasehold_testkit::suite::{Fixture, Running};
@@ -12,7 +12,7 @@ impl Fixture for OnACluster {
 
     async fn start(&self) -> Running<RedisBackend> {
         let cluster = Cluster::shared();
-        // Each prefix has a quarantine of its own, so all cases use the same.
+        // Each prefix has its own quarantine, so all cases share one prefix.
         let connect = || defaults(cluster.url()).prefix("suite").connect();
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
         Running::on_real_time(first).with_second_client(second).with_guard(cluster)

@@ -1,4 +1,4 @@
-//! A Cluster is known by its nodes, not by its addresses or its epoch.
+//! Tests that a Cluster is identified by its node ids, not by its addresses or its epoch.
 
 use leasehold::{ErrorKind, LockBackend, backend::TryAcquire};
 use leasehold_redis::RedisBackend;
@@ -18,46 +18,52 @@ fn drop_connections(server: &RedisServer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_are_reclaimed_on_a_cluster_that_was_created_again_with_a_lower_epoch() {
-    let (old, new) = (Cluster::start(3, false), Cluster::start(1, false));
-    let name = Relay::to_port(old.nodes[0].port);
-    let holder = defaults(name.url()).connect().await.unwrap();
+async fn leases_are_reclaimed_on_a_recreated_cluster_with_a_lower_epoch() {
+    let old = Cluster::start(3, false);
+    let new = Cluster::start(1, false);
+    let address = Relay::to_port(old.nodes[0].port);
+    let holder = defaults(address.url()).connect().await.unwrap();
     expect_granted(&holder, &exclusive("a")).await;
 
-    name.redirect(&new.nodes[0].server);
+    address.redirect(&new.nodes[0].server);
     drop(old);
     eventually("the lease is reclaimed", async || has_record(&new.nodes[0].server, "a")).await;
-    expect_held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
+    expect_held(&defaults(address.url()).connect().await.unwrap(), &exclusive("a")).await;
     expect_granted(&holder, &exclusive("b")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answers() {
-    let (own, other) = (Cluster::start(2, false), Cluster::start(3, false));
-    let (seed, stranger) = (&own.nodes[0], &other.nodes[other.owner(other.slot("b"))]);
+async fn foreign_cluster_is_not_used_while_a_known_node_responds() {
+    let own = Cluster::start(2, false);
+    let other = Cluster::start(3, false);
+    let seed = &own.nodes[0];
+    let foreign = &other.nodes[other.owner(other.slot("b"))];
     assert_eq!(own.owner(own.slot("b")), 0);
-    // The url and the slot map both name the first node by this address.
-    let name = Relay::to_port(seed.port);
-    let (real, named) = (seed.port, name.port());
-    let config = RedisBackend::builder(name.url())
-        .address_map(move |host, port| (host.to_owned(), if port == real { named } else { port }));
+
+    // Both the URL and the slot map lead to the first node through this relay.
+    let address = Relay::to_port(seed.port);
+    let real = seed.port;
+    let relayed = address.port();
+    let config = RedisBackend::builder(address.url()).address_map(move |host, port| {
+        (host.to_owned(), if port == real { relayed } else { port })
+    });
     let backend = config.clone().connect().await.unwrap();
     expect_granted(&config.connect().await.unwrap(), &exclusive("b")).await;
 
-    name.redirect(&stranger.server);
+    address.redirect(&foreign.server);
     drop_connections(&seed.server);
-    let asked = stranger.server.calls("cluster|info");
+    let lookups = foreign.server.calls("cluster|info");
     eventually("searches have found the other Cluster", async || {
-        // The known node answers late, or else no search would dial another.
+        // Delay the known node, or no lookup would try another address.
         own.nodes[1].server.command(&["CLIENT", "PAUSE", "500"]);
         let error = backend.try_acquire(&exclusive("b")).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        stranger.server.calls("cluster|info") > asked + 2
+        foreign.server.calls("cluster|info") > lookups + 2
     })
     .await;
     assert!(other.nodes.iter().all(|node| node.server.names().is_empty()));
 
-    name.redirect(&seed.server);
+    address.redirect(&seed.server);
     eventually("it is back on its own Cluster", async || {
         matches!(backend.try_acquire(&exclusive("b")).await, Ok(TryAcquire::Held(_)))
     })
@@ -65,9 +71,10 @@ async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_other_hosts_are_asked_if_the_first_knows_only_its_own_slots() {
+async fn other_seeds_are_queried_if_the_first_has_a_partial_slot_map() {
     let cluster = Cluster::start(3, false);
-    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+    let first = &cluster.nodes[0];
+    let second = &cluster.nodes[1];
     first.server.command(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]);
     for other in &cluster.nodes[1..] {
         first.server.command(&["CLUSTER", "FORGET", &other.id]);
@@ -79,6 +86,7 @@ async fn the_other_hosts_are_asked_if_the_first_knows_only_its_own_slots() {
 
     let error = defaults(first.url()).connect().await.unwrap().health().await.unwrap_err();
     assert!(error.to_string().contains("no server of the Cluster has slot 5461"), "{error}");
+
     let both = defaults(format!("{},127.0.0.1:{}", first.url(), second.port));
     let backend = both.connect().await.unwrap();
     expect_granted(&backend, &exclusive("a")).await;
@@ -86,11 +94,12 @@ async fn the_other_hosts_are_asked_if_the_first_knows_only_its_own_slots() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_the_hostname_that_it_should_announce_is_reached_at_its_ip() {
+async fn node_with_a_missing_hostname_is_reached_by_its_ip() {
     let cluster = Cluster::start(2, false);
     for node in &cluster.nodes {
         node.server.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
     }
+
     let url = format!("redis://localhost:{}", cluster.nodes[0].port);
     let backend = defaults(url).address_map(|host, port| {
         assert_eq!(host, "127.0.0.1", "not the host that answered");

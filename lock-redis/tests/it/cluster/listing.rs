@@ -1,4 +1,4 @@
-//! Listing the keys of a Cluster.
+//! Tests `list` across the primaries of a Cluster.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use leasehold_test_servers::{sharded::ShardedProxy, until};
 use crate::support::{cluster::Cluster, exclusive, expect_granted, without_recovery_at};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
+async fn list_terminates_if_nodes_hide_or_share_their_run_id() {
     let cluster = Cluster::start(2, false);
     let holder = without_recovery_at(cluster.url()).connect().await.unwrap();
     let mut keys = [0, 1].map(|primary| cluster.keys_of(primary).next().unwrap());
@@ -41,7 +41,7 @@ async fn a_listing_terminates_if_nodes_hide_or_share_their_run_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_is_unavailable_while_the_cluster_is_down() {
+async fn list_is_unavailable_while_the_cluster_is_down() {
     let cluster = Cluster::start(1, false);
     let backend = without_recovery_at(cluster.url()).connect().await.unwrap();
     for key in ["a", "b"] {

@@ -1,4 +1,4 @@
-//! The keys are spread over the servers of a Redis Cluster, and nobody notices.
+//! Tests the backend on a Redis Cluster.
 
 mod conformance;
 mod failover;

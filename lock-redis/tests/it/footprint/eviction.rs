@@ -1,4 +1,4 @@
-//! Locks on a server that is a cache too.
+//! Tests locks on a server that is also a cache, and so has an eviction policy.
 
 use leasehold::{
     ErrorKind, Extension, LockBackend, Locker,
@@ -16,25 +16,27 @@ use crate::{
     },
 };
 
-fn evicting(policy: &str) -> RedisServer {
+fn start_with_policy(policy: &str) -> RedisServer {
     RedisServer::start_with(&["--maxmemory", "8mb", "--maxmemory-policy", policy])
 }
 
-/// A cache writes three times the server's memory, and then removes what is left of that.
+/// Forces evictions by writing three times the server's memory, and then deletes that data.
 fn flood(server: &RedisServer) {
-    let (mut client, value) = (server.client(), "x".repeat(20_000));
+    let mut client = server.client();
+    let value = "x".repeat(20_000);
     let names: Vec<_> = (0..1_200).map(|number| format!("cache:{number}")).collect();
     for name in &names {
-        // It outlives every lock, which `volatile-ttl` therefore evicts first.
+        // This TTL is longer than any lock's, so `volatile-ttl` would evict the locks first.
         client.call(&["SET", name, &value, "EX", "999999"]).unwrap();
     }
     assert_ne!(server.info("stats", "evicted_keys").unwrap(), "0");
+
     client
         .call(&["DEL"].into_iter().chain(names.iter().map(String::as_str)).collect::<Vec<_>>())
         .unwrap();
 }
 
-/// Exclusive leases and permits in turns, each on a key of its own.
+/// Acquires `count` keys, alternating between exclusive leases and permits.
 async fn hold(backend: &RedisBackend, count: usize) -> Vec<AcquireRequest> {
     let names = (0..count).map(|number| (number % 2, format!("k{number}")));
     let leases =
@@ -46,7 +48,7 @@ async fn hold(backend: &RedisBackend, count: usize) -> Vec<AcquireRequest> {
     leases
 }
 
-async fn none_is_lost(holder: &RedisBackend, other: &RedisBackend, leases: &[AcquireRequest]) {
+async fn assert_none_lost(holder: &RedisBackend, other: &RedisBackend, leases: &[AcquireRequest]) {
     for lease in leases {
         expect_held(other, &exclusive(lease.key())).await;
         let extended = holder.extend(lease.key(), lease.id(), long_ttl()).await.unwrap();
@@ -55,23 +57,24 @@ async fn none_is_lost(holder: &RedisBackend, other: &RedisBackend, leases: &[Acq
     expect_granted(other, &exclusive("fresh")).await;
 }
 
-/// With no more permissions than the locks and the store have always needed.
+/// This must work without additional ACL permissions.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_lease_and_no_fence_is_evicted_under_a_volatile_policy() {
     for policy in ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"] {
-        let server = evicting(policy);
+        let server = start_with_policy(policy);
         allow(&server, &rule("locks"));
         allow(&server, "+hmget");
         let config = config(server.url_as("locks", "pw"));
+
         let holder = config.clone().connect().await.unwrap();
         let leases = hold(&holder, 200).await;
-        let (store, locker) =
-            (FencedRedis::connect(config.clone()).await.unwrap(), Locker::new(holder.clone()));
+        let store = FencedRedis::connect(config.clone()).await.unwrap();
+        let locker = Locker::new(holder.clone());
         let guard = locker.lock("stock").keep_alive().await.unwrap();
         store.write("stock", guard.fence(), b"41").await.unwrap().or_lost().unwrap();
 
         flood(&server);
-        none_is_lost(&holder, &config.connect().await.unwrap(), &leases).await;
+        assert_none_lost(&holder, &config.connect().await.unwrap(), &leases).await;
         let stock = store.read("stock", guard.fence()).await.unwrap().or_lost().unwrap();
         assert_eq!(stock.as_deref(), Some(&b"41"[..]), "{policy}");
         assert_eq!(["lh:life", "lh:here"].map(|name| pttl(&server, name)), [-1; 2]);
@@ -79,11 +82,13 @@ async fn no_lease_and_no_fence_is_evicted_under_a_volatile_policy() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_made_safe_is_refused() {
-    let (all, volatile) = (evicting("allkeys-lru"), evicting("volatile-lru"));
+async fn connect_rejects_eviction_policies_that_cannot_be_made_safe() {
+    let allkeys = start_with_policy("allkeys-lru");
+    let volatile = start_with_policy("volatile-lru");
+
     for (error, policy) in [
-        (config(all.url()).connect().await.unwrap_err(), "allkeys-lru"),
-        (FencedRedis::connect(config(all.url())).await.unwrap_err(), "allkeys-lru"),
+        (config(allkeys.url()).connect().await.unwrap_err(), "allkeys-lru"),
+        (FencedRedis::connect(config(allkeys.url())).await.unwrap_err(), "allkeys-lru"),
         (PlainRedis::connect(config(volatile.url())).await.unwrap_err(), "volatile-lru"),
     ] {
         assert_eq!(error.kind(), ErrorKind::Unsupported);
@@ -91,8 +96,8 @@ async fn what_can_not_be_made_safe_is_refused() {
     }
 }
 
-/// Leases that nobody releases, and then a process that only connects.
-async fn sweeps(url: String, servers: &[&RedisServer]) {
+/// Abandons some leases, and asserts that an idle process sweeps the expired ones.
+async fn assert_sweeps(url: String, servers: &[&RedisServer]) {
     let crashed = config(url.clone()).connect().await.unwrap();
     for number in 0..20 {
         let brief = AcquireRequest::new(key(&format!("k{number}")), id(), ttl_ms(50));
@@ -101,6 +106,7 @@ async fn sweeps(url: String, servers: &[&RedisServer]) {
     }
     expect_granted(&crashed, &exclusive("live")).await;
     drop(crashed);
+
     let left = || servers.iter().flat_map(|server| per_lock_names(server)).collect::<Vec<_>>();
     assert!(
         servers
@@ -114,52 +120,57 @@ async fn sweeps(url: String, servers: &[&RedisServer]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_crashed_holder_leaves_is_swept() {
-    let server = evicting("volatile-lru");
-    sweeps(server.url(), &[&server]).await;
+async fn records_of_a_crashed_holder_are_swept() {
+    let server = start_with_policy("volatile-lru");
+    assert_sweeps(server.url(), &[&server]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_crashed_holder_leaves_in_a_cluster_is_swept() {
+async fn records_of_a_crashed_holder_are_swept_in_a_cluster() {
     let cluster = Cluster::start(2, false);
     let servers: Vec<_> = cluster.nodes.iter().map(|node| &node.server).collect();
     for server in &servers {
         server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     }
-    sweeps(cluster.url(), &servers).await;
+
+    assert_sweeps(cluster.url(), &servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_are_pinned_when_the_policy_becomes_volatile() {
-    let server = evicting("noeviction");
+    let server = start_with_policy("noeviction");
     let holder = config(server.url()).connect().await.unwrap();
     let leases = hold(&holder, 40).await;
+
     server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
     let are_pinned = async || server.names().iter().all(|name| pttl(&server, name) == -1);
     eventually("all names are pinned", are_pinned).await;
+
     flood(&server);
-    none_is_lost(&holder, &config(server.url()).connect().await.unwrap(), &leases).await;
+    assert_none_lost(&holder, &config(server.url()).connect().await.unwrap(), &leases).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_granted_after_the_policy_becomes_allkeys_until_it_is_safe_again() {
-    let server = evicting("noeviction");
+async fn nothing_is_granted_while_the_policy_is_allkeys() {
+    let server = start_with_policy("noeviction");
     let holder = config(server.url()).connect().await.unwrap();
     let others = [config(server.url()), config(server.url()).without_quarantine()];
-    let others = futures::future::try_join_all(others.map(|it| it.connect())).await.unwrap();
+    let others =
+        futures::future::try_join_all(others.map(|config| config.connect())).await.unwrap();
     let store = FencedRedis::connect(config(server.url())).await.unwrap();
     let fence = Locker::new(holder.clone()).acquire("stock").await.unwrap().fence();
     let leases = hold(&holder, 40).await;
 
     server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-random"]);
-    // For this long, settings that were read count.
+    // Clients cache the server's settings for this long.
     runtime().sleep(std::time::Duration::from_secs(1)).await;
     flood(&server);
+
     for other in &others {
-        let tries =
+        let attempts =
             leases.iter().map(async |lease| other.try_acquire(&exclusive(lease.key())).await);
-        let answers = futures::future::join_all(tries).await;
-        assert!(!answers.iter().any(|answer| matches!(answer, Ok(TryAcquire::Granted(_)))));
+        let outcomes = futures::future::join_all(attempts).await;
+        assert!(!outcomes.iter().any(|outcome| matches!(outcome, Ok(TryAcquire::Granted(_)))));
         let error = other.health().await.unwrap_err();
         assert!(error.to_string().contains("allkeys-random"), "{error}");
     }

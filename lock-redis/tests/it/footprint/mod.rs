@@ -1,4 +1,4 @@
-//! What Leasehold costs a server, and what it needs of one that is a cache too.
+//! Tests the memory and commands that Leasehold costs a server, and servers that evict keys.
 
 mod eviction;
 mod idle;
@@ -12,19 +12,19 @@ use leasehold_redis::RedisConfig;
 
 use crate::support::{RedisServer, defaults};
 
-/// Default settings, with timeouts that keep an idle record for 8 s.
+/// Returns the default settings, with timeouts under which an idle record expires after 8 s.
 fn config(url: String) -> RedisConfig {
     defaults(url).response_timeout(Duration::from_secs(2)).user_timeout(Duration::from_secs(1))
 }
 
-/// The names on a server that belong to a key.
+/// Returns the Redis keys that belong to individual locks.
 fn per_lock_names(server: &RedisServer) -> Vec<String> {
-    let is_fixed = |name: &String| {
+    let is_global = |name: &String| {
         ["lh:floor", "lh:life", "lh:here", "lh:awaited", "lh:notes", "lh:noted"]
             .iter()
-            .any(|it| name.starts_with(it))
+            .any(|prefix| name.starts_with(prefix))
     };
-    server.names().into_iter().filter(|name| !is_fixed(name)).collect()
+    server.names().into_iter().filter(|name| !is_global(name)).collect()
 }
 
 fn pttl(server: &RedisServer, name: &str) -> i64 {

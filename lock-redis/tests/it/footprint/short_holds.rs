@@ -1,4 +1,4 @@
-//! A locker's short holds leave nothing on the server, unless something needs their records.
+//! Tests that releasing a briefly held lock deletes its record, unless the record is still needed.
 
 use std::time::Duration;
 
@@ -8,56 +8,62 @@ use leasehold_redis::{PlainRedis, RedisConfig};
 
 use crate::support::{RedisServer, Relay, cluster::Cluster, defaults, eventually, server::until};
 
-/// Its first lease is published, and so is released by its id.
-async fn warm(locker: Locker) -> Locker {
+/// Takes the locker's first lease, which is always published in a manifest and so is no short hold.
+async fn warm_up(locker: Locker) -> Locker {
     locker.acquire("first").await.unwrap().finish().await.unwrap();
     locker
 }
 
 async fn connect(config: RedisConfig) -> Locker {
-    warm(Locker::new(config.connect().await.unwrap())).await
+    warm_up(Locker::new(config.connect().await.unwrap())).await
 }
 
-/// Pairs on fresh keys from 16 tasks. Returns how many names of keys are left.
-async fn left_by_pairs(locker: &Locker, servers: &[&RedisServer]) -> usize {
+/// Acquires and releases 800 new keys from 16 tasks, and returns how many Redis keys they leave.
+async fn lock_and_count_leftovers(locker: &Locker, servers: &[&RedisServer]) -> usize {
     let task = async |task| {
         for number in 0..50 {
             locker.acquire(format!("k{task}.{number}")).await.unwrap().finish().await.unwrap();
         }
     };
     join_all((0..16).map(task)).await;
+
     servers.iter().flat_map(|server| server.names()).filter(|name| name.contains("{k")).count()
 }
 
-/// Of 800 pairs. On a busy machine some holds last long enough to be published.
-const FEW: usize = 160;
+/// Out of 800 locks. On a busy machine, some are held long enough to be published.
+const MAX_LEFTOVERS: usize = 160;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn short_holds_leave_no_records() {
     let server = RedisServer::start();
-    let left = left_by_pairs(&connect(defaults(server.url())).await, &[&server]).await;
-    assert!(left < FEW, "{left}");
-    let knows_acl_in_scripts = !server.info("server", "redis_version").unwrap().starts_with("6.");
-    assert_eq!(server.calls("msetnx") > 0, knows_acl_in_scripts);
+
+    let left = lock_and_count_leftovers(&connect(defaults(server.url())).await, &[&server]).await;
+    assert!(left < MAX_LEFTOVERS, "{left}");
+
+    let has_acl_check_cmd = !server.info("server", "redis_version").unwrap().starts_with("6.");
+    assert_eq!(server.calls("msetnx") > 0, has_acl_check_cmd);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn short_holds_leave_nothing_beside_plain_keys() {
+async fn short_holds_leave_no_metadata_with_plain_redis() {
     let server = RedisServer::start();
     let locker =
-        warm(Locker::new(PlainRedis::connect(defaults(server.url())).await.unwrap())).await;
-    let left = left_by_pairs(&locker, &[&server]).await;
-    assert!(left < FEW, "{left}");
+        warm_up(Locker::new(PlainRedis::connect(defaults(server.url())).await.unwrap())).await;
+
+    let left = lock_and_count_leftovers(&locker, &[&server]).await;
+    assert!(left < MAX_LEFTOVERS, "{left}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn short_holds_leave_no_records_in_a_cluster() {
     let cluster = Cluster::start(2, false);
     let locker = connect(defaults(cluster.url())).await;
-    // The first grant in a slot makes its floor.
+
+    // The first grant in a slot creates its token floor.
     for _ in 0..2 {
         locker.acquire("k").await.unwrap().finish().await.unwrap();
     }
+
     let server = &cluster.nodes[cluster.owner(cluster.slot("k"))].server;
     eventually("a pair leaves nothing", async || {
         locker.acquire("k").await.unwrap().finish().await.unwrap();
@@ -67,48 +73,60 @@ async fn short_holds_leave_no_records_in_a_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_do_without_bulk_where_it_is_denied_also_after_connecting() {
-    for (command, later) in [("-mget", false), ("-scan", false), ("-mget", true), ("-msetnx", true)]
+async fn batches_fall_back_if_bulk_commands_are_denied() {
+    for (command, after_connect) in
+        [("-mget", false), ("-scan", false), ("-mget", true), ("-msetnx", true)]
     {
         let server = RedisServer::start();
         server.command(&["ACL", "SETUSER", "locks", "on", ">pw", "~*", "&*", "+@all"]);
         let deny = |now: bool| now.then(|| server.command(&["ACL", "SETUSER", "locks", command]));
-        deny(!later);
+
+        deny(!after_connect);
         let locker = connect(defaults(server.url_as("locks", "pw"))).await;
-        deny(later);
-        assert!(left_by_pairs(&locker, &[&server]).await < FEW, "{command}");
+        deny(after_connect);
+
+        assert!(lock_and_count_leftovers(&locker, &[&server]).await < MAX_LEFTOVERS, "{command}");
         assert_eq!(server.calls("msetnx"), 0, "{command}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_stay_beside_an_older_version_and_under_a_retention() {
+async fn records_are_kept_for_an_older_version_or_a_retention() {
     for manifest in [None, Some("n1 1 alone 1 0 records\n")] {
         let server = RedisServer::start();
-        let _opens = connect(defaults(server.url())).await;
+        let _past_quarantine = connect(defaults(server.url())).await;
+
+        // Register a process of an older version.
         for list in ["lh:here", "lh:noted"] {
             server.command(&["ZADD", list, "9000000000000000", "0a0a0a0a old\t\t"]);
         }
         manifest
             .map(|manifest| server.command(&["HSET", "lh:notes", "0a0a0a0a old\t\t", manifest]));
-        assert_eq!(left_by_pairs(&connect(defaults(server.url())).await, &[&server]).await, 800);
+
+        assert_eq!(
+            lock_and_count_leftovers(&connect(defaults(server.url())).await, &[&server]).await,
+            800
+        );
     }
+
     let server = RedisServer::start();
     let locker = connect(defaults(server.url()).retention(Duration::from_secs(100_000))).await;
-    assert_eq!(left_by_pairs(&locker, &[&server]).await, 800);
+    assert_eq!(lock_and_count_leftovers(&locker, &[&server]).await, 800);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_whose_answer_is_lost_reports_no_loss() {
+async fn finish_succeeds_if_the_release_response_is_lost() {
     for plain in [false, true] {
         let server = RedisServer::start();
         let relay = Relay::to(&server);
         let locker = match plain {
             true => {
-                warm(Locker::new(PlainRedis::connect(defaults(relay.url())).await.unwrap())).await
+                warm_up(Locker::new(PlainRedis::connect(defaults(relay.url())).await.unwrap()))
+                    .await
             }
             false => connect(defaults(relay.url())).await,
         };
+
         for number in 0..5 {
             let guard = locker.acquire(format!("k{number}")).await.unwrap();
             relay.cut_an_answer();
@@ -119,43 +137,50 @@ async fn a_release_whose_answer_is_lost_reports_no_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_was_deleted_by_hand_is_reported_as_lost() {
+async fn finish_fails_if_the_record_was_deleted_manually() {
     let server = RedisServer::start();
     let locker = connect(defaults(server.url())).await;
     let guard = locker.acquire("k").await.unwrap();
+
     server.command(&["DEL", "lh:{k}"]);
     assert_eq!(guard.finish().await.unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_value_fails_only_its_own_operation_in_bulk() {
+async fn foreign_value_fails_only_its_own_operation_in_a_batch() {
     let server = RedisServer::start();
     let locker = connect(defaults(server.url())).await;
     server.command(&["HSET", "lh:{hash}", "a", "b"]);
+
     let keys = ["a", "hash", "b", "a", "c"];
-    let tried = join_all(keys.map(|key| locker.try_acquire(key))).await;
-    let outcomes: Vec<_> =
-        tried.iter().map(|it| it.as_ref().map(Option::is_some).map_err(|it| it.kind())).collect();
+    let results = join_all(keys.map(|key| locker.try_acquire(key))).await;
+    let outcomes: Vec<_> = results
+        .iter()
+        .map(|result| result.as_ref().map(Option::is_some).map_err(|error| error.kind()))
+        .collect();
     assert_eq!(outcomes, [Ok(true), Err(ErrorKind::Foreign), Ok(true), Ok(false), Ok(true)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_written_in_bulk_and_never_released_is_swept() {
+async fn abandoned_records_from_bulk_writes_are_swept() {
     let server = RedisServer::start();
     let locker = connect(defaults(server.url())).await;
     let keys: Vec<_> = (0..64).map(|number| format!("k{number}")).collect();
     let ttl = Duration::from_secs(5);
+
     let mut guards = join_all(keys.iter().map(|key| locker.lock(key).ttl(ttl)));
-    // A server that keeps up would get them one by one.
+    // Pause the server so that the requests accumulate into a batch.
     server.pause();
     assert!(futures::poll!(&mut guards).is_pending());
     server.resume();
     guards.await.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
+
     let is_pinned = |key: &String| server.command(&["PTTL", &format!("lh:{{{key}}}")]).int() == -1;
     assert_eq!(keys.iter().any(is_pinned), server.calls("msetnx") > 0);
+
     locker.runtime().sleep(ttl).await;
-    // Any process that writes in bulk sweeps, 3 s after its start and then every 20 s.
+    // A process that writes in bulk sweeps 3 s after it starts, and then every 20 s.
     let next = connect(defaults(server.url())).await;
-    left_by_pairs(&next, &[]).await;
+    lock_and_count_leftovers(&next, &[]).await;
     until("each has a time to live", || !keys.iter().any(is_pinned));
 }

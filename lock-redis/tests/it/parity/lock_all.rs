@@ -1,4 +1,4 @@
-//! Several keys, while others use one of them in turn.
+//! Tests `lock_all` while some of its keys are contended.
 
 use std::sync::{
     Arc,
@@ -10,13 +10,14 @@ use tokio::task::JoinSet;
 
 use super::{Processes, ms, on_both};
 
-/// Keeps the key busy: whenever it is released, somebody has waited for it.
-fn in_turn(locker: &Locker, key: &'static str, over: &Arc<AtomicBool>) -> JoinSet<()> {
+/// Spawns tasks that contend for `key`, so that it has a waiter whenever it is released.
+fn keep_contended(locker: &Locker, key: &'static str, stop: &Arc<AtomicBool>) -> JoinSet<()> {
     let mut users = JoinSet::new();
     for _ in 0..4 {
-        let (locker, over) = (locker.clone(), Arc::clone(over));
+        let locker = locker.clone();
+        let stop = Arc::clone(stop);
         users.spawn(async move {
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 let guard = locker.lock(key).wait_forever().await.unwrap();
                 locker.runtime().sleep(ms(10)).await;
                 guard.release().await.unwrap();
@@ -27,13 +28,14 @@ fn in_turn(locker: &Locker, key: &'static str, over: &Arc<AtomicBool>) -> JoinSe
 }
 
 #[tokio::test]
-async fn a_wait_for_several_keys_outlasts_a_server_that_is_silent() {
+async fn lock_all_keeps_waiting_through_a_server_pause() {
     on_both(async |processes| {
         let Processes { one, other, server, .. } = &processes;
         let busy = other.acquire("b").await.unwrap();
+
         let waiting = one.lock_all(["a", "b"]).wait(ms(20_000)).acquire();
-        let others = async {
-            // By then it keeps `a`, and waits in the queue of `b`.
+        let releasing = async {
+            // After this delay, `lock_all` holds `a` and is queued for `b`.
             one.runtime().sleep(ms(600)).await;
             if let Some(server) = server {
                 server.pause();
@@ -42,27 +44,29 @@ async fn a_wait_for_several_keys_outlasts_a_server_that_is_silent() {
             }
             busy.release().await.unwrap();
         };
-        let (all, ()) = futures::join!(waiting, others);
+
+        let (all, ()) = futures::join!(waiting, releasing);
         assert_eq!(all.unwrap().release().await.unwrap(), Release::Released);
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_waiter_for_several_keys_gets_in_though_some_are_always_in_use() {
+async fn lock_all_is_not_starved_by_constantly_contended_keys() {
     on_both(async |Processes { one, other, .. }| {
         for (busy, keys) in [
             (vec!["busy"], vec!["busy", "quiet"]),
             (vec!["busy"], vec!["a", "busy"]),
             (vec!["b", "d"], vec!["a", "b", "c", "d"]),
         ] {
-            let over = Arc::new(AtomicBool::new(false));
-            let users: Vec<_> = busy.iter().map(|key| in_turn(&other, key, &over)).collect();
+            let stop = Arc::new(AtomicBool::new(false));
+            let users: Vec<_> = busy.iter().map(|key| keep_contended(&other, key, &stop)).collect();
             for key in &busy {
                 while one.inspect(*key).await.unwrap().waiters.len() < 2 {
                     tokio::task::yield_now().await;
                 }
             }
+
             let all = one.lock_all(&keys).wait(ms(8_000)).await.unwrap();
             assert_eq!(all.keys().map(|key| key.as_str()).collect::<Vec<_>>(), keys);
             for (key, token) in all.tokens() {
@@ -71,7 +75,8 @@ async fn a_waiter_for_several_keys_gets_in_though_some_are_always_in_use() {
                 assert_eq!(state.leases[0].token, token);
             }
             assert_eq!(all.release().await.unwrap(), Release::Released);
-            over.store(true, Ordering::Relaxed);
+
+            stop.store(true, Ordering::Relaxed);
             for mut users in users {
                 while let Some(user) = users.join_next().await {
                     user.unwrap();

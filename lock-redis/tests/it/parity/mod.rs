@@ -1,4 +1,4 @@
-//! What the kinds of locks do alike on Redis and in memory, in real time, seen from two processes.
+//! Tests that each kind of lock behaves the same on Redis and in memory, in real time.
 
 mod common_methods;
 mod fenced;
@@ -20,7 +20,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Two lockers that share nothing but the place where leases are kept.
+/// Two lockers that share only the storage of their leases.
 struct Processes {
     one: Locker,
     other: Locker,
@@ -29,7 +29,7 @@ struct Processes {
 }
 
 impl Processes {
-    /// What is published from now on reaches nobody, until they have subscribed again.
+    /// Closes all subscriptions, so that messages are lost until the lockers resubscribe.
     fn cut_subscriptions(&self) {
         if let Some(server) = &self.server {
             server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
@@ -37,7 +37,7 @@ impl Processes {
     }
 }
 
-/// Runs `test` in memory, then on a server of its own.
+/// Runs `test` in memory, and then on a new Redis server.
 #[expect(clippy::future_not_send, reason = "each test runs on one thread")]
 async fn on_both(test: impl AsyncFn(Processes)) {
     let memory: Arc<dyn LockBackend> = Arc::new(MemoryBackend::new());
@@ -48,6 +48,7 @@ async fn on_both(test: impl AsyncFn(Processes)) {
         server: None,
     })
     .await;
+
     let server = Arc::new(RedisServer::start());
     let process = async || Locker::new(without_recovery(&server).connect().await.unwrap());
     test(Processes {

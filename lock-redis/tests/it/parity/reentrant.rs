@@ -1,14 +1,15 @@
-//! A scope honours what is asked for a key that it holds, or refuses it.
+//! Tests that a reentrant scope applies or rejects the options of a nested request.
 
 use leasehold::{Backoff, ErrorKind};
 
 use super::{Processes, ms, on_both};
 
 #[tokio::test]
-async fn joined_work_is_renewed_if_it_asks_for_that() {
+async fn nested_keep_alive_starts_renewal() {
     on_both(async |Processes { one, .. }| {
         let scope = one.reentrant();
         let outer = scope.lock("k").ttl(ms(1_000)).await.unwrap();
+
         let inner = scope.lock("k").ttl(ms(1_000)).keep_alive().await.unwrap();
         one.runtime().sleep(ms(2_500)).await;
         assert!(inner.is_valid(), "lost under its work");
@@ -17,12 +18,13 @@ async fn joined_work_is_renewed_if_it_asks_for_that() {
     .await;
 }
 
-/// The next renewal counts from the grant, not from the moment when somebody joins.
+/// The first renewal is scheduled from the time of the grant, not of the nested request.
 #[tokio::test]
-async fn work_that_joins_late_in_a_lease_is_renewed_before_its_end() {
+async fn late_nested_keep_alive_renews_before_expiry() {
     on_both(async |Processes { one, .. }| {
         let scope = one.reentrant();
         let outer = scope.lock("k").ttl(ms(1_500)).await.unwrap();
+
         one.runtime().sleep(ms(1_150)).await;
         let inner = scope.lock("k").ttl(ms(1_500)).keep_alive().await.unwrap();
         one.runtime().sleep(ms(1_000)).await;
@@ -33,11 +35,12 @@ async fn work_that_joins_late_in_a_lease_is_renewed_before_its_end() {
 }
 
 #[tokio::test]
-async fn a_longer_minimum_hold_than_that_of_the_lease_is_refused() {
+async fn nested_min_hold_cannot_exceed_the_outer_one() {
     on_both(async |Processes { one, .. }| {
         let scope = one.reentrant();
         let outer = scope.lock("k").min_hold(ms(100)).await.unwrap();
         drop(scope.lock("k").min_hold(ms(100)).await.unwrap());
+
         let error = scope.lock("k").min_hold(ms(200)).await.map(drop).unwrap_err();
         assert_eq!((error.kind(), error.argument()), (ErrorKind::Invalid, Some("min_hold")));
         drop(outer);
@@ -46,10 +49,11 @@ async fn a_longer_minimum_hold_than_that_of_the_lease_is_refused() {
 }
 
 #[tokio::test]
-async fn a_scope_reenters_a_held_key_though_the_server_is_silent() {
+async fn nested_acquire_succeeds_while_the_server_is_paused() {
     on_both(async |processes| {
         let scope = processes.one.reentrant();
         let outer = scope.acquire("k").await.unwrap();
+
         if let Some(server) = &processes.server {
             server.pause();
         }
@@ -58,15 +62,16 @@ async fn a_scope_reenters_a_held_key_though_the_server_is_silent() {
         if let Some(server) = &processes.server {
             server.resume();
         }
+
         assert_eq!(inner.unwrap().token(), outer.token());
         assert_eq!(tried.unwrap().unwrap().token(), outer.token());
     })
     .await;
 }
 
-/// Everything that a process gave up goes before its next question.
+/// The release of a dropped guard is ordered before the locker's next request.
 #[tokio::test]
-async fn nobody_is_in_the_way_of_what_was_his_own() {
+async fn dropped_guard_does_not_block_its_own_locker() {
     on_both(async |Processes { one, .. }| {
         for _ in 0..20 {
             let scope = one.reentrant();
@@ -75,8 +80,10 @@ async fn nobody_is_in_the_way_of_what_was_his_own() {
 
             drop(one.lock_all(["a", "b"]).await.unwrap());
             assert!(one.lock_all(["b", "c"]).try_acquire().await.unwrap().is_some());
+
             drop(one.acquire("a").await.unwrap());
             assert!(one.lock("a").fail_fast().await.is_ok());
+
             drop(one.acquire("a").await.unwrap());
             let polled = one.lock("a").backoff(Backoff::default()).fail_fast();
             assert!(polled.await.is_ok());

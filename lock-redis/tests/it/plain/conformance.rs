@@ -1,4 +1,4 @@
-//! What a backend promises holds on plain keys as well.
+//! Runs the conformance suite on `PlainRedis`.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! What an operator sees of plain keys.
+//! Tests `list` and `revoke` on plain keys.
 
 use leasehold::{ErrorKind, ListRequest, LockBackend, Release, backend::AdminBackend};
 
@@ -6,10 +6,12 @@ use super::{ForeignClient, connect};
 use crate::support::{RedisServer, exclusive, expect_granted, key};
 
 #[tokio::test]
-async fn keys_that_were_locked_here_are_listed_with_their_holder_of_now() {
+async fn list_shows_the_current_holder_of_previously_locked_keys() {
     let server = RedisServer::start();
-    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
-    // With a hash tag, with glob characters, and with what looks like a part of our names.
+    let plain = connect(&server).await;
+    let mut other = ForeignClient::new(&server);
+
+    // These keys contain hash tags, glob characters, and the suffix of our metadata keys.
     for name in ["a{b}c", "{b}", "b", "a*[x]?\\", "a}:plain"] {
         let request = exclusive(name);
         expect_granted(&plain, &request).await;
@@ -17,6 +19,7 @@ async fn keys_that_were_locked_here_are_listed_with_their_holder_of_now() {
         assert!(other.try_lock(name));
     }
     assert!(other.try_lock("never locked here"));
+
     let listed = async |prefix: &str| {
         let page = plain.list(&ListRequest::new(prefix).unwrap()).await.unwrap();
         assert!(page.keys.iter().all(|listed| listed.state.leases[0].holder.is_foreign()));
@@ -28,14 +31,17 @@ async fn keys_that_were_locked_here_are_listed_with_their_holder_of_now() {
 }
 
 #[tokio::test]
-async fn a_revoked_lease_stays_away_and_a_request_that_does_not_fit_says_so() {
+async fn revoked_id_and_shared_request_are_rejected() {
     let server = RedisServer::start();
-    let (plain, request) = (connect(&server).await, exclusive("k"));
+    let plain = connect(&server).await;
+    let request = exclusive("k");
     let token = expect_granted(&plain, &request).await.token;
+
     assert_eq!(plain.revoke(&key("k")).await.unwrap().leases, 1);
-    let again = plain.try_acquire(&request).await.unwrap_err();
-    assert_eq!(again.kind(), ErrorKind::IdReused);
+    let retry_error = plain.try_acquire(&request).await.unwrap_err();
+    assert_eq!(retry_error.kind(), ErrorKind::IdReused);
     assert!(expect_granted(&plain, &exclusive("k")).await.token > token);
+
     let shared = plain.try_acquire(&crate::support::shared("k", 1, 2)).await.unwrap_err();
     assert!(shared.to_string().contains("shared leases: use `RedisBackend`"), "{shared}");
 }

@@ -1,4 +1,4 @@
-//! Locks on keys that other libraries use too.
+//! Tests `PlainRedis`, whose keys are compatible with other lock libraries.
 
 mod conformance;
 mod foreign;
@@ -15,13 +15,13 @@ use leasehold_redis::PlainRedis;
 
 use crate::support::{self, RedisServer, resp::Client, without_recovery};
 
-/// What redis-py, redlock, redsync and many others do, in the bare commands.
+/// A lock client that sends the same commands as redis-py, redlock, redsync and many others.
 struct ForeignClient {
     client: Client,
     value: String,
 }
 
-/// How such a library gives a key back.
+/// The script with which those libraries release a key.
 const COMPARE_AND_DELETE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
@@ -30,8 +30,8 @@ impl ForeignClient {
         Self { client: server.client(), value: support::id().expose_hex() }
     }
 
-    fn call(&mut self, words: &[&str]) -> support::resp::Reply {
-        self.client.call(words).unwrap()
+    fn call(&mut self, args: &[&str]) -> support::resp::Reply {
+        self.client.call(args).unwrap()
     }
 
     fn try_lock(&mut self, key: &str) -> bool {
@@ -39,14 +39,14 @@ impl ForeignClient {
         self.call(&["SET", key, &value, "NX", "PX", "30000"]).text() == "OK"
     }
 
-    /// Tries again until it is granted, as those libraries do.
+    /// Polls until the key is acquired, as those libraries do.
     async fn lock(&mut self, key: &str) {
         while !self.try_lock(key) {
             support::runtime().sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// The same with a fencing token, as `docs/migration.md` says it.
+    /// Acquires a free key with a fencing token, as described in `docs/migration.md`.
     fn lock_with_token(&mut self, key: &str) -> u64 {
         let value = self.value.clone();
         self.call(&["MULTI"]);
@@ -54,11 +54,12 @@ impl ForeignClient {
         self.call(&["TIME"]);
         let [set, time] = &self.call(&["EXEC"]).list()[..] else { panic!("two answers") };
         assert_eq!(set.clone().text(), "OK");
+
         let time = time.clone().list().into_iter().map(|part| part.text().parse::<u64>().unwrap());
         time.reduce(|seconds, micros| seconds * 1_000_000 + micros).unwrap()
     }
 
-    /// Whether it still held the key.
+    /// Releases the key, and returns whether this client still held it.
     fn unlock(&mut self, key: &str) -> bool {
         let value = self.value.clone();
         self.call(&["EVAL", COMPARE_AND_DELETE, "1", key, &value]).int() == 1
@@ -69,7 +70,7 @@ async fn connect(server: &RedisServer) -> PlainRedis {
     PlainRedis::connect(without_recovery(server)).await.unwrap()
 }
 
-/// A lease or another's lock is over before its time.
+/// Makes a key expire early, and waits until it is gone.
 fn expire(server: &RedisServer, key: &str) {
     server.command(&["PEXPIRE", key, "1"]);
     support::server::until("the key has expired", || server.command(&["EXISTS", key]).int() == 0);

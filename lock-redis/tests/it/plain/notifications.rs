@@ -1,4 +1,4 @@
-//! Whoever waits for a plain key tries at once where the server says that it is free.
+//! Tests that keyspace notifications wake the waiters of a plain key.
 
 use std::time::Duration;
 
@@ -7,38 +7,47 @@ use leasehold::{LockBackend, backend::Acquire};
 use super::{ForeignClient, connect};
 use crate::support::{RedisServer, eventually, exclusive};
 
-/// By polling alone most handoffs would take longer than that: its pauses are up to 250 ms.
-const SOON: Duration = Duration::from_millis(40);
+/// Polling alone would be slower, since its backoff grows to 250 ms.
+const MAX_MEDIAN_LATENCY: Duration = Duration::from_millis(40);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_hears_of_a_key_that_another_library_frees() {
+async fn waiter_wakes_when_another_library_releases_the_key() {
     let server = RedisServer::start_with(&["--notify-keyspace-events", "Kgx"]);
-    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
-    let mut took = Vec::new();
+    let plain = connect(&server).await;
+    let mut other = ForeignClient::new(&server);
+
+    let mut latencies = Vec::new();
     for _ in 0..12 {
         assert!(other.try_lock("order:7"));
-        let (waits, request) = (plain.clone(), exclusive("order:7"));
-        let (key, id) = (request.key().clone(), request.id());
-        let until = plain.runtime().now() + Duration::from_secs(60);
+        let waiter = plain.clone();
+        let request = exclusive("order:7");
+        let key = request.key().clone();
+        let id = request.id();
+        let deadline = plain.runtime().now() + Duration::from_secs(60);
         let waiting = tokio::spawn(async move {
-            let acquired = waits.acquire(&request, until).await.unwrap();
+            let acquired = waiter.acquire(&request, deadline).await.unwrap();
             assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
-            waits.runtime().now()
+            waiter.runtime().now()
         });
+
         eventually("it listens", async || {
-            let listens = server.command(&["PUBSUB", "NUMSUB", "__keyspace@0__:order:7"]).list();
-            listens[1].clone().int() == 1
+            let subscribers =
+                server.command(&["PUBSUB", "NUMSUB", "__keyspace@0__:order:7"]).list();
+            subscribers[1].clone().int() == 1
         })
         .await;
-        // By now its pauses are long.
+        // Let the waiter's backoff grow.
         plain.runtime().sleep(Duration::from_millis(400)).await;
+
         let freed = plain.runtime().now();
         assert!(other.unlock("order:7"));
-        took.push(waiting.await.unwrap().since(freed));
+        latencies.push(waiting.await.unwrap().since(freed));
         plain.release(&key, id).await.unwrap();
     }
-    took.sort_unstable();
-    assert!(took[took.len() / 2] < SOON, "{took:?}");
+
+    latencies.sort_unstable();
+    assert!(latencies[latencies.len() / 2] < MAX_MEDIAN_LATENCY, "{latencies:?}");
+
     eventually("nobody listens", async || {
         let channels = server.command(&["PUBSUB", "CHANNELS", "__keyspace*"]).list();
         channels.is_empty()

@@ -1,4 +1,4 @@
-//! A server that restarts.
+//! Tests plain keys across server restarts.
 
 use std::time::Duration;
 
@@ -19,34 +19,35 @@ fn lease(name: &str) -> AcquireRequest {
 }
 
 #[tokio::test]
-async fn holders_put_their_keys_back_before_anything_new_is_granted() {
-    let patient = Duration::from_secs(5);
+async fn keys_are_reclaimed_before_new_locks_are_granted() {
+    let timeout = Duration::from_secs(5);
     let mut server = RedisServer::start();
     let config =
-        || RedisConfig::new(server.url()).response_timeout(patient).connection_timeout(patient);
-    let (mine, other) = (
-        PlainRedis::connect(config()).await.unwrap(),
-        PlainRedis::connect(config()).await.unwrap(),
-    );
+        || RedisConfig::new(server.url()).response_timeout(timeout).connection_timeout(timeout);
+    let holder = PlainRedis::connect(config()).await.unwrap();
+    let other = PlainRedis::connect(config()).await.unwrap();
+
     let request = lease("order:7");
-    let grant = expect_granted(&mine, &request).await;
+    let grant = expect_granted(&holder, &request).await;
     server.restart_empty();
 
     let free = lease("free");
-    let until = other.runtime().now() + Duration::from_secs(60);
-    let acquired = other.acquire(&free, until).await.unwrap();
+    let deadline = other.runtime().now() + Duration::from_secs(60);
+    let acquired = other.acquire(&free, deadline).await.unwrap();
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
+
     assert_eq!(expect_held(&other, &lease("order:7")).await.reason, ContentionReason::Lease);
     assert!(!ForeignClient::new(&server).try_lock("order:7"), "another library takes it");
-    let shown = other.inspect(request.key()).await.unwrap().leases.remove(0);
-    assert_eq!((shown.token, &shown.holder), (grant.token, request.holder()));
-    assert_eq!(mine.release(request.key(), request.id()).await.unwrap(), Release::Released);
+    let info = other.inspect(request.key()).await.unwrap().leases.remove(0);
+    assert_eq!((info.token, &info.holder), (grant.token, request.holder()));
+
+    assert_eq!(holder.release(request.key(), request.id()).await.unwrap(), Release::Released);
     assert!(expect_granted(&other, &lease("order:7")).await.token > grant.token);
 }
 
-/// The holder stands still, so it misses the revocation. Its release is reclaimed.
+/// The holder is paused, so it misses the revocation, and tries to reclaim the lease on release.
 #[test]
-fn a_revocation_is_remembered_for_as_long_as_its_lease_would_last() {
+fn revocation_is_stored_for_the_rest_of_the_lease() {
     let mut server = RedisServer::start();
     let start = || {
         let process = Process::start(defaults(server.url()));
@@ -54,19 +55,23 @@ fn a_revocation_is_remembered_for_as_long_as_its_lease_would_last() {
         let plain = process.run(PlainRedis::connect(config)).unwrap();
         (process, plain)
     };
-    let ((late, holder), (next, other)) = (start(), start());
-    let (revoked, between) = (exclusive("k"), exclusive("k"));
+    let (late, holder) = start();
+    let (next, other) = start();
+    let revoked = exclusive("k");
+    let between = exclusive("k");
+
     late.run(expect_granted(&holder, &revoked));
     assert_eq!(next.run(other.revoke(revoked.key())).unwrap().leases, 1);
     next.run(expect_granted(&other, &between));
     next.run(other.release(between.key(), between.id())).unwrap();
 
-    // What the server has forgotten after three quarters of the lease's minute.
+    // Simulate that 45 s of the lease's 60 s have passed.
     for name in server.names().iter().filter(|name| name.contains("{k}")) {
         if server.command(&["PTTL", name]).int() < 45_000 {
             server.command(&["DEL", name]);
         }
     }
+
     server.restart_with_data();
     assert_eq!(late.run(holder.release(revoked.key(), revoked.id())).unwrap(), Release::NotHeld);
 }

@@ -1,4 +1,4 @@
-//! Fencing tokens on plain keys.
+//! Tests fencing tokens on plain keys.
 
 use std::time::Duration;
 
@@ -11,8 +11,7 @@ use crate::support::{
     without_recovery,
 };
 
-/// One after the other takes the key, and gives it back.
-async fn pass_through(backend: &dyn LockBackend) -> leasehold::FencingToken {
+async fn acquire_and_release(backend: &dyn LockBackend) -> leasehold::FencingToken {
     let request = exclusive("order:7");
     let token = expect_granted(backend, &request).await.token;
     assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::Released);
@@ -20,48 +19,56 @@ async fn pass_through(backend: &dyn LockBackend) -> leasehold::FencingToken {
 }
 
 #[tokio::test]
-async fn tokens_grow_across_other_libraries_and_on_to_own_records() {
+async fn tokens_increase_across_libraries_and_backends() {
     let server = RedisServer::start();
-    let (plain, mut other) = (connect(&server).await, ForeignClient::new(&server));
-    let own: RedisBackend = without_recovery(&server).connect().await.unwrap();
+    let plain = connect(&server).await;
+    let mut other = ForeignClient::new(&server);
+    let backend: RedisBackend = without_recovery(&server).connect().await.unwrap();
+
     let mut tokens = Vec::new();
     for _ in 0..3 {
-        tokens.push(pass_through(&plain).await.get());
+        tokens.push(acquire_and_release(&plain).await.get());
         tokens.push(other.lock_with_token("order:7"));
         assert!(other.unlock("order:7"));
     }
-    tokens.push(pass_through(&own).await.get());
-    assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
+    tokens.push(acquire_and_release(&backend).await.get());
+
+    assert!(tokens.is_sorted_by(|previous, next| previous < next), "{tokens:?}");
 }
 
 #[tokio::test]
-async fn tokens_grow_across_other_libraries_when_the_clock_steps_back() {
+async fn tokens_increase_across_libraries_when_the_clock_steps_back() {
     let server = RedisServer::start();
     let config = without_recovery(&server).script_clock(CLOCK_WITH_OFFSET);
-    let (plain, mut other) =
-        (PlainRedis::connect(config).await.unwrap(), ForeignClient::new(&server));
+    let plain = PlainRedis::connect(config).await.unwrap();
+    let mut other = ForeignClient::new(&server);
+
     set_clock_offset(&server, Duration::from_secs(3_600));
-    let before = pass_through(&plain).await;
+    let before = acquire_and_release(&plain).await;
+
     set_clock_offset(&server, Duration::ZERO);
     assert!(other.try_lock("order:7") && other.unlock("order:7"));
-    assert!(pass_through(&plain).await > before);
+    assert!(acquire_and_release(&plain).await > before);
 }
 
-/// What stands beside the key would have ended long ago, but for the extensions.
+/// Otherwise the metadata would expire under a lease that is extended for days.
 #[tokio::test]
-async fn a_lease_that_is_extended_for_days_keeps_its_token_and_its_holder() {
+async fn extend_renews_the_metadata_and_keeps_token_and_holder() {
     let server = RedisServer::start();
-    let (plain, request) = (connect(&server).await, exclusive("order:7"));
+    let plain = connect(&server).await;
+    let request = exclusive("order:7");
     let grant = expect_granted(&plain, &request).await;
-    let beside =
+
+    let metadata =
         || server.names().into_iter().filter(|name| name.contains("{order:7}")).collect::<Vec<_>>();
-    assert_eq!(beside(), ["lh:{order:7}:plain"]);
-    server.command(&["PEXPIRE", &beside()[0], "10000"]);
+    assert_eq!(metadata(), ["lh:{order:7}:plain"]);
+    server.command(&["PEXPIRE", &metadata()[0], "10000"]);
 
     let extended = plain.extend(request.key(), request.id(), long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Extended);
-    assert!(server.command(&["PTTL", &beside()[0]]).int() > 60_000);
-    let shown = plain.inspect(request.key()).await.unwrap().leases.remove(0);
-    assert_eq!((shown.token, &shown.holder), (grant.token, request.holder()));
+    assert!(server.command(&["PTTL", &metadata()[0]]).int() > 60_000);
+
+    let info = plain.inspect(request.key()).await.unwrap().leases.remove(0);
+    assert_eq!((info.token, &info.holder), (grant.token, request.holder()));
     assert_eq!(expect_granted(&plain, &request).await.token, grant.token);
 }

@@ -1,4 +1,4 @@
-//! Where a process listens, when a connection or its server is no longer the right one.
+//! Tests that commands and subscriptions move to the right server after a failure.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use leasehold_redis::RedisBackend;
 use super::{hold, subscribe_to_grants};
 use crate::support::{RedisServer, Relay, process::Process, server::until, without_recovery};
 
-/// Two servers, and an address that leads to the first of them, until it is said to lead to the
-/// other. Connections stay where they are.
-struct Moving {
+/// A primary and its replica, with an address that the test can point to either. Changing the
+/// address does not affect open connections.
+struct MovableAddress {
     old: RedisServer,
     new: RedisServer,
     folder: tempfile::TempDir,
 }
 
-impl Moving {
+impl MovableAddress {
     fn start() -> Self {
         let old = RedisServer::start();
         let new = RedisServer::replica_of(&old);
-        let moving = Self { old, new, folder: tempfile::tempdir().unwrap() };
-        moving.point_to(&moving.old);
-        moving
+        let servers = Self { old, new, folder: tempfile::tempdir().unwrap() };
+        servers.point_to(&servers.old);
+        servers
     }
 
     fn point_to(&self, server: &RedisServer) {
@@ -41,22 +41,25 @@ impl Moving {
         Process::start(config.ticket_ttl(Duration::from_millis(600)))
     }
 
-    /// By a process without quarantine: others wait for those that are still at the old server.
-    fn held_at_the_new_server(&self) -> AcquireRequest {
+    /// Acquires `k` without recovery, since a quarantine would wait for the old server's clients.
+    fn hold_on_new_server(&self) -> AcquireRequest {
         hold(&Process::start(without_recovery(&self.new)), "k")
     }
 }
 
-/// The old server goes on as before: it was cut off, or the address was changed under it.
+/// The old server keeps serving, as it would after a partition or a change of address.
 #[test]
-fn commands_do_not_stay_on_another_server_than_grants() {
-    let moving = Moving::start();
-    let (holder, waiter) = (moving.process(), moving.process());
+fn commands_follow_the_subscription_to_a_new_server() {
+    let servers = MovableAddress::start();
+    let holder = servers.process();
+    let waiter = servers.process();
     subscribe_to_grants(&waiter, &holder);
-    moving.new.command(&["REPLICAOF", "NO", "ONE"]);
-    moving.point_to(&moving.new);
-    moving.old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    let lease = moving.held_at_the_new_server();
+
+    servers.new.command(&["REPLICAOF", "NO", "ONE"]);
+    servers.point_to(&servers.new);
+    servers.old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+
+    let lease = servers.hold_on_new_server();
     until("it sees what is held at the new server", || {
         waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key())).unwrap();
@@ -65,37 +68,42 @@ fn commands_do_not_stay_on_another_server_than_grants() {
 }
 
 #[test]
-fn a_revocation_is_heard_at_a_replica_too() {
-    let moving = Moving::start();
-    let mut there = moving.new.client();
-    there.call(&["PSUBSCRIBE", "lh:*"]).unwrap();
-    let holder = moving.process();
+fn revocation_message_is_replicated() {
+    let servers = MovableAddress::start();
+    let mut subscriber = servers.new.client();
+    subscriber.call(&["PSUBSCRIBE", "lh:*"]).unwrap();
+    let holder = servers.process();
     let lease = hold(&holder, "k");
+
     holder.run(holder.backend.revoke(lease.key())).unwrap();
-    moving.old.command(&["PUBLISH", "lh:end", "end"]);
-    let mut messages = std::iter::repeat_with(|| there.read().unwrap().list().pop().unwrap());
+    servers.old.command(&["PUBLISH", "lh:end", "end"]);
+
+    let mut messages = std::iter::repeat_with(|| subscriber.read().unwrap().list().pop().unwrap());
     assert_eq!(messages.next().unwrap().text(), "epoch");
     assert!(messages.next().unwrap().text().starts_with("revoked "));
 }
 
 #[test]
-fn after_a_failover_a_process_listens_where_its_commands_go() {
-    let moving = Moving::start();
-    let (holder, waiter) = (moving.process(), moving.process());
+fn subscription_follows_commands_after_a_failover() {
+    let servers = MovableAddress::start();
+    let holder = servers.process();
+    let waiter = servers.process();
     subscribe_to_grants(&waiter, &holder);
-    let Moving { old, new, .. } = &moving;
+
+    let MovableAddress { old, new, .. } = &servers;
     new.command(&["REPLICAOF", "NO", "ONE"]);
     old.command(&["REPLICAOF", "127.0.0.1", &new.listen().to_string()]);
-    moving.point_to(new);
+    servers.point_to(new);
+
     until("it listens at the new primary", || {
         waiter.run_for(Duration::from_millis(50));
         !new.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
     });
 }
 
-/// The server still counts it among those who hear: only a ping without an answer tells.
+/// The server still counts the subscriber, so only a ping without a response reveals the fault.
 #[test]
-fn a_subscription_that_fell_silent_is_made_anew() {
+fn silent_subscription_is_replaced() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let config = RedisBackend::builder(relay.url())
@@ -103,8 +111,10 @@ fn a_subscription_that_fell_silent_is_made_anew() {
         .response_timeout(Duration::from_secs(5))
         .connection_timeout(Duration::from_secs(3))
         .ticket_ttl(Duration::from_millis(600));
-    let (holder, waiter) = (Process::start(config.clone()), Process::start(config));
+    let holder = Process::start(config.clone());
+    let waiter = Process::start(config);
     subscribe_to_grants(&waiter, &holder);
+
     relay.silence_subscriptions();
     let before = relay.subscriptions();
     until("it listens anew", || {
@@ -113,17 +123,19 @@ fn a_subscription_that_fell_silent_is_made_anew() {
     });
 }
 
-/// A primary that must have replicas refuses all scripts once it has lost them, and goes on
-/// counting those who listen.
+/// With `min-replicas-to-write`, such a primary rejects all scripts but keeps its subscribers.
 #[test]
-fn a_process_does_not_stay_with_a_primary_that_lost_its_replicas() {
-    let moving = Moving::start();
-    let (holder, waiter) = (moving.process(), moving.process());
+fn process_leaves_a_primary_that_lost_its_replicas() {
+    let servers = MovableAddress::start();
+    let holder = servers.process();
+    let waiter = servers.process();
     subscribe_to_grants(&waiter, &holder);
-    moving.old.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    moving.new.command(&["REPLICAOF", "NO", "ONE"]);
-    moving.point_to(&moving.new);
-    let lease = moving.held_at_the_new_server();
+
+    servers.old.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    servers.new.command(&["REPLICAOF", "NO", "ONE"]);
+    servers.point_to(&servers.new);
+
+    let lease = servers.hold_on_new_server();
     until("it sees what is held at the new server", || {
         waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key()));

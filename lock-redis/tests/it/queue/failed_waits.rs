@@ -1,4 +1,4 @@
-//! How a wait ends without a grant, and what it needs while it lasts.
+//! Tests waits that time out, fail or are cancelled, and the resources that a wait uses.
 
 use std::time::Duration;
 
@@ -15,23 +15,26 @@ use crate::support::{
 };
 
 #[test]
-fn at_the_deadline_a_wait_holds_nothing_and_waits_no_more() {
+fn timed_out_wait_leaves_the_queue_and_retires_its_id() {
     let (_server, holder, waiter) = two_processes(push_only_config);
     let first = hold(&holder, "k");
+
     let next = exclusive("k");
     let waiting = waiter.spawn_acquire(&next, Duration::from_millis(200));
-    let (ended, took) = timed(&waiter, || waiter.join(waiting));
-    assert!(matches!(ended, Ok(Acquire::TimedOut(_))));
+    let (outcome, took) = timed(&waiter, || waiter.join(waiting));
+    assert!(matches!(outcome, Ok(Acquire::TimedOut(_))));
     assert!(took >= Duration::from_millis(190) && took < BEFORE_POLL, "{took:?}");
+
     let state = holder.run(holder.backend.inspect(&key("k"))).unwrap();
     assert_eq!((state.leases.len(), state.waiters.len()), (1, 0));
+
     expect_released(&holder, &first);
     let error = waiter.run(waiter.backend.try_acquire(&next)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdReused);
 }
 
 #[test]
-fn a_deadline_that_the_server_does_not_answer_is_unknown_and_cleaned_up_later() {
+fn timeout_on_a_paused_server_has_unknown_effect_and_is_cleaned_up() {
     let (server, holder, waiter) = two_processes(push_only_config);
     let first = hold(&holder, "k");
     let next = exclusive("k");
@@ -40,38 +43,44 @@ fn a_deadline_that_the_server_does_not_answer_is_unknown_and_cleaned_up_later() 
         waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
+
     server.pause();
     let error = waiter.run(async {
-        // Time jumps from one limit to the next, up to the deadline.
+        // Tokio's clock skips from one timeout to the next, until the deadline.
         tokio::time::pause();
-        let ended = waiting.await.unwrap();
+        let result = waiting.await.unwrap();
         tokio::time::resume();
-        ended.unwrap_err()
+        result.unwrap_err()
     });
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+
     server.resume();
     until("not even its ticket is left", || {
         waiter.run_for(Duration::from_millis(5));
         server.command(&["HLEN", "lh:{k}:w"]).int() == 0
     });
+
     expect_released(&holder, &first);
     assert!(!holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
 }
 
 #[test]
-fn two_hundred_waiters_hold_no_connection_and_delay_nobody() {
+fn waiters_need_no_connections_and_do_not_block_other_calls() {
     let server = RedisServer::start();
     let process = Process::start(push_only_config(&server).lanes(4));
     let first = hold(&process, "k");
+
     let waiting: Vec<_> = (0..200)
         .map(|_| process.spawn_acquire(&exclusive("k"), Duration::from_secs(120)))
         .collect();
     until("all stand in the queue", || {
         process.run(process.backend.inspect(&key("k"))).unwrap().waiters.len() == 200
     });
+
     let clients = server.info("clients", "connected_clients").unwrap();
-    // Four lanes, the subscription, and this test's own question.
+    // Four lanes, the subscription, and the connection of this `INFO`.
     assert_eq!(clients, "6");
+
     let (_done, took) = timed(&process, || {
         let extended =
             process.run(process.backend.extend(&key("k"), first.id(), support::long_ttl()));
@@ -80,40 +89,46 @@ fn two_hundred_waiters_hold_no_connection_and_delay_nobody() {
         expect_released(&process, &other);
     });
     assert!(took < BEFORE_POLL, "{took:?}");
-    for each in &waiting {
-        each.abort();
+
+    for task in &waiting {
+        task.abort();
     }
     until("all have left", || {
         process.run_for(Duration::from_millis(5));
         let state = process.run(process.backend.inspect(&key("k"))).unwrap();
         state.waiters.is_empty()
     });
+
     expect_released(&process, &first);
     assert_eq!(server.command(&["EXISTS", "lh:{k}:w"]).int(), 0);
 }
 
 #[test]
-fn a_wait_under_an_id_that_is_somebodys_touches_nothing() {
+fn wait_with_a_reused_id_leaves_the_original_lease_intact() {
     let (_server, holder, other) = two_processes(push_only_config);
     let first = hold(&holder, "k");
-    let twin = AcquireRequest::new(key("k"), first.id(), support::long_ttl())
+
+    let same_id = AcquireRequest::new(key("k"), first.id(), support::long_ttl())
         .with_mode(shared("k", 1, 2).mode(), 1)
         .unwrap();
-    let waiting = other.spawn_acquire(&twin, BEFORE_POLL);
+    let waiting = other.spawn_acquire(&same_id, BEFORE_POLL);
     assert_eq!(other.join(waiting).unwrap_err().kind(), ErrorKind::IdReused);
+
     other.run_for(Duration::from_millis(100));
     let extended = holder.run(holder.backend.extend(&key("k"), first.id(), ttl_ms(1)));
     assert_eq!(extended.unwrap(), Extension::Extended);
 }
 
 #[test]
-fn waiters_outlive_a_restart_of_the_server() {
+fn waiter_survives_a_server_restart() {
     let (mut server, holder, waiter) = two_processes(|server| defaults(server.url()));
     let first = hold(&holder, "k");
     let next = exclusive("k");
     let waiting = waiter.enqueue(&next, 0);
+
     server.restart_with_data();
     until("the holder reaches it again", || holder.run(holder.backend.inspect(&key("k"))).is_ok());
+
     let released = holder.run(holder.backend.release(&key("k"), first.id())).unwrap();
     assert_eq!(released, Release::Released);
     waiter.wait_for_grant(waiting);
@@ -121,65 +136,73 @@ fn waiters_outlive_a_restart_of_the_server() {
 }
 
 #[test]
-fn every_structure_of_a_queue_expires() {
+fn every_redis_key_of_a_queue_has_a_ttl() {
     let (server, holder, waiter) = two_processes(push_only_config);
     hold(&holder, "k");
     let _waiting = waiter.enqueue(&exclusive("k"), 0);
     let _waiting = waiter.enqueue(&shared("k", 1, 5), 1);
+
     for name in server.names() {
-        let left = server.command(&["PTTL", &name]).int();
-        assert!(left > 23 * 3_600 * 1_000, "{name} has {left} ms");
+        let pttl = server.command(&["PTTL", &name]).int();
+        assert!(pttl > 23 * 3_600 * 1_000, "{name} has {pttl} ms");
     }
     assert!(server.names().contains(&"lh:{k}:w".to_owned()));
 }
 
 #[test]
-fn a_queued_limit_binds_those_who_come_later() {
+fn queued_waiters_limit_rejects_a_different_limit() {
     let (_server, holder, waiter) = two_processes(push_only_config);
     hold(&holder, "k");
     let _waiting = waiter.enqueue(&shared("k", 1, 5), 0);
+
     let error = holder.run(holder.backend.try_acquire(&shared("k", 1, 6))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::LimitMismatch);
 }
 
 #[test]
-fn a_minimum_hold_does_not_outlast_a_wait_that_was_dropped_before_it_heard() {
+fn min_hold_does_not_apply_if_the_wait_is_dropped_after_handoff() {
     let (_server, holder, waiter) = two_processes(push_only_config);
     subscribe_to_grants(&waiter, &holder);
     let first = hold(&holder, "k");
     let next = exclusive("k").with_min_hold(Duration::from_secs(50)).unwrap();
-    let (backend, key) = (&waiter.backend, key("k"));
+
+    let backend = &waiter.backend;
+    let key = key("k");
     let deadline = backend.runtime().now() + Duration::from_secs(60);
     let mut wait = Box::pin(backend.acquire(&next, deadline));
     waiter.run(async {
         assert!(futures::poll!(&mut wait).is_pending());
-        // Answers come in order: after this one's it knows that it waits.
+        // Responses arrive in order, so after this one the wait knows that it is queued.
         while backend.inspect(&key).await.unwrap().waiters.is_empty() {}
         assert!(futures::poll!(&mut wait).is_pending());
     });
+
     expect_released(&holder, &first);
     assert!(holder.run(holder.backend.inspect(&key)).unwrap().is_locked());
+
     waiter.run(async {
         drop(wait);
-        // Before the backend's own cleaning up.
+        // This release runs before the backend's own cleanup.
         backend.release(&key, next.id()).await.unwrap();
     });
     assert!(!holder.run(holder.backend.inspect(&key)).unwrap().is_locked());
 }
 
-/// One that waits on while many come and go: no script may walk over the places of all who left.
+/// One waiter stays while many others cancel. Scripts must not have to scan all their positions.
 #[test]
-fn places_that_were_left_are_used_again() {
+fn queue_positions_of_cancelled_waiters_are_reused() {
     let (server, holder, waiter) = two_processes(push_only_config);
     let held = hold(&holder, "k");
     let first = waiter.enqueue(&exclusive("k"), 0);
     let backend = &holder.backend;
     subscribe_to_grants(&holder, &waiter);
+
     holder.run(async {
         for _ in 0..300 {
             let deadline = backend.runtime().now() + Duration::from_secs(20);
-            let (request, next) = (exclusive("k"), exclusive("k"));
-            let mut waits = [&request, &next].map(|it| backend.acquire(it, deadline));
+            let request = exclusive("k");
+            let next = exclusive("k");
+            let mut waits = [&request, &next].map(|request| backend.acquire(request, deadline));
             while backend.inspect(&key("k")).await.unwrap().waiters.len() < 3 {
                 for wait in &mut waits {
                     assert!(futures::poll!(wait).is_pending());
@@ -189,10 +212,13 @@ fn places_that_were_left_are_used_again() {
             while backend.inspect(&key("k")).await.unwrap().waiters.len() > 1 {}
         }
     });
+
+    // The record stores the range of queue positions in use.
     let record = server.command(&["GET", "lh:{k}"]).text();
-    let places = record.split(' ').find_map(|word| word.split_once('q')).unwrap().1;
-    let places: Vec<u64> = places.split('.').map(|it| it.parse().unwrap()).collect();
-    assert!(places[1] - places[0] < 80, "{record}");
+    let positions = record.split(' ').find_map(|field| field.split_once('q')).unwrap().1;
+    let positions: Vec<u64> = positions.split('.').map(|number| number.parse().unwrap()).collect();
+    assert!(positions[1] - positions[0] < 80, "{record}");
+
     expect_released(&holder, &held);
     waiter.wait_for_grant(first);
 }

@@ -1,4 +1,4 @@
-//! What waiters with a limit mean for those who come with another.
+//! Tests requests whose semaphore limit differs from that of the queued waiters.
 
 use std::time::Duration;
 
@@ -13,41 +13,45 @@ use crate::support::{
 };
 
 #[test]
-fn another_limit_is_refused_without_a_walk_over_the_queue() {
+fn limit_mismatch_is_detected_without_scanning_the_queue() {
     let (server, holder, waiter) = two_processes(push_only_config);
     hold(&holder, "k");
-    let mut looks = Vec::new();
+
+    let mut reads = Vec::new();
     for ahead in 0..6 {
         let _waiting = waiter.enqueue(&shared("k", 1, 3), ahead);
         server.command(&["CONFIG", "RESETSTAT"]);
-        let refused = holder.run(holder.backend.try_acquire(&shared("k", 1, 4))).unwrap_err();
-        assert_eq!(refused.kind(), ErrorKind::LimitMismatch);
-        looks.push(server.calls("hget"));
+        let error = holder.run(holder.backend.try_acquire(&shared("k", 1, 4))).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::LimitMismatch);
+        reads.push(server.calls("hget"));
     }
-    assert_eq!(looks.first(), looks.last(), "{looks:?}");
+
+    assert_eq!(reads.first(), reads.last(), "{reads:?}");
 }
 
 #[test]
-fn waiters_that_are_gone_from_the_server_refuse_no_other_limit() {
+fn deleted_queue_does_not_enforce_its_limit() {
     let (server, holder, waiter) = two_processes(push_only_config);
     let short = AcquireRequest::new(key("k"), id(), ttl_ms(500));
     holder.run(expect_granted(&*holder.backend, &short));
     let _waiting = waiter.enqueue(&shared("k", 1, 3), 0);
+
     server.command(&["DEL", "lh:{k}:w"]);
     until("the key is free for a permit under another limit", || {
-        let tried = holder.run(holder.backend.try_acquire(&shared("k", 1, 4)));
-        matches!(tried, Ok(TryAcquire::Granted(_)))
+        let outcome = holder.run(holder.backend.try_acquire(&shared("k", 1, 4)));
+        matches!(outcome, Ok(TryAcquire::Granted(_)))
     });
 }
 
 #[test]
-fn a_refused_request_extends_no_lease() {
+fn rejected_multi_key_retry_extends_no_lease() {
     let (_server, holder, _other) = two_processes(push_only_config);
     let both = vec![key("a"), key("b")];
     let request = AcquireRequest::for_keys(both, exclusive("a").id(), ttl_ms(30_000)).unwrap();
     let request = request.with_min_hold(Duration::from_secs(20)).unwrap();
     holder.run(expect_granted(&*holder.backend, &request));
     holder.run(holder.backend.release(&key("b"), request.id())).unwrap();
+
     let remaining = || holder.run(holder.backend.inspect(&key("a"))).unwrap().leases[0].remaining;
     let before = remaining();
     holder.run(expect_held(&*holder.backend, &request));

@@ -1,4 +1,4 @@
-//! What many waiters cost, and what waiters cost that have stopped. On the default settings.
+//! Tests the cost of many waiters and of paused waiters, with the default settings.
 
 use std::{
     future::poll_fn,
@@ -22,32 +22,37 @@ async fn connect(server: &RedisServer) -> Locker {
     Locker::new(defaults(server.url()).connect().await.unwrap())
 }
 
-fn commands(server: &RedisServer) -> u64 {
+fn command_count(server: &RedisServer) -> u64 {
     server.info("stats", "total_commands_processed").unwrap().parse().unwrap()
 }
 
-fn queued(server: &RedisServer) -> usize {
+fn queue_len(server: &RedisServer) -> usize {
     usize::try_from(server.command(&["HLEN", "lh:{k}:w"]).int() / 2).unwrap()
 }
 
-/// Returns the numbers of the waiters in the order in which they were served.
-async fn crowd(count: usize, shared: bool) -> Vec<usize> {
+/// Queues `count` waiters, asserts that they cause few commands and wakeups, and returns their
+/// indexes in the order of their grants.
+async fn serve_waiters(count: usize, shared: bool) -> Vec<usize> {
     let server = RedisServer::start();
     let locker = connect(&server).await;
     let kept = locker.lock("other").ttl(SECOND * 5).keep_alive().await.unwrap();
     let first = locker.lock("k").ttl(SECOND * 600).await.unwrap();
     until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
+
     let served = Arc::new(Mutex::new(Vec::new()));
-    let (mut waiters, polls) = (Vec::new(), Arc::new(AtomicUsize::new(0)));
+    let mut waiters = Vec::new();
+    let polls = Arc::new(AtomicUsize::new(0));
     for number in 0..count {
-        let (locker, served) = (locker.clone(), Arc::clone(&served));
+        let locker = locker.clone();
+        let served = Arc::clone(&served);
         let mut waiter = Box::pin(async move {
             let request = if shared { locker.read("k") } else { locker.lock("k") };
             let guard = request.wait(SECOND * 600).await.unwrap();
             served.lock().unwrap().push((guard.token(), number));
             guard.finish().await.unwrap();
         });
-        // The first poll puts it into the connection's queue.
+
+        // The first poll queues the request on the connection, which fixes the waiters' order.
         assert!(futures::poll!(&mut waiter).is_pending());
         let polls = Arc::clone(&polls);
         waiters.push(tokio::spawn(poll_fn(move |context| {
@@ -55,41 +60,44 @@ async fn crowd(count: usize, shared: bool) -> Vec<usize> {
             waiter.as_mut().poll(context)
         })));
     }
-    eventually("all are in the queue", async || queued(&server) == count).await;
-    // Longer than a ticket.
+    eventually("all are in the queue", async || queue_len(&server) == count).await;
+
+    // Wait for longer than the ticket TTL before measuring.
     locker.runtime().sleep(SECOND * 4).await;
-    let (started, before) = (locker.runtime().now(), commands(&server));
+    let started = locker.runtime().now();
+    let before = command_count(&server);
     polls.store(0, SeqCst);
     locker.runtime().sleep(SECOND * 6).await;
     assert_eq!(polls.load(SeqCst), 0, "a task is woken while it waits");
-    let rate =
-        (commands(&server) - before) as f64 / locker.runtime().now().since(started).as_secs_f64();
+    let rate = (command_count(&server) - before) as f64
+        / locker.runtime().now().since(started).as_secs_f64();
     assert!(rate < 50.0, "{count} waiters send {rate} commands a second");
 
     first.finish().await.unwrap();
     join_all(waiters).await.into_iter().for_each(Result::unwrap);
-    // For its grant, and for the answer to its release.
+    // A task is woken for its grant, and for the response to its release.
     assert!(polls.load(SeqCst) <= count * 4, "{polls:?} polls for {count} waiters");
     kept.finish().await.expect("the crowd has cost a lease");
+
     let mut served = served.lock().unwrap().clone();
     served.sort_unstable();
     served.into_iter().map(|(_, number)| number).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g6_a_thousand_waiters_cost_as_much_as_one_and_are_served_in_order() {
+async fn g6_thousand_waiters_are_served_fifo_at_constant_cost() {
     for shared in [false, true] {
-        assert_eq!(crowd(1_000, shared).await, (0..1_000).collect::<Vec<_>>());
+        assert_eq!(serve_waiters(1_000, shared).await, (0..1_000).collect::<Vec<_>>());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_waiters_are_all_served_and_cost_no_lease() {
-    assert_eq!(crowd(10_000, false).await, (0..10_000).collect::<Vec<_>>());
+async fn ten_thousand_waiters_are_served_without_lease_loss() {
+    assert_eq!(serve_waiters(10_000, false).await, (0..10_000).collect::<Vec<_>>());
 }
 
 #[test]
-fn g7_waiters_that_stand_still_delay_the_next_by_seconds_whatever_their_ttl() {
+fn g7_paused_waiters_delay_handoff_by_seconds_at_any_ttl() {
     let permit = Mode::Shared { limit: Limit::new(1).unwrap() };
     for (count, seconds, mode) in [
         (1, 3_600, Mode::Exclusive),
@@ -100,21 +108,22 @@ fn g7_waiters_that_stand_still_delay_the_next_by_seconds_whatever_their_ttl() {
         let server = RedisServer::start();
         let locker = block_on(connect(&server));
         let first = block_on(locker.acquire("k")).unwrap();
-        let frozen = Process::start(defaults(server.url()));
+
+        let paused = Process::start(defaults(server.url()));
         for _ in 0..count {
             let request = AcquireRequest::new(key("k"), id(), ttl_ms(seconds * 1_000));
-            frozen.spawn_acquire(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
+            paused.spawn_acquire(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
         }
         until("all are in the queue", || {
-            frozen.run_for(SECOND / 2);
-            queued(&server) == count
+            paused.run_for(SECOND / 2);
+            queue_len(&server) == count
         });
-        frozen.run_for(SECOND / 2);
+        paused.run_for(SECOND / 2);
 
         block_on(first.finish()).unwrap();
-        let started = frozen.backend.runtime().now();
+        let started = paused.backend.runtime().now();
         let _next = block_on(locker.lock("k").wait(SECOND * 20)).unwrap();
-        let took = frozen.backend.runtime().now().since(started);
+        let took = paused.backend.runtime().now().since(started);
         assert!(took < Duration::from_millis(7_500), "{took:?} behind {count} with {seconds} s");
     }
 }

@@ -1,4 +1,4 @@
-//! Waiting, rule by rule: several processes on one real server, each of which can stand still.
+//! Tests the wait queue, with several processes that are paused unless the test runs them.
 
 mod admin;
 mod connections;
@@ -22,35 +22,37 @@ use crate::support::{
     without_recovery,
 };
 
-/// Sooner than a patient waiter looks by itself, which is after 18 s at the earliest.
+/// Less than the 18 s after which a waiter with [`push_only_config`] first polls.
 const BEFORE_POLL: Duration = Duration::from_secs(15);
 
 fn two_processes(config: impl Fn(&RedisServer) -> RedisConfig) -> (RedisServer, Process, Process) {
     let server = RedisServer::start();
-    let (one, other) = (Process::start(config(&server)), Process::start(config(&server)));
+    let one = Process::start(config(&server));
+    let other = Process::start(config(&server));
     (server, one, other)
 }
 
-/// Waiters that look by themselves so rarely that only a push wakes them in time.
+/// Makes waiters poll so rarely that only a pushed message wakes them within [`BEFORE_POLL`].
 fn push_only_config(server: &RedisServer) -> RedisConfig {
     without_recovery(server).ticket_ttl(Duration::from_secs(60))
 }
 
+/// Acquires a free key, and returns the request.
 fn hold(process: &Process, name: &str) -> AcquireRequest {
     let request = exclusive(name);
     process.run(expect_granted(&*process.backend, &request));
     request
 }
 
-/// How long it took, on a real clock.
+/// Returns the output of `work`, and how long it took in real time.
 fn timed<T>(process: &Process, work: impl FnOnce() -> T) -> (T, Duration) {
     let clock = process.backend.runtime().clone();
-    let before = clock.now();
-    let done = work();
-    (done, clock.now().since(before))
+    let started = clock.now();
+    let output = work();
+    (output, clock.now().since(started))
 }
 
-/// Lives until it would hear of a revocation.
+/// Runs the process until it has subscribed to revocations.
 fn wait_for_revocation_subscription(process: &Process, server: &RedisServer) {
     until("it listens for revocations", || {
         process.run_for(Duration::from_millis(5));
@@ -58,12 +60,13 @@ fn wait_for_revocation_subscription(process: &Process, server: &RedisServer) {
     });
 }
 
+/// Returns the channel of the only process that has subscribed to grants.
 fn process_channel(server: &RedisServer) -> String {
     let channels = server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list();
     channels.into_iter().next().unwrap().text()
 }
 
-/// Lets the process wait once, so that it listens from now on and is not told anew.
+/// Makes `process` wait for one handoff, so that it is already subscribed for later waits.
 fn subscribe_to_grants(process: &Process, other: &Process) {
     let warm = hold(other, "warm");
     let waiting = process.enqueue(&exclusive("warm"), 0);

@@ -1,4 +1,4 @@
-//! Many at once: they wait their turn, and get no errors.
+//! Tests that bursts of concurrent requests are queued and batched without errors.
 
 use std::time::Duration;
 
@@ -7,15 +7,16 @@ use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{RedisServer, exclusive, expect_granted, runtime, without_recovery};
 
-const CROWD: usize = 8_000;
+const BURST_SIZE: usize = 8_000;
 
-/// Far more than the server answers within the time of one answer.
+/// The burst is far larger than the server can handle within one response timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_that_asks_for_free_keys_gets_in() {
+async fn burst_of_requests_for_free_keys_is_granted() {
     let server = RedisServer::start();
     let config = without_recovery(&server).response_timeout(Duration::from_millis(500));
     let locker = Locker::new(config.connect().await.unwrap());
-    let tasks: Vec<_> = (0..CROWD)
+
+    let tasks: Vec<_> = (0..BURST_SIZE)
         .map(|number| {
             let locker = locker.clone();
             tokio::spawn(async move {
@@ -23,54 +24,64 @@ async fn a_crowd_that_asks_for_free_keys_gets_in() {
             })
         })
         .collect();
+
     for task in tasks {
         task.await.unwrap().unwrap();
     }
 }
 
-/// Takes so many free keys. It runs on the backend's thread, so all have asked before anything is
-/// sent, and the size of the groups does not depend on which thread is faster.
-async fn ask_at_once(backend: &RedisBackend, crowd: usize) {
+/// Acquires `count` free keys on the backend's thread. All requests are then queued before any is
+/// sent, so the batch sizes don't depend on thread scheduling.
+async fn acquire_burst(backend: &RedisBackend, count: usize) {
     let clone = backend.clone();
-    let asking = backend.runtime().run(async move {
-        let requests: Vec<_> = (0..crowd).map(|it| exclusive(&format!("{crowd}:{it}"))).collect();
-        futures::future::join_all(requests.iter().map(|it| expect_granted(&clone, it))).await
+    let acquiring = backend.runtime().run(async move {
+        let requests: Vec<_> =
+            (0..count).map(|index| exclusive(&format!("{count}:{index}"))).collect();
+        futures::future::join_all(requests.iter().map(|request| expect_granted(&clone, request)))
+            .await
     });
-    asking.await;
+    acquiring.await;
 }
 
 #[tokio::test]
-async fn a_new_server_gets_each_script_once_for_a_connection() {
+async fn script_is_uploaded_at_most_once_per_connection() {
     let server = RedisServer::start();
     let backend = without_recovery(&server).lanes(2).connect().await.unwrap();
+
     let before = server.calls("eval");
-    ask_at_once(&backend, 300).await;
-    // One connection may bring it before the other has asked.
-    let with_text = server.calls("eval") - before;
-    assert!((1..=2).contains(&with_text), "{with_text}");
-    // Most go with others.
+    acquire_burst(&backend, 300).await;
+
+    // One connection may upload the script before the other needs it.
+    let uploads = server.calls("eval") - before;
+    assert!((1..=2).contains(&uploads), "{uploads}");
+
+    // Most requests are batched.
     assert!(server.calls("evalsha") < 60, "{}", server.calls("evalsha"));
-    // A refused call is sent again, by its digest or with the text, and is not refused again.
-    let (refused, sent) = (server.refusals("NOSCRIPT"), server.calls("evalsha") + with_text);
-    assert!(refused * 2 <= sent, "{refused} of {sent} calls were refused");
+
+    // A call that gets `NOSCRIPT` is retried with `EVALSHA` or `EVAL`, and the retry succeeds.
+    let rejected = server.refusals("NOSCRIPT");
+    let sent = server.calls("evalsha") + uploads;
+    assert!(rejected * 2 <= sent, "{rejected} of {sent} calls were refused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crowd_at_an_idle_server_goes_in_two_halves() {
+async fn large_burst_on_an_idle_connection_is_split_into_two_batches() {
     let server = RedisServer::start();
     let backend = without_recovery(&server).connect().await.unwrap();
     expect_granted(&backend, &exclusive("first")).await;
-    for (crowd, scripts) in [(47, 1), (48, 2), (64, 2)] {
+
+    for (count, scripts) in [(47, 1), (48, 2), (64, 2)] {
         let before = server.calls("evalsha");
-        ask_at_once(&backend, crowd).await;
-        assert_eq!(server.calls("evalsha") - before, scripts, "{crowd}");
+        acquire_burst(&backend, count).await;
+        assert_eq!(server.calls("evalsha") - before, scripts, "{count}");
     }
 }
 
-/// No operation overtakes the release of a dropped guard, although both wait for their turn.
-async fn what_was_dropped_is_free(configure: impl Fn(RedisConfig) -> RedisConfig) {
+/// Asserts that no operation overtakes the release of a dropped guard while both are queued.
+async fn assert_release_is_not_overtaken(configure: impl Fn(RedisConfig) -> RedisConfig) {
     let server = RedisServer::start();
     let locker = Locker::new(configure(without_recovery(&server)).connect().await.unwrap());
+
     let tasks: Vec<_> = (0..600)
         .map(|number| {
             let locker = locker.clone();
@@ -85,17 +96,18 @@ async fn what_was_dropped_is_free(configure: impl Fn(RedisConfig) -> RedisConfig
             })
         })
         .collect();
+
     for task in tasks {
         task.await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_task_dropped_is_free_to_it_in_a_crowd() {
-    what_was_dropped_is_free(|config| config).await;
+async fn dropped_guard_is_released_in_order_under_load() {
+    assert_release_is_not_overtaken(|config| config).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_task_dropped_is_free_to_it_in_a_crowd_on_the_callers_executor() {
-    what_was_dropped_is_free(|config| config.runtime(runtime())).await;
+async fn dropped_guard_is_released_in_order_on_the_callers_executor() {
+    assert_release_is_not_overtaken(|config| config.runtime(runtime())).await;
 }

@@ -1,4 +1,4 @@
-//! A release whose answer is lost, and whose id the server does not know when it is repeated.
+//! Tests the retry of a release whose response was lost, after the server has forgotten its id.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -7,7 +7,8 @@ use leasehold_redis::RedisBackend;
 
 use crate::support::{RedisServer, Relay, defaults, eventually, lenient_locker, long_ttl};
 
-struct Scene {
+/// `holder` uses `backend`, which connects through `relay`. `other` uses `direct`, which does not.
+struct Fixture {
     relay: Relay,
     holder: Locker,
     backend: Arc<RedisBackend>,
@@ -16,7 +17,7 @@ struct Scene {
     server: RedisServer,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let server = RedisServer::start();
         let relay = Relay::to(&server);
@@ -25,14 +26,15 @@ impl Scene {
         let holder = lenient_locker(Arc::clone(&backend));
         let direct = Arc::new(connect(server.url()).await.unwrap());
         let other = Locker::new(Arc::clone(&direct));
-        // The first lease of a process is published, and so is no short hold.
+
+        // A process always publishes its first lease, so that one can't be a short hold.
         for locker in [&holder, &other] {
             locker.acquire("first").await.unwrap().finish().await.unwrap();
         }
         Self { relay, holder, backend, direct, other, server }
     }
 
-    /// A short hold, or else a lease that is released by its id.
+    /// Acquires either a short hold, or an extended lease, which is released by its id.
     async fn guard(&self, is_short: bool) -> Guard {
         let guard = self.holder.acquire(if is_short { "short" } else { "long" }).await.unwrap();
         if !is_short {
@@ -41,69 +43,82 @@ impl Scene {
         guard
     }
 
-    /// A release that was never written knows that it has not ended its lease.
-    async fn until_sent(&self, id: LeaseId) {
+    /// Waits until the relay has dropped the release. Only a sent release has an unknown outcome.
+    async fn wait_for_sent_release(&self, id: LeaseId) {
         let release = format!("{} 0 ", id.expose_hex());
         eventually("the release was sent", async || self.relay.has_lost(&release)).await;
     }
 
-    /// Finishes behind a partition, which ends after `meanwhile`.
+    /// Calls `finish` during a partition, which heals after `meanwhile` has run.
     async fn finish(&self, guard: Guard, meanwhile: impl Future) -> Result<()> {
         self.relay.partition();
-        let (id, mut finishing) = (guard.id(), pin!(guard.finish()));
+        let id = guard.id();
+        let mut finishing = pin!(guard.finish());
         assert!(futures::poll!(&mut finishing).is_pending());
-        self.until_sent(id).await;
+        self.wait_for_sent_release(id).await;
+
         meanwhile.await;
         self.relay.heal();
         finishing.await
     }
 }
 
-/// The first replica changes the server's epoch id, but nothing is lost.
+/// The first replica changes the server's epoch id, although no data is lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_is_no_loss_when_a_first_replica_comes() {
+async fn retried_release_succeeds_after_the_first_replica_attaches() {
     for is_short in [true, false] {
-        let scene = Scene::new().await;
-        let guard = scene.guard(is_short).await;
-        let (key, id) = (guard.key().clone(), guard.id());
+        let fixture = Fixture::new().await;
+        let guard = fixture.guard(is_short).await;
+        let key = guard.key().clone();
+        let id = guard.id();
+
         let meanwhile = async {
-            scene.direct.release(&key, id).await.unwrap().or_lost().unwrap();
-            scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
-            // As if its time to live were over.
-            scene.server.command(&["DEL", &format!("lh:{{{key}}}")]);
-            drop(RedisServer::replica_of(&scene.server));
+            // Simulate that the first attempt reached the server.
+            fixture.direct.release(&key, id).await.unwrap().or_lost().unwrap();
+            fixture.other.acquire(&key).await.unwrap().finish().await.unwrap();
+            // Simulate the record's expiry.
+            fixture.server.command(&["DEL", &format!("lh:{{{key}}}")]);
+            drop(RedisServer::replica_of(&fixture.server));
         };
-        scene.finish(guard, meanwhile).await.unwrap();
+        fixture.finish(guard, meanwhile).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_is_no_loss_though_a_renewal_is_repeated_first() {
-    let scene = Scene::new().await;
-    let (backend, guard) = (&scene.backend, scene.guard(false).await);
-    let (key, id) = (guard.key(), guard.id());
-    scene.relay.partition();
-    let (mut renewing, mut releasing) =
-        (backend.extend(key, id, long_ttl()), backend.release(key, id));
+async fn retried_release_succeeds_even_if_an_extend_is_retried_first() {
+    let fixture = Fixture::new().await;
+    let backend = &fixture.backend;
+    let guard = fixture.guard(false).await;
+    let key = guard.key();
+    let id = guard.id();
+
+    fixture.relay.partition();
+    let mut renewing = backend.extend(key, id, long_ttl());
+    let mut releasing = backend.release(key, id);
     assert!(futures::poll!(&mut renewing).is_pending());
     assert!(futures::poll!(&mut releasing).is_pending());
-    scene.until_sent(id).await;
-    scene.direct.release(key, id).await.unwrap().or_lost().unwrap();
+    fixture.wait_for_sent_release(id).await;
+
+    // Simulate that the release reached the server, and push its id out of the record.
+    fixture.direct.release(key, id).await.unwrap().or_lost().unwrap();
     for _ in 0..5 {
-        scene.other.acquire(key).await.unwrap().finish().await.unwrap();
+        fixture.other.acquire(key).await.unwrap().finish().await.unwrap();
     }
-    scene.relay.heal();
+
+    fixture.relay.heal();
     assert_eq!(renewing.await.unwrap(), Extension::Lost);
     assert_eq!(releasing.await.unwrap(), Release::Released);
 }
 
-/// The repeated release finds its id released, but not by its own first copy.
+/// The retry finds its id released, but by the shutdown instead of its own first attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_hides_no_release_by_a_shutdown() {
-    let scene = Scene::new().await;
-    let guard = scene.guard(false).await;
-    assert_eq!(scene.holder.shutdown(Duration::ZERO).await.unconfirmed, 0);
-    let _next = scene.other.acquire(guard.key()).await.unwrap();
-    let finished = scene.finish(guard, async {}).await.map_err(|error| error.kind());
+async fn retried_release_reports_a_lease_lost_to_shutdown() {
+    let fixture = Fixture::new().await;
+    let guard = fixture.guard(false).await;
+
+    assert_eq!(fixture.holder.shutdown(Duration::ZERO).await.unconfirmed, 0);
+    let _next = fixture.other.acquire(guard.key()).await.unwrap();
+
+    let finished = fixture.finish(guard, async {}).await.map_err(|error| error.kind());
     assert_eq!(finished, Err(ErrorKind::LeaseLost));
 }

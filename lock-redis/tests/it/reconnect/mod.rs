@@ -1,5 +1,4 @@
-//! Nobody notices the connection: whatever ends it, operations go on over the next one, for as long
-//! as their callers have time.
+//! Tests that operations continue on a new connection after any disconnect, until their deadlines.
 
 mod bursts;
 mod closed;

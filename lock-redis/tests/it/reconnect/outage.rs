@@ -1,4 +1,4 @@
-//! What a caller sees while the server is away, and when it is back.
+//! Tests the results that callers get during and after a server outage.
 
 use std::{thread, time::Duration};
 
@@ -10,67 +10,72 @@ use crate::support::{
     server::until, wait_until_granted, without_recovery,
 };
 
-/// Does this to the server after a while, with everything else going on.
-fn later(
+/// Applies `action` to the server after a delay, on another thread.
+fn after_delay(
     mut server: RedisServer,
-    what: impl FnOnce(&mut RedisServer) + Send + 'static,
+    action: impl FnOnce(&mut RedisServer) + Send + 'static,
 ) -> thread::JoinHandle<RedisServer> {
     thread::spawn(move || {
         #[allow(clippy::disallowed_methods, reason = "for how long the server is away")]
         thread::sleep(Duration::from_millis(700));
-        what(&mut server);
+        action(&mut server);
         server
     })
 }
 
-/// Returns when the backend knows that its server is gone, and so writes nothing to it any more.
-async fn kill_noticeably(server: &mut RedisServer, backend: &RedisBackend) {
+/// Kills the server, and waits until the backend has noticed and stopped writing to it.
+async fn kill_and_wait_for_disconnect(server: &mut RedisServer, backend: &RedisBackend) {
     server.kill();
-    // Its thread reads its sockets before it fires a timer, and runs woken tasks before the next.
+    // The backend's thread reads its sockets before the first timer fires, and runs the woken tasks
+    // before the second.
     for _ in 0..2 {
         backend.runtime().sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// A try has the time to be written, and that of an answer.
+/// `try_acquire` has time to wait for a connection, and then for its response.
 #[tokio::test]
-async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
+async fn restart_within_response_timeout_causes_no_error() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
-    let mine = exclusive("mine");
-    expect_granted(&backend, &mine).await;
-    kill_noticeably(&mut server, &backend).await;
-    let starting = later(server, RedisServer::start_again);
+    let lease = exclusive("mine");
+    expect_granted(&backend, &lease).await;
+
+    kill_and_wait_for_disconnect(&mut server, &backend).await;
+    let starting = after_delay(server, RedisServer::start_again);
     let request = exclusive("k");
     backend.try_acquire(&request).await.unwrap();
     wait_until_granted(&backend, &request).await;
-    // It had nothing stored, so this lease was reclaimed.
-    assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::Released);
+
+    // The server restarted empty, so this lease must have been reclaimed.
+    assert_eq!(backend.release(lease.key(), lease.id()).await.unwrap(), Release::Released);
     drop(starting.join().unwrap());
 }
 
 #[tokio::test]
-async fn a_waiter_outlasts_a_server_that_stands_still() {
+async fn wait_survives_a_server_pause() {
     let server = RedisServer::start();
-    let short = Duration::from_millis(300);
-    let config = defaults(server.url()).response_timeout(short).connection_timeout(short);
+    let timeout = Duration::from_millis(300);
+    let config = defaults(server.url()).response_timeout(timeout).connection_timeout(timeout);
     let locker = Locker::new(config.connect().await.unwrap());
     drop(locker.lock("warm").await.unwrap());
+
     server.pause();
     let waiting = locker.lock("k").wait(Duration::from_secs(20)).acquire();
-    let resuming = later(server, |server| server.resume());
+    let resuming = after_delay(server, |server| server.resume());
     let guard = waiting.await.unwrap();
     guard.release().await.unwrap();
     drop(resuming.join().unwrap());
 }
 
 #[tokio::test]
-async fn a_wait_that_never_reaches_the_server_ends_at_its_deadline_and_says_why() {
+async fn wait_on_a_dead_server_fails_at_its_deadline_with_the_cause() {
     let mut server = RedisServer::start();
     let backend =
         defaults(server.url()).response_timeout(Duration::from_millis(100)).connect().await;
     let backend = backend.unwrap();
-    kill_noticeably(&mut server, &backend).await;
+    kill_and_wait_for_disconnect(&mut server, &backend).await;
+
     let clock = backend.runtime().clone();
     let deadline = clock.now() + Duration::from_secs(1);
     let error = backend.acquire(&exclusive("k"), deadline).await.unwrap_err();
@@ -79,19 +84,22 @@ async fn a_wait_that_never_reaches_the_server_ends_at_its_deadline_and_says_why(
     assert!(clock.now() >= deadline && clock.now().since(deadline) < Duration::from_secs(5));
 }
 
-/// Else work is skipped because "somebody else does it", though nobody can.
+/// Otherwise a caller would skip its work, assuming that another process is doing it.
 #[test]
 fn an_outage_is_never_reported_as_contention() {
     let server = RedisServer::start();
     let config = |server| without_recovery(server).ticket_ttl(Duration::from_millis(300));
-    let (holder, waiter) = (Process::start(config(&server)), Process::start(config(&server)));
+    let holder = Process::start(config(&server));
+    let waiter = Process::start(config(&server));
     let held = exclusive("k");
     holder.run(expect_granted(&*holder.backend, &held));
+
     let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(2));
     until("it stands in the queue", || {
         waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(held.key())).unwrap().waiters.is_empty()
     });
+
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     let error = waiter.join(waiting).unwrap_err();
     assert_eq!(
@@ -99,26 +107,30 @@ fn an_outage_is_never_reported_as_contention() {
         (ErrorKind::Unavailable, Effect::None, Some("OOM")),
         "{error:?}"
     );
-    // Nor is contention reported as an outage, once it is over.
+
+    // After the outage, contention is reported as contention again.
     server.command(&["CONFIG", "SET", "maxmemory", "0"]);
     let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_millis(300));
     assert!(matches!(waiter.join(waiting), Ok(Acquire::TimedOut(_))));
 }
 
-/// The name of a server that moves: the old one is stopped first.
+/// The symlink simulates a DNS name that moves after the old server has stopped.
 #[tokio::test]
-async fn once_the_old_server_is_stopped_its_address_is_looked_up_again() {
-    let (mut old, new) = (RedisServer::start(), RedisServer::start());
+async fn address_is_resolved_again_after_the_old_server_stops() {
+    let mut old = RedisServer::start();
+    let new = RedisServer::start();
     let folder = tempfile::tempdir().unwrap();
     let address = folder.path().join("primary");
     let point_to = |server: &RedisServer| {
         let _may_not_exist = std::fs::remove_file(&address);
         std::os::unix::fs::symlink(server.url().replace("redis+unix://", ""), &address).unwrap();
     };
+
     point_to(&old);
     let url = format!("redis+unix://{}", address.display());
     let locker = Locker::new(RedisBackend::builder(url).connect().await.unwrap());
     drop(locker.lock("before").await.unwrap());
+
     old.kill();
     point_to(&new);
     let _guard = locker.lock("after").await.unwrap();
@@ -126,42 +138,48 @@ async fn once_the_old_server_is_stopped_its_address_is_looked_up_again() {
 }
 
 #[tokio::test]
-async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() {
-    for frozen in [false, true] {
+async fn shutdown_without_leases_does_not_wait_for_an_unreachable_server() {
+    for paused in [false, true] {
         let mut server = RedisServer::start();
         let url = server.url();
         let backend = RedisBackend::builder(url).connect().await.unwrap();
         let locker = Locker::new(backend);
+
         let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
         let candidate = tokio::spawn(locker.lock("leader").wait_forever().acquire());
         eventually("it waits", async || !other.inspect("leader").await.unwrap().waiters.is_empty())
             .await;
-        if frozen {
+
+        if paused {
             server.pause();
         } else {
             server.kill();
         }
+
         let started = locker.runtime().now();
-        let left = locker.shutdown(Duration::from_secs(10)).await;
+        let report = locker.shutdown(Duration::from_secs(10)).await;
         let took = locker.runtime().now().since(started);
         assert!(took < Duration::from_secs(5), "{took:?}");
-        assert!(left.taken_away.is_empty());
+        assert!(report.taken_away.is_empty());
         assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
     }
 }
 
-/// The kernel ends the connection to a lost host with an error, which comes later than an answer
-/// may. That is no sign of a slow server, which would be dialled only once.
+/// The kernel closes a connection to a lost host only after the response timeout. That delay must
+/// not be mistaken for a slow server, which would get only one connection attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_server_is_dialled_each_second_after_its_connection_has_ended() {
+async fn reconnect_to_a_silent_server_is_attempted_every_second() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let backend = defaults(relay.url()).connect().await.unwrap();
+
     relay.partition();
     backend.inspect(&key("k")).await.unwrap_err();
     backend.runtime().sleep(Duration::from_millis(200)).await;
-    let (before, started) = (relay.connections(), backend.runtime().now());
+
+    let before = relay.connections();
+    let started = backend.runtime().now();
     relay.disconnect();
     eventually("it has dialled three times", async || relay.connections() >= before + 3).await;
     let took = backend.runtime().now().since(started);

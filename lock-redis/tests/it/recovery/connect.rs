@@ -1,4 +1,4 @@
-//! `connect()` outlasts a quarantine of up to 5 s, so that the first try succeeds.
+//! Tests that `connect` waits out a quarantine of up to 5 s, so that the first request succeeds.
 
 use futures::executor::block_on;
 use leasehold::Locker;
@@ -10,7 +10,7 @@ fn connect(server: &RedisServer) -> Locker {
 }
 
 #[test]
-fn a_first_try_succeeds_after_a_flush_beside_a_holder() {
+fn first_try_acquire_succeeds_after_a_flush_with_a_live_holder() {
     let server = RedisServer::start();
     let holder = connect(&server);
     let _guard = block_on(holder.acquire("held")).unwrap();
@@ -21,12 +21,12 @@ fn a_first_try_succeeds_after_a_flush_beside_a_holder() {
 }
 
 #[test]
-fn a_first_try_succeeds_after_a_restart_from_which_a_holder_stays_absent() {
+fn first_try_acquire_succeeds_after_restart_with_an_absent_holder() {
     let mut server = RedisServer::start();
     let absent = Process::start(config(&server));
     let holder = Locker::new((*absent.backend).clone());
     let _guard = absent.run(holder.acquire("held")).unwrap();
-    // It publishes its manifest in this time.
+    // Let the holder publish its manifest.
     absent.run_for(SECOND);
 
     server.restart_with_data();

@@ -1,4 +1,4 @@
-//! Another server takes over, or the address leads to another one.
+//! Tests recovery when an address moves to another server.
 
 use std::{os::unix::fs::symlink, path::PathBuf};
 
@@ -6,7 +6,7 @@ use leasehold::Extension;
 
 use super::*;
 
-/// An address that leads now to one server, now to another.
+/// A symlink to a server's socket, which the test can point to another server.
 pub(super) struct Address(tempfile::TempDir);
 
 impl Address {
@@ -34,22 +34,25 @@ impl Address {
     }
 }
 
-/// Every connection to the server ends, as when it steps down.
-fn hang_up(server: &RedisServer) {
+/// Closes all client connections, as the demotion of a primary does.
+fn kill_connections(server: &RedisServer) {
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
 }
 
 #[test]
-fn leases_come_along_when_an_address_moves_to_another_server() {
-    let (old, new) = (RedisServer::start(), RedisServer::start());
+fn leases_are_reclaimed_when_the_address_moves_to_another_server() {
+    let old = RedisServer::start();
+    let new = RedisServer::start();
     let address = Address::of(&old);
     let holder = Process::start(address.config());
     let request = lease("k", 30);
     holder.run(expect_granted(&*holder.backend, &request));
+
     address.point_to(&new);
-    hang_up(&old);
+    kill_connections(&old);
     holder.run_for(SECOND);
+
     let next = Process::start(address.config());
     next.run(assert_held(&next.backend, "k"));
     let extended = holder.run(holder.backend.extend(&key("k"), request.id(), ttl_ms(40_000)));

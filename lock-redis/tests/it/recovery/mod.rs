@@ -1,5 +1,5 @@
-//! A server that may have lost data: who holds something says so again, and new locks come a second
-//! later.
+//! Tests recovery after a server may have lost data: holders reclaim their leases, and new locks
+//! wait until the quarantine ends.
 
 mod connect;
 mod drill;
@@ -26,7 +26,7 @@ use crate::support::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// As a service connects, with time enough for a busy machine.
+/// Returns the default settings, which include recovery.
 fn config(server: &RedisServer) -> RedisConfig {
     defaults(server.url())
 }
@@ -44,7 +44,7 @@ fn restart(server: &mut RedisServer, with_data: bool) {
     }
 }
 
-/// Waits for a free key until it is granted; how long that took.
+/// Waits until a free key is granted, and returns how long that took.
 async fn wait_out_quarantine(backend: &RedisBackend) -> Duration {
     let started = backend.runtime().now();
     let acquired = backend.acquire(&lease("free", 1), started + SECOND * 60).await.unwrap();
@@ -52,11 +52,12 @@ async fn wait_out_quarantine(backend: &RedisBackend) -> Duration {
     backend.runtime().now().since(started)
 }
 
-/// Who is listed on the server as somebody who may hold something.
+/// Returns the number of processes in the server's registry.
 fn registered_count(server: &RedisServer) -> usize {
     server.command(&["ZRANGE", "lh:here", "0", "-1"]).list().len()
 }
 
+/// Asserts that the key is held by a lease, as opposed to being blocked by a quarantine.
 async fn assert_held(backend: &RedisBackend, name: &str) {
     assert_eq!(
         expect_held(backend, &lease(name, 1)).await.reason,
@@ -65,6 +66,6 @@ async fn assert_held(backend: &RedisBackend, name: &str) {
     );
 }
 
-async fn sleep(backend: &RedisBackend, time: Duration) {
-    backend.runtime().sleep(time).await;
+async fn sleep(backend: &RedisBackend, duration: Duration) {
+    backend.runtime().sleep(duration).await;
 }

@@ -1,4 +1,4 @@
-//! Which clients are rejected or warned when they connect, and which are not.
+//! Tests which clients `connect` rejects or warns on a sharded server.
 
 use leasehold::{ErrorKind, fenced::FencedStore as _};
 use leasehold_redis::{FencedRedis, PlainRedis, Severity, UnsafeSettings};
@@ -36,9 +36,9 @@ async fn a_client_without_quarantine_is_warned_once_and_takes_short_locks() {
 
     let backend = config.clone().connect().await.unwrap();
     expect_granted(&backend, &exclusive("k")).await;
-    let found = backend.preflight().await.unwrap();
-    let finding = found.findings().iter().find(|finding| finding.remedy.contains("`{lh}`"));
-    assert_eq!(finding.map(|finding| finding.severity), Some(Severity::Warn), "{found}");
+    let report = backend.preflight().await.unwrap();
+    let finding = report.findings().iter().find(|finding| finding.remedy.contains("`{lh}`"));
+    assert_eq!(finding.map(|finding| finding.severity), Some(Severity::Warn), "{report}");
     assert_eq!(log.count("renewals will fail"), 1, "{:?}", log.lines());
 
     log.take();
@@ -62,7 +62,7 @@ async fn neither_a_hash_tag_nor_a_fenced_store_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn another_error_for_the_extra_keys_neither_rejects_a_server_nor_skips_its_checks() {
+async fn unknown_probe_error_neither_fails_connect_nor_skips_checks() {
     for error in [
         "-ERR all keys must be on one shard",
         "-NOPERM this user has no permissions to access one of the keys used as arguments",

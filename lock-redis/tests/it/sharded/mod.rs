@@ -1,4 +1,4 @@
-//! A Redis that is sharded behind one address works with a hash tag as the prefix.
+//! Tests a Redis that is sharded behind one address, which needs a hash tag as the prefix.
 
 mod connect;
 #[cfg(feature = "__slow_tests")]

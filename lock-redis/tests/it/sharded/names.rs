@@ -1,4 +1,4 @@
-//! The names under a hash tag are distinct and in one slot, whatever a key contains.
+//! Tests that Redis keys under a hash tag are distinct and in one slot, for any lock key.
 
 use leasehold::fenced::FencedStore as _;
 use leasehold_redis::{FencedRedis, RedisConfig};
@@ -69,7 +69,7 @@ fn braces_must_enclose_the_whole_prefix() {
 }
 
 #[test]
-fn the_proxy_rejects_an_undeclared_key_by_its_first_and_by_its_last_braces() {
+fn proxy_checks_first_and_last_braces_of_undeclared_keys() {
     let server = RedisServer::start();
     let mut client = redis::Client::open(ShardedProxy::strict(&server).url()).unwrap();
 

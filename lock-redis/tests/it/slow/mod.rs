@@ -1,4 +1,4 @@
-//! A slow server costs time, never a lock. All settings are the defaults.
+//! Tests that a slow server causes delays but no lease loss, with the default settings.
 
 mod fleet;
 mod rejections;

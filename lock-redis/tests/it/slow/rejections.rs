@@ -1,4 +1,4 @@
-//! Servers that refuse in words that we don't know, or on old connections only.
+//! Tests servers that return unknown errors, or that reject commands only on old connections.
 
 use std::{
     cell::OnceCell,
@@ -11,43 +11,53 @@ use std::{
 use super::*;
 use crate::support::{eventually, stub_proxy::StubProxy};
 
-/// As a proxy does that has connected to its server again, without the client's login.
+/// A proxy behaves like this after it reconnects upstream without the client's credentials.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_on_which_everything_is_refused_is_replaced() {
-    let on_old_connections = async |words: &'static str| {
-        let (server, age) = (RedisServer::start(), Arc::new(AtomicUsize::new(0)));
-        let now = Arc::clone(&age);
+async fn connection_that_rejects_every_command_is_replaced() {
+    let assert_recovers_from = async |reply: &'static str| {
+        let server = RedisServer::start();
+        let generation = Arc::new(AtomicUsize::new(0));
+        let current = Arc::clone(&generation);
         let proxy = StubProxy::intercepting(&server, move |_| {
             // Each connection has its own thread.
-            thread_local!(static MADE: OnceCell<usize> = const { OnceCell::new() });
-            let now = now.load(SeqCst);
-            (MADE.with(|made| *made.get_or_init(|| now)) < now).then(|| words.to_owned())
+            thread_local!(static OPENED_IN: OnceCell<usize> = const { OnceCell::new() });
+            let current = current.load(SeqCst);
+            (OPENED_IN.with(|opened| *opened.get_or_init(|| current)) < current)
+                .then(|| reply.to_owned())
         });
         let locker = connect_locker(proxy.url()).await;
         let guard = locker.lock("kept").ttl(SECOND * 12).keep_alive().await.unwrap();
-        age.store(1, SeqCst);
+
+        generation.store(1, SeqCst);
         runtime().sleep(SECOND * 13).await;
-        assert!(guard.is_valid(), "{words}");
-        assert!(locker.try_acquire("free").await.unwrap().is_some(), "{words}");
+        assert!(guard.is_valid(), "{reply}");
+        assert!(locker.try_acquire("free").await.unwrap().is_some(), "{reply}");
     };
-    let words = ["-NOAUTH Authentication required.", "-ERR upstream is gone", "-NOPERM no"];
-    futures::future::join_all(words.map(on_old_connections)).await;
+
+    let replies = ["-NOAUTH Authentication required.", "-ERR upstream is gone", "-NOPERM no"];
+    futures::future::join_all(replies.map(assert_recovers_from)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_and_an_election_outlast_a_quota() {
-    let (server, used_up) = (RedisServer::start(), Arc::new(AtomicBool::new(false)));
-    let refused = Arc::new(AtomicUsize::new(0));
+async fn wait_and_election_survive_an_exhausted_quota() {
+    let server = RedisServer::start();
+    let exhausted = Arc::new(AtomicBool::new(false));
+    let rejected = Arc::new(AtomicUsize::new(0));
     let proxy = StubProxy::intercepting(&server, {
-        let (used_up, refused) = (Arc::clone(&used_up), Arc::clone(&refused));
+        let exhausted = Arc::clone(&exhausted);
+        let rejected = Arc::clone(&rejected);
         move |_| {
-            let count = || refused.fetch_add(1, SeqCst);
-            used_up.load(SeqCst).then(count).map(|_| "-ERR max requests limit exceeded".to_owned())
+            let count = || rejected.fetch_add(1, SeqCst);
+            exhausted
+                .load(SeqCst)
+                .then(count)
+                .map(|_| "-ERR max requests limit exceeded".to_owned())
         }
     });
     let locker = connect_locker(proxy.url()).await;
     locker.lock("first").await.unwrap().finish().await.unwrap();
-    used_up.store(true, SeqCst);
+
+    exhausted.store(true, SeqCst);
     let error = locker.try_acquire("k").await.unwrap_err();
     assert!(error.is_retryable() && error.to_string().contains("limit exceeded"), "{error}");
 
@@ -55,8 +65,9 @@ async fn a_wait_and_an_election_outlast_a_quota() {
     let leading = tokio::spawn(locker.election("leader").lead(async |_lease| "led"));
     runtime().sleep(SECOND * 5).await;
     assert!(!waiting.is_finished() && !leading.is_finished());
-    assert!(refused.load(SeqCst) < 300, "{refused:?} commands in 5 s");
-    used_up.store(false, SeqCst);
+    assert!(rejected.load(SeqCst) < 300, "{rejected:?} commands in 5 s");
+
+    exhausted.store(false, SeqCst);
     eventually("both go on", async || waiting.is_finished() && leading.is_finished()).await;
     assert!(waiting.await.unwrap().unwrap().is_valid());
     assert_eq!(leading.await.unwrap().unwrap(), "led");

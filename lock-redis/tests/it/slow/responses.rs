@@ -1,4 +1,4 @@
-//! Answers that come late, or not at all.
+//! Tests responses that arrive late or never.
 
 use futures::future::{join, join3};
 use leasehold::{ErrorKind, ListRequest, LockBackend as _};
@@ -6,16 +6,18 @@ use leasehold::{ErrorKind, ListRequest, LockBackend as _};
 use super::*;
 use crate::support::{Relay, eventually};
 
-/// That goes on for longer than a lease lasts.
+/// The latency lasts for longer than the TTL.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
+async fn leases_waits_and_connections_survive_3_s_latency() {
     let server = RedisServer::start();
-    let (old, new) = (Relay::to(&server), Relay::to(&server));
+    let old = Relay::to(&server);
+    let new = Relay::to(&server);
     let locker = connect_locker(old.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
-    // The server now has the scripts. The first use of each would take another answer.
+    // Load the scripts, since the first use of each would take another round trip.
     locker.lock("a").await.unwrap().finish().await.unwrap();
     runtime().sleep(SECOND).await;
+
     let before = old.connections();
     old.delay(SECOND * 3 / 2);
     new.delay(SECOND * 3 / 2);
@@ -27,7 +29,7 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
         }
     };
     let starting = async { drop(connect_locker(new.url()).await.lock("new").await.unwrap()) };
-    // Each of its two connections is probed once a second until its first late answer has come.
+    // Both connections are probed once a second until their first slow response arrives.
     let probing = async {
         runtime().sleep(SECOND * 10).await;
         let probed = old.connections();
@@ -35,39 +37,44 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
         probed
     };
     let ((), (), probed) = join3(waiting, starting, probing).await;
+
     assert!(guard.is_valid(), "{:?}", guard.loss());
     assert_eq!(old.connections(), probed, "probes go on");
     assert!(probed <= before + 6, "{probed} after {before}");
     assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
 }
 
-/// To make and check its connection takes three answers, and so longer than the pool waits.
+/// Opening and checking the listing's connection takes three round trips, which is longer than the
+/// pool waits.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_2_s_cost_no_listing() {
+async fn list_succeeds_with_2_s_latency() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let backend = RedisBackend::connect(relay.url()).await.unwrap();
     let _guard = connect_locker(server.tcp_url()).await.lock("k").keep_alive().await.unwrap();
+
     relay.delay(SECOND);
     let page = backend.admin().unwrap().list(&ListRequest::new("").unwrap()).await.unwrap();
     assert_eq!(page.keys.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_answers_a_try_fails_soon_and_a_loss_is_told_on_time() {
+async fn try_acquire_fails_fast_and_lost_fires_on_time_in_a_partition() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").ttl(SECOND * 6).keep_alive().await.unwrap();
+
     relay.partition();
     let trying = async {
         for _ in 0..8 {
-            let (tried, took) = timed(locker.try_acquire("k")).await;
-            assert_eq!(tried.unwrap_err().kind(), ErrorKind::Unavailable);
+            let (result, took) = timed(locker.try_acquire("k")).await;
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
             assert!(took < SECOND * 3 / 2, "{took:?}");
         }
     };
-    let (_loss, told) = join(timed(guard.lost()), trying).await.0;
-    assert!(told < SECOND * 13 / 2, "{told:?}");
+    let (_loss, reported_after) = join(timed(guard.lost()), trying).await.0;
+    assert!(reported_after < SECOND * 13 / 2, "{reported_after:?}");
+
     eventually("the silent connection is replaced", async || relay.connections() > 2).await;
 }

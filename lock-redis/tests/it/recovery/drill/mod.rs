@@ -1,5 +1,5 @@
-//! One loss of a primary on each setup, while a holder stands still: nobody holds a key twice, new
-//! locks come in time, no process loses a lease, and what was released is free.
+//! Failover drills: each deployment loses its primary while one holder is paused. No key may have
+//! two holders, new locks must resume in time, no lease may be lost, and released keys stay free.
 
 #[cfg(feature = "tls-aws-lc-rs")]
 mod handshakes;
@@ -22,58 +22,62 @@ use self::servers::Servers;
 use super::*;
 use crate::support::{Relay, eventually, runtime, server::until, timed};
 
-/// What a pause may take beyond its bound: half a second, and a second for a busy machine.
+/// By how much a pause may exceed its bound: half a second, plus a second for a busy machine.
 const ALLOWANCE: Duration = Duration::from_millis(1_500);
 
-/// A process on default settings.
+/// Connects a locker with the default settings.
 async fn connect_locker(url: String) -> Locker {
     Locker::new(RedisBackend::connect(url).await.unwrap())
 }
 
 #[test]
-fn one_server_restarts_empty() {
-    drill(Servers::single(), SECOND * 2..=SECOND * 5);
+fn single_server_recovers_from_an_empty_restart() {
+    assert_recovers(Servers::single(), SECOND * 2..=SECOND * 5);
 }
 
 #[test]
-fn a_primary_of_a_cluster_dies() {
-    drill(Servers::cluster(), SECOND * 2..=SECOND * 5);
+fn cluster_recovers_from_a_primary_crash() {
+    assert_recovers(Servers::cluster(), SECOND * 2..=SECOND * 5);
 }
 
-/// A process that nobody knows may use the old primary until it next asks the Sentinels.
+/// The pause is longer, because an unregistered process may use the old primary until it next
+/// queries the Sentinels.
 #[test]
-fn a_primary_with_sentinels_dies() {
-    drill(Servers::sentinels(), SECOND * 4..=SECOND * 8);
+fn sentinel_setup_recovers_from_a_primary_crash() {
+    assert_recovers(Servers::sentinels(), SECOND * 4..=SECOND * 8);
 }
 
 #[test]
-fn a_primary_behind_one_address_dies() {
-    drill(Servers::address(), SECOND * 2..=SECOND * 16);
+fn single_address_setup_recovers_from_a_primary_crash() {
+    assert_recovers(Servers::address(), SECOND * 2..=SECOND * 16);
 }
 
-/// `pauses`: for how long unrelated keys may be refused, from the first sight of the next server.
-fn drill(mut servers: Servers, pauses: RangeInclusive<Duration>) {
+/// Runs the drill. `pauses` bounds the time from the first contact with the next primary until a
+/// free key is granted.
+fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
     let is_single = matches!(servers, Servers::Single(_));
     let connect = |config: RedisConfig| Locker::new(block_on(config.connect()).unwrap());
     let bystander = connect(servers.config());
     let [kept, released, free, short, long] = servers.keys();
-    // Too short for renewals that are held back for the margin, where the setup allows that.
+
+    // Where the deployment allows it, the TTL is too short to delay renewals for the margin.
     let ttl = SECOND * if is_single { 9 } else { 30 };
     let take = |key: &str| block_on(bystander.lock(key).ttl(ttl).keep_alive().acquire()).unwrap();
-    let (kept_guard, released_guard) = (take(&kept), take(&released));
-    let (asking, busy) = abortable(keep_asking(bystander.clone(), kept.clone()));
-    bystander.runtime().spawn(Box::pin(asking.map(drop)));
+    let kept_guard = take(&kept);
+    let released_guard = take(&released);
+    let (polling, poller) = abortable(keep_inspecting(bystander.clone(), kept.clone()));
+    bystander.runtime().spawn(Box::pin(polling.map(drop)));
 
-    let frozen = Process::start(servers.config());
-    let holder = Locker::new((*frozen.backend).clone());
+    let paused = Process::start(servers.config());
+    let holder = Locker::new((*paused.backend).clone());
     let requests = [holder.lock(&short).keep_alive(), holder.lock(&long).ttl(SECOND * 3_600)];
-    let guards = requests.map(|request| frozen.run(request.acquire()).unwrap());
+    let guards = requests.map(|request| paused.run(request.acquire()).unwrap());
     // Replicas confirm within two seconds, and processes read each other's manifests every three.
-    frozen.run_for(SECOND * if is_single { 7 } else { 3 });
+    paused.run_for(SECOND * if is_single { 7 } else { 3 });
 
     servers.prepare_failover();
-    // The next server may never see this.
-    let _may_fail_but_goes_on = block_on(released_guard.release());
+    // The next primary may never receive this release.
+    let _retried_on_failure = block_on(released_guard.release());
     servers.fail_over();
 
     let newcomer = connect(servers.config());
@@ -88,19 +92,20 @@ fn drill(mut servers: Servers, pauses: RangeInclusive<Duration>) {
         assert!(try_once(key).is_none(), "two hold {key}");
     }
     assert!(try_once(&released).is_some(), "a released lease is back");
+
     block_on(kept_guard.finish()).expect("another process has lost its lease");
     for guard in guards {
-        until("it is back", || frozen.run(holder.inspect(guard.key().as_str())).is_ok());
-        frozen.run(guard.finish()).expect("it has lost its lease");
+        until("it is back", || paused.run(holder.inspect(guard.key().as_str())).is_ok());
+        paused.run(guard.finish()).expect("it has lost its lease");
     }
     block_on(first.finish()).unwrap();
-    busy.abort();
+    poller.abort();
 }
 
-/// So this process notices a failover at once, and not only with its next heartbeat.
-async fn keep_asking(locker: Locker, key: String) {
+/// Keeps sending requests, so that the process notices a failover before its next heartbeat.
+async fn keep_inspecting(locker: Locker, key: String) {
     loop {
-        let _also_in_an_outage = locker.inspect(key.as_str()).await;
+        let _may_fail = locker.inspect(key.as_str()).await;
         locker.runtime().sleep(SECOND / 10).await;
     }
 }

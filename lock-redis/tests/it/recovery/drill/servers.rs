@@ -1,4 +1,4 @@
-//! The servers of a drill, and what happens to them.
+//! The deployments that the drills run on, and their failovers.
 
 use std::array::from_fn;
 
@@ -17,7 +17,7 @@ use crate::{
 
 pub(super) enum Servers {
     Single(RedisServer),
-    /// The drill is on its first shard.
+    /// The drill uses the first shard.
     Cluster(Cluster),
     Sentinels([RedisServer; 2], Sentinels),
     /// A primary and its replica behind one address.
@@ -42,7 +42,8 @@ impl Servers {
 
     pub(super) fn address() -> Self {
         let primary = RedisServer::start();
-        let (replica, address) = (RedisServer::replica_of(&primary), Address::of(&primary));
+        let replica = RedisServer::replica_of(&primary);
+        let address = Address::of(&primary);
         Self::Address([primary, replica], address)
     }
 
@@ -55,7 +56,7 @@ impl Servers {
         })
     }
 
-    /// Keys on the primary that is lost.
+    /// Returns keys on the primary that will fail.
     pub(super) fn keys<const N: usize>(&self) -> [String; N] {
         let Self::Cluster(cluster) = self else {
             return from_fn(|number| format!("key-{number}"));
@@ -64,7 +65,7 @@ impl Servers {
         from_fn(|_| keys.next().unwrap())
     }
 
-    /// The primary that is lost, and the next one.
+    /// Returns the primary that will fail, and its successor.
     fn primaries(&self) -> [&RedisServer; 2] {
         match self {
             Self::Single(server) => [server, server],
@@ -73,7 +74,8 @@ impl Servers {
         }
     }
 
-    /// The next primary has all writes so far. Behind one address, it gets no later ones.
+    /// Waits until the successor has all writes so far. Behind one address, it is then promoted,
+    /// and so misses all later writes.
     pub(super) fn prepare_failover(&self) {
         let offset = |server: &RedisServer| -> u64 {
             server.info("replication", "master_repl_offset").unwrap().parse().unwrap()
@@ -81,12 +83,13 @@ impl Servers {
         let [old, next] = self.primaries();
         let written = offset(old);
         until("the replica has caught up", || offset(next) >= written);
+
         if matches!(self, Self::Address(..)) {
             next.command(&["REPLICAOF", "NO", "ONE"]);
         }
     }
 
-    /// Kills the primary. Returns when new processes find the next one.
+    /// Kills the primary, and waits until new processes can find its successor.
     pub(super) fn fail_over(&mut self) {
         match self {
             Self::Single(server) => server.restart_empty(),
@@ -107,7 +110,7 @@ impl Servers {
         }
     }
 
-    /// When the next server was first seen, in µs of its clock.
+    /// Returns when the successor's epoch began, in µs on its own clock.
     pub(super) fn epoch_began(&self) -> u64 {
         let [_, next] = self.primaries();
         let name = next.command(&["KEYS", "lh:life*"]).list().remove(0).text();

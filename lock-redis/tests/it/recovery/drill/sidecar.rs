@@ -1,4 +1,4 @@
-//! A sidecar that originates TLS: it accepts a connection at once, and only then sets up its own.
+//! Tests a sidecar that originates TLS. It accepts a connection before it connects upstream.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use super::*;
 /// A DNS lookup and two handshakes. A TLS server that reacts this late counts as busy.
 const SETUP_TIME: Duration = Duration::from_millis(120);
 
-/// A client can't see a sidecar's TLS, so this one only takes the time for it.
+/// A client can't see a sidecar's TLS, so this proxy only simulates the delay.
 struct Sidecar {
     url: String,
     upstream: watch::Sender<PathBuf>,
@@ -40,8 +40,9 @@ impl Sidecar {
     }
 }
 
+/// The holder must find the new server before its quarantine ends and a new process gets the key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_finds_the_replacement_server_before_a_new_process_gets_its_key() {
+async fn holder_reclaims_on_a_replacement_server_behind_a_sidecar() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let sidecar = Sidecar::start(&old, SETUP_TIME).await;
     let guard = connect_locker(sidecar.url).await.lock("k").keep_alive().await.unwrap();
@@ -72,7 +73,7 @@ async fn a_stall_causes_no_reconnect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_preflight_warns_of_a_sidecar_that_is_too_slow_for_the_failure_detector() {
+async fn preflight_warns_if_a_sidecar_is_too_slow_for_knocks() {
     let server = RedisServer::start();
     let quick = Sidecar::start(&server, SETUP_TIME).await;
     let slow = Sidecar::start(&server, Duration::from_millis(650)).await;

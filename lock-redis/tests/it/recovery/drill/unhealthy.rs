@@ -1,4 +1,4 @@
-//! How often a process connects to an unhealthy server, and that its locks resume afterwards.
+//! Tests how often a process connects to an unhealthy server, and that its locks resume afterwards.
 
 use futures::future::join_all;
 use tokio::{runtime::Handle, task::spawn_blocking};
@@ -21,7 +21,7 @@ const SLOW: Duration = Duration::from_millis(30);
 enum State {
     Hung,
     Loading,
-    /// Each reply takes longer than the first promise allows.
+    /// Loading, with a round trip of more than 50 ms.
     LoadingSlowly,
     Busy,
     RejectingPassword,
@@ -29,7 +29,7 @@ enum State {
     ReadOnly,
 }
 
-/// The most connections per second in each state, including knocks and the subscription.
+/// The maximum connections per second in each state, including knocks and the subscription.
 const BOUNDS: [(State, f64); 7] = [
     (State::Hung, 3.0),
     (State::Loading, 2.5),
@@ -66,9 +66,9 @@ async fn connection_rate(state: State) -> f64 {
     let guard = locker.lock("kept").keep_alive().await.unwrap();
 
     let repair = state.enter(&mut secured.server, &relay);
-    fail_to_lock_for(WARM_UP, &locker, state).await;
+    assert_locks_fail_for(WARM_UP, &locker, state).await;
     let before = relay.connections();
-    let ((), elapsed) = timed(fail_to_lock_for(WINDOW, &locker, state)).await;
+    let ((), elapsed) = timed(assert_locks_fail_for(WINDOW, &locker, state)).await;
     let connections = relay.connections() - before;
 
     repair();
@@ -81,10 +81,10 @@ async fn connection_rate(state: State) -> f64 {
     connections as f64 / elapsed.as_secs_f64()
 }
 
-async fn fail_to_lock_for(duration: Duration, locker: &Locker, state: State) {
+async fn assert_locks_fail_for(duration: Duration, locker: &Locker, state: State) {
     let clock = locker.runtime();
-    let until = clock.now() + duration;
-    while clock.now() < until {
+    let deadline = clock.now() + duration;
+    while clock.now() < deadline {
         let result = locker.try_acquire("wanted").await;
         assert!(result.is_err(), "{state:?}: {result:?}");
         clock.sleep(SECOND / 10).await;
@@ -156,7 +156,7 @@ fn restart_and_load(server: &mut RedisServer, seconds: u32, options: &[&str]) {
     server.start_again_with(&[&slowly, options].concat());
 }
 
-/// Lets a holder's server restart, and waits until the holder's callers learn that it is loading.
+/// Acquires a lock, restarts the server, and waits until the holder's calls fail with `LOADING`.
 async fn hold_while_loading(
     server: &mut RedisServer,
     config: RedisConfig,
@@ -174,6 +174,7 @@ async fn hold_while_loading(
     (backend, guard)
 }
 
+/// Asserts that the holder reclaims its lease in time, before a new process can acquire the key.
 async fn assert_key_is_kept(new_server: &RedisServer, guard: Guard) {
     let rejected =
         connect_locker(new_server.url()).await.lock("k").wait(SECOND * 3).await.unwrap_err();
@@ -182,7 +183,7 @@ async fn assert_key_is_kept(new_server: &RedisServer, guard: Guard) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_tls_a_holder_leaves_a_loading_server_before_a_new_process_gets_its_key() {
+async fn holder_leaves_a_loading_server_in_time_without_tls() {
     for delay in [Duration::ZERO, SLOW] {
         let [mut old, new] = [(); 2].map(|()| RedisServer::start());
         let address = Relay::to(&old);
@@ -197,13 +198,13 @@ async fn without_tls_a_holder_leaves_a_loading_server_before_a_new_process_gets_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_prompt_loading_server_before_a_new_process_gets_its_key() {
+async fn holder_leaves_a_responsive_loading_server_in_time() {
     let moved = MovedAddress::start(Duration::ZERO, &[]).await;
     assert_key_is_kept(&moved.new.server, moved.guard).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_slow_loading_replica_before_a_new_process_gets_its_key() {
+async fn holder_leaves_a_slow_loading_replica_in_time() {
     let primary = free_port().to_string();
     let moved = MovedAddress::start(SLOW, &["--replicaof", "127.0.0.1", &primary]).await;
 
@@ -212,19 +213,19 @@ async fn a_holder_leaves_a_slow_loading_replica_before_a_new_process_gets_its_ke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_slow_loading_server_within_30_seconds() {
+async fn holder_leaves_a_slow_loading_server_within_30_seconds() {
     let took = WARM_UP + time_to_follow(async |_, _| {}).await;
     assert!(took < SECOND * 34 + ALLOWANCE, "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_slow_loading_server_that_hangs() {
+async fn holder_leaves_a_slow_loading_server_that_hangs() {
     let took = time_to_follow(async |old, _| old.pause()).await;
     assert!(took < SECOND * 8 + ALLOWANCE, "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_leaves_a_slow_loading_server_once_another_connection_succeeds() {
+async fn holder_leaves_a_slow_loading_server_after_a_new_connection() {
     let took = time_to_follow(async |_, backend| drop(backend.preflight().await.unwrap())).await;
     assert!(took < SECOND * 4 + ALLOWANCE, "{took:?}");
 }
@@ -261,7 +262,7 @@ impl MovedAddress {
 
         let address = Relay::to_port(old.port);
         address.delay(delay);
-        // The relay's own latency could make a prompt server count as slow.
+        // The relay's own latency could make a responsive server count as slow.
         let port = if delay.is_zero() { old.port } else { address.port() };
         let config = RedisConfig::new(format!("rediss://localhost:{port}"));
         let config = config.root_certificate(authority.certificate.clone());

@@ -1,4 +1,4 @@
-//! The same faults against the last release and against today's code.
+//! Compares the last release with the current code under the same faults.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -8,7 +8,7 @@ use std::{
 
 use super::*;
 
-/// Its name, the ttl in seconds, and what it does to the way and to the server.
+/// A fault's name, the lease's TTL in seconds, and the function that injects the fault.
 type Fault = (&'static str, u32, fn(&Relay, &RedisServer));
 
 const FAULTS: [Fault; 7] = [
@@ -21,7 +21,7 @@ const FAULTS: [Fault; 7] = [
     ("paused writes", 10, |_, server| drop(server.command(&["CLIENT", "PAUSE", "2500", "WRITE"]))),
 ];
 
-/// What a fault has cost a process.
+/// The cost of a fault to one process.
 #[derive(Debug)]
 struct Cost {
     lost_leases: u64,
@@ -34,10 +34,10 @@ fn stall(server: &RedisServer, seconds: u32) {
     server.resume();
 }
 
-/// Runs the program that this variable names, which holds one lease.
-fn cost(variable: &str, (name, ttl, strike): Fault) -> Cost {
+/// Injects a fault while the program in the environment variable `variable` holds one lease.
+fn measure_cost(variable: &str, (name, ttl, inject): Fault) -> Cost {
     let server = RedisServer::start();
-    // With a replica, any version gives a new lease up in a long stall.
+    // With a replica, every version gives up a new lease during a long stall.
     let _replica = (!name.contains("stall")).then(|| RedisServer::replica_of(&server));
     let relay = Relay::to(&server);
     let mut holder = Command::new(std::env::var(variable).expect(variable))
@@ -50,17 +50,17 @@ fn cost(variable: &str, (name, ttl, strike): Fault) -> Cost {
     until("it listens", || relay.subscriptions() > 0);
 
     let before = server.calls("hello");
-    strike(&relay, &server);
-    let has_kept = holder.wait().unwrap().success();
-    Cost { lost_leases: (!has_kept).into(), handshakes: server.calls("hello") - before }
+    inject(&relay, &server);
+    let kept_lease = holder.wait().unwrap().success();
+    Cost { lost_leases: (!kept_lease).into(), handshakes: server.calls("hello") - before }
 }
 
 #[test]
 #[ignore = "in `./test versions`: it needs the last release"]
-fn no_fault_costs_more_leases_or_handshakes_than_with_the_last_release() {
+fn no_fault_costs_more_than_with_the_last_release() {
     let runs = FAULTS.map(|fault| {
-        let each = ["LEASEHOLD_SIDE_RELEASED", "LEASEHOLD_SIDE_TODAY"];
-        (fault.0, each.map(|side| thread::spawn(move || cost(side, fault))))
+        let variables = ["LEASEHOLD_SIDE_RELEASED", "LEASEHOLD_SIDE_TODAY"];
+        (fault.0, variables.map(|side| thread::spawn(move || measure_cost(side, fault))))
     });
     let costs = runs.map(|(name, sides)| (name, sides.map(|side| side.join().unwrap())));
 

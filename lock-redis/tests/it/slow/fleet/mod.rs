@@ -1,4 +1,4 @@
-//! What processes cost a server that has little processor time, or has just come back.
+//! Tests the load that many processes put on a CPU-starved or restarted server.
 
 #[cfg(all(feature = "tls", feature = "tls-aws-lc-rs"))]
 mod tls;
@@ -11,19 +11,22 @@ use leasehold::Config;
 use super::*;
 use crate::support::{process::Process, sentinels::watched};
 
-/// Any of these processes may be the first to need a script. For example, one confirms its lease
-/// only if it has the lease before its subscription begins.
+/// Any of these processes may be the first to need a script. For example, a process verifies its
+/// lease only if it acquired the lease before it subscribed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_brings_no_script_that_the_server_has() {
+async fn process_uploads_no_script_that_the_server_already_has() {
     let server = RedisServer::start();
+
     let mut sent = Vec::new();
     for _ in 0..10 {
         let before = stat(&server, "total_net_input_bytes");
         connect_locker(server.url()).await.lock("k").await.unwrap().finish().await.unwrap();
         sent.push(stat(&server, "total_net_input_bytes") - before);
     }
-    let (brought, lacked) = (server.calls("eval"), server.refusals("NOSCRIPT"));
-    assert!(brought <= lacked, "{brought} scripts were brought, and {lacked} were lacked");
+
+    let uploads = server.calls("eval");
+    let misses = server.refusals("NOSCRIPT");
+    assert!(uploads <= misses, "{uploads} scripts were brought, and {misses} were lacked");
     assert!(sent[0] > 20_000 && sent.iter().any(|bytes| *bytes < 5_000), "{sent:?}");
 }
 
@@ -32,12 +35,13 @@ async fn a_process_keeps_its_connection_to_each_sentinel() {
     let (_primary, _replica, sentinels) = watched();
     let locker = connect_locker(sentinels.url()).await;
     let _guard = locker.lock("k").keep_alive().await.unwrap();
+
     let before = sentinels.connections();
     runtime().sleep(SECOND * 10).await;
     assert_eq!(sentinels.connections() - before, 1, "the one that counts them");
 }
 
-/// How long it takes to get a free key.
+/// Waits until a free key is granted, and returns how long that took.
 async fn wait_for_free_key(locker: &Locker) -> Duration {
     let clock = locker.runtime();
     let started = clock.now();
@@ -46,19 +50,24 @@ async fn wait_for_free_key(locker: &Locker) -> Duration {
 }
 
 #[test]
-fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
+fn dead_holders_5000_leases_are_reclaimed_once_on_a_starved_server() {
     let mut server = RedisServer::start();
     let present: Vec<_> = (0..4).map(|_| block_on(connect_locker(server.url()))).collect();
-    let own = present.iter().zip(0..).map(|(it, own)| it.lock(format!("own:{own}")).keep_alive());
+    let own = present
+        .iter()
+        .zip(0..)
+        .map(|(locker, index)| locker.lock(format!("own:{index}")).keep_alive());
     let own: Vec<_> = own.map(|request| block_on(request.acquire()).unwrap()).collect();
+
     let dead = Process::start(RedisBackend::builder(server.url()));
     let locker = Locker::from_arc(Arc::clone(&dead.backend), Config::default());
     for first in (0..5_000).step_by(250) {
-        let some = (first..first + 250).map(|it| locker.lock(format!("k{it}")).ttl(SECOND * 3_600));
-        let guards = dead.run(join_all(some.map(IntoFuture::into_future)));
+        let batch =
+            (first..first + 250).map(|index| locker.lock(format!("k{index}")).ttl(SECOND * 3_600));
+        let guards = dead.run(join_all(batch.map(IntoFuture::into_future)));
         guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
     }
-    // The others copy its manifest.
+    // Let the other processes copy this holder's manifest.
     dead.run_for(SECOND * 7);
     drop(dead);
 
@@ -68,6 +77,7 @@ fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
     println!("pause: {pause:?}");
     assert!(pause < SECOND * 15, "{pause:?}");
     assert!(own.iter().all(|guard| guard.is_valid()));
+
     // Each lease is stored by one command.
     let stored = server.calls("set");
     assert!((5_000..7_500).contains(&stored), "{stored}");

@@ -1,4 +1,4 @@
-//! A fleet with TLS, whose handshakes cost the server's only thread milliseconds each.
+//! Tests a fleet with TLS, where each handshake costs the server's only thread milliseconds.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use leasehold::Guard;
 use super::*;
 use crate::support::secured::{Authority, Identity, Secured};
 
-/// Processes that keep one lease each. All share one thread, of which 300 take half a core.
+/// Processes that each keep one lease. They share one thread, and 300 of them use half a core.
 struct Fleet {
     lockers: Vec<Locker>,
     guards: Vec<Guard>,
@@ -25,8 +25,8 @@ impl Fleet {
         fleet
     }
 
-    /// Returns for how long new locks pause from now on, and checks that no lease is lost.
-    async fn recover(&self, server: &RedisServer) -> Duration {
+    /// Asserts that no lease is lost, and returns how long it takes until new locks resume.
+    async fn expect_recovery(&self, server: &RedisServer) -> Duration {
         let _starved = server.starve(50);
         let pause = wait_for_free_key(&self.lockers[0]).await;
 
@@ -39,23 +39,23 @@ impl Fleet {
     }
 }
 
-/// A certificate with RSA-2048, as hosted servers have. `rcgen` makes only keys that cost less.
+/// Creates an RSA-2048 certificate, as hosted servers use. `rcgen` generates only cheaper keys.
 fn rsa_identity() -> Identity {
     let arguments = "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout - -out -";
-    let made = Command::new("openssl").args(arguments.split(' ')).output().expect("openssl");
-    let both = String::from_utf8(made.stdout).unwrap();
-    let (key, certificate) = both.split_at(both.find("-----BEGIN CERTIFICATE").unwrap());
+    let output = Command::new("openssl").args(arguments.split(' ')).output().expect("openssl");
+    let pem = String::from_utf8(output.stdout).unwrap();
+    let (key, certificate) = pem.split_at(pem.find("-----BEGIN CERTIFICATE").unwrap());
     Identity { certificate: certificate.to_owned(), key: key.to_owned() }
 }
 
-/// The commands, the bytes and the µs of processor time that the server has spent.
+/// Returns the server's totals of commands, network bytes and CPU time in µs.
 fn costs(server: &RedisServer) -> [u64; 3] {
     let cpu = |name| server.info("cpu", name).unwrap().replace('.', "").parse::<u64>().unwrap();
     let bytes = stat(server, "total_net_input_bytes") + stat(server, "total_net_output_bytes");
     [stat(server, "total_commands_processed"), bytes, cpu("used_cpu_sys") + cpu("used_cpu_user")]
 }
 
-/// How many connections have got a name. A probe gets none.
+/// Returns how many connections have set a client name, which probes don't do.
 fn named_connections(server: &RedisServer) -> u64 {
     server.calls("client|setname") + server.calls("client")
 }
@@ -88,7 +88,7 @@ fn in_subprocess_with_provider() -> bool {
 /// The server has half a core, and the key exchange is P-384. `LEASEHOLD_FLEET` sets another number
 /// of processes, and `LEASEHOLD_FLEET_PROVIDER=aws-lc-rs` another provider than `ring`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
+async fn fleet_reconnects_to_a_starved_server_with_few_handshakes() {
     if !in_subprocess_with_provider() {
         return;
     }
@@ -113,16 +113,16 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
         runtime().sleep(SECOND * seconds).await;
         server.resume();
 
-        let pause = fleet.recover(server).await;
+        let pause = fleet.expect_recovery(server).await;
         let handshakes = server.calls("hello");
         println!("a stall of {seconds} s: a pause of {pause:?}, {handshakes} handshakes");
-        // A knock can be answered just before its connection is, and then leads to one probe.
+        // A knock's response can arrive just before the connection's, which causes one probe.
         assert!(pause < SECOND * 5 && handshakes <= size * 2);
         assert!(named_connections(server) <= 20, "connections were given up");
     }
 
     server.restart_empty();
-    let pause = fleet.recover(server).await;
+    let pause = fleet.expect_recovery(server).await;
     let connections = named_connections(server);
     let others = server.calls("hello") - connections;
     println!(
@@ -139,7 +139,7 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
         server.command(&["EVAL", fill, "0", &format!("fill:{batch}:")]);
     }
     server.restart_with_data();
-    let pause = fleet.recover(server).await;
+    let pause = fleet.expect_recovery(server).await;
     let handshakes = server.calls("hello");
     println!("a restart with data: a pause of {pause:?}, {handshakes} handshakes");
     assert!(handshakes <= size.div_ceil(2) * 10);

@@ -1,4 +1,5 @@
-//! `CLUSTER FAILOVER FORCE`, while the old primary reaches no other node and serves its clients.
+//! Tests `CLUSTER FAILOVER FORCE` while the old primary reaches no other node but still serves its
+//! clients.
 
 use std::{
     io,
@@ -17,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// Relays in front of the Cluster bus of all nodes, which can cut the first node off.
+/// Relays in front of every node's Cluster bus, which can partition the first node from the rest.
 struct Bus {
     first_node: String,
     /// How many links from or to the first node pass through the relays.
@@ -70,7 +71,7 @@ impl Bus {
         is_to_first_node: bool,
         port: u16,
     ) -> io::Result<()> {
-        // This much of a message ends with the id of its sender.
+        // The first 80 bytes of a bus message end with the sender's node id.
         let mut header = [0; 80];
         sender.read_exact(&mut header).await?;
 
@@ -102,6 +103,7 @@ async fn a_holder_keeps_its_key_over_a_forced_failover() {
     let held = keys.next().unwrap();
     let free = keys.next().unwrap();
 
+    // Break replication, so that the replica never receives the lease.
     next.command(&["CONFIG", "SET", "masterauth", "wrong"]);
     next.command(&["CLIENT", "KILL", "TYPE", "master"]);
     let holder = connect_locker(cluster.url()).await;

@@ -1,22 +1,22 @@
-//! Grants without a confirmation in a Cluster, whose slots move to another shard.
+//! Tests an unconfirmed grant whose slot migrates to another shard.
 
 use futures::FutureExt as _;
 use leasehold::Extension;
 
 use super::*;
 
-/// The shard that has the key `k` at first.
-const FROM: usize = 1;
-/// The shard that gets it.
-const TO: usize = 2;
+/// The shard that owns the key `k` at first.
+const SOURCE: usize = 1;
+/// The shard to which the key migrates.
+const TARGET: usize = 2;
 
 /// Longer than a confirmation lasts.
-const CONFIRMATION_ENDS: Duration = Duration::from_millis(3_100);
+const CONFIRMATION_EXPIRY: Duration = Duration::from_millis(3_100);
 
-/// Three primaries with replicas, and a user for the near side.
+/// Starts three primaries with replicas, and creates the near side's user.
 fn start() -> Cluster {
     let cluster = Cluster::start(3, true);
-    assert_eq!(cluster.owner(cluster.slot("k")), FROM);
+    assert_eq!(cluster.owner(cluster.slot("k")), SOURCE);
     for node in &cluster.nodes {
         node.server.command(&[&["ACL", "SETUSER"], &USERS[1..7]].concat());
     }
@@ -24,58 +24,63 @@ fn start() -> Cluster {
 }
 
 fn near_config(cluster: &Cluster) -> RedisConfig {
-    defaults(cluster.nodes[FROM].url().replace("//", "//near:near@"))
+    defaults(cluster.nodes[SOURCE].url().replace("//", "//near:near@"))
 }
 
-/// From now on only this primary gives the near side a slot map, or a confirmation.
-fn near_may_ask_only(cluster: &Cluster, primary: usize) {
+/// Lets the near side get a slot map or a confirmation only from `primary`.
+fn allow_cluster_commands_only_on(cluster: &Cluster, primary: usize) {
     for (number, node) in cluster.nodes.iter().enumerate() {
         let commands = if number == primary { "+@all" } else { "-cluster" };
         node.server.command(&["ACL", "SETUSER", "near", commands]);
     }
 }
 
-fn near_may_ask_all(cluster: &Cluster) {
+fn allow_cluster_commands_everywhere(cluster: &Cluster) {
     for node in &cluster.nodes {
         node.server.command(&["ACL", "SETUSER", "near", "+@all"]);
     }
 }
 
-fn is_extended(backend: &dyn LockBackend, request: &AcquireRequest) -> bool {
+fn try_extend(backend: &dyn LockBackend, request: &AcquireRequest) -> bool {
     let extended = block_on(backend.extend(request.key(), request.id(), request.ttl()));
     extended.is_ok_and(|extended| extended == Extension::Extended)
 }
 
-/// Nobody takes over. The replica has lost its link, so only the other primaries can confirm its
-/// primary.
+/// There is no failover. The replica has lost its link, so only the other primaries can confirm the
+/// source.
 #[test]
-fn a_grant_that_gets_its_confirmation_after_the_move_follows_its_slot() {
+fn grant_confirmed_after_migration_follows_its_slot() {
     let cluster = start();
     let near = block_on(near_config(&cluster).connect()).unwrap();
-    // Without a locker, its manifests would name no lease.
+    // Without a locker, the backend's manifests would list no lease.
     let locker = Locker::new(near.clone());
     block_on(async { locker.acquire("k").await.unwrap().finish().await.unwrap() });
-    near_may_ask_only(&cluster, FROM);
-    cluster.nodes[FROM + 3].server.command(&["CONFIG", "SET", "masterauth", "wrong"]);
-    cluster.nodes[FROM].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
-    block_on(sleep(&near, CONFIRMATION_ENDS));
+
+    allow_cluster_commands_only_on(&cluster, SOURCE);
+    cluster.nodes[SOURCE + 3].server.command(&["CONFIG", "SET", "masterauth", "wrong"]);
+    cluster.nodes[SOURCE].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
+    block_on(sleep(&near, CONFIRMATION_EXPIRY));
+
     let request = lease("k", 60);
     let mut trying = near.try_acquire(&request);
     until("the server has granted it, and the answer is unread", || {
         assert!((&mut trying).now_or_never().is_none());
         block_on(near.inspect(request.key())).unwrap().is_locked()
     });
-    cluster.move_slot(cluster.slot("k"), TO);
+
+    cluster.move_slot(cluster.slot("k"), TARGET);
     assert!(block_on(near.inspect(request.key())).unwrap().is_locked());
-    near_may_ask_all(&cluster);
+
+    allow_cluster_commands_everywhere(&cluster);
     assert!(matches!(block_on(trying).unwrap(), TryAcquire::Granted(_)));
 
-    let next = &cluster.nodes[TO].server;
+    let next = &cluster.nodes[TARGET].server;
     until("the manifest at its next server names it", || {
         let manifests = next.names().into_iter().filter(|name| name.starts_with("lh:notes{"));
         let mut pieces = manifests.flat_map(|name| next.command(&["HVALS", &name]).list());
         pieces.any(|piece| piece.text().contains("lh:{k}"))
     });
+
     next.command(&["FLUSHALL"]);
-    assert!(is_extended(&near, &request));
+    assert!(try_extend(&near, &request));
 }
