@@ -179,7 +179,7 @@ mod tests {
     use crate::protocol::Op;
 
     #[test]
-    fn renewals_go_first_and_every_priority_has_a_quarter() {
+    fn batch_prefers_renewals_and_reserves_a_quarter_per_priority() {
         let mut backlog = Backlog::default();
         for priority in [Priority::Waiting, Priority::Usual, Priority::Renewal] {
             for _ in 0..MAX_BATCH_KEYS {
@@ -189,6 +189,7 @@ mod tests {
                 );
             }
         }
+
         let mut shares = || {
             let batch = backlog.take_batch(Timestamp::ORIGIN);
             [0, 1, 2].map(|priority| {

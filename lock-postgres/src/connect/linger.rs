@@ -60,21 +60,23 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// After two batches of two, the callers of the first of which came back after so many ms.
-    fn after(back: [u32; 2]) -> Linger {
+    /// Completes two batches of two calls. The callers of the first return after `delays_ms`.
+    fn linger_after(delays_ms: [u32; 2]) -> Linger {
         let mut linger = Linger::default();
         let first = Timestamp::ORIGIN + MS * 8;
         linger.answered(2, MS * 8, first);
         assert_eq!(linger.waits_until(), None);
+
         linger.answered(2, MS * 8, first + MS * 8);
-        back.into_iter().for_each(|millis| linger.came(first + MS * millis));
+        delays_ms.into_iter().for_each(|millis| linger.came(first + MS * millis));
         linger
     }
 
     #[test]
-    fn a_batch_waits_only_for_callers_that_were_prompt_and_only_until_they_are_back() {
-        assert_eq!(after([1, 3]).waits_until(), None);
-        let mut linger = after([1, 2]);
+    fn batch_waits_only_for_prompt_callers_until_they_return() {
+        assert_eq!(linger_after([1, 3]).waits_until(), None);
+
+        let mut linger = linger_after([1, 2]);
         for _ in 0..2 {
             assert_eq!(linger.waits_until(), Some(Timestamp::ORIGIN + MS * 18));
             linger.came(Timestamp::ORIGIN + MS * 17);

@@ -149,9 +149,10 @@ mod tests {
     use super::password_in;
 
     #[test]
-    fn the_first_line_that_matches_has_the_password() {
+    fn passfile_uses_the_first_matching_line() {
         let file = "#*:*:*:*:comment\n*:*\n\\:\\:1:5432:shop:ann:a\\:b\\\\c\r\ndb:*:*:ann:second\n";
         let find = |host, user| password_in(file, [host, "5432", "shop", user]);
+
         assert_eq!(find("::1", "ann").as_deref(), Some("a:b\\c"));
         assert_eq!(find("db", "ann").as_deref(), Some("second"));
         assert_eq!(find("db", "bob"), None);

@@ -1,13 +1,13 @@
-//! The addresses that programs have: those of sqlx, tokio-postgres and libpq.
+//! Tests connection strings in the formats of sqlx, tokio-postgres and libpq.
 
 use leasehold::ErrorKind;
 use leasehold_postgres::PostgresConfig;
 use leasehold_test_servers::{PostgresServer, free_port};
 
-use crate::support::patient;
+use crate::support::lenient_config;
 
-/// The error for an address, which must not show the password `secret`.
-fn refusal(address: &str) -> String {
+/// Returns the validation error of `address`, and asserts that it hides the password `secret`.
+fn expect_invalid(address: &str) -> String {
     let error = PostgresConfig::new(address).validate().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid, "{address}: {error}");
     assert!(!format!("{error:?}").contains("secret"), "{address}: {error:?}");
@@ -15,7 +15,7 @@ fn refusal(address: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_spelling_leads_to_the_same_user_and_database() {
+async fn every_format_selects_the_same_user_and_database() {
     let mut server = PostgresServer::start();
     server.sql(r#"CREATE ROLE "ann@shop" LOGIN SUPERUSER PASSWORD 'p@s s+''\'"#);
     server.sql(r#"CREATE DATABASE "our shop""#);
@@ -24,17 +24,21 @@ async fn each_spelling_leads_to_the_same_user_and_database() {
                  host \"our shop\" ann@shop 127.0.0.1/32 scram-sha-256";
     server.write("data/pg_hba.conf", rules);
     server.restart();
-    let (port, nobody, socket) = (server.port(), free_port(), folder.replace('/', "%2F"));
+
+    let port = server.port();
+    let closed_port = free_port();
+    let socket = folder.replace('/', "%2F");
     let login = "ann%40shop:p%40s%20s%2B%27%5C";
+
     for address in [
-        // As from `to_url_lossy` of sqlx.
+        // The output of sqlx's `to_url_lossy`.
         format!(
             "postgres://{login}@127.0.0.1:{port}/our%20shop?sslmode=prefer&\
              statement-cache-capacity=100"
         ),
         format!("postgres://{login}@{socket}:{port}/our%20shop?statement-cache-capacity=0"),
         format!(r"postgres://ann@shop:p@s s+'\@127.0.0.1:{port}/our shop?ssl-mode=DISABLE"),
-        format!("postgres://{login}@127.0.0.1:{nobody}/our%20shop?host={folder}&port={port}"),
+        format!("postgres://{login}@127.0.0.1:{closed_port}/our%20shop?host={folder}&port={port}"),
         format!(
             r"postgres://127.0.0.1:{port}?user=ann@shop&password=p@s+s%2B'\&dbname=our+shop&ssl-mode=prefer"
         ),
@@ -47,16 +51,16 @@ async fn each_spelling_leads_to_the_same_user_and_database() {
              dbname=our\\ shop application_name=''\n"
         ),
         format!(
-            r"hostaddr=127.0.0.1,127.0.0.1 port={nobody},{port} user=ann@shop password='p@s s+\'\\' dbname='our shop' connect_timeout=30"
+            r"hostaddr=127.0.0.1,127.0.0.1 port={closed_port},{port} user=ann@shop password='p@s s+\'\\' dbname='our shop' connect_timeout=30"
         ),
     ] {
-        let connected = patient(&address).connect().await;
+        let connected = lenient_config(&address).connect().await;
         assert!(connected.is_ok(), "{address}: {connected:?}");
     }
 }
 
 #[tokio::test]
-async fn settings_for_the_server_reach_it_in_each_spelling() {
+async fn server_options_apply_in_every_format() {
     let url = PostgresServer::shared().url();
     for options in [
         "options[default_transaction_read_only]=on&options[search_path]=a,+b",
@@ -64,13 +68,14 @@ async fn settings_for_the_server_reach_it_in_each_spelling() {
         "options=-c+default_transaction_read_only%3Don&options=-c+jit%3Doff",
         "options=-c%20default_transaction_read_only=on",
     ] {
-        let error = patient(format!("{url}?{options}")).connect().await.unwrap_err();
+        let error = lenient_config(format!("{url}?{options}")).connect().await.unwrap_err();
         assert!(error.to_string().contains("transactions are read-only"), "{options}: {error}");
     }
 }
 
+/// The error must not advise removing the option, which would weaken the connection.
 #[test]
-fn a_security_option_that_is_not_honoured_is_refused_by_name_and_nobody_is_told_to_drop_it() {
+fn unsupported_security_option_is_rejected_by_name() {
     for option in [
         "sslcrl=revoked.pem",
         "sslpassword=secret",
@@ -83,18 +88,19 @@ fn a_security_option_that_is_not_honoured_is_refused_by_name_and_nobody_is_told_
         "sslcertmode=require",
         "ssl_min_protocol_version=TLSv1.3",
     ] {
-        let named = format!("can't honour `{}`", option.split('=').next().unwrap());
-        for before in ["postgres://db/shop?password=secret&", "host=db password=secret "] {
-            let said = refusal(&format!("{before}{option}"));
-            assert!(said.contains(&named) && !said.contains("remove"), "{said}");
+        let expected = format!("can't honour `{}`", option.split('=').next().unwrap());
+        for prefix in ["postgres://db/shop?password=secret&", "host=db password=secret "] {
+            let message = expect_invalid(&format!("{prefix}{option}"));
+            assert!(message.contains(&expected) && !message.contains("remove"), "{message}");
         }
     }
-    assert!(!refusal("postgres://db/shop?slmode=verify-full").contains("remove"));
+
+    assert!(!expect_invalid("postgres://db/shop?slmode=verify-full").contains("remove"));
 }
 
 #[test]
-fn an_unclear_address_is_refused_and_no_part_of_its_password_is_shown() {
-    for (address, words) in [
+fn ambiguous_address_is_rejected_without_showing_its_password() {
+    for (address, expected) in [
         ("jdbc:postgresql://db/shop?password=secret", "nothing else before the `://`"),
         ("postgres://db?sslmode=verify-full&ssl-mode=disable", "`ssl-mode` and `sslmode`"),
         ("postgres://user:p@ss/secret@db", "write `%40`"),
@@ -114,7 +120,7 @@ fn an_unclear_address_is_refused_and_no_part_of_its_password_is_shown() {
         ("host=db password=secret\0", "control characters"),
         ("dbname=shop password=secret", "with a host"),
     ] {
-        let said = refusal(address);
-        assert!(said.contains(words), "{address}: {said}");
+        let message = expect_invalid(address);
+        assert!(message.contains(expected), "{address}: {message}");
     }
 }

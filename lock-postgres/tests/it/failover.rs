@@ -1,4 +1,4 @@
-//! A standby that is promoted without the last commits.
+//! Tests the promotion of a standby that lacks the latest commits.
 
 use std::time::Duration;
 
@@ -7,31 +7,35 @@ use leasehold_test_servers::PostgresServer;
 
 use crate::{
     faults::shifted_clock,
-    preflight::is_refused,
-    support::{LONG, RUNTIME, connect, patient, until},
+    preflight::assert_refused,
+    support::{LONG, RUNTIME, connect, lenient_config, wait_until},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "in `./test setups`: it needs a standby"]
-async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is_behind() {
+async fn promotion_preserves_mutual_exclusion_and_token_order() {
     const WAIT: Duration = Duration::from_secs(8);
     let mut primary = PostgresServer::start();
     let old = Locker::new(connect(primary.url()).await);
     primary.sql("UPDATE leasehold.meta SET failover_wait = '8s'");
     let mut standby = PostgresServer::standby_of(&primary);
-    is_refused(patient(standby.url()), "role", "is a standby", ErrorKind::Unavailable).await;
+    assert_refused(lenient_config(standby.url()), "role", "is a standby", ErrorKind::Unavailable)
+        .await;
 
-    let (first, second) = (primary.port(), standby.port());
+    let first = primary.port();
+    let second = standby.port();
     let both = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
     let backend = connect(both).await;
     let locker = Locker::new(backend.clone());
     let replicated = locker.lock("replicated").ttl(LONG * 2).acquire().await.unwrap();
     let moving = locker.lock("moving").ttl(LONG * 2).acquire().await.unwrap();
     let handover = moving.detach().await.unwrap();
+
     let written = primary.sql("SELECT pg_current_wal_lsn()");
     let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
-    until("the standby has them", || async { standby.sql(&replayed) == "t" }).await;
+    wait_until("the standby has them", || async { standby.sql(&replayed) == "t" }).await;
 
+    // The standby misses this grant, and its clock is behind after the promotion.
     standby.kill();
     let lost = old.lock("lost").ttl(WAIT).acquire().await.unwrap();
     primary.kill();
@@ -40,11 +44,12 @@ async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is
     standby.sql(&shifted_clock(-50));
     assert_eq!(standby.sql("SELECT count(*) FROM leasehold.claims WHERE key = 'lost'"), "0");
 
-    until("it is found", || async { backend.health().await.is_ok() }).await;
+    wait_until("it is found", || async { backend.health().await.is_ok() }).await;
     assert!(!backend.health().await.unwrap().quarantine.is_zero());
     let error = locker.try_acquire("lost").await.unwrap_err();
     assert_eq!(error.held().map(|held| held.reason), Some(ContentionReason::Quarantine), "{error}");
     assert!(error.retry_after().is_some_and(|after| after <= WAIT), "{error}");
+
     let error = locker.resume(handover).fail_fast().acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     replicated.extend(LONG).await.unwrap().or_lost().unwrap();
@@ -56,17 +61,19 @@ async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "in `./test setups`: it needs a standby"]
-async fn the_wait_after_a_failover_counts_from_the_promotion() {
+async fn failover_wait_counts_from_the_promotion() {
     let mut primary = PostgresServer::start();
-    // Its owner sees only the checkpoints.
+    // An owner without `pg_read_all_stats` can date the promotion only by a checkpoint.
     primary.sql("CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE postgres TO shop");
     connect(primary.url_of("shop", "postgres")).await;
     primary.sql("UPDATE leasehold.meta SET failover_wait = '2s'");
     let standby = PostgresServer::standby_of(&primary);
+
     primary.kill();
     standby.promote();
     standby.sql("CHECKPOINT");
     RUNTIME.sleep(Duration::from_secs(3)).await;
+
     let backend = connect(standby.url_of("shop", "postgres")).await;
     assert_eq!(backend.health().await.unwrap().quarantine, Duration::ZERO);
     assert_eq!(standby.sql("SELECT timeline FROM leasehold.meta"), "00000002");

@@ -4,7 +4,7 @@ use leasehold::Locker;
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, Relay};
 
-use crate::support::{LONG, RUNTIME, SECOND, connect, process, until};
+use crate::support::{LONG, RUNTIME, SECOND, connect, connect_locker, wait_until};
 
 /// The process ids of the sessions that carry lock operations, as opposed to probes.
 pub(crate) fn main_sessions(server: &PostgresServer) -> Vec<String> {
@@ -18,7 +18,7 @@ async fn keeps_connection_in_hang(configure: fn(PostgresConfig) -> PostgresConfi
     connect(server.url()).await;
     let locker = Locker::new(configure(PostgresConfig::new(server.url())).connect_lazy().unwrap());
     let _guard = locker.lock("kept").wait(LONG).await.unwrap();
-    until("the installer has left", || async { main_sessions(&server).len() == 1 }).await;
+    wait_until("the installer has left", || async { main_sessions(&server).len() == 1 }).await;
     let sessions = main_sessions(&server);
 
     server.pause();
@@ -37,6 +37,7 @@ async fn a_hang_keeps_the_connection_unless_response_timeout_is_set() {
         keeps_connection_in_hang(|config| config.connection_timeout(SECOND * 2)),
         keeps_connection_in_hang(|config| config.response_timeout(SECOND * 2)),
     );
+
     assert!(by_default);
     assert!(with_connection_timeout, "an attempt that times out is no response");
     assert!(!with_response_timeout);
@@ -45,14 +46,15 @@ async fn a_hang_keeps_the_connection_unless_response_timeout_is_set() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stall_that_becomes_a_hang_keeps_the_connection() {
     let server = PostgresServer::start_with(&["log_disconnections=on", "log_line_prefix=%a:"]);
-    let locker = process(server.url()).await;
+    let locker = connect_locker(server.url()).await;
     server.sql("CREATE OR REPLACE FUNCTION leasehold.flush() RETURNS boolean RETURN pg_sleep(6) IS NOT NULL");
     let sessions = main_sessions(&server);
 
     let disconnections = || server.log().matches("leasehold:LOG:  disconnection").count();
     let before = disconnections();
     let locking = tokio::spawn(locker.lock("free").wait(LONG));
-    until("a probe has seen the stall", || async { disconnections() > before }).await;
+    wait_until("a probe has seen the stall", || async { disconnections() > before }).await;
+
     server.pause();
     RUNTIME.sleep(SECOND * 7).await;
     server.resume();
@@ -75,20 +77,21 @@ async fn a_dead_connection_is_not_kept_if_the_server_rejects_new_ones() {
 
     let began = RUNTIME.now();
     let is_rejected = || async { backend.health().await.unwrap_err().code().is_some() };
-    until("the backend reconnects", is_rejected).await;
+    wait_until("the backend reconnects", is_rejected).await;
     assert!(RUNTIME.now().since(began) < SECOND * 12);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hung_primary_is_left_soon_after_its_standby_is_promoted() {
+async fn backend_leaves_hung_primary_soon_after_promotion() {
     let primary = PostgresServer::start();
     connect(primary.url()).await;
     primary.sql("UPDATE leasehold.meta SET failover_wait = '0'");
     let standby = PostgresServer::standby_of(&primary);
+
     let url =
         format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}", primary.port(), standby.port());
     let hiding_sessions = format!("{url}?options=-ctrack_activities%3Doff");
-    let lockers = [process(url).await, process(hiding_sessions).await];
+    let lockers = [connect_locker(url).await, connect_locker(hiding_sessions).await];
 
     primary.pause();
     let readers = lockers.each_ref().map(|locker| tokio::spawn(locker.read("k").wait(LONG * 2)));

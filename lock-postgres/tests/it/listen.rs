@@ -3,7 +3,7 @@
 use leasehold::Locker;
 use leasehold_test_servers::PostgresServer;
 
-use crate::support::{RUNTIME, SECOND, patient, until};
+use crate::support::{RUNTIME, SECOND, lenient_config, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_listen_backs_off_and_recovers() {
@@ -13,17 +13,17 @@ async fn rejected_listen_backs_off_and_recovers() {
 
     // The lease keeps the backend from going idle, which would stop the listener.
     let began = RUNTIME.now();
-    let config = patient(server.url()).listen(server.url_of("listener", "postgres"));
+    let config = lenient_config(server.url()).listen(server.url_of("listener", "postgres"));
     let locker = Locker::new(config.connect().await.unwrap());
     let guard = locker.lock("k").keep_alive().await.unwrap();
 
     // The first eight delays add up to more than a second, and each later one is at least a second.
-    until("the listener retries", || async { rejections() >= 14 }).await;
+    wait_until("the listener retries", || async { rejections() >= 14 }).await;
     let elapsed = RUNTIME.now().since(began);
     assert!(elapsed >= SECOND * 6, "{elapsed:?}");
 
     server.sql("ALTER ROLE listener CONNECTION LIMIT 1");
     let sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'listener'";
-    until("the listener connects", || async { server.sql(sessions) == "1" }).await;
+    wait_until("the listener connects", || async { server.sql(sessions) == "1" }).await;
     assert!(guard.is_valid());
 }

@@ -1,4 +1,4 @@
-//! Lockers increment a counter, and some pause for longer than their lease.
+//! Tests that the fence prevents lost updates when holders pause for longer than their TTL.
 
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ use leasehold_test_servers::{PostgresServer, RedisServer, postgres::Pooler};
 use tokio::sync::watch;
 use tokio_postgres::{Client, types::Type};
 
-use crate::support::{Database, LONG, RUNTIME, connect, number, request, run, session, until};
+use crate::support::{
+    Database, LONG, RUNTIME, connect, execute, query_i64, request, session, wait_until,
+};
 
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 const TTL: Duration = Duration::from_millis(100);
 
-/// One transaction, which begins with the fence if it has a token.
-async fn fenced(
+/// Runs `sql` in a transaction, which begins with the fence if there is a token.
+async fn run_transaction(
     session: &Client,
     level: &str,
     token: Option<i64>,
@@ -31,19 +33,24 @@ async fn fenced(
         Ok(session.query_typed(sql, &[]).await?[0].get(0))
     };
     let done = work.await;
+
     // After an error this is a rollback.
     session.batch_execute("COMMIT").await.and(done)
 }
 
-/// Says how many increments were committed, and how many of them are lost.
+/// Returns how many increments of a counter were committed, and how many of those were lost.
 async fn increment(locks: &dyn LockBackend, url: &str, level: &str, fence: bool) -> (i64, i64) {
     const READ: &str = "SELECT n FROM counter";
-    run(url, "DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0::bigint AS n").await;
-    // The first one reads before the others begin, and writes after one of them has.
+    execute(url, "DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0::bigint AS n")
+        .await;
+
+    // Worker 0 reads before the others start, and writes after one of them has written.
     let has_read = watch::Sender::new(false);
-    let locker = async |own: u32| {
-        let (session, mut commits) = (session(url).await, 0);
-        has_read.subscribe().wait_for(|has_read| own == 0 || *has_read).await.unwrap();
+    let worker = async |index: u32| {
+        let session = session(url).await;
+        let mut commits = 0;
+        has_read.subscribe().wait_for(|has_read| index == 0 || *has_read).await.unwrap();
+
         for round in 0..6 {
             let request = request("counter", TTL);
             let deadline = locks.runtime().now() + LONG;
@@ -51,17 +58,20 @@ async fn increment(locks: &dyn LockBackend, url: &str, level: &str, fence: bool)
                 panic!("the key does not come free");
             };
             let token = fence.then(|| i64::try_from(grant.token.get()).unwrap());
+
             let work = async {
-                let n = fenced(&session, level, token, READ).await?;
-                if (own, round) == (0, 0) {
+                let n = run_transaction(&session, level, token, READ).await?;
+                if (index, round) == (0, 0) {
                     has_read.send_replace(true);
-                    until("others go on", || async { number(&session, READ).await > n }).await;
-                } else if (own + round).is_multiple_of(5) {
+                    wait_until("others go on", || async { query_i64(&session, READ).await > n })
+                        .await;
+                } else if (index + round).is_multiple_of(5) {
                     RUNTIME.sleep(TTL * 2).await;
                 }
                 let write = format!("UPDATE counter SET n = {} RETURNING n", n + 1);
-                fenced(&session, level, token, &write).await
+                run_transaction(&session, level, token, &write).await
             };
+
             match work.await {
                 Ok(_) => commits += 1,
                 Err(error) => {
@@ -72,15 +82,17 @@ async fn increment(locks: &dyn LockBackend, url: &str, level: &str, fence: bool)
         }
         commits
     };
-    let commits: i64 = join_all((0..4).map(locker)).await.iter().sum();
-    (commits, commits - number(&session(url).await, READ).await)
+
+    let commits: i64 = join_all((0..4).map(worker)).await.iter().sum();
+    (commits, commits - query_i64(&session(url).await, READ).await)
 }
 
-async fn only_the_fence_loses_nothing(locks: &dyn LockBackend, url: &str) {
+async fn assert_only_fence_prevents_lost_updates(locks: &dyn LockBackend, url: &str) {
     for level in LEVELS {
         let (commits, lost) = increment(locks, url, level, true).await;
         assert!(commits > 0 && lost == 0, "{level}: {lost} of {commits} are lost");
     }
+
     let (commits, lost) = increment(locks, url, LEVELS[0], false).await;
     assert!(lost > 0, "all of {commits} are there without the fence");
 }
@@ -88,15 +100,16 @@ async fn only_the_fence_loses_nothing(locks: &dyn LockBackend, url: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_update_is_lost_with_the_tokens_of_postgres() {
     let url = Database::new().url();
-    only_the_fence_loses_nothing(&connect(&url).await, &url).await;
+    assert_only_fence_prevents_lost_updates(&connect(&url).await, &url).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_update_is_lost_with_the_tokens_of_redis() {
-    let (url, redis) = (Database::new().url(), RedisServer::start());
-    run(&url, FENCE_SQL).await;
+    let url = Database::new().url();
+    let redis = RedisServer::start();
+    execute(&url, FENCE_SQL).await;
     let locks = RedisBackend::builder(redis.url()).response_timeout(LONG).without_quarantine();
-    only_the_fence_loses_nothing(&locks.connect().await.unwrap(), &url).await;
+    assert_only_fence_prevents_lost_updates(&locks.connect().await.unwrap(), &url).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,5 +117,5 @@ async fn no_update_is_lost_with_the_tokens_of_redis() {
 async fn no_update_is_lost_behind_pgbouncer() {
     let server = PostgresServer::start();
     let pooler = Pooler::in_front_of(&server);
-    only_the_fence_loses_nothing(&connect(pooler.url()).await, &pooler.url()).await;
+    assert_only_fence_prevents_lost_updates(&connect(pooler.url()).await, &pooler.url()).await;
 }

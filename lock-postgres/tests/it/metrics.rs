@@ -3,7 +3,7 @@
 use leasehold::Runtime;
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use crate::support::{Database, RUNTIME, SECOND, patient, run, until};
+use crate::support::{Database, RUNTIME, SECOND, execute, lenient_config, wait_until};
 
 #[tokio::test]
 async fn quarantine_gauge_resets_when_backend_is_idle_or_dropped() {
@@ -19,19 +19,19 @@ async fn quarantine_gauge_resets_when_backend_is_idle_or_dropped() {
 
     // The backend's task must run on this thread, which has the recorder.
     let url = Database::new().url();
-    let backend = patient(&url).runtime(Runtime::tokio()).connect().await.unwrap();
+    let backend = lenient_config(&url).runtime(Runtime::tokio()).connect().await.unwrap();
 
-    run(&url, "UPDATE leasehold.meta SET closed_until = leasehold.clock() + 600000000").await;
+    execute(&url, "UPDATE leasehold.meta SET closed_until = leasehold.clock() + 600000000").await;
     backend.health().await.unwrap();
     assert!(seconds_left() > 300.0);
 
     // The backend disconnects at the first sweep after 20 s without a call.
     RUNTIME.sleep(SECOND * 20).await;
-    until("the idle backend resets the gauge", || async { seconds_left() == 0.0 }).await;
+    wait_until("the idle backend resets the gauge", || async { seconds_left() == 0.0 }).await;
 
     backend.health().await.unwrap();
     assert!(seconds_left() > 300.0);
 
     drop(backend);
-    until("the dropped backend resets the gauge", || async { seconds_left() == 0.0 }).await;
+    wait_until("the dropped backend resets the gauge", || async { seconds_left() == 0.0 }).await;
 }

@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers that the tests share.
 
 use std::{
     sync::{
@@ -17,18 +17,18 @@ use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, Relay};
 use tokio_postgres::{Client, NoTls};
 
-/// Longer than anything takes on a busy machine.
+/// A timeout that no operation reaches, even on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(Runtime::tokio);
 
-/// Held by each test that keeps the processors busy, so that none spoils the deadlines of another.
-pub(crate) static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// Serializes the CPU-heavy tests, so that they don't make each other miss deadlines.
+pub(crate) static CPU_HEAVY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// A name that no other test has, for a database or a role.
-pub(crate) fn unique(kind: &str) -> String {
+pub(crate) fn unique_name(kind: &str) -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     format!("{kind}_{}", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
@@ -44,7 +44,7 @@ impl Database {
     }
 
     pub(crate) fn with(options: &str) -> Self {
-        let name = unique("database");
+        let name = unique_name("database");
         PostgresServer::shared().sql(&format!("CREATE DATABASE {name} {options}"));
         Self { name }
     }
@@ -62,24 +62,24 @@ impl Database {
     }
 }
 
-/// A role that can log in, and nothing else.
+/// Creates a role that can log in, but has no other privileges.
 pub(crate) fn new_user() -> String {
-    let user = unique("user");
+    let user = unique_name("user");
     PostgresServer::shared().sql(&format!("CREATE ROLE {user} LOGIN"));
     user
 }
 
-/// The defaults, but a busy machine is no fault.
-pub(crate) fn patient(url: impl Into<String>) -> PostgresConfig {
+/// The default configuration, with timeouts that tolerate a busy machine.
+pub(crate) fn lenient_config(url: impl Into<String>) -> PostgresConfig {
     PostgresBackend::builder(url).response_timeout(LONG).connection_timeout(LONG)
 }
 
 pub(crate) async fn connect(url: impl Into<String>) -> PostgresBackend {
-    patient(url).connect().await.unwrap()
+    lenient_config(url).connect().await.unwrap()
 }
 
 /// A locker with its own connection, and the default settings.
-pub(crate) async fn process(url: impl Into<String>) -> Locker {
+pub(crate) async fn connect_locker(url: impl Into<String>) -> Locker {
     Locker::new(PostgresBackend::connect(url).await.unwrap())
 }
 
@@ -90,11 +90,11 @@ pub(crate) async fn session(url: &str) -> Client {
     client
 }
 
-pub(crate) async fn run(url: &str, sql: &str) {
+pub(crate) async fn execute(url: &str, sql: &str) {
     session(url).await.batch_execute(sql).await.unwrap();
 }
 
-pub(crate) async fn number(session: &Client, sql: &str) -> i64 {
+pub(crate) async fn query_i64(session: &Client, sql: &str) -> i64 {
     session.query_typed(sql, &[]).await.unwrap()[0].get(0)
 }
 
@@ -102,29 +102,33 @@ pub(crate) fn request(key: &str, ttl: Duration) -> AcquireRequest {
     AcquireRequest::new(LockKey::new(key).unwrap(), RUNTIME.lease_id(), Ttl::new(ttl).unwrap())
 }
 
-pub(crate) async fn granted(backend: &PostgresBackend, request: &AcquireRequest) -> Grant {
+pub(crate) async fn expect_granted(backend: &PostgresBackend, request: &AcquireRequest) -> Grant {
     match backend.try_acquire(request).await.unwrap() {
         TryAcquire::Granted(grant) => grant,
         TryAcquire::Held(held) => panic!("{} is not granted: {held}", request.key()),
     }
 }
 
-/// Waits until something is true of a server, which tells nobody when it becomes so.
-pub(crate) async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
-    let limit = RUNTIME.now() + LONG;
-    while !is_so().await {
-        assert!(RUNTIME.now() < limit, "{what}: not within {LONG:?}");
+/// Polls `condition` until it holds, and panics after [`LONG`].
+pub(crate) async fn wait_until<F: Future<Output = bool>>(
+    description: &str,
+    condition: impl Fn() -> F,
+) {
+    let deadline = RUNTIME.now() + LONG;
+    while !condition().await {
+        assert!(RUNTIME.now() < deadline, "{description}: not within {LONG:?}");
         RUNTIME.sleep(Duration::from_millis(20)).await;
     }
 }
 
-pub(crate) async fn until_waiters(backend: &PostgresBackend, key: &LockKey, count: usize) {
-    let are_there =
-        || async { backend.inspect(key).await.is_ok_and(|it| it.waiters.len() == count) };
-    until("the waiters are in the queue", are_there).await;
+pub(crate) async fn wait_for_waiters(backend: &PostgresBackend, key: &LockKey, count: usize) {
+    let are_queued =
+        || async { backend.inspect(key).await.is_ok_and(|state| state.waiters.len() == count) };
+    wait_until("the waiters are in the queue", are_queued).await;
 }
 
-pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+/// Awaits `future`, and panics after [`LONG`].
+pub(crate) async fn expect_in_time<T>(description: &str, future: impl Future<Output = T>) -> T {
     let outcome = timeout_at(RUNTIME.clock(), RUNTIME.now() + LONG, Box::pin(future)).await;
-    outcome.unwrap_or_else(|| panic!("{what}: not within {LONG:?}"))
+    outcome.unwrap_or_else(|| panic!("{description}: not within {LONG:?}"))
 }

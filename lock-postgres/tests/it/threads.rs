@@ -1,4 +1,4 @@
-//! The façade's cases of threads and of futures that are left, on PostgreSQL.
+//! Runs the `Locker` cases for threads and abandoned futures on PostgreSQL.
 
 #[path = "../../../lock-api/tests/it/threads/cases.rs"]
 mod cases;

@@ -1,17 +1,18 @@
-//! Servers with TLS, as hosted services set them up.
+//! Tests TLS and client certificates, configured as on hosted services.
 
 #[cfg(not(feature = "__tls"))]
 #[test]
-fn tls_is_refused_with_the_name_of_its_feature() {
-    let error =
-        crate::support::patient("postgres://127.0.0.1?sslmode=require").validate().unwrap_err();
+fn tls_without_feature_is_rejected_with_feature_names() {
+    let error = crate::support::lenient_config("postgres://127.0.0.1?sslmode=require")
+        .validate()
+        .unwrap_err();
     assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
     assert!(error.to_string().contains("feature `tls`"), "{error}");
     assert!(error.to_string().contains("`tls-aws-lc-rs`"), "{error}");
 }
 
 #[cfg(feature = "__tls")]
-mod with_the_feature {
+mod enabled {
     use std::{fs, process::Command, thread};
 
     use leasehold::{ErrorKind, LockBackend as _, Runtime};
@@ -23,12 +24,12 @@ mod with_the_feature {
     use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
     use crate::{
-        login::with_variables,
-        support::{LONG, granted, patient, request, until},
+        auth::with_variables,
+        support::{LONG, expect_granted, lenient_config, request, wait_until},
     };
 
-    /// Shows `identity`, and trusts clients of `authority`. Also returns the file with that.
-    fn secured(identity: &Identity, authority: &str, rules: &str) -> (PostgresServer, String) {
+    /// Starts a server that presents `identity` and trusts `authority`. Also returns the CA file.
+    fn tls_server(identity: &Identity, authority: &str, rules: &str) -> (PostgresServer, String) {
         let mut server = PostgresServer::start();
         let root = server.write("root.crt", authority).display().to_string();
         server.sql("ALTER ROLE postgres PASSWORD 'p@ss'");
@@ -41,31 +42,37 @@ mod with_the_feature {
         (server, root)
     }
 
-    async fn is_denied(config: PostgresConfig, words: &str) {
+    async fn assert_denied(config: PostgresConfig, expected: &str) {
         let error = config.connect().await.unwrap_err();
-        assert!(error.kind() == ErrorKind::Denied && error.to_string().contains(words), "{error}");
+        assert!(
+            error.kind() == ErrorKind::Denied && error.to_string().contains(expected),
+            "{error}"
+        );
     }
 
-    /// What the preflight says of the encryption.
-    async fn note(config: PostgresConfig) -> String {
+    /// Returns the reason of the preflight's finding on encryption, or an empty string.
+    async fn encryption_finding(config: PostgresConfig) -> String {
         let found = config.preflight().await.unwrap().into_iter();
-        found.filter(|it| it.check == "encryption").map(|it| it.reason).collect()
+        found
+            .filter(|finding| finding.check == "encryption")
+            .map(|finding| finding.reason)
+            .collect()
     }
 
     const UNVERIFIED: &str = "TLS is used, but the server is not verified";
-    const CLEAR: &str = "the connection is in clear text";
+    const PLAINTEXT: &str = "the connection is in clear text";
 
     #[cfg(feature = "__slow_tests")]
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_stall_of_commits_holds_no_second_connection_of_a_fleet_and_costs_no_lock() {
-        use crate::support::{BUSY, RUNTIME, SECOND, process};
+    async fn stalled_commits_keep_fleets_locks_without_extra_sessions() {
+        use crate::support::{CPU_HEAVY, RUNTIME, SECOND, connect_locker};
 
         const FLEET: usize = 10;
-        let _alone = BUSY.lock().await;
+        let _exclusive = CPU_HEAVY.lock().await;
         let authority = Authority::default();
         let rules = "local all all trust\nhost all all 127.0.0.1/32 trust";
         let (server, root) =
-            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+            tls_server(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
         let relay = leasehold_test_servers::Relay::to_port(server.port());
         let port = relay.port();
         let url =
@@ -81,7 +88,7 @@ mod with_the_feature {
 
         let mut fleet = Vec::new();
         for number in 0..FLEET {
-            let locker = process(&url).await;
+            let locker = connect_locker(&url).await;
             let kept = locker.lock(format!("kept:{number}")).keep_alive().await.unwrap();
             fleet.push((locker, kept));
         }
@@ -89,7 +96,7 @@ mod with_the_feature {
         set_standby("absent");
         RUNTIME.sleep(SECOND).await;
         let began = RUNTIME.now();
-        let dials_before = relay.connections();
+        let connections_before = relay.connections();
         let read = |(locker, _): &(leasehold::Locker, _)| tokio::spawn(locker.read("k").wait(LONG));
         let readers: Vec<_> = fleet.iter().map(read).collect();
         let mut sessions = Vec::new();
@@ -97,11 +104,13 @@ mod with_the_feature {
             RUNTIME.sleep(SECOND).await;
             sessions.push(count_sessions("application_name = 'leasehold'"));
         }
+
         assert_eq!(count_sessions("wait_event = 'SyncRep'"), FLEET);
         sessions.sort_unstable();
         assert_eq!(sessions[sessions.len() / 2], FLEET, "{sessions:?}");
+        // Each backend opens at most one probe connection every 4 s.
         let probes = usize::try_from(RUNTIME.now().since(began).as_secs() / 4 + 1).unwrap();
-        assert!(relay.connections() - dials_before <= FLEET * probes);
+        assert!(relay.connections() - connections_before <= FLEET * probes);
 
         set_standby("");
         for reader in readers {
@@ -117,21 +126,21 @@ mod with_the_feature {
 
         use crate::{
             hangs::main_sessions,
-            support::{BUSY, RUNTIME, SECOND, process},
+            support::{CPU_HEAVY, RUNTIME, SECOND, connect_locker},
         };
 
         const FLEET: usize = 40;
-        let _alone = BUSY.lock().await;
+        let _exclusive = CPU_HEAVY.lock().await;
         let authority = Authority::default();
         let rules = "host all all 127.0.0.1/32 trust";
         let (server, root) =
-            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+            tls_server(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
         let url = format!("{}?sslmode=require&sslrootcert={root}", server.url());
 
         let mut fleet = Vec::new();
         let mut guards = Vec::new();
         for host in 0..FLEET {
-            let locker = process(&url).await;
+            let locker = connect_locker(&url).await;
             let hold = |key| locker.lock(format!("kept:{host}:{key}")).keep_alive().acquire();
             guards.extend(try_join_all((0..8).map(hold)).await.unwrap());
             fleet.push(locker);
@@ -157,50 +166,62 @@ mod with_the_feature {
     }
 
     #[tokio::test]
-    async fn the_certificate_its_name_and_the_password_are_all_checked() {
+    async fn issuer_hostname_and_password_are_verified() {
         let authority = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 scram-sha-256";
         let (server, root) =
-            secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
+            tls_server(&authority.issue(&["localhost"]), &authority.certificate, rules);
         let port = server.port();
         let url = |login: &str, host: &str| format!("postgres://{login}@{host}:{port}/postgres");
-        let (good, other_name) =
-            (url("postgres:p%40ss", "localhost"), url("postgres:p%40ss", "127.0.0.1"));
-        let trusting = |url| patient(url).root_certificate(authority.certificate.clone());
+        let valid = url("postgres:p%40ss", "localhost");
+        let other_name = url("postgres:p%40ss", "127.0.0.1");
+        let trusting = |url| lenient_config(url).root_certificate(authority.certificate.clone());
         let in_url =
-            format!("{good}?sslmode=verify-full&channel_binding=require&sslrootcert={root}");
-        for (key, config) in [("a", trusting(good.clone()).listen(&good)), ("b", patient(in_url))] {
-            granted(&config.connect().await.unwrap(), &request(key, LONG)).await;
+            format!("{valid}?sslmode=verify-full&channel_binding=require&sslrootcert={root}");
+
+        for (key, config) in
+            [("a", trusting(valid.clone()).listen(&valid)), ("b", lenient_config(in_url))]
+        {
+            expect_granted(&config.connect().await.unwrap(), &request(key, LONG)).await;
         }
-        let stranger = Authority::default().certificate;
-        for (config, words) in [
-            (patient(format!("{good}?sslmode=disable")), "no encryption -> for TLS, put"),
-            (patient(format!("{good}?sslmode=require")), "UnknownIssuer -> give"),
-            (patient(format!("{good}?sslmode=verify-ca")), "`sslmode=no-verify`"),
-            (patient(format!("{good}?sslmode=verify-ca")).root_certificate(&*stranger), "Unknown"),
-            (patient(format!("{good}?sslmode=prefer")).root_certificate(stranger), "UnknownIssuer"),
-            (with_variables(&good, &[("PGSSLMODE", "verify-full")]), "UnknownIssuer"),
+
+        let other_ca = Authority::default().certificate;
+        for (config, expected) in [
+            (lenient_config(format!("{valid}?sslmode=disable")), "no encryption -> for TLS, put"),
+            (lenient_config(format!("{valid}?sslmode=require")), "UnknownIssuer -> give"),
+            (lenient_config(format!("{valid}?sslmode=verify-ca")), "`sslmode=no-verify`"),
+            (
+                lenient_config(format!("{valid}?sslmode=verify-ca")).root_certificate(&*other_ca),
+                "Unknown",
+            ),
+            (
+                lenient_config(format!("{valid}?sslmode=prefer")).root_certificate(other_ca),
+                "UnknownIssuer",
+            ),
+            (with_variables(&valid, &[("PGSSLMODE", "verify-full")]), "UnknownIssuer"),
             (trusting(other_name.clone()), "not valid for name"),
             (trusting(url("postgres:wrong", "localhost")), "password authentication failed"),
             (trusting(url("postgres", "localhost")), "password missing"),
         ] {
-            is_denied(config, words).await;
+            assert_denied(config, expected).await;
         }
+
         for (config, expected) in [
-            (patient(&good), UNVERIFIED),
-            (patient(format!("{good}?sslmode=no-verify")), UNVERIFIED),
-            (with_variables(&good, &[("PGSSLMODE", "require")]), UNVERIFIED),
-            (with_variables(&good, &[("PGSSLROOTCERT", &root)]), ""),
-            (patient(format!("{other_name}?sslmode=verify-ca&sslrootcert={root}")), ""),
+            (lenient_config(&valid), UNVERIFIED),
+            (lenient_config(format!("{valid}?sslmode=no-verify")), UNVERIFIED),
+            (with_variables(&valid, &[("PGSSLMODE", "require")]), UNVERIFIED),
+            (with_variables(&valid, &[("PGSSLROOTCERT", &root)]), ""),
+            (lenient_config(format!("{other_name}?sslmode=verify-ca&sslrootcert={root}")), ""),
         ] {
-            assert_eq!(note(config).await, expected);
+            assert_eq!(encryption_finding(config).await, expected);
         }
-        let error = patient(good).root_certificate("no pem").validate().unwrap_err();
+
+        let error = lenient_config(valid).root_certificate("no pem").validate().unwrap_err();
         assert_eq!(error.argument(), Some("root_certificate"));
     }
 
-    /// A value as sqlx writes it into a url.
-    fn as_by_sqlx(value: &str) -> String {
+    /// Encodes a value as sqlx does in a URL.
+    fn sqlx_encode(value: &str) -> String {
         utf8_percent_encode(value, NON_ALPHANUMERIC)
             .to_string()
             .replace("%20", "+")
@@ -208,25 +229,27 @@ mod with_the_feature {
     }
 
     #[tokio::test]
-    async fn every_spelling_of_an_option_verifies_as_much() {
+    async fn every_spelling_of_tls_options_verifies_the_server() {
         let authority = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
         let (server, root) =
-            secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
-        let (own, port) = (authority.issue(&["shop"]), server.port());
-        let [certificate, key] = [("crt", &own.certificate), ("key", &own.key)]
+            tls_server(&authority.issue(&["localhost"]), &authority.certificate, rules);
+
+        let identity = authority.issue(&["shop"]);
+        let port = server.port();
+        let [certificate, key] = [("crt", &identity.certificate), ("key", &identity.key)]
             .map(|(name, pem)| server.write(name, pem).display().to_string());
-        let [root_file, own_pem, key_pem] =
-            [&format!("file: {root}"), &own.certificate, &own.key].map(|it| as_by_sqlx(it));
-        let (url, files) = (
-            format!("postgres://postgres@HOST:{port}/postgres"),
-            format!("ssl-cert={certificate}&ssl-key={key}"),
-        );
+        let [root_file, certificate_pem, key_pem] =
+            [&format!("file: {root}"), &identity.certificate, &identity.key]
+                .map(|value| sqlx_encode(value));
+        let url = format!("postgres://postgres@HOST:{port}/postgres");
+        let files = format!("ssl-cert={certificate}&ssl-key={key}");
+
         for address in [
             format!("{url}?ssl-mode=verify-full&ssl-root-cert={root}&{files}"),
             format!("{url}?ssl-ca={root}&{files}"),
             format!(
-                "{url}?sslmode=verify-full&sslrootcert={root_file}&sslcert={own_pem}&\
+                "{url}?sslmode=verify-full&sslrootcert={root_file}&sslcert={certificate_pem}&\
                  sslkey={key_pem}&statement-cache-capacity=100"
             ),
             format!(
@@ -234,8 +257,15 @@ mod with_the_feature {
                  sslcert={certificate} sslkey={key}"
             ),
         ] {
-            assert_eq!(note(patient(address.replace("HOST", "localhost"))).await, "");
-            is_denied(patient(address.replace("HOST", "127.0.0.1")), "not valid for name").await;
+            assert_eq!(
+                encryption_finding(lenient_config(address.replace("HOST", "localhost"))).await,
+                ""
+            );
+            assert_denied(
+                lenient_config(address.replace("HOST", "127.0.0.1")),
+                "not valid for name",
+            )
+            .await;
         }
     }
 
@@ -243,7 +273,8 @@ mod with_the_feature {
     async fn pgsslcert_and_pgsslkey_supply_the_client_certificate() {
         let authority = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
-        let (server, _) = secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
+        let (server, _) =
+            tls_server(&authority.issue(&["localhost"]), &authority.certificate, rules);
         let url = server.url();
         let client = authority.issue(&["shop"]);
         let certificate = server.write("crt", &client.certificate).display().to_string();
@@ -261,71 +292,93 @@ mod with_the_feature {
         let setting = |name: &str| (name == "CLIENT_CERTIFICATE").then(|| certificate.clone());
         config(&url, "/no/such").variables(setting).unwrap().connect().await.unwrap();
 
-        is_denied(config(&url, "/no/such"), "valid client certificate").await;
+        assert_denied(config(&url, "/no/such"), "valid client certificate").await;
     }
 
     #[tokio::test]
-    async fn clear_text_after_a_failed_handshake_is_a_warning_and_a_refusal_has_the_remedy() {
-        let own = Identity::self_signed(2100);
-        let (mut server, _) = secured(&own, &own.certificate, "host all all 127.0.0.1/32 trust");
+    async fn failed_handshake_warns_or_fails_depending_on_sslmode() {
+        let identity = Identity::self_signed(2100);
+        let (mut server, _) =
+            tls_server(&identity, &identity.certificate, "host all all 127.0.0.1/32 trust");
         server.sql("ALTER SYSTEM SET ssl_ecdh_curve = 'secp521r1'");
         server.restart();
-        let found = patient(server.url()).preflight().await.unwrap().remove(0);
+
+        let found = lenient_config(server.url()).preflight().await.unwrap().remove(0);
         assert_eq!((found.check, found.severity), ("encryption", Severity::Warn));
         assert!(found.reason.contains("goes on in clear text"), "{found}");
-        let insisting = patient(format!("{}?sslmode=no-verify", server.url()));
-        let error = insisting.connect().await.unwrap_err();
+
+        let strict = lenient_config(format!("{}?sslmode=no-verify", server.url()));
+        let error = strict.connect().await.unwrap_err();
         assert!(error.to_string().contains("-> give the server a key of the type"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_server_without_tls_is_used_only_if_nothing_asks_for_it() {
+    async fn server_without_tls_is_denied_if_tls_is_required() {
         let url = PostgresServer::shared().url();
-        assert_eq!(note(patient(&url)).await, CLEAR);
+        assert_eq!(encryption_finding(lenient_config(&url)).await, PLAINTEXT);
+
         for config in [
-            patient(format!("{url}?sslmode=require")),
-            patient(format!("{url}?sslmode=no-verify")),
-            patient(format!("{url}?ssl=true")),
+            lenient_config(format!("{url}?sslmode=require")),
+            lenient_config(format!("{url}?sslmode=no-verify")),
+            lenient_config(format!("{url}?ssl=true")),
             with_variables(&url, &[("PGSSLMODE", "require")]),
         ] {
-            is_denied(config, "server does not support TLS").await;
+            assert_denied(config, "server does not support TLS").await;
         }
     }
 
     #[tokio::test]
     async fn without_sslmode_tls_is_used_where_it_is_offered_and_allowed() {
-        let own = Identity::self_signed(2100);
+        let identity = Identity::self_signed(2100);
         let rules =
             "host postgres all 127.0.0.1/32 trust\nhostnossl template1 all 127.0.0.1/32 trust";
-        let (server, root) = secured(&own, &own.certificate, rules);
-        assert_eq!(note(patient(server.url())).await, UNVERIFIED);
-        assert_eq!(note(patient(server.url_of("postgres", "template1"))).await, CLEAR);
-        // As from `openssl req -x509`, which the manual of PostgreSQL suggests.
-        assert_eq!(note(patient(format!("{}?sslrootcert={root}", server.url()))).await, "");
+        let (server, root) = tls_server(&identity, &identity.certificate, rules);
+
+        assert_eq!(encryption_finding(lenient_config(server.url())).await, UNVERIFIED);
+        assert_eq!(
+            encryption_finding(lenient_config(server.url_of("postgres", "template1"))).await,
+            PLAINTEXT
+        );
+
+        // The certificate is its own root, as with the `openssl req -x509` of PostgreSQL's manual.
+        assert_eq!(
+            encryption_finding(lenient_config(format!("{}?sslrootcert={root}", server.url())))
+                .await,
+            ""
+        );
 
         let expired = Identity::self_signed(2001);
-        let (server, root) = secured(&expired, &expired.certificate, rules);
-        is_denied(patient(format!("{}?sslrootcert={root}", server.url())), "expired").await;
+        let (server, root) = tls_server(&expired, &expired.certificate, rules);
+        assert_denied(lenient_config(format!("{}?sslrootcert={root}", server.url())), "expired")
+            .await;
     }
 
     #[tokio::test]
-    async fn a_client_certificate_is_shown_and_its_files_can_be_renewed() {
+    async fn client_certificate_is_presented_and_reloaded() {
         let authority = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
-        let (server, _) = secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
-        let (own, foreign) = (authority.issue(&["shop"]), Authority::default().issue(&["shop"]));
-        is_denied(patient(server.url()), "add `sslcert=FILE&sslkey=FILE`").await;
-        let showing = |key: &str| patient(server.url()).client_certificate(&*own.certificate, key);
-        showing(&own.key).connect().await.unwrap();
-        assert_eq!(showing(&foreign.key).validate().unwrap_err().argument(), Some("client_key"));
+        let (server, _) =
+            tls_server(&authority.issue(&["localhost"]), &authority.certificate, rules);
+        let identity = authority.issue(&["shop"]);
+        let foreign = Authority::default().issue(&["shop"]);
 
-        let write =
-            |it: &Identity| [server.write("crt", &it.certificate), server.write("key", &it.key)];
+        assert_denied(lenient_config(server.url()), "add `sslcert=FILE&sslkey=FILE`").await;
+
+        let with_key = |key: &str| {
+            lenient_config(server.url()).client_certificate(&*identity.certificate, key)
+        };
+        with_key(&identity.key).connect().await.unwrap();
+        assert_eq!(with_key(&foreign.key).validate().unwrap_err().argument(), Some("client_key"));
+
+        let write = |identity: &Identity| {
+            [server.write("crt", &identity.certificate), server.write("key", &identity.key)]
+        };
         let [certificate, key] = write(&foreign).map(|file| file.display().to_string());
-        let config = patient(format!("{}?sslcert={certificate}&sslkey={key}", server.url()));
+        let config = lenient_config(format!("{}?sslcert={certificate}&sslkey={key}", server.url()));
         let backend = config.connect_lazy().unwrap();
         backend.health().await.unwrap_err();
-        write(&own);
+
+        write(&identity);
         backend.health().await.unwrap();
     }
 
@@ -333,13 +386,14 @@ mod with_the_feature {
     async fn lease_survives_rotation_of_root_certificate() {
         let old_ca = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 trust";
-        let (mut server, root) = secured(&old_ca.issue(&["127.0.0.1"]), &old_ca.certificate, rules);
+        let (mut server, root) =
+            tls_server(&old_ca.issue(&["127.0.0.1"]), &old_ca.certificate, rules);
         let backends = [
-            patient(format!("{}?sslrootcert={root}", server.url())).connect().await.unwrap(),
-            patient(server.url()).root_certificate(&*root).connect().await.unwrap(),
+            lenient_config(format!("{}?sslrootcert={root}", server.url())).connect().await.unwrap(),
+            lenient_config(server.url()).root_certificate(&*root).connect().await.unwrap(),
         ];
         let held = request("a", LONG * 4);
-        granted(&backends[0], &held).await;
+        expect_granted(&backends[0], &held).await;
 
         let new_ca = Authority::default();
         let identity = new_ca.issue(&["127.0.0.1"]);
@@ -349,7 +403,7 @@ mod with_the_feature {
         server.restart();
 
         for backend in &backends {
-            until("the backend reconnects", || async { backend.health().await.is_ok() }).await;
+            wait_until("the backend reconnects", || async { backend.health().await.is_ok() }).await;
             backend.extend(held.key(), held.id(), held.ttl()).await.unwrap().or_lost().unwrap();
         }
     }
@@ -361,7 +415,7 @@ mod with_the_feature {
         let other = &*Authority::default().certificate;
         let malformed = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let rules = "hostssl all all 127.0.0.1/32 trust";
-        let (server, root) = secured(&authority.issue(&["127.0.0.1"]), trusted, rules);
+        let (server, root) = tls_server(&authority.issue(&["127.0.0.1"]), trusted, rules);
 
         for (first, later, expected) in [
             (trusted, None, Ok(())),
@@ -371,7 +425,8 @@ mod with_the_feature {
             (trusted, Some(other), Err(ErrorKind::Denied)),
         ] {
             fs::write(&root, first).unwrap();
-            let backend = patient(server.url()).root_certificate(&*root).connect_lazy().unwrap();
+            let backend =
+                lenient_config(server.url()).root_certificate(&*root).connect_lazy().unwrap();
 
             match later {
                 Some(content) => fs::write(&root, content).unwrap(),
@@ -387,7 +442,7 @@ mod with_the_feature {
         let authority = Authority::default();
         let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
         let (server, root) =
-            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+            tls_server(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
         let client = authority.issue(&["shop"]);
 
         let mut url = format!("{}?sslmode=verify-full", server.url());
@@ -406,7 +461,8 @@ mod with_the_feature {
         let (sender, connected) = std::sync::mpsc::channel();
         thread::spawn(move || {
             let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let connecting = async { patient(url).runtime(Runtime::tokio()).connect().await };
+            let connecting =
+                async { lenient_config(url).runtime(Runtime::tokio()).connect().await };
             sender.send(executor.unwrap().block_on(connecting)).unwrap();
         });
         connected.recv_timeout(LONG).expect("connecting must not block").unwrap();

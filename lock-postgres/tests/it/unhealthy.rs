@@ -1,10 +1,10 @@
-//! How many connections a process opens to an unhealthy server, and that locks resume afterwards.
+//! Tests the rate of connection attempts to an unhealthy server, and that locks resume afterwards.
 
 use std::thread;
 
 use leasehold_test_servers::{PostgresServer, Relay};
 
-use crate::support::{LONG, RUNTIME, SECOND, process};
+use crate::support::{LONG, RUNTIME, SECOND, connect_locker};
 
 struct State {
     name: &'static str,
@@ -28,8 +28,8 @@ const STATES: [State; 6] = [
         name: "busy",
         max_rate: 0.25,
         max_burst: 3.0,
-        enter: |server| wait_for_standby(server, "absent"),
-        leave: |server| wait_for_standby(server, ""),
+        enter: |server| set_synchronous_standby(server, "absent"),
+        leave: |server| set_synchronous_standby(server, ""),
     },
     State {
         name: "starting",
@@ -61,7 +61,7 @@ const STATES: [State; 6] = [
     },
 ];
 
-fn wait_for_standby(server: &PostgresServer, name: &str) {
+fn set_synchronous_standby(server: &PostgresServer, name: &str) {
     server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
     server.sql("SELECT pg_reload_conf()");
 }
@@ -88,14 +88,15 @@ fn alter_user(server: &PostgresServer, change: &str) {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn check(state: &State) {
+async fn assert_bounded_rate_and_recovery(state: &State) {
     let name = state.name;
     let server = PostgresServer::start_with(&["hot_standby=off", "password_encryption=md5"]);
     server.write("data/pg_hba.conf", "local all shop md5\nhost all postgres all trust");
     server.sql("SELECT pg_reload_conf()");
     server.sql("CREATE ROLE shop LOGIN PASSWORD 'secret'; GRANT ALL ON DATABASE postgres TO shop");
+
     let relay = Relay::to_postgres(&server, "postgres");
-    let locker = process(relay.url().replace("postgres@", "shop:secret@")).await;
+    let locker = connect_locker(relay.url().replace("postgres@", "shop:secret@")).await;
     let guard = locker.lock("kept").ttl(LONG * 4).keep_alive().await.unwrap();
 
     (state.enter)(&server);
@@ -118,10 +119,10 @@ async fn check(state: &State) {
 }
 
 #[test]
-fn the_connection_rate_is_bounded_in_every_unhealthy_state_and_locks_resume() {
+fn connection_rate_is_bounded_and_locks_resume_in_every_state() {
     thread::scope(|scope| {
         for state in &STATES {
-            scope.spawn(|| check(state));
+            scope.spawn(|| assert_bounded_rate_and_recovery(state));
         }
     });
 }

@@ -11,7 +11,8 @@ use leasehold_test_servers::{PostgresServer, postgres::Pooler};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    LONG, SECOND, connect, patient, request, session, soon, until, until_waiters,
+    LONG, SECOND, connect, expect_in_time, lenient_config, request, session, wait_for_waiters,
+    wait_until,
 };
 
 /// A server on which the role `shop` owns the schema, and the users `v1` to `v3` are its members.
@@ -54,7 +55,7 @@ impl TestEnv {
 
     async fn connect_locker(&self) -> Locker {
         let user = Arc::clone(&self.user);
-        let config = patient(&self.url).credentials(move || {
+        let config = lenient_config(&self.url).credentials(move || {
             let credentials = Credentials::new(*user.lock().unwrap(), "unused");
             async { Result::<_>::Ok(credentials) }
         });
@@ -87,7 +88,7 @@ impl CountingJob {
     /// Waits for two runs, since the first may have acquired its lock before this call.
     async fn wait_for_new_run(&self) {
         let target = self.runs.load(Ordering::SeqCst) + 2;
-        until("the job runs again", || async {
+        wait_until("the job runs again", || async {
             assert!(!self.task.is_finished(), "the job has ended");
             self.runs.load(Ordering::SeqCst) >= target
         })
@@ -102,7 +103,7 @@ async fn assert_job_and_follower_survive(env: &TestEnv, rotations: &[(&'static s
     // Each has its own connection, so that neither reconnects for the other.
     let job = CountingJob::spawn(&env.connect_locker().await);
     let follower = tokio::spawn(env.connect_locker().await.election("relay").lead(async |_| ()));
-    until_waiters(&admin, &LockKey::new("relay").unwrap(), 1).await;
+    wait_for_waiters(&admin, &LockKey::new("relay").unwrap(), 1).await;
 
     for (next_user, retire_old_user) in rotations {
         env.provide(next_user);
@@ -111,7 +112,7 @@ async fn assert_job_and_follower_survive(env: &TestEnv, rotations: &[(&'static s
     }
 
     drop(leader);
-    soon("the follower is elected", follower).await.unwrap().unwrap();
+    expect_in_time("the follower is elected", follower).await.unwrap().unwrap();
 }
 
 const ROTATIONS: [(&str, &str); 2] = [("v2", "DROP ROLE v1"), ("v3", "REVOKE shop FROM v2")];
@@ -162,7 +163,7 @@ async fn job_waits_for_late_credentials_behind_pgbouncer() {
     let rejections = || env.server.log().matches("invalid role OID").count();
     let before = rejections();
     let job = CountingJob::spawn(&locker);
-    until("the job is rejected", || async { rejections() > before }).await;
+    wait_until("the job is rejected", || async { rejections() > before }).await;
 
     env.provide("v2");
     job.wait_for_new_run().await;
@@ -209,11 +210,11 @@ async fn assert_missing_privilege_ends_job_and_election(env: &TestEnv) {
 
         env.server.sql(revocation);
         let job = CountingJob::spawn(&worker);
-        let error = soon("the job ends", job.task).await.unwrap().unwrap_err();
+        let error = expect_in_time("the job ends", job.task).await.unwrap().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied, "{revocation}: {error}");
 
         let election = candidate.election("relay").lead(async |_| ());
-        let error = soon("the election ends", election).await.unwrap_err();
+        let error = expect_in_time("the election ends", election).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied, "{revocation}: {error}");
     }
 }

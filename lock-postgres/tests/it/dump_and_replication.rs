@@ -1,4 +1,4 @@
-//! Dumps and logical replication.
+//! Tests databases that were copied by a dump or by logical replication.
 
 use leasehold::{LockBackend as _, Runtime, Timestamp, backend::Acquire};
 use leasehold_postgres::{BACKEND_SQL, Severity};
@@ -6,17 +6,21 @@ use leasehold_test_servers::{Log, PostgresServer};
 
 use crate::{
     preflight::findings,
-    support::{Database, LONG, connect, granted, number, patient, request, run, session, until},
+    support::{
+        Database, LONG, connect, execute, expect_granted, lenient_config, query_i64, request,
+        session, wait_until,
+    },
 };
 
-/// A lock is granted, also after what a call takes for a promotion. Returns the first token.
-async fn locks_work(url: &str) -> u64 {
+/// Asserts that locks are granted before and after a simulated failover. Returns the first token.
+async fn assert_locks_work(url: &str) -> u64 {
     let backend = connect(url).await;
-    let token = granted(&backend, &request("before", LONG)).await.token;
-    run(url, "UPDATE leasehold.meta SET timeline = '0', failover_wait = '1ms'").await;
+    let token = expect_granted(&backend, &request("before", LONG)).await.token;
+
+    execute(url, "UPDATE leasehold.meta SET timeline = '0', failover_wait = '1ms'").await;
     let outcome = backend.acquire(&request("after", LONG), Timestamp::MAX).await;
     assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
-    assert_eq!(number(&session(url).await, "SELECT count(*) FROM leasehold.meta").await, 1);
+    assert_eq!(query_i64(&session(url).await, "SELECT count(*) FROM leasehold.meta").await, 1);
     token.get()
 }
 
@@ -24,11 +28,12 @@ async fn locks_work(url: &str) -> u64 {
 async fn locks_work_after_each_form_of_dump_and_restore() {
     let server = PostgresServer::shared();
     let source = Database::new();
-    // A lazy backend that ends soon never sweeps, so the row of `meta` keeps its first key.
+
+    // A short-lived lazy backend never sweeps, so the row of `meta` keeps its first primary key.
     let held = request("held", LONG * 10);
-    granted(&patient(source.url()).connect_lazy().unwrap(), &held).await;
+    expect_granted(&lenient_config(source.url()).connect_lazy().unwrap(), &held).await;
     let ahead = "UPDATE leasehold.meta SET floor = leasehold.clock() + 600000000 RETURNING floor";
-    let floor = u64::try_from(number(&session(&source.url()).await, ahead).await).unwrap();
+    let floor = u64::try_from(query_i64(&session(&source.url()).await, ahead).await).unwrap();
     server.run("pg_dump", &["--format=custom", "--file", &source.name, &source.url()]);
 
     let used = format!("{BACKEND_SQL} SELECT leasehold.sweep(leasehold.clock())");
@@ -40,53 +45,60 @@ async fn locks_work_after_each_form_of_dump_and_restore() {
         (&used, "--data-only"),
     ] {
         let url = Database::new().url();
-        run(&url, before).await;
+        execute(&url, before).await;
+
         server.run("pg_restore", &[form, "--dbname", &url, &source.name]);
         let has_data = form != "--schema-only";
-        assert_eq!(locks_work(&url).await > floor, has_data, "{form}");
+        assert_eq!(assert_locks_work(&url).await > floor, has_data, "{form}");
         assert_eq!(connect(&url).await.inspect(held.key()).await.unwrap().is_locked(), has_data);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_was_connected_during_a_restore_outlasts_the_next_failover() {
+async fn backend_connected_during_restore_survives_next_failover() {
     let url = Database::new().url();
     let backend = connect(&url).await;
+
     let restored = "INSERT INTO leasehold.meta (version, failover_wait) VALUES (2, '1 day')";
-    run(&url, &format!("{restored}; UPDATE leasehold.meta SET timeline = '0'")).await;
+    execute(&url, &format!("{restored}; UPDATE leasehold.meta SET timeline = '0'")).await;
     assert!(backend.health().await.unwrap().quarantine > LONG);
 }
 
 #[tokio::test]
-async fn a_publication_is_warned_of_and_after_the_remedy_locks_work_on_its_subscriber() {
+async fn publication_causes_warning_and_remedy_fixes_subscriber() {
     let log = Log::start();
     let publisher = PostgresServer::start_with(&["wal_level=logical"]);
     let subscriber = PostgresServer::start_with(&["wal_retrieve_retry_interval=100"]);
     let orders = "CREATE TABLE orders (id int PRIMARY KEY)";
     publisher.sql(&format!("{orders}; CREATE PUBLICATION own FOR TABLE orders"));
-    // Its task logs on this thread.
-    let config = patient(publisher.url()).runtime(Runtime::tokio());
+
+    // The backend's task runs on this thread, where the log is captured.
+    let config = lenient_config(publisher.url()).runtime(Runtime::tokio());
     assert_eq!(findings(&config).await, [("schema", Severity::Note)]);
+
     if publisher.sql("SELECT current_setting('server_version_num')::int >= 150000") == "t" {
         publisher.sql("CREATE PUBLICATION public FOR TABLES IN SCHEMA public");
         let in_public = config.clone().lock_schema("public");
         assert_eq!(findings(&in_public).await[0], ("publication", Severity::Warn));
     }
+
     publisher.sql("CREATE PUBLICATION whole FOR ALL TABLES");
     subscriber.sql(orders);
     subscriber
         .sql(&format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION whole", publisher.url()));
     assert_eq!(findings(&config).await[0], ("publication", Severity::Warn));
+
     let held = request("held", LONG * 10);
-    granted(&config.connect().await.unwrap(), &held).await;
+    expect_granted(&config.connect().await.unwrap(), &held).await;
     assert_eq!(log.count("the publication whole includes"), 1);
 
     subscriber.sql(BACKEND_SQL);
     subscriber.sql("ALTER SUBSCRIPTION s REFRESH PUBLICATION");
     publisher.sql("INSERT INTO orders VALUES (1)");
     let copied = "SELECT count(*) FROM orders, leasehold.claims, leasehold.meta";
-    until("all is copied", || async { subscriber.sql(copied) == "2" }).await;
+    wait_until("all is copied", || async { subscriber.sql(copied) == "2" }).await;
+
     subscriber.sql("DROP SUBSCRIPTION s");
-    locks_work(&subscriber.url()).await;
+    assert_locks_work(&subscriber.url()).await;
     assert!(connect(subscriber.url()).await.inspect(held.key()).await.unwrap().is_locked());
 }

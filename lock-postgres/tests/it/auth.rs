@@ -1,4 +1,4 @@
-//! Passwords from elsewhere than the url, and the variables of libpq.
+//! Tests credentials from outside the URL, and libpq's environment variables.
 
 use std::sync::{Arc, Mutex};
 
@@ -6,10 +6,10 @@ use leasehold::{ErrorKind, LockBackend as _};
 use leasehold_postgres::{Credentials, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, free_port};
 
-use crate::support::{Database, LONG, granted, patient, request, until};
+use crate::support::{Database, LONG, expect_granted, lenient_config, request, wait_until};
 
 /// A server whose user `shop` needs the password `first`.
-fn asking_for_a_password() -> PostgresServer {
+fn server_with_password() -> PostgresServer {
     let mut server = PostgresServer::start();
     server.sql("CREATE ROLE shop LOGIN SUPERUSER PASSWORD 'first'");
     let rules = "host all postgres 127.0.0.1/32 trust\nhost all shop 127.0.0.1/32 scram-sha-256";
@@ -19,34 +19,41 @@ fn asking_for_a_password() -> PostgresServer {
 }
 
 pub(crate) fn with_variables(url: &str, variables: &[(&str, &str)]) -> PostgresConfig {
-    let value = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-    patient(url).libpq_variables(value)
+    let value =
+        |name: &str| variables.iter().find(|entry| entry.0 == name).map(|entry| entry.1.to_owned());
+    lenient_config(url).libpq_variables(value)
 }
 
 #[tokio::test]
-async fn a_password_apart_from_the_url_needs_no_escaping() {
-    let server = asking_for_a_password();
+async fn login_password_needs_no_escaping() {
+    let server = server_with_password();
     server.sql("ALTER ROLE shop PASSWORD 'aB3/x+Yz#9='");
-    let config = patient(server.url_of("nobody:wrong", "postgres"));
+
+    let config = lenient_config(server.url_of("nobody:wrong", "postgres"));
     let config = config.login(Credentials::new("shop", "aB3/x+Yz#9="));
     assert!(!format!("{config:?}").contains("aB3"));
-    granted(&config.connect().await.unwrap(), &request("a", LONG)).await;
+    expect_granted(&config.connect().await.unwrap(), &request("a", LONG)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_outlasts_a_change_of_the_password() {
-    let (server, password) = (asking_for_a_password(), Arc::new(Mutex::new("first")));
-    let (url, current) = (server.url_of("nobody:wrong", "postgres"), Arc::clone(&password));
-    let provided = patient(&url).credentials(move || {
+async fn lease_survives_password_rotation_with_credentials_or_passfile() {
+    let server = server_with_password();
+    let password = Arc::new(Mutex::new("first"));
+    let url = server.url_of("nobody:wrong", "postgres");
+    let current = Arc::clone(&password);
+    let provided = lenient_config(&url).credentials(move || {
         let credentials = Credentials::new("shop", *current.lock().unwrap());
         async { Ok::<_, String>(credentials) }
     });
     let file = server.write("passwords", "*:*:other:shop:wrong\n*:*:postgres:shop:first");
-    let from_file =
-        patient(format!("{}?passfile={}", server.url_of("shop", "postgres"), file.display()));
+    let from_file = lenient_config(format!(
+        "{}?passfile={}",
+        server.url_of("shop", "postgres"),
+        file.display()
+    ));
     let backends = [provided.connect().await.unwrap(), from_file.connect().await.unwrap()];
     let held = request("a", LONG * 2);
-    granted(&backends[0], &held).await;
+    expect_granted(&backends[0], &held).await;
 
     *password.lock().unwrap() = "second";
     server.write("passwords", "*:*:*:*:second");
@@ -54,20 +61,22 @@ async fn a_lease_outlasts_a_change_of_the_password() {
     server.sql(
         "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE usename = 'shop'",
     );
+
     for backend in &backends {
-        until("it is back", || async { backend.health().await.is_ok() }).await;
+        wait_until("it is back", || async { backend.health().await.is_ok() }).await;
         backend.extend(held.key(), held.id(), held.ttl()).await.unwrap().or_lost().unwrap();
     }
 
-    let failing = patient(url).credentials(async || Err::<Credentials, _>("no token"));
+    let failing = lenient_config(url).credentials(async || Err::<Credentials, _>("no token"));
     let error = failing.connect().await.unwrap_err();
     assert!(error.kind() == ErrorKind::Unavailable && format!("{error:?}").contains("no token"));
 }
 
 #[tokio::test]
-async fn the_variables_of_libpq_fill_what_the_url_leaves_open() {
-    let server = asking_for_a_password();
-    let (url, port) = (server.url_of("shop", "postgres"), server.port().to_string());
+async fn libpq_variables_fill_in_missing_url_options() {
+    let server = server_with_password();
+    let url = server.url_of("shop", "postgres");
+    let port = server.port().to_string();
     let file = server.write(".pgpass", &format!("127.0.0.1:{port}:postgres:shop:first"));
     let home = file.parent().unwrap().to_str().unwrap();
     let all = [
@@ -77,6 +86,7 @@ async fn the_variables_of_libpq_fill_what_the_url_leaves_open() {
         ("PGUSER", "shop"),
         ("PGPASSWORD", "first"),
     ];
+
     for config in [
         with_variables(&url, &[("PGPASSWORD", "first"), ("PGPORT", "1"), ("PGDATABASE", "other")]),
         with_variables(&server.url_of("shop:first", "postgres"), &[("PGPASSWORD", "wrong")]),
@@ -87,7 +97,8 @@ async fn the_variables_of_libpq_fill_what_the_url_leaves_open() {
         assert_eq!(config.unused_variables(), [""; 0]);
         config.connect().await.unwrap();
     }
-    let error = patient(&url).connect().await.unwrap_err();
+
+    let error = lenient_config(&url).connect().await.unwrap_err();
     assert!(error.to_string().contains("password missing -> put it"), "{error}");
 }
 
@@ -116,19 +127,20 @@ async fn pgsslcert_is_ignored_if_its_file_is_missing() {
 }
 
 #[test]
-fn a_variable_that_is_not_used_is_named_and_moves_no_lock() {
+fn unused_variables_are_reported_and_do_not_change_the_server() {
     for name in ["PGPORT", "PGDATABASE", "PGUSER", "PGHOSTADDR", "PGSERVICE", "PGSSLCRL"] {
         let config = with_variables("postgres://127.0.0.1", &[(name, "7")]);
         assert!(config.unused_variables().concat().starts_with(&format!("{name} is not used")));
         assert!(format!("{:?}", config.connect_lazy()).contains("\"127.0.0.1:5432/\""));
     }
+
     let readable = [("PGPASSFILE", "/dev/null")];
     let unused = with_variables("postgres://127.0.0.1", &readable).unused_variables();
     assert!(unused.concat().contains("chmod 600"), "{unused:?}");
 }
 
 #[test]
-fn the_refusal_of_a_bad_value_names_its_variable() {
+fn validate_names_the_variable_with_an_invalid_value() {
     for name in ["PGSSLMODE", "PGPORT", "PGSSLROOTCERT", "PGCHANNELBINDING"] {
         let config = with_variables("postgres://", &[("PGHOST", "127.0.0.1"), (name, "nonsense")]);
         let error = config.validate().unwrap_err().to_string();
@@ -137,31 +149,47 @@ fn the_refusal_of_a_bad_value_names_its_variable() {
 }
 
 #[tokio::test]
-async fn a_failure_to_connect_names_the_variable_that_has_caused_it_and_no_other() {
-    let server = asking_for_a_password();
-    let (url, port) = (server.url_of("shop", "postgres"), server.port());
-    let anybody = format!("host=127.0.0.1 port={port} dbname=postgres");
-    let (file, nobody) = (server.write("passwords", "*:*:*:*:wrong"), free_port().to_string());
-    let (right, harmless) = (("PGPASSWORD", "first"), ("PGSSLNEGOTIATION", "postgres"));
+async fn connect_error_names_only_the_responsible_variable() {
+    let server = server_with_password();
+    let url = server.url_of("shop", "postgres");
+    let port = server.port();
+    let without_user = format!("host=127.0.0.1 port={port} dbname=postgres");
+    let file = server.write("passwords", "*:*:*:*:wrong");
+    let closed_port = free_port().to_string();
+    let password = ("PGPASSWORD", "first");
+    let harmless = ("PGSSLNEGOTIATION", "postgres");
+
     for (url, variables, cause, remedy) in [
         (&*url, [harmless, ("PGPASSWORD", "wrong")], "PGPASSWORD", "a password or"),
         (&url, [harmless, ("PGPASSFILE", file.to_str().unwrap())], "PGPASSFILE", "a password or"),
-        (&url, [right, ("PGSSLMODE", "require")], "PGSSLMODE", "`sslmode=MODE`"),
-        (&url, [right, ("PGCHANNELBINDING", "require")], "PGCHANNELBINDING", "`channel_binding="),
-        (&url, [right, ("PGSSLCERT", "/")], "PGSSLCERT", "`sslcert=FILE`"),
-        (&anybody, [right, ("PGUSER", "job")], "PGUSER", "`user=USER`"),
-        ("user=shop", [("PGHOST", "127.0.0.1"), ("PGPORT", &nobody)], "PGHOST, PGPORT", "`host="),
+        (&url, [password, ("PGSSLMODE", "require")], "PGSSLMODE", "`sslmode=MODE`"),
+        (
+            &url,
+            [password, ("PGCHANNELBINDING", "require")],
+            "PGCHANNELBINDING",
+            "`channel_binding=",
+        ),
+        (&url, [password, ("PGSSLCERT", "/")], "PGSSLCERT", "`sslcert=FILE`"),
+        (&without_user, [password, ("PGUSER", "job")], "PGUSER", "`user=USER`"),
+        (
+            "user=shop",
+            [("PGHOST", "127.0.0.1"), ("PGPORT", &closed_port)],
+            "PGHOST, PGPORT",
+            "`host=",
+        ),
     ] {
         let error = with_variables(url, &variables).connect().await.unwrap_err().to_string();
-        let words = format!("with {cause} from the environment (to override that, give the url ");
-        assert!(error.contains(&format!("{words}{remedy}")), "{error}");
+        let hint = format!("with {cause} from the environment (to override that, give the url ");
+        assert!(error.contains(&format!("{hint}{remedy}")), "{error}");
     }
-    let all = [right, ("PGSSLMODE", "require"), ("PGSSLROOTCERT", "/no/such")];
+
+    let all = [password, ("PGSSLMODE", "require"), ("PGSSLROOTCERT", "/no/such")];
     with_variables(&format!("{url}?sslmode=disable"), &all).connect().await.unwrap();
 
     let wrong = with_variables(&server.url_of("shop:wrong", "postgres"), &[harmless]);
     let error = wrong.connect().await.unwrap_err();
     assert!(!error.to_string().contains("environment"), "{error}");
+
     let error = with_variables(&url, &[("PGPASSFILE", "/dev/null")]).connect().await.unwrap_err();
     assert!(error.to_string().contains("chmod 600"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! A request with a minimum hold whose caller has gone before the answer.
+//! Tests requests with `min_hold` that are cancelled before their response arrives.
 
 use std::{pin::pin, time::Duration};
 
@@ -8,7 +8,7 @@ use leasehold_memory::MemoryBackend;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{RedisServer, Relay};
 
-use crate::support::{Database, LONG, SECOND, connect, granted, request, until};
+use crate::support::{Database, LONG, SECOND, connect, expect_granted, request, wait_until};
 
 const HOLD: Duration = Duration::from_secs(600);
 
@@ -22,64 +22,66 @@ async fn drop_when_granted(request: impl Future, keys: &[&str], observer: &Locke
     let is_granted = || async { observer.is_locked(keys[0]).await.unwrap() };
     tokio::select! {
         biased;
-        () = until("it is granted", is_granted) => {}
+        () = wait_until("it is granted", is_granted) => {}
         _ = request => panic!("the answer for {keys:?} has not been delayed"),
     }
 
     for key in keys {
         let is_free = || async { !observer.is_locked(*key).await.unwrap() };
-        until(&format!("`{key}` is free"), is_free).await;
+        wait_until(&format!("`{key}` is free"), is_free).await;
     }
 }
 
-/// The answers to `far` take their time, and those to `observer` don't.
-async fn no_kind_of_request_leaves_its_hold(far: &Locker, observer: &Locker) {
+/// Responses to `delayed` must be slow, and those to `observer` fast.
+async fn assert_cancellation_frees_keys(delayed: &Locker, observer: &Locker) {
     let requests = [
-        ("try", far.lock("try")),
-        ("wait", far.lock("wait").wait(LONG)),
-        ("poll", far.lock("poll").wait(LONG).backoff(Backoff::default())),
-        ("read", far.read("read").fail_fast()),
-        ("permit", far.semaphore("permit", 2).permits(1).fail_fast()),
+        ("try", delayed.lock("try")),
+        ("wait", delayed.lock("wait").wait(LONG)),
+        ("poll", delayed.lock("poll").wait(LONG).backoff(Backoff::default())),
+        ("read", delayed.read("read").fail_fast()),
+        ("permit", delayed.semaphore("permit", 2).permits(1).fail_fast()),
     ];
     let single = requests.map(|(key, request)| async move {
         drop_when_granted(request.min_hold(HOLD), &[key], observer).await;
     });
-    let several = drop_when_granted(far.lock_all(["a", "b"]).min_hold(HOLD), &["a", "b"], observer);
-    tokio::join!(join_all(single), several);
+    let multi_key =
+        drop_when_granted(delayed.lock_all(["a", "b"]).min_hold(HOLD), &["a", "b"], observer);
+    tokio::join!(join_all(single), multi_key);
 
-    far.lock("received").min_hold(HOLD).await.unwrap().finish().await.unwrap();
+    // The hold does apply once the caller has received the grant.
+    delayed.lock("received").min_hold(HOLD).await.unwrap().finish().await.unwrap();
     assert!(observer.is_locked("received").await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_postgres_it_leaves_nothing() {
+async fn cancelled_min_hold_request_frees_key_on_postgres() {
     let database = Database::new();
     let relay = database.relay();
-    let far = locker(connect(relay.url()).await);
+    let delayed = locker(connect(relay.url()).await);
     let observer = locker(connect(database.url()).await);
 
     relay.delay(SECOND);
-    no_kind_of_request_leaves_its_hold(&far, &observer).await;
+    assert_cancellation_frees_keys(&delayed, &observer).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_redis_it_leaves_nothing() {
+async fn cancelled_min_hold_request_frees_key_on_redis() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let config = |url| RedisBackend::builder(url).without_quarantine().response_timeout(LONG);
-    let far = locker(config(relay.url()).connect().await.unwrap());
+    let delayed = locker(config(relay.url()).connect().await.unwrap());
     let observer = locker(config(server.url()).connect().await.unwrap());
 
     relay.delay(SECOND);
-    no_kind_of_request_leaves_its_hold(&far, &observer).await;
+    assert_cancellation_frees_keys(&delayed, &observer).await;
 }
 
 #[tokio::test]
-async fn in_memory_it_leaves_nothing() {
+async fn cancelled_min_hold_request_frees_key_in_memory() {
     let locker = locker(MemoryBackend::new());
     let first = locker.lock("k").await.unwrap();
 
-    // Only the grant of a waiter is made before its caller is polled.
+    // In memory, only a waiter can be granted a lease before its future is polled.
     let mut waiting = Box::pin(locker.lock("k").wait(LONG).min_hold(HOLD));
     assert!(futures::poll!(&mut waiting).is_pending());
     first.finish().await.unwrap();
@@ -90,11 +92,11 @@ async fn in_memory_it_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_repetition_takes_nothing_from_a_caller_who_has_the_grant() {
+async fn cancelled_retry_keeps_min_hold_of_received_grant() {
     let relay = Database::new().relay();
     let backend = connect(relay.url()).await;
     let held = request("k", LONG).with_min_hold(HOLD).unwrap();
-    granted(&backend, &held).await;
+    expect_granted(&backend, &held).await;
 
     relay.delay(SECOND / 4);
     assert!(futures::poll!(pin!(backend.try_acquire(&held))).is_pending());

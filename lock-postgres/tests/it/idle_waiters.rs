@@ -1,26 +1,26 @@
-//! What waiters cost behind a holder who stays. Settings are the defaults.
+//! Tests how often waiters poll behind a long-lived holder, with default settings.
 
 use futures::future::join_all;
 
-use crate::support::{Database, LONG, RUNTIME, SECOND, process, soon, until};
+use crate::support::{Database, LONG, RUNTIME, SECOND, connect_locker, expect_in_time, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_a_queue_that_stands_still_only_those_who_may_be_next_keep_their_pace() {
+async fn idle_queue_slows_polling_except_for_first_waiter_and_readers() {
     let database = Database::new();
-    let leader = process(database.url()).await;
+    let leader = connect_locker(database.url()).await;
     let guard = leader.lock("k").keep_alive().await.unwrap();
 
     let relays = [database.relay(), database.relay(), database.relay()];
     let requests = [
-        process(relays[0].url()).await.lock("k"),
-        process(relays[1].url()).await.lock("k"),
-        process(relays[2].url()).await.read("k"),
+        connect_locker(relays[0].url()).await.lock("k"),
+        connect_locker(relays[1].url()).await.lock("k"),
+        connect_locker(relays[2].url()).await.read("k"),
     ];
     let mut waiters = Vec::new();
     for request in requests {
         waiters.push(tokio::spawn(async { request.wait(LONG * 2).await.unwrap().token() }));
         let waits = || async { leader.inspect("k").await.unwrap().waiters.len() == waiters.len() };
-        until("it waits", waits).await;
+        wait_until("it waits", waits).await;
     }
 
     let calls_within = async |time| {
@@ -28,12 +28,15 @@ async fn in_a_queue_that_stands_still_only_those_who_may_be_next_keep_their_pace
         RUNTIME.sleep(time).await;
         [0, 1, 2].map(|index| relays[index].round_trips() - before[index])
     };
+
+    // Polling slows down only after the queue has not moved for 10 s.
     let [first, second, _] = calls_within(SECOND * 11).await;
     assert!(second * 2 > first, "{first}, {second}");
+
     let [first, second, reader] = calls_within(SECOND * 5).await;
     assert!(second <= 8 && first.min(reader) > second * 2, "{first}, {second}, {reader}");
 
     drop(guard);
-    let tokens = soon("all are served", join_all(waiters)).await;
+    let tokens = expect_in_time("all are served", join_all(waiters)).await;
     assert!(tokens.into_iter().map(Result::unwrap).is_sorted(), "a waiter has lost its place");
 }
