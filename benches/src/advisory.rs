@@ -6,7 +6,7 @@ use tokio_postgres::{Client, NoTls, Statement};
 
 use crate::{
     Outcome,
-    design::{Lock, Work},
+    lock::{Lock, Work},
 };
 
 /// The size of a process's pool.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::Runtime;
 use redis::{Script, aio::MultiplexedConnection};
 
-use crate::{Outcome, design::Kind, measure};
+use crate::{Outcome, lock::Kind, measure};
 
 /// The default of Leasehold, which the others get too.
 pub(crate) const TTL: Duration = Duration::from_secs(30);

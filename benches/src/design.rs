@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::try_join_all;
 use leasehold::{Config, LockBackend, Locker, async_trait};
 use leasehold_redis::RedisBackend;
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Outcome,
     bare::{Bare, TTL},
+    lock::{Kind, Lock, Work},
     measure,
     pubsub::PubSub,
 };
@@ -17,39 +18,6 @@ use crate::{
 const SHORT_TTL: Duration = Duration::from_secs(3);
 const LONG_TTL: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// What is done under a lock.
-pub(crate) type Work<'a> = BoxFuture<'a, ()>;
-
-/// A client of one design.
-#[async_trait]
-pub(crate) trait Lock: Send + Sync {
-    /// Waits for a key, does the work, and releases the key.
-    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()>;
-
-    /// Waits for a key, and releases it at once.
-    async fn turn(&self, key: &str) -> Outcome<()> {
-        self.hold(key, Box::pin(async {})).await
-    }
-}
-
-/// How a key is held.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
-    Exclusive,
-    /// By one permit of a semaphore that has so many.
-    PermitOf(u32),
-}
-
-impl Kind {
-    /// How many can hold a key at once.
-    pub(crate) const fn holders(self) -> u32 {
-        match self {
-            Self::Exclusive => 1,
-            Self::PermitOf(limit) => limit,
-        }
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Design {

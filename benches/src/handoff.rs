@@ -6,8 +6,9 @@ use futures::future::try_join_all;
 
 use crate::{
     Outcome,
-    design::{Design, Kind, Lock},
+    design::Design,
     effort::Effort,
+    lock::{Kind, Lock},
     measure,
     report::{Machine, Row, Table},
     workers::{self, Workers},

@@ -18,6 +18,7 @@ mod effort;
 mod handoff;
 mod instructions;
 mod keepalive;
+mod lock;
 mod measure;
 mod part;
 #[cfg(feature = "peers")]
@@ -25,6 +26,7 @@ mod peers;
 mod processor;
 mod pubsub;
 mod report;
+mod scenario;
 mod service;
 mod waits;
 mod workers;

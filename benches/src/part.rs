@@ -11,8 +11,8 @@ use crate::{
     design::Design,
     handoff, keepalive, measure,
     report::{Machine, Table},
-    service,
-    waits::{self, Scenario},
+    scenario::Scenario,
+    service, waits,
 };
 
 /// A part of the default size that takes longer than this hangs.

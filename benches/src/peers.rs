@@ -9,9 +9,8 @@ use rslock::LockManager;
 
 use crate::{
     Outcome,
-    acquire::Pairs,
     bare::TTL,
-    design::{Lock, Work},
+    lock::{Lock, Pairs, Work},
 };
 
 pub(crate) fn rslock(url: &str) -> LockManager {

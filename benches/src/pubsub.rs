@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use crate::{
     Outcome,
     bare::Bare,
-    design::{Kind, Lock, Work},
+    lock::{Kind, Lock, Work},
 };
 
 const CHANNEL: &str = "freed";

@@ -14,6 +14,7 @@ use crate::{
     bare::Bare,
     delay,
     effort::Effort,
+    lock::Pairs,
     measure,
     report::{Machine, Row, Table, Target},
 };
@@ -24,18 +25,6 @@ pub(crate) const TASKS: [usize; 4] = [1, 16, 64, 256];
 /// The least rates over those of the bare commands, on reused keys. A lone task has none.
 const FINISH: [f64; 4] = [0.0, 0.7, 0.9, 0.95];
 const DROPPED: [f64; 4] = [0.0, 0.9, 0.9, 0.95];
-
-/// Takes a free key and gives it back.
-#[async_trait]
-pub(crate) trait Pairs: Send + Sync {
-    /// One acquire and one release.
-    async fn pair(&self, key: &str) -> Outcome<()>;
-
-    /// Waits for the releases that nobody has waited for, so that they count for their round.
-    async fn settle(&self) -> Outcome<()> {
-        Ok(())
-    }
-}
 
 #[async_trait]
 impl Pairs for Bare {

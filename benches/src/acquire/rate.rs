@@ -2,8 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::Pairs;
-use crate::{Outcome, effort::Effort, measure};
+use crate::{Outcome, effort::Effort, lock::Pairs, measure};
 
 const KEYS_PER_TASK: u64 = 16;
 

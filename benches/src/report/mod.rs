@@ -13,7 +13,7 @@ pub(crate) use self::{
     machine::Machine,
     table::{Row, Table, Target},
 };
-use crate::{Outcome, waits::Scenario};
+use crate::{Outcome, scenario::Scenario};
 
 const FIGURES: &str = "docs/performance.json";
 const USER_PAGE: &str = "docs/performance.md";

@@ -7,8 +7,9 @@ pub(crate) use self::worker::work;
 use self::worker::{Load, Served};
 use crate::{
     Outcome,
-    design::{Design, Kind},
+    design::Design,
     effort::Effort,
+    lock::Kind,
     measure,
     report::{Machine, Row, Table, Target},
     workers::Workers,

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::{
     Outcome,
-    design::{Design, Kind},
+    design::Design,
     effort::Effort,
+    lock::Kind,
     measure,
     report::{Machine, Row, Table, Target},
     workers::Workers,

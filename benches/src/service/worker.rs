@@ -7,11 +7,7 @@ use rustix::time::ClockId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::{
-    Outcome,
-    design::{Design, Kind},
-    measure, workers,
-};
+use crate::{Outcome, design::Design, lock::Kind, measure, workers};
 
 /// With so many requests under way, further ones are turned away, as a service would.
 const UNDER_WAY: usize = 256;

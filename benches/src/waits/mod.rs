@@ -1,6 +1,5 @@
 //! How long requests wait for a key that others want too, with a network and with work.
 
-mod scenario;
 mod server;
 mod worker;
 
@@ -8,19 +7,20 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
+pub(crate) use self::worker::work;
 use self::{
-    scenario::Load,
     server::Server,
     worker::{Order, Served},
 };
-pub(crate) use self::{scenario::Scenario, worker::work};
 use crate::{
     Outcome,
     arguments::Arguments,
-    design::{Design, Kind},
+    design::Design,
+    lock::Kind,
     measure,
     processor::Ticks,
     report::{Machine, Row, Table, Target},
+    scenario::{Load, Scenario},
     workers::Workers,
 };
 

@@ -4,12 +4,7 @@ use std::time::Duration;
 
 use leasehold_test_servers::{PostgresServer, RedisServer};
 
-use crate::{
-    Outcome, delay,
-    design::{Design, Kind},
-    measure,
-    report::Machine,
-};
+use crate::{Outcome, delay, design::Design, lock::Kind, measure, report::Machine};
 
 pub(super) enum Server {
     Redis(RedisServer),

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::scenario::{Request, Scenario};
 use crate::{
     Outcome,
-    design::{Design, Lock},
-    measure, workers,
+    design::Design,
+    lock::Lock,
+    measure,
+    scenario::{Request, Scenario},
+    workers,
 };
 
 #[derive(Serialize, Deserialize)]

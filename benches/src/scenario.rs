@@ -6,10 +6,7 @@ use clap::ValueEnum;
 use rand::{RngExt as _, SeedableRng as _, distr::weighted::WeightedIndex, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Outcome,
-    design::{Design, Kind},
-};
+use crate::{Outcome, design::Design, lock::Kind};
 
 /// Each is a table.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -29,18 +26,18 @@ pub(crate) struct Load {
     pub(crate) title: &'static str,
     pub(crate) designs: &'static [Design],
     /// What the network adds to each round trip.
-    pub(super) round_trip: Duration,
+    pub(crate) round_trip: Duration,
     /// The mean time of the work.
     hold: Duration,
-    pub(super) processes: usize,
+    pub(crate) processes: usize,
     /// The share of its time that work fills on the most wanted key.
     busy: f64,
     /// The n-th is wanted 1/n as often as the first.
     keys: u32,
-    pub(super) kind: Kind,
-    pub(super) requests: u32,
+    pub(crate) kind: Kind,
+    pub(crate) requests: u32,
     /// How many designs run at the same time. Several do only where requests are rare.
-    pub(super) side_by_side: usize,
+    pub(crate) side_by_side: usize,
 }
 
 const BUSY: Load = Load {
@@ -122,17 +119,17 @@ impl Scenario {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Request {
+pub(crate) struct Request {
     /// From the start of the run.
-    pub(super) arrival: Duration,
-    pub(super) process: usize,
-    pub(super) key: usize,
-    pub(super) hold: Duration,
+    pub(crate) arrival: Duration,
+    pub(crate) process: usize,
+    pub(crate) key: usize,
+    pub(crate) hold: Duration,
 }
 
 impl Load {
     /// Whether any design can keep up. Otherwise waits only measure the length of the run.
-    pub(super) fn is_sustainable(&self) -> bool {
+    pub(crate) fn is_sustainable(&self) -> bool {
         self.busy < 1.0
     }
 
@@ -147,7 +144,7 @@ impl Load {
     }
 
     /// All requests, in the order of their arrival. They depend only on the seed.
-    pub(super) fn draw(&self, seed: u64) -> Outcome<Vec<Request>> {
+    pub(crate) fn draw(&self, seed: u64) -> Outcome<Vec<Request>> {
         let mut random = StdRng::seed_from_u64(seed);
         let keys = WeightedIndex::new(self.key_weights())?;
         let length = Duration::from_secs_f64(f64::from(self.requests) / self.rate());

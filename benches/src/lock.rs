@@ -1,0 +1,52 @@
+//! The interfaces that the compared locks implement.
+
+use futures::future::BoxFuture;
+use leasehold::async_trait;
+use serde::{Deserialize, Serialize};
+
+use crate::Outcome;
+
+/// What is done under a lock.
+pub(crate) type Work<'a> = BoxFuture<'a, ()>;
+
+/// A client of one design.
+#[async_trait]
+pub(crate) trait Lock: Send + Sync {
+    /// Waits for a key, does the work, and releases the key.
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()>;
+
+    /// Waits for a key, and releases it at once.
+    async fn turn(&self, key: &str) -> Outcome<()> {
+        self.hold(key, Box::pin(async {})).await
+    }
+}
+
+/// How a key is held.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Exclusive,
+    /// By one permit of a semaphore that has so many.
+    PermitOf(u32),
+}
+
+impl Kind {
+    /// How many can hold a key at once.
+    pub(crate) const fn holders(self) -> u32 {
+        match self {
+            Self::Exclusive => 1,
+            Self::PermitOf(limit) => limit,
+        }
+    }
+}
+
+/// Takes a free key and gives it back.
+#[async_trait]
+pub(crate) trait Pairs: Send + Sync {
+    /// One acquire and one release.
+    async fn pair(&self, key: &str) -> Outcome<()>;
+
+    /// Waits for the releases that nobody has waited for, so that they count for their round.
+    async fn settle(&self) -> Outcome<()> {
+        Ok(())
+    }
+}
