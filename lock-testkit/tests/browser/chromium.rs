@@ -141,22 +141,22 @@ impl Chromium {
         let size =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", &size);
-        self.prefer(scheme);
+        self.set_colour_scheme(scheme);
         (self.loaded, self.requests) = (false, Vec::new());
         self.call("Page.navigate", &json!({ "url": format!("file://{}", file.display()) }));
         while !self.loaded {
             self.next();
         }
-        self.settle();
+        self.wait_for_paint();
     }
 
-    pub(crate) fn prefer(&mut self, scheme: &str) {
+    pub(crate) fn set_colour_scheme(&mut self, scheme: &str) {
         let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
         self.call("Emulation.setEmulatedMedia", &json!({ "features": features }));
     }
 
     /// Waits until what was asked for is on the screen.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn wait_for_paint(&mut self) {
         self.eval("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))");
     }
 
@@ -174,12 +174,12 @@ impl Chromium {
         value.as_f64().unwrap_or_else(|| panic!("{expression} is {value}"))
     }
 
-    pub(crate) fn text(&mut self, expression: &str) -> String {
+    pub(crate) fn eval_string(&mut self, expression: &str) -> String {
         let value = self.eval(expression);
         value.as_str().unwrap_or_else(|| panic!("{expression} is {value}")).to_owned()
     }
 
-    pub(crate) fn holds(&mut self, expression: &str) -> bool {
+    pub(crate) fn eval_bool(&mut self, expression: &str) -> bool {
         self.eval(expression) == json!(true)
     }
 
@@ -194,7 +194,7 @@ impl Chromium {
             params["clickCount"] = json!(1);
         }
         self.call("Input.dispatchMouseEvent", &params);
-        self.settle();
+        self.wait_for_paint();
     }
 
     pub(crate) fn press(&mut self, key: &str) {
@@ -211,12 +211,12 @@ impl Chromium {
         self.call("Input.dispatchKeyEvent", &params);
         params["type"] = json!("keyUp");
         self.call("Input.dispatchKeyEvent", &params);
-        self.settle();
+        self.wait_for_paint();
     }
 
     /// Nothing was written to the console, and nothing but the page itself was asked for.
     pub(crate) fn assert_quiet(&mut self) {
-        self.settle();
+        self.wait_for_paint();
         assert!(self.complaints.is_empty(), "{:#?}", self.complaints);
         assert_eq!(self.requests.len(), 1, "{:?}", self.requests);
     }

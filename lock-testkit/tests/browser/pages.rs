@@ -32,7 +32,7 @@ pub(crate) fn write(page: &str) -> (TempDir, PathBuf) {
 }
 
 /// Ten operations of three clients in milliseconds; `c3` is granted what `c1` still holds.
-pub(crate) fn ten() -> (History, Vec<FaultBand>) {
+pub(crate) fn ten_operations() -> (History, Vec<FaultBand>) {
     const MS: u64 = 1_000_000;
     let mut builder = HistoryBuilder::new();
     let take = |lease: &str| LeaseRequest::exclusive(lease, "orders/42", 30 * MS);
@@ -73,7 +73,7 @@ pub(crate) fn busy(operations: usize, clients: usize) -> History {
 }
 
 /// So many operations of twelve clients; one late answer is wrong.
-pub(crate) fn many(operations: usize) -> (History, Vec<FaultBand>) {
+pub(crate) fn busy_with_violation(operations: usize) -> (History, Vec<FaultBand>) {
     let history = busy(operations, 12);
     let late = history.len() / 2;
     let mut changed = false;
@@ -95,7 +95,7 @@ pub(crate) fn many(operations: usize) -> (History, Vec<FaultBand>) {
 }
 
 /// The same text as client, key, lease, error and fault.
-pub(crate) fn named(text: &str) -> (History, Vec<FaultBand>) {
+pub(crate) fn with_label(text: &str) -> (History, Vec<FaultBand>) {
     let mut builder = HistoryBuilder::new();
     for token in 1..=2 {
         let call = Call::TryAcquire(LeaseRequest::exclusive(format!("{text}{token}"), text, 1_000));

@@ -72,7 +72,7 @@ impl Fixture for Started {
 }
 
 #[track_caller]
-fn passes(fixture: &impl Fixture) {
+fn assert_passes(fixture: &impl Fixture) {
     let report = Suite::run_all(fixture);
     assert!(report.failed.is_empty() && report.passed.len() > 30, "{report}");
 }
@@ -80,17 +80,17 @@ fn passes(fixture: &impl Fixture) {
 #[test]
 fn a_backend_that_blocks_is_tested_on_several_threads() {
     for threads in [2, 4] {
-        passes(&Started { virtual_time: true, threads });
+        assert_passes(&Started { virtual_time: true, threads });
     }
 }
 
 #[test]
 fn a_fixture_with_its_own_runtime_passes_in_real_time_and_behind_every_pointer() {
     let started = || Started { virtual_time: true, threads: 2 };
-    passes(&Started { virtual_time: false, threads: 2 });
-    passes(&InArc(started()));
-    passes(&InBox(started()));
-    passes(&Erased(started()));
+    assert_passes(&Started { virtual_time: false, threads: 2 });
+    assert_passes(&InArc(started()));
+    assert_passes(&InBox(started()));
+    assert_passes(&Erased(started()));
 }
 
 /// Where the runtime has one thread, nobody else may use it meanwhile.

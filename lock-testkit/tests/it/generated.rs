@@ -172,7 +172,7 @@ fn programs_that_once_failed_pass() {
 }
 
 /// Runs the programs of these seeds, a thread for each processor; the first failure is reported.
-pub(crate) fn pass<B: LockBackend>(seeds: Range<u64>, start: fn(Runtime) -> B) {
+pub(crate) fn assert_programs_pass<B: LockBackend>(seeds: Range<u64>, start: fn(Runtime) -> B) {
     let next = AtomicU64::new(seeds.start);
     let total = Mutex::new(Evidence::default());
     let work = || {
@@ -203,12 +203,12 @@ pub(crate) fn pass<B: LockBackend>(seeds: Range<u64>, start: fn(Runtime) -> B) {
 
 #[test]
 fn the_memory_backend_passes_without_an_alarm() {
-    pass(seeds(1_000), memory);
+    assert_programs_pass(seeds(1_000), memory);
 }
 
 #[test]
 fn the_reference_machine_passes_without_an_alarm() {
-    pass(seeds(300), BrokenBackend::correct);
+    assert_programs_pass(seeds(300), BrokenBackend::correct);
 }
 
 #[test]

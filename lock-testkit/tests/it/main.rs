@@ -3,23 +3,25 @@
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 #[cfg(feature = "__slow_tests")]
-mod bad_moments;
-#[cfg(feature = "__slow_tests")]
 mod blocking;
 #[cfg(feature = "__slow_tests")]
-mod broken;
+mod broken_backends;
+#[cfg(feature = "__slow_tests")]
+mod buggy;
 #[allow(dead_code, reason = "the testkit uses the rest")]
 #[path = "../../src/call.rs"]
 mod call;
+mod checker_extremes;
+#[cfg(feature = "__slow_tests")]
+mod checker_scale;
 #[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;
-mod extremes;
 #[cfg(feature = "__slow_tests")]
 mod false_positives;
 mod fenced_stores;
 #[cfg(feature = "__slow_tests")]
-mod flawed;
+mod fifo_in_real_time;
 #[cfg(feature = "__slow_tests")]
 mod generated;
 mod guarantees;
@@ -30,24 +32,18 @@ mod late_grants;
 mod linear;
 mod links;
 mod memory_faults;
-mod minimum_holds;
+mod min_hold;
 mod mocks;
 mod offers;
 #[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;
 #[cfg(feature = "__slow_tests")]
 mod open_calls;
-#[cfg(feature = "__slow_tests")]
-mod order_in_real_time;
-#[cfg(feature = "__slow_tests")]
-mod own_backends;
 mod real_redis;
 mod recording;
 #[cfg(feature = "__slow_tests")]
 mod redis_plan_syntax;
 mod samples;
-#[cfg(feature = "__slow_tests")]
-mod scale;
 #[path = "../../src/searches.rs"]
 mod searches;
 #[cfg(feature = "__slow_tests")]
@@ -61,6 +57,10 @@ mod suite_failures;
 mod suite_list;
 #[cfg(feature = "__slow_tests")]
 mod suite_mutants;
+#[cfg(feature = "__slow_tests")]
+mod suite_races;
+#[cfg(feature = "__slow_tests")]
+mod testkit_backends;
 #[cfg(feature = "__slow_tests")]
 mod third_party;
 #[cfg(feature = "__slow_tests")]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
 
-use crate::simulation::bodies::{plan, work};
+use crate::simulation::workloads::{plan, work};
 
 /// A line for each word. All of them fit a setup with Sentinels, except the last.
 pub(crate) const LINES: [&str; 28] = [
@@ -39,7 +39,7 @@ pub(crate) const LINES: [&str; 28] = [
 ];
 
 /// The message with which this run is refused.
-pub(crate) fn refusal(sim: &Sim) -> String {
+pub(crate) fn expect_rejection(sim: &Sim) -> String {
     let run = std::panic::AssertUnwindSafe(|| sim.run(async |_| {}).replay);
     *std::panic::catch_unwind(run).expect_err("the run is refused").downcast().unwrap()
 }
@@ -86,7 +86,10 @@ fn without_redis_each_line_is_refused_with_the_remedy() {
              `redis` of leasehold-testkit and call `on_redis`, fault=`{}`",
             plan(line)
         );
-        assert_eq!(refusal(&Sim::new(1).plan(plan(&format!("crash client 2; {line}")))), expected);
+        assert_eq!(
+            expect_rejection(&Sim::new(1).plan(plan(&format!("crash client 2; {line}")))),
+            expected
+        );
     }
 }
 

@@ -9,43 +9,47 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    bad_moments::{Remotes, Time},
-    flawed::{
-        remote::{Flaw, Remote},
+    buggy::{
+        remote::{Remote, RemoteBug},
         server::{Change, Server},
     },
+    suite_races::{RemoteFixture, TimeMode},
 };
 
 const MANY_IDS: &str = "g5_the_first_of_many_ids_that_were_given_up_is_not_granted";
 
 #[track_caller]
-fn passes_every_case(fixture: &Remotes) {
+fn passes_every_case(fixture: &RemoteFixture) {
     let report = Suite::run_all(fixture);
     assert_eq!(report.passed.len(), Case::all().len(), "{fixture:?}: {report}");
 }
 
 #[test]
 fn a_backend_with_a_coarse_clock_passes() {
-    for (seconds, time) in [(1, Time::Paused), (10, Time::Paused), (10, Time::Virtual)] {
-        passes_every_case(&Remotes::with(Flaw::Resolution(Duration::from_secs(seconds)), time));
+    for (seconds, time) in [(1, TimeMode::Paused), (10, TimeMode::Paused), (10, TimeMode::Virtual)]
+    {
+        passes_every_case(&RemoteFixture::with(
+            RemoteBug::Resolution(Duration::from_secs(seconds)),
+            time,
+        ));
     }
 }
 
-fn clients(flaw: Flaw) -> [Remote; 2] {
-    let (runtime, flaw) = (Runtime::tokio(), Some(flaw));
+fn clients(bug: RemoteBug) -> [Remote; 2] {
+    let (runtime, bug) = (Runtime::tokio(), Some(bug));
     let server = Server::new(&runtime, None);
-    let client = Remote { server, runtime, flaw, number: 1 };
+    let client = Remote { server, runtime, bug, number: 1 };
     [client.clone(), client]
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_with_a_coarse_clock_is_linearizable() {
-    check_linearizable(&clients(Flaw::Resolution(Duration::from_secs(10))), 24).await;
+    check_linearizable(&clients(RemoteBug::Resolution(Duration::from_secs(10))), 24).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_check_of_a_server_takes_the_jitter_that_it_is_given() {
-    let check = ServerCheck::new(&clients(Flaw::Resolution(Duration::ZERO))).await.unwrap();
+    let check = ServerCheck::new(&clients(RemoteBug::Resolution(Duration::ZERO))).await.unwrap();
     let check = check.with_jitter(Duration::from_millis(20));
     assert_eq!(check.criteria().options.slack.jitter_ns, 20_000_000);
     check.search(0..24).await.unwrap();
@@ -54,12 +58,12 @@ async fn the_check_of_a_server_takes_the_jitter_that_it_is_given() {
 #[test]
 fn a_backend_passes_if_one_kind_of_call_alone_takes_time_on_a_virtual_clock() {
     for change in [Change::Release, Change::Revocation] {
-        let slow = Flaw::Slow(change, Duration::from_millis(1));
-        passes_every_case(&Remotes::with(slow, Time::Virtual));
+        let slow = RemoteBug::Slow(change, Duration::from_millis(1));
+        passes_every_case(&RemoteFixture::with(slow, TimeMode::Virtual));
     }
 }
 
-struct Excused(Remotes, &'static str);
+struct Excused(RemoteFixture, &'static str);
 
 impl Fixture for Excused {
     type Backend = Remote;
@@ -76,7 +80,10 @@ fn too_slow_is_a_failure_unless_the_fixture_excuses_that_case() {
         (Change::SharedGrant, 5, "g1_the_last_of_many_readers_keeps_a_writer_out"),
         (Change::ExclusiveGrant, 14, "g8_generated_calls_do_what_is_specified_and_nothing_else"),
     ] {
-        let slow = Remotes::with(Flaw::Slow(change, Duration::from_secs(seconds)), Time::Paused);
+        let slow = RemoteFixture::with(
+            RemoteBug::Slow(change, Duration::from_secs(seconds)),
+            TimeMode::Paused,
+        );
         let run = |excused| Suite::run_those(&Excused(slow, excused), |name| name == case);
         let report = run("g1_a_released_key_is_free");
         let [(_, message)] = &report.failed[..] else { panic!("{case}: {report}") };
@@ -88,7 +95,7 @@ fn too_slow_is_a_failure_unless_the_fixture_excuses_that_case() {
 
 #[test]
 fn an_excuse_covers_no_other_failure_and_must_name_a_case() {
-    let wrong = Remotes::with(Flaw::Confuses('/', ':'), Time::Paused);
+    let wrong = RemoteFixture::with(RemoteBug::Confuses('/', ':'), TimeMode::Paused);
     let case = "g1_keys_that_differ_in_any_byte_are_different_keys";
     assert_eq!(Suite::run_those(&Excused(wrong, case), |name| name == case).failed.len(), 1);
     let unknown = std::panic::catch_unwind(|| Running::on_real_time(()).with_slow_case("g9_none"));

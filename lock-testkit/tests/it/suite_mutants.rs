@@ -8,7 +8,7 @@ use leasehold_testkit::{
     suite::{Fixture, Report, Running, Suite},
 };
 
-use crate::flawed::wrapped::{Wrapped, WrapperBug};
+use crate::buggy::wrapped::{Wrapped, WrapperBug};
 
 struct Broken(Bug);
 
@@ -34,15 +34,15 @@ impl Fixture for Wrap {
 
 #[test]
 fn a_backend_without_a_flaw_passes() {
-    passes(&Suite::run_all(&Wrap(None)));
+    assert_passes(&Suite::run_all(&Wrap(None)));
 }
 
-fn passes(report: &Report) {
+fn assert_passes(report: &Report) {
     assert!(report.failed.is_empty(), "a false alarm: {report}");
     assert!(report.passed.len() > 50, "a vacuous run: {report}");
 }
 
-fn is_caught<B: LockBackend>(fixture: &impl Fixture<Backend = B>, guarantee: &str) {
+fn assert_caught<B: LockBackend>(fixture: &impl Fixture<Backend = B>, guarantee: &str) {
     // Only the cases of the broken guarantee: that they notice is what is claimed.
     let report = Suite::run_those(fixture, |name| name.starts_with(guarantee));
     let by: Vec<_> = report.failed.iter().map(|(name, _)| name).collect();
@@ -53,7 +53,7 @@ macro_rules! caught {
     ($make:ident, $flaws:ident: $($test:ident $flaw:ident $guarantee:literal,)*) => {$(
         #[test]
         fn $test() {
-            is_caught(&$make($flaws::$flaw.into()), $guarantee);
+            assert_caught(&$make($flaws::$flaw.into()), $guarantee);
         }
     )*};
 }
@@ -90,14 +90,14 @@ caught! { Broken, Bug:
 
 caught! { Wrap, WrapperBug:
     release_of_an_ended_lease_succeeds ReleaseOfAnEndedLease "g4",
-    dead_before_its_end DeadBeforeItsEnd "g1",
+    dead_before_its_end ExpiresEarly "g1",
     ttl_rounded_down_to_milliseconds TtlRoundedToMilliseconds "g1",
-    grants_beside_a_live_lease GrantsBeside "g1",
+    grants_beside_a_live_lease GrantsHeldKey "g1",
     held_try_takes_over HeldTryTakesOver "g1",
     keys_fold_case KeysFoldCase "g1",
     keys_are_trimmed KeysAreTrimmed "g1",
     keys_cut_to_255_bytes KeysCutTo255Bytes "g1",
-    token_shown_is_another TokenShownIsAnother "g2",
+    token_shown_is_another InspectShowsWrongToken "g2",
     extend_creates ExtendCreates "g3",
     extend_renews_age ExtendRenewsAge "g2",
     since_after_the_grant SinceAfterTheGrant "g3",
@@ -112,31 +112,31 @@ caught! { Wrap, WrapperBug:
     a_batch_only_answers_after_1000 BatchPretendsAfter1000 "g3_a_large",
     inspect_shows_128_leases InspectShows128Leases "g1_the_last_of_many",
     a_revocation_takes_a_prefix RevokeTakesAPrefix "g8_generated",
-    a_listing_takes_an_underscore_for_anything ListTakesAnUnderscoreForAnything "g8_a_prefix",
+    a_listing_takes_an_underscore_for_anything ListUnderscoreIsWildcard "g8_a_prefix",
     only_64_ids_are_remembered Remembers64Ids "g5_the_first_of_many",
     ids_are_remembered_for_a_second RemembersIdsForASecond "g5_an_id_stays",
     tokens_begin_again_after_a_day TokensBeginAgainAfterADay "g2",
     a_wait_ends_after_five_minutes WaitEndsAfterFiveMinutes "g6_waiters_keep",
     a_refused_try_renews_the_lease HeldTryRenews "g8_generated",
     labels_are_cut_at_a_colon LabelsCutAtAColon "g8_generated",
-    a_dropped_reading_answers_the_next DroppedInspectAnswersTheNext "g8_generated",
+    a_dropped_reading_answers_the_next CancelledInspectLeavesResponse "g8_generated",
     queue_that_polls QueuePolls "g6",
     revocation_does_nothing RevokeDoesNothing "g1",
     a_listing_stops_after_a_page ListStopsAfterAPage "g8",
     a_listing_ignores_the_prefix ListIgnoresThePrefix "g8",
-    a_listing_takes_a_star_for_anything ListTakesAStarForAnything "g8",
+    a_listing_takes_a_star_for_anything ListStarIsWildcard "g8",
     a_listing_forgets_the_waiters ListForgetsWaiters "g8",
-    batch_answers_backwards BatchAnswersBackwards "g4",
+    batch_answers_backwards BatchResultsReversed "g4",
     batch_stops_at_the_first_loss BatchStopsAtALoss "g4",
     limit_ignored LimitIgnored "g1",
     readers_exclude_each_other ReadersExcludeEachOther "g1",
     inspect_shows_released_as_held ReleasedShownAsHeld "g1",
     batch_not_declared BatchNotDeclared "g8",
     long_ttls_cut_to_32_bits LongTtlsCutTo32Bits "g1",
-    nobody_behind_a_timed_out_waiter NobodyBehindATimedOutWaiter "g7",
+    nobody_behind_a_timed_out_waiter TimeoutStrandsLaterWaiters "g7",
     a_second_release_makes_room SecondReleaseMakesRoom "g1",
-    the_same_holder_gets_in SameHolderGetsIn "g1",
-    the_same_process_gets_in SameProcessGetsIn "g1",
+    the_same_holder_gets_in SameHolderIsGranted "g1",
+    the_same_process_gets_in SameProcessIsGranted "g1",
     a_queue_read_by_the_page QueueReadByThePage "g6",
     a_batch_cut_at_100 BatchCutAt100 "g3",
 }

@@ -14,7 +14,7 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    flawed::client::{Client, ClientBug, Server},
+    buggy::client::{Client, ClientBug, Server},
     third_party::MapBackend,
 };
 

@@ -7,7 +7,7 @@ use crate::{generated, searches::seeds, third_party::MapBackend};
 
 #[test]
 fn a_backend_that_polls_passes_generated_programs() {
-    generated::pass(seeds(1_000), MapBackend::new);
+    generated::assert_programs_pass(seeds(1_000), MapBackend::new);
 }
 
 /// The memory backend remembers given-up ids for 10 s, and programs run for longer.

@@ -8,7 +8,7 @@ use leasehold::{
 };
 use leasehold_testkit::sim::{Kinds, Node, Sim, generate_plan};
 
-use crate::{searches::seeds, simulation::bodies::plan};
+use crate::{searches::seeds, simulation::workloads::plan};
 
 /// What is wrong with the first run of this service that something is wrong with, under plans of
 /// every kind.

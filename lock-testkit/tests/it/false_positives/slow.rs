@@ -10,7 +10,7 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    flawed::wrapped::{Wrapped, WrapperBug},
+    buggy::wrapped::{Wrapped, WrapperBug},
     third_party::MapBackend,
 };
 
@@ -28,7 +28,7 @@ impl<B: LockBackend, F: Fn(Runtime) -> B + Send + Sync> Fixture for Far<F> {
 }
 
 #[track_caller]
-fn passes(fixture: &impl Fixture) {
+fn assert_passes(fixture: &impl Fixture) {
     let report = Suite::run_all(fixture);
     assert!(report.failed.is_empty() && report.passed.len() > 50, "{report}");
 }
@@ -36,8 +36,8 @@ fn passes(fixture: &impl Fixture) {
 #[test]
 fn a_backend_whose_calls_take_time_passes_the_suite() {
     for delay in [5, 50, 80].map(Duration::from_millis) {
-        passes(&Far(delay, MemoryBackend::with_runtime));
-        passes(&Far(delay, MapBackend::new));
+        assert_passes(&Far(delay, MemoryBackend::with_runtime));
+        assert_passes(&Far(delay, MapBackend::new));
     }
 }
 
@@ -45,7 +45,7 @@ fn a_backend_whose_calls_take_time_passes_the_suite() {
 fn a_backend_that_declares_a_longest_ttl_passes_the_suite() {
     for longest in [5, 60].map(Duration::from_secs) {
         for delay in [0, 2].map(Duration::from_millis) {
-            passes(&Far(delay, |runtime| {
+            assert_passes(&Far(delay, |runtime| {
                 Wrapped::new(
                     MemoryBackend::with_runtime(runtime),
                     Some(WrapperBug::TtlsAbove(longest)),

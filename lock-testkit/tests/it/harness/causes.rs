@@ -5,7 +5,9 @@ use std::{future::pending, time::Duration};
 
 use tokio::time::sleep;
 
-use super::log::{Service, TTL, harness, passes, report, started_by};
+use super::log_service::{
+    Service, TTL, assert_passes, expect_report, harness, harness_with_startup,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,7 +25,7 @@ fn a_wait_that_ran_out_is_in_the_summary_and_in_the_trace() {
         sleep(SECOND * 12).await;
         it.write("write", number, None).await
     });
-    let report = report(&service.faults(0));
+    let report = expect_report(&service.faults(0));
     let answer = "acquire of \"log\" (exclusive): timed out, held by client ";
     says(&report, &["Responses from the lock server:", answer]);
     assert!(report.matches(answer).count() > 1, "{report}");
@@ -38,7 +40,7 @@ fn a_hang_says_who_waits_for_whom_in_few_lines() {
         }
         Some(())
     });
-    let report = report(&service.clients(1).operations(1).faults(0));
+    let report = expect_report(&service.clients(1).operations(1).faults(0));
     says(&report, &["It has been waiting for \"log\" since ", "Client 1 has held \"log\" since "]);
     assert!(report.contains("more lines like those above"), "{report}");
     assert!(report.lines().count() < 100, "{report}");
@@ -51,7 +53,7 @@ fn a_hang_in_the_service_is_not_blamed_on_the_lock() {
         it.read(None).await?;
         pending().await
     });
-    let report = report(&service.clients(1).operations(1).faults(0));
+    let report = expect_report(&service.clients(1).operations(1).faults(0));
     says(
         &report,
         &["in its own code, not for a lock", "its last access was `read`", "It holds \"log\"."],
@@ -73,7 +75,7 @@ fn a_leader_in_a_spawned_task_passes() {
         sleep(SECOND).await;
         Some(())
     };
-    passes(&started_by(lead, wait).operations(1));
+    assert_passes(&harness_with_startup(lead, wait).operations(1));
 }
 
 #[test]
@@ -86,7 +88,7 @@ fn a_guard_that_a_request_leaves_to_a_task_for_ever_is_found() {
         });
         Some(())
     });
-    says(&report(&service), &["is still on the server", "a task still has it"]);
+    says(&expect_report(&service), &["is still on the server", "a task still has it"]);
 }
 
 #[test]
@@ -101,8 +103,8 @@ fn clocks_that_matter_are_in_the_summary_and_can_be_bounded() {
             it.append(Some(guard.token().get())).await
         })
     };
-    says(&report(&service().faults(0)), &["The wall clocks started ", "s apart"]);
-    passes(&service().clock_offset(SECOND));
+    says(&expect_report(&service().faults(0)), &["The wall clocks started ", "s apart"]);
+    assert_passes(&service().clock_offset(SECOND));
 }
 
 #[test]
@@ -111,10 +113,10 @@ fn a_write_under_a_read_lock_or_a_permit_is_named() {
         let _guard = it.locker.read("log").await.ok()?;
         it.append(None).await
     });
-    says(&report(&reader.faults(0)), &["wrote to the store under a read lock on \"log\""]);
+    says(&expect_report(&reader.faults(0)), &["wrote to the store under a read lock on \"log\""]);
     let one_of_two = harness(|it| async move {
         let _permit = it.locker.semaphore("log", 2).acquire().await.ok()?;
         it.append(None).await
     });
-    says(&report(&one_of_two.faults(0)), &["wrote to the store under a permit on \"log\""]);
+    says(&expect_report(&one_of_two.faults(0)), &["wrote to the store under a permit on \"log\""]);
 }

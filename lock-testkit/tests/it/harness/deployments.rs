@@ -7,11 +7,13 @@ use leasehold::ErrorKind;
 use leasehold_testkit::harness::{Case, CaseResult, Choices, FaultPlan};
 use tokio::time::{interval, sleep};
 
-use super::log::{Appending, Service, harness, passes, report, started_by};
+use super::log_service::{
+    LogHarness, Service, assert_passes, expect_report, harness, harness_with_startup,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn run(harness: &Appending, plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), ()> {
+fn run(harness: &LogHarness, plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), ()> {
     let choices = Some(Choices::default());
     let ran = harness.run(&Case { seed: 0, plan: plan.parse().unwrap(), choices, programs });
     assert!(
@@ -72,14 +74,14 @@ fn a_job_that_is_right_only_while_all_timers_have_one_phase_is_found() {
         sleep(SECOND * 100).await;
         Some(())
     };
-    let service = started_by(|it| drop(tokio::spawn(periodic_job(it))), wait);
+    let service = harness_with_startup(|it| drop(tokio::spawn(periodic_job(it))), wait);
     let failure = service.operations(1).unfenced().hunt(0, 16).failure.expect("it is found");
     assert!(failure.sentence().starts_with("twice"), "{failure}");
     assert!(failure.case.plan.to_string().contains("start client "), "{failure}");
 }
 
 /// Gives a message up if its error is not retryable. The right one makes an exception of `Closed`.
-fn consumer(wrong: bool) -> Appending {
+fn consumer(wrong: bool) -> LogHarness {
     let service = harness(move |it| async move {
         match it.locker.acquire("log").await {
             Ok(_guard) => it.append(None).await,
@@ -96,10 +98,10 @@ fn consumer(wrong: bool) -> Appending {
 
 #[test]
 fn a_message_that_is_lost_in_a_shutdown_is_found_on_request() {
-    let report = report(&consumer(true).with_shutdowns());
+    let report = expect_report(&consumer(true).with_shutdowns());
     assert!(report.starts_with("given up") && report.contains("as in a deployment"), "{report}");
-    passes(&consumer(true));
-    passes(&consumer(false).with_shutdowns());
+    assert_passes(&consumer(true));
+    assert_passes(&consumer(false).with_shutdowns());
 }
 
 #[test]

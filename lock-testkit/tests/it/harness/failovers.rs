@@ -7,7 +7,9 @@ use leasehold::{Lease, Loss};
 use leasehold_testkit::harness::{Case, Sim};
 use tokio::time::sleep;
 
-use super::log::{Appending, Service, harness, passes, report, started_by};
+use super::log_service::{
+    LogHarness, Service, assert_passes, expect_report, harness, harness_with_startup,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -27,7 +29,7 @@ fn an_unconfirmed_lease_is_lost_to_its_holder_and_keeps_the_key_until_its_releas
 }
 
 /// Acknowledges an export when it is done. With `wrong`, also when its lease was lost.
-fn exporting(wrong: bool, work: Duration) -> Appending {
+fn exporting(wrong: bool, work: Duration) -> LogHarness {
     let service = harness(move |it| async move {
         let mut done = false;
         let export = async |_: Lease| {
@@ -51,16 +53,16 @@ fn exporting(wrong: bool, work: Duration) -> Appending {
 #[test]
 fn a_wrong_handler_of_a_lost_lease_is_found_without_a_fence_however_short_the_work() {
     for work in [SECOND / 100, SECOND * 20] {
-        let report = report(&exporting(true, work));
+        let report = expect_report(&exporting(true, work));
         assert!(report.starts_with("acknowledged, but not done"), "{report}");
         assert!(report.contains("its lease on \"log\" is unconfirmed"), "{report}");
-        passes(&exporting(false, work));
+        assert_passes(&exporting(false, work));
     }
 }
 
 /// A request waits until the leader has appended to the log.
-fn led(begin: fn(Service)) -> Appending {
-    let service = started_by(begin, |it| async move {
+fn led(begin: fn(Service)) -> LogHarness {
+    let service = harness_with_startup(begin, |it| async move {
         let length = async || it.log.access("poll", |log| log.len()).await;
         let before = length().await;
         while length().await == before {
@@ -92,13 +94,13 @@ async fn lead(it: Service, terms: usize) {
 
 #[test]
 fn a_leader_that_never_campaigns_again_is_found_with_the_default_number_of_clients() {
-    let report = report(&led(|it| drop(tokio::spawn(lead(it, 1)))));
+    let report = expect_report(&led(|it| drop(tokio::spawn(lead(it, 1)))));
     assert!(report.contains("plan: only 1 client; "), "{report}");
-    passes(&led(|it| drop(tokio::spawn(lead(it, usize::MAX)))));
+    assert_passes(&led(|it| drop(tokio::spawn(lead(it, usize::MAX)))));
 }
 
 /// The clients that start in the run of this case.
-fn started(harness: &Appending, case: &Case<()>) -> usize {
+fn started(harness: &LogHarness, case: &Case<()>) -> usize {
     let trace = harness.run(case).run.trace.to_string();
     trace.lines().filter(|line| line.contains(" starts") && !line.contains("request")).count()
 }

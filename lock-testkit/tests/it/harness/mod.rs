@@ -1,23 +1,23 @@
 //! The harness for services that use locks: it finds what is broken, passes what is right, and says
 //! why.
 
+mod access_names;
 mod causes;
-mod command;
+mod common_bugs;
+mod delayed_writes;
 mod deployments;
-mod everyday;
-mod explained;
+mod explanations;
 mod failovers;
+mod fault_coverage;
+mod fault_free_bugs;
 mod gaps;
-mod late;
-mod log;
-mod mistakes;
-mod names;
-mod reach;
+mod log_service;
 mod report_text;
 mod reports;
 mod services;
-mod silence;
-mod small;
+mod shrinking;
+mod silent_passes;
+mod simulate_cli;
 mod subjects;
 
 #[allow(dead_code, reason = "its `main` is for the command")]

@@ -6,7 +6,7 @@ use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Dep
 use crate::searches::seeds;
 
 /// The broken one is found within so many plans, wherever the hunt begins, with this sentence.
-fn is_found<S: Subject>(subject: S, within: u64, sentence: &str) {
+fn assert_found<S: Subject>(subject: S, within: u64, sentence: &str) {
     let harness = harness(subject);
     for first in (0..10).map(|hunt| hunt * 1_000_000) {
         let hunted = harness.hunt(first, within);
@@ -17,7 +17,7 @@ fn is_found<S: Subject>(subject: S, within: u64, sentence: &str) {
 
 #[test]
 fn an_inventory_without_fences_oversells() {
-    is_found(Inventory { fenced: false }, 200, "oversold");
+    assert_found(Inventory { fenced: false }, 200, "oversold");
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn an_inventory_with_fences_holds() {
 
 #[test]
 fn a_payment_without_an_idempotency_key_charges_twice() {
-    is_found(Paying { idempotent: false }, 200, "was charged twice");
+    assert_found(Paying { idempotent: false }, 200, "was charged twice");
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_payment_with_an_idempotency_key_charges_once() {
 
 #[test]
 fn a_store_that_fences_only_writes_loses_updates() {
-    is_found(Deposits { fence_reads: false }, 200, "no order explains");
+    assert_found(Deposits { fence_reads: false }, 200, "no order explains");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use leasehold_testkit::check::linear::Recorded;
 use leasehold_testkit::model::{Model, Window};
 
 /// Tries every order.
-pub(crate) fn brute<M: Model>(
+pub(crate) fn brute_force<M: Model>(
     model: &M,
     history: &[Recorded<M::Op, M::Ret>],
     done: &mut Vec<usize>,
@@ -28,7 +28,7 @@ pub(crate) fn brute<M: Model>(
         let window = Window { from_ns: 0, to_ns: u64::MAX };
         model.step(state, &me.op, me.ret.as_ref(), window, &mut next);
         done.push(index);
-        if next.iter().any(|state| brute(model, history, done, state)) {
+        if next.iter().any(|state| brute_force(model, history, done, state)) {
             return true;
         }
         done.pop();

@@ -6,8 +6,8 @@ use leasehold_testkit::model::{Kv, KvOp, KvRet, Model, WholeKv, Window};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::brute::brute;
-use super::{lost, ok, op};
+use super::brute::brute_force;
+use super::{is_linearizable, op, unknown_op};
 use crate::searches::seeds;
 
 const ACCOUNTS: usize = 4;
@@ -116,7 +116,7 @@ fn random(rng: &mut SmallRng) -> Vec<Recorded<BankOp, BankRet>> {
                 _ => BankOp::Move(from, (from + rng.random_range(1..ACCOUNTS)) % ACCOUNTS),
             };
             running[client] = Some(history.len());
-            history.push(lost(op, event, None));
+            history.push(unknown_op(op, event, None));
         }
     }
     history
@@ -127,8 +127,8 @@ fn with_operations_that_commute_every_order_tried_says_the_same() {
     let (mut sound, mut wrong) = (0, 0);
     for seed in seeds(1_000) {
         let history = random(&mut SmallRng::seed_from_u64(seed));
-        let expected = brute(&Bank, &history, &mut Vec::new(), &Bank.init());
-        assert_eq!(ok(&Bank, &history), expected, "seed {seed}: {history:?}");
+        let expected = brute_force(&Bank, &history, &mut Vec::new(), &Bank.init());
+        assert_eq!(is_linearizable(&Bank, &history), expected, "seed {seed}: {history:?}");
         if expected { sound += 1 } else { wrong += 1 }
     }
     assert!(sound > 150 && wrong > 150, "{sound} {wrong}");
@@ -141,7 +141,7 @@ fn what_must_come_first_may_depend_on_what_does_not_touch_it() {
         op(BankOp::Move(1, 2), BankRet::Done, 1, 4),
         op(BankOp::Move(0, 1), BankRet::Done, 2, 5),
     ];
-    assert!(ok(&Bank, &history));
+    assert!(is_linearizable(&Bank, &history));
 }
 
 /// Appends that all overlap, each to its own key, then a read of nobody's text.

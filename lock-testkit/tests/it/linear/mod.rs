@@ -15,7 +15,7 @@ use leasehold_testkit::model::{
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use brute::brute;
+use brute::brute_force;
 
 use crate::searches::seeds;
 
@@ -25,11 +25,11 @@ fn op<Op, Ret>(op: Op, ret: Ret, from: usize, to: usize) -> Recorded<Op, Ret> {
 }
 
 /// An operation that never returned.
-fn lost<Op, Ret>(op: Op, from: usize, settled: Option<usize>) -> Recorded<Op, Ret> {
+fn unknown_op<Op, Ret>(op: Op, from: usize, settled: Option<usize>) -> Recorded<Op, Ret> {
     Recorded { op, ret: None, invoked: Moment::event(from), closed: settled.map(Moment::event) }
 }
 
-fn ok<M: Model>(model: &M, history: &[Recorded<M::Op, M::Ret>]) -> bool {
+fn is_linearizable<M: Model>(model: &M, history: &[Recorded<M::Op, M::Ret>]) -> bool {
     match check(model, history, Limits::default()).verdict {
         Verdict::Ok => true,
         Verdict::Violation(_) => false,
@@ -50,9 +50,9 @@ fn a_register_reads_what_was_written() {
     let register = Register::default();
     let overlapping =
         [op(write(1), done, 0, 5), op(READ, value(1), 1, 2), op(READ, value(1), 3, 4)];
-    assert!(ok(&register, &overlapping));
+    assert!(is_linearizable(&register, &overlapping));
     let back = [op(write(1), done, 0, 5), op(READ, value(1), 1, 2), op(READ, value(0), 3, 4)];
-    assert!(!ok(&register, &back));
+    assert!(!is_linearizable(&register, &back));
 }
 
 #[test]
@@ -67,37 +67,44 @@ fn a_write_of_the_value_at_hand_is_not_pure() {
         op(write(2), done, 3, 4),
         op(READ, value(1), 5, 6),
     ];
-    assert!(ok(&Register::default(), &history));
+    assert!(is_linearizable(&Register::default(), &history));
 }
 
 #[test]
 fn an_unknown_write_may_happen_late_or_never_but_not_after_it_is_settled() {
     let write = |value| RegisterOp::Write(value);
     let register = Register::default();
-    let late = [lost(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(3), 3, 4)];
-    assert!(ok(&register, &late));
-    let never = [lost(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(0), 3, 4)];
-    assert!(ok(&register, &never));
-    let settled = [lost(write(3), 0, Some(1)), op(READ, value(0), 2, 3), op(READ, value(3), 4, 5)];
-    assert!(!ok(&register, &settled));
-    let before = [lost(write(3), 0, Some(2)), op(READ, value(3), 3, 4)];
-    assert!(ok(&register, &before));
+    let late = [unknown_op(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(3), 3, 4)];
+    assert!(is_linearizable(&register, &late));
+    let never = [unknown_op(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(0), 3, 4)];
+    assert!(is_linearizable(&register, &never));
+    let settled =
+        [unknown_op(write(3), 0, Some(1)), op(READ, value(0), 2, 3), op(READ, value(3), 4, 5)];
+    assert!(!is_linearizable(&register, &settled));
+    let before = [unknown_op(write(3), 0, Some(2)), op(READ, value(3), 3, 4)];
+    assert!(is_linearizable(&register, &before));
 }
 
 #[test]
 fn worked_models_refuse_what_they_should() {
     let cas = CasOp::CompareAndSet(1, 2);
     let first = || op(CasOp::Write(1), CasRet::Done, 0, 1);
-    assert!(ok(&Cas, &[first(), op(cas, CasRet::Done, 2, 3)]));
-    assert!(!ok(&Cas, &[first(), op(cas, CasRet::Refused, 2, 3)]));
+    assert!(is_linearizable(&Cas, &[first(), op(cas, CasRet::Done, 2, 3)]));
+    assert!(!is_linearizable(&Cas, &[first(), op(cas, CasRet::Refused, 2, 3)]));
     let take = |who| MutexOp::TryLock(who);
     let taken = || op(take(1), MutexRet::Done, 0, 1);
-    assert!(ok(&Mutex, &[taken(), op(take(2), MutexRet::Refused, 2, 3)]));
-    assert!(!ok(&Mutex, &[taken(), op(take(2), MutexRet::Done, 2, 3)]));
+    assert!(is_linearizable(&Mutex, &[taken(), op(take(2), MutexRet::Refused, 2, 3)]));
+    assert!(!is_linearizable(&Mutex, &[taken(), op(take(2), MutexRet::Done, 2, 3)]));
     let permits = Permits { limit: 2 };
     let two = || op(PermitsOp::TryTake(2), PermitsRet::Done, 0, 1);
-    assert!(ok(&permits, &[two(), op(PermitsOp::TryTake(1), PermitsRet::Refused, 2, 3)]));
-    assert!(!ok(&permits, &[two(), op(PermitsOp::TryTake(1), PermitsRet::Done, 2, 3)]));
+    assert!(is_linearizable(
+        &permits,
+        &[two(), op(PermitsOp::TryTake(1), PermitsRet::Refused, 2, 3)]
+    ));
+    assert!(!is_linearizable(
+        &permits,
+        &[two(), op(PermitsOp::TryTake(1), PermitsRet::Done, 2, 3)]
+    ));
 }
 
 fn put(key: &str, text: &str) -> KvOp {
@@ -220,7 +227,7 @@ fn random_texts(rng: &mut SmallRng) -> Vec<Recorded<KvOp, KvRet>> {
         }
         let known = rng.random_bool(0.85);
         let (from, to) = (one.min(other), one.max(other));
-        let made = if known { op(call, ret, from, to) } else { lost(call, from, None) };
+        let made = if known { op(call, ret, from, to) } else { unknown_op(call, from, None) };
         history.push(made);
     }
     history
@@ -231,9 +238,9 @@ fn looking_ahead_changes_no_verdict() {
     let (mut sound, mut wrong) = (0, 0);
     for seed in seeds(1_000) {
         let history = random_texts(&mut SmallRng::seed_from_u64(seed));
-        let expected = brute(&Kv, &history, &mut Vec::new(), &Kv.init());
-        assert_eq!(ok(&Kv, &history), expected, "seed {seed}: {history:?}");
-        assert_eq!(ok(&Plain, &history), expected, "seed {seed}: {history:?}");
+        let expected = brute_force(&Kv, &history, &mut Vec::new(), &Kv.init());
+        assert_eq!(is_linearizable(&Kv, &history), expected, "seed {seed}: {history:?}");
+        assert_eq!(is_linearizable(&Plain, &history), expected, "seed {seed}: {history:?}");
         *(if expected { &mut sound } else { &mut wrong }) += 1;
     }
     assert!(sound > 80 && wrong > 80, "{sound} {wrong}");
@@ -270,7 +277,7 @@ fn random(rng: &mut SmallRng) -> Vec<Recorded<CasOp, CasRet>> {
                 _ => CasOp::CompareAndSet(number(rng), number(rng)),
             };
             running[client] = Some(history.len());
-            history.push(lost(op, event, None));
+            history.push(unknown_op(op, event, None));
         }
     }
     history
@@ -281,8 +288,8 @@ fn every_order_tried_says_the_same() {
     let (mut sound, mut wrong) = (0, 0);
     for seed in seeds(1_000) {
         let history = random(&mut SmallRng::seed_from_u64(seed));
-        let expected = brute(&Cas, &history, &mut Vec::new(), &None);
-        assert_eq!(ok(&Cas, &history), expected, "seed {seed}: {history:?}");
+        let expected = brute_force(&Cas, &history, &mut Vec::new(), &None);
+        assert_eq!(is_linearizable(&Cas, &history), expected, "seed {seed}: {history:?}");
         if expected { sound += 1 } else { wrong += 1 }
     }
     assert!(sound > 150 && wrong > 150, "{sound} {wrong}");

@@ -5,17 +5,17 @@ use std::{sync::mpsc, time::Duration};
 use leasehold::Config;
 use leasehold_testkit::harness::{Node, Sim, SimRedis};
 
-use super::{passes, seconds, sim};
+use super::{assert_passes, seconds, sim};
 use crate::{
-    redis_plan_syntax::{LINES, refusal},
-    simulation::bodies::plan,
+    redis_plan_syntax::{LINES, expect_rejection},
+    simulation::workloads::plan,
 };
 
 /// Whether a holder keeps its lease over a fault at 5 s, and how long after that another key is
 /// granted.
 fn outcome(sim: &Sim) -> (bool, Duration) {
     let ((kept, was_kept), (granted, was_granted)) = (mpsc::channel(), mpsc::channel());
-    passes(&sim.run(|node| {
+    assert_passes(&sim.run(|node| {
         let (kept, granted) = (kept.clone(), granted.clone());
         async move {
             let (locker, runtime) = (node.locker(), node.runtime());
@@ -48,7 +48,7 @@ fn a_lease_that_no_other_process_knows_is_lost_with_the_data_if_its_holder_is_pa
     let restart = "restart server without data after grant 1";
     let pause = format!("pause holder for 20s after grant 1; {restart}");
     for (faults, is_shared) in [(restart, false), (&pause, true)] {
-        passes(&sim(SimRedis::one_server(), faults).run(move |node| async move {
+        assert_passes(&sim(SimRedis::one_server(), faults).run(move |node| async move {
             if node.number() == 1 {
                 let guard = node.locker().acquire("job").await.unwrap();
                 node.runtime().sleep(seconds(15)).await;
@@ -106,7 +106,7 @@ fn each_event_of_redis_comes_and_sets_off_its_fault() {
     let faults = events.map(|event| format!("slow holder by 1ms for 1ms on {event}")).join(";");
     let failover = "failover server losing 2 operations after grant 3";
     let redis = SimRedis::replicas_behind_one_address();
-    passes(&sim(redis, &format!("{failover}; {faults}")).run(contend));
+    assert_passes(&sim(redis, &format!("{failover}; {faults}")).run(contend));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_plan_that_names_what_the_setup_lacks_is_refused() {
         (sentinels(), "flush sentinel 1", "a Sentinel has no data and no replica"),
     ] {
         let expected = format!("invalid fault plan: {why}, fault=`{line}`");
-        assert_eq!(refusal(&sim(redis, line)), expected);
+        assert_eq!(expect_rejection(&sim(redis, line)), expected);
     }
 }
 
@@ -162,7 +162,7 @@ fn a_renewal_that_fails_is_not_told_as_the_end_of_its_lease() {
         node.runtime().sleep(seconds(25)).await;
         guard.finish().await.unwrap();
     });
-    passes(&run);
+    assert_passes(&run);
     let trace = run.trace.to_string();
     assert!(trace.contains("the error `unavailable`") && !trace.contains("had ended"), "{trace}");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_testkit::harness::{Run, Sim, SimRedis};
 
-use crate::simulation::bodies::plan;
+use crate::simulation::workloads::plan;
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -21,7 +21,7 @@ fn sim(redis: SimRedis, faults: &str) -> Sim {
 
 /// Nothing is wrong with the run, and all its faults have happened.
 #[track_caller]
-fn passes(run: &Run) {
+fn assert_passes(run: &Run) {
     let (findings, missed) = (&run.findings, &run.missed);
     assert!(run.is_ok() && missed.is_empty(), "{findings:?}, missed {missed:?}\n{}", run.trace);
 }

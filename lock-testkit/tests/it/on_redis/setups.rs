@@ -6,8 +6,8 @@ use leasehold_testkit::{
     sim::Storm,
 };
 
-use super::{passes, seconds, sim};
-use crate::{redis_plan_syntax::refusal, simulation::bodies::transcript};
+use super::{assert_passes, seconds, sim};
+use crate::{redis_plan_syntax::expect_rejection, simulation::workloads::transcript};
 
 fn setups() -> [SimRedis; 6] {
     [
@@ -34,7 +34,7 @@ fn on_each_setup_a_holder_and_a_waiter_outlive_lost_data() {
     for redis in setups() {
         for fault in ["restart server without data", "failover server losing 2 operations"] {
             let run = sim(redis.clone(), &format!("{fault} after grant 1")).run(take_turns);
-            passes(&run);
+            assert_passes(&run);
             assert_eq!(run.coverage.granted, 2, "{redis:?}");
         }
     }
@@ -44,7 +44,7 @@ fn on_each_setup_a_holder_and_a_waiter_outlive_lost_data() {
 fn on_each_setup_a_client_is_healthy_and_its_first_try_is_granted() {
     for redis in setups() {
         // This locker's operations time out long before the first quarantine ends.
-        passes(&sim(redis, "").ttl(seconds(1)).run(async |node| {
+        assert_passes(&sim(redis, "").ttl(seconds(1)).run(async |node| {
             let locker = node.locker();
             let guard = locker.try_acquire(format!("key {}", node.number())).await.unwrap();
             guard.unwrap().finish().await.unwrap();
@@ -75,7 +75,7 @@ fn only_sentinels_and_a_cluster_replace_a_dead_primary_by_themselves() {
         (SimRedis::cluster(), true),
         (SimRedis::replicas_behind_one_address(), false),
     ] {
-        passes(&sim(redis, "stop server for 100s after grant 1").clients(1).run(
+        assert_passes(&sim(redis, "stop server for 100s after grant 1").clients(1).run(
             move |node| async move {
                 let locker = node.locker_with(Config::default());
                 let guard = locker.acquire("job").await.unwrap();
@@ -91,7 +91,7 @@ fn only_sentinels_and_a_cluster_replace_a_dead_primary_by_themselves() {
 fn a_quorum_grants_while_one_server_is_down_but_not_while_two_are() {
     let one = "stop server 1 for 20s at 3s";
     for (faults, grants) in [(one, true), (&format!("{one}; stop server 3 for 20s at 3s"), false)] {
-        passes(&sim(SimRedis::quorum(), faults).clients(1).run(move |node| async move {
+        assert_passes(&sim(SimRedis::quorum(), faults).clients(1).run(move |node| async move {
             node.runtime().sleep(seconds(4)).await;
             let granted = node.locker_with(Config::default()).acquire("job").await;
             assert_eq!(granted.is_ok(), grants);
@@ -104,7 +104,7 @@ fn plain_keys_refuse_a_read_lock_as_in_production() {
     let plain = SimRedis::one_server().on_plain_keys();
     for (redis, refusal) in [(SimRedis::one_server(), None), (plain, Some(ErrorKind::Unsupported))]
     {
-        passes(&sim(redis, "").run(move |node| async move {
+        assert_passes(&sim(redis, "").run(move |node| async move {
             let granted = node.locker().read("job").acquire().await;
             assert_eq!(granted.err().map(|error| error.kind()), refusal);
         }));
@@ -114,7 +114,7 @@ fn plain_keys_refuse_a_read_lock_as_in_production() {
 #[test]
 fn the_settings_reach_the_backend() {
     let redis = SimRedis::one_server().settings(|config| config.full_quarantine());
-    passes(&sim(redis, "").clients(1).run(async |node| {
+    assert_passes(&sim(redis, "").clients(1).run(async |node| {
         let guard = node.locker().lock("job").acquire().await.unwrap();
         assert_eq!(node.true_time().as_nanos() / 1_000_000_000, 73);
         guard.finish().await.unwrap();
@@ -124,7 +124,7 @@ fn the_settings_reach_the_backend() {
 #[test]
 fn settings_out_of_bounds_are_refused_with_the_error_of_the_backend() {
     let redis = SimRedis::one_server().settings(|config| config.lanes(0));
-    let message = refusal(&sim(redis, ""));
+    let message = expect_rejection(&sim(redis, ""));
     assert!(message.starts_with("invalid settings of the simulated Redis: "), "{message}");
     assert!(message.contains("lanes") && message.ends_with("value=`0`"), "{message}");
 }

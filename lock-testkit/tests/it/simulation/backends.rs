@@ -15,7 +15,7 @@ use leasehold_testkit::{
     },
 };
 
-use super::bodies::{POINTS, everything};
+use super::workloads::{POINTS, mixed_workload};
 use crate::searches::seeds;
 
 /// Bugs that correct lockers never meet as long as nothing goes wrong, with what it takes.
@@ -63,7 +63,7 @@ fn first_found(bug: Option<Bug>, hunt: &PlanHunt) -> Option<(u64, Finding)> {
     let sim = with(bug);
     (0..hunt.plans).find_map(|seed| {
         let plan = generate_plan(seed, hunt.kinds, hunt.clients, hunt.faults, hunt.points);
-        let run = sim.clone().attempt(&Attempt { seed, plan, choices: None }).run(everything);
+        let run = sim.clone().attempt(&Attempt { seed, plan, choices: None }).run(mixed_workload);
         Some((seed + 1, run.finding()?.clone()))
     })
 }
@@ -84,7 +84,7 @@ fn without_faults_none_of_them_shows() {
     for (bug, _) in NEED_FAULTS {
         for seed in seeds(20) {
             let attempt = Attempt { seed, ..Attempt::default() };
-            let run = with(Some(*bug)).attempt(&attempt).run(everything);
+            let run = with(Some(*bug)).attempt(&attempt).run(mixed_workload);
             assert_eq!(run.findings, [], "{bug:?} needs no fault: seed {seed}");
         }
     }

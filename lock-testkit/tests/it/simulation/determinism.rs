@@ -8,7 +8,7 @@ use std::{
 
 use leasehold_testkit::sim::{Kinds, Sim, SimReplay, Storm, generate_plan};
 
-use super::bodies::{POINTS, transcript, work};
+use super::workloads::{POINTS, transcript, work};
 
 fn sim(seed: u64) -> Sim {
     let plan = generate_plan(seed, Kinds::All, 3, 4, &POINTS);

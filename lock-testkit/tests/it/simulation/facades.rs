@@ -9,7 +9,7 @@ use leasehold_testkit::{
     sim::{Attempt, Kinds, PlanHunt, Sim, hunt_plans},
 };
 
-use super::bodies::everything;
+use super::workloads::mixed_workload;
 use crate::searches::seeds;
 
 #[test]
@@ -44,7 +44,7 @@ fn a_locker_that_does_the_same_survives_every_plan() {
     for kinds in [Kinds::Survivable, Kinds::All] {
         let hunt = PlanHunt { kinds, plans: seeds(200).end, ..FACADE_PLANS };
         let sim = Sim::new(0).clients(3);
-        let hunted = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(everything));
+        let hunted = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(mixed_workload));
         assert!(hunted.failure.is_none(), "{}", hunted.failure.unwrap());
     }
 }

@@ -2,13 +2,13 @@
 //! correct.
 
 mod backends;
-mod beliefs;
-pub(crate) mod bodies;
+mod correct_clients;
 mod determinism;
 mod facades;
 mod faults;
 mod plans;
 mod shrinking;
-mod survives;
 mod tokio_code;
+mod validity;
 mod waits;
+pub(crate) mod workloads;

@@ -6,7 +6,7 @@ use leasehold_testkit::{
     sim::{Action, Attempt, Fault, Finding, Kinds, PlanHunt, Sim, hunt_plans},
 };
 
-use super::bodies::{POINTS, work};
+use super::workloads::{POINTS, work};
 
 const HUNT: PlanHunt =
     PlanHunt { kinds: Kinds::All, clients: 3, points: &POINTS, faults: 4, first: 0, plans: 500 };

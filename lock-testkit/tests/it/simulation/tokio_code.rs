@@ -9,12 +9,12 @@ use std::{
 use leasehold_testkit::sim::{Finding, Node, Run, Sim};
 use tokio::time::{interval, sleep, timeout};
 
-use super::bodies::plan;
+use super::workloads::plan;
 
 type Log = Arc<Mutex<Vec<u128>>>;
 
 /// Runs one client, and returns the true times that it noted, in milliseconds.
-fn alone<F>(faults: &str, body: fn(Node, Log) -> F) -> (Run, Vec<u128>)
+fn run_one_client<F>(faults: &str, body: fn(Node, Log) -> F) -> (Run, Vec<u128>)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -55,7 +55,7 @@ fn a_task_and_its_timers_follow_the_client() {
         ("crash client 1 for 1s at 500ms", &[0, 1_500, 2_500, 3_500, 4_500]),
         ("skew clock of client 1 by +250000 ppm", &[0, 800, 1_600, 2_400]),
     ] {
-        let (run, times) = alone(faults, ticker);
+        let (run, times) = run_one_client(faults, ticker);
         assert_eq!(run.findings, [], "{faults}");
         are_about(&times, expected);
     }
@@ -63,7 +63,7 @@ fn a_task_and_its_timers_follow_the_client() {
 
 #[tokio::test]
 async fn a_timeout_fires_also_within_a_test_of_tokio() {
-    let (run, times) = alone("", |node, log| async move {
+    let (run, times) = run_one_client("", |node, log| async move {
         let slow = node.runtime().sleep(Duration::from_secs(1));
         assert!(timeout(Duration::from_millis(200), slow).await.is_err());
         note(&node, &log);
@@ -74,7 +74,7 @@ async fn a_timeout_fires_also_within_a_test_of_tokio() {
 
 #[test]
 fn a_timeout_fires_while_the_client_is_never_idle_for_long() {
-    let (run, times) = alone("", |node, log| async move {
+    let (run, times) = run_one_client("", |node, log| async move {
         let busy = async {
             loop {
                 node.runtime().sleep(Duration::from_micros(500)).await;
@@ -89,7 +89,7 @@ fn a_timeout_fires_while_the_client_is_never_idle_for_long() {
 
 #[test]
 fn a_task_of_the_node_may_use_tokio_too() {
-    let (run, times) = alone("", |node, log| async move {
+    let (run, times) = run_one_client("", |node, log| async move {
         node.clone().runtime().spawn(Box::pin(async move {
             tokio::spawn(sleep(Duration::from_millis(300))).await.unwrap();
             note(&node, &log);
@@ -102,7 +102,7 @@ fn a_task_of_the_node_may_use_tokio_too() {
 
 #[test]
 fn blocking_work_takes_no_simulated_time() {
-    let (run, times) = alone("", |node, log| async move {
+    let (run, times) = run_one_client("", |node, log| async move {
         for _ in 0..3 {
             let work = || std::thread::sleep(Duration::from_millis(10));
             timeout(Duration::from_millis(1), tokio::task::spawn_blocking(work))
@@ -117,10 +117,10 @@ fn blocking_work_takes_no_simulated_time() {
 
 #[test]
 fn the_panic_of_a_detached_task_is_a_finding() {
-    let (task, _) = alone("", |_, _| async {
+    let (task, _) = run_one_client("", |_, _| async {
         tokio::spawn(async { panic!("out of stock") });
     });
-    let (blocking, _) = alone("", |_, _| async {
+    let (blocking, _) = run_one_client("", |_, _| async {
         tokio::task::spawn_blocking(|| panic!("out of stock"));
     });
     for run in [task, blocking] {
@@ -130,7 +130,7 @@ fn the_panic_of_a_detached_task_is_a_finding() {
 
 #[test]
 fn a_socket_is_refused_with_what_to_take_instead() {
-    let (run, _) = alone("", |_, _| async {
+    let (run, _) = run_one_client("", |_, _| async {
         tokio::spawn(async { tokio::net::UnixStream::pair().map(drop) });
     });
     assert!(run.findings[0].to_string().contains("`SimStore::postgres`"), "{:?}", run.findings);
@@ -138,7 +138,7 @@ fn a_socket_is_refused_with_what_to_take_instead() {
 
 #[test]
 fn an_endless_loop_with_tokios_timers_is_stuck() {
-    let (run, _) = alone("", |_, _| async {
+    let (run, _) = run_one_client("", |_, _| async {
         loop {
             sleep(Duration::from_secs(1)).await;
         }

@@ -5,35 +5,36 @@ use std::{sync::Arc, time::Duration};
 use leasehold::ErrorKind;
 use leasehold_testkit::sim::Sim;
 
-use super::{Node, Notes, alone, note, plan, request, try_once};
+use super::{Node, Notes, note, plan, request, run_one_client, try_once};
 
 #[test]
 fn a_lost_request_does_nothing_and_is_unknown_after_the_timeout() {
-    let (run, noted) = alone("lose request of acquire", try_once);
+    let (run, noted) = run_one_client("lose request of acquire", try_once);
     assert_eq!(noted, ["unavailable Unknown at 200ms"]);
     assert_eq!(run.server.len(), 0);
 }
 
 #[test]
 fn a_lost_reply_is_unknown_after_the_timeout_and_the_server_has_acted() {
-    let (run, noted) = alone("lose reply of acquire", try_once);
+    let (run, noted) = run_one_client("lose reply of acquire", try_once);
     assert_eq!(noted, ["unavailable Unknown at 200ms"]);
     assert_eq!(run.server.len(), 1);
 }
 
 #[test]
 fn a_delayed_request_arrives_later_than_its_caller_waits() {
-    let (run, noted) = alone("delay request of acquire by 300ms", try_once);
+    let (run, noted) = run_one_client("delay request of acquire by 300ms", try_once);
     assert_eq!(noted, ["unavailable Unknown at 200ms"]);
     assert_eq!(run.server.operations()[0].invoked.at_ns, 300_000_000);
 }
 
 #[test]
 fn a_duplicated_request_is_done_twice_and_answered_once() {
-    let (run, noted) = alone("duplicate request of acquire by 100ms", |node, notes| async move {
-        try_once(node.clone(), notes).await;
-        node.runtime().sleep(Duration::from_secs(1)).await;
-    });
+    let (run, noted) =
+        run_one_client("duplicate request of acquire by 100ms", |node, notes| async move {
+            try_once(node.clone(), notes).await;
+            node.runtime().sleep(Duration::from_secs(1)).await;
+        });
     assert_eq!(noted, ["granted at 0ns"]);
     let times: Vec<_> = run.server.operations().iter().map(|op| op.invoked.at_ns).collect();
     assert_eq!(times, [0, 100_000_000]);
@@ -54,7 +55,7 @@ async fn overtake(node: Node, notes: Notes) {
 #[test]
 fn a_delayed_request_keeps_its_place_and_a_reordered_one_is_overtaken() {
     let calls = |text: &str| {
-        let (run, _) = alone(text, overtake);
+        let (run, _) = run_one_client(text, overtake);
         run.server.operations().iter().map(|op| op.call.name()).collect::<Vec<_>>()
     };
     assert_eq!(calls("delay request of acquire by 50ms"), ["try_acquire", "release"]);
@@ -64,7 +65,7 @@ fn a_delayed_request_keeps_its_place_and_a_reordered_one_is_overtaken() {
 #[test]
 fn what_is_sent_into_a_partition_is_lost_though_it_would_arrive_after_its_end() {
     let plan = "delay request of acquire by 100ms; partition client 1 for 50ms";
-    let (run, noted) = alone(plan, |node, notes| async move {
+    let (run, noted) = run_one_client(plan, |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node, notes).await;
     });
@@ -75,7 +76,7 @@ fn what_is_sent_into_a_partition_is_lost_though_it_would_arrive_after_its_end() 
 #[test]
 fn no_copy_of_what_is_sent_into_a_partition_gets_out() {
     let plan = "duplicate request of acquire by 100ms; partition client 1 for 50ms";
-    let (run, noted) = alone(plan, |node, notes| async move {
+    let (run, noted) = run_one_client(plan, |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node.clone(), notes).await;
         node.runtime().sleep(Duration::from_secs(1)).await;
@@ -129,7 +130,7 @@ fn a_copy_of_a_refused_try_that_is_granted_is_no_orphan_of_its_client() {
 
 #[test]
 fn a_partition_loses_what_is_sent_and_its_end_breaks_the_calls() {
-    let (run, noted) = alone("partition client 1 for 100ms", |node, notes| async move {
+    let (run, noted) = run_one_client("partition client 1 for 100ms", |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node.clone(), Arc::clone(&notes)).await;
         try_once(node, notes).await;
@@ -140,7 +141,7 @@ fn a_partition_loses_what_is_sent_and_its_end_breaks_the_calls() {
 
 #[test]
 fn a_partition_of_the_server_cuts_everybody_off() {
-    let (run, noted) = alone("partition server for 100ms", |node, notes| async move {
+    let (run, noted) = run_one_client("partition server for 100ms", |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node, notes).await;
     });
@@ -150,7 +151,7 @@ fn a_partition_of_the_server_cuts_everybody_off() {
 
 #[test]
 fn a_revocation_is_told_over_the_network() {
-    let (run, noted) = alone("", |node, notes| async move {
+    let (run, noted) = run_one_client("", |node, notes| async move {
         let locker = node.locker();
         let guard = locker.acquire("job").await.unwrap();
         node.watch(&guard);
@@ -164,7 +165,7 @@ fn a_revocation_is_told_over_the_network() {
 
 #[test]
 fn an_operation_that_the_server_refuses_says_so_through_the_network() {
-    let (_, noted) = alone("", |node, notes| async move {
+    let (_, noted) = run_one_client("", |node, notes| async move {
         let request = request(&node);
         let backend = node.backend();
         backend.try_acquire(&request).await.unwrap();

@@ -1,7 +1,7 @@
 //! Each fault does what it says, where it is aimed.
 
+mod hangs_and_panics;
 mod messages;
-mod mistakes;
 mod outages;
 
 use std::{
@@ -15,7 +15,7 @@ use leasehold::{
 };
 use leasehold_testkit::sim::{Finding, Node, Run, Sim, Storm};
 
-use super::bodies::{plan, work};
+use super::workloads::{plan, work};
 
 /// What a body noticed.
 type Notes = Arc<Mutex<Vec<String>>>;
@@ -25,7 +25,10 @@ fn key() -> LockKey {
 }
 
 /// A run of one client, without latency and on the true time, and what its body noted.
-fn alone<F>(text: &str, body: impl Fn(Node, Notes) -> F + Send + Sync) -> (Run, Vec<String>)
+fn run_one_client<F>(
+    text: &str,
+    body: impl Fn(Node, Notes) -> F + Send + Sync,
+) -> (Run, Vec<String>)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -57,12 +60,13 @@ async fn try_once(node: Node, notes: Notes) {
 
 #[test]
 fn a_paused_client_stands_still_between_two_points_and_its_clock_goes_on() {
-    let (run, noted) = alone("pause client 1 for 2 ttl before write", |node, notes| async move {
-        let guard = node.locker().acquire("job").await.unwrap();
-        assert!(guard.is_valid());
-        node.point("write").await;
-        note(&notes, &node, if guard.is_valid() { "valid" } else { "lost" });
-    });
+    let (run, noted) =
+        run_one_client("pause client 1 for 2 ttl before write", |node, notes| async move {
+            let guard = node.locker().acquire("job").await.unwrap();
+            assert!(guard.is_valid());
+            node.point("write").await;
+            note(&notes, &node, if guard.is_valid() { "valid" } else { "lost" });
+        });
     assert_eq!(noted, ["lost at 2s"], "{}", run.trace);
     assert!(run.is_ok());
 }
@@ -88,8 +92,9 @@ fn a_client_that_claims_too_late_is_no_second_holder() {
 fn faults_that_never_happen_are_listed() {
     let text = "pause holder for 1 ttl at 0ns; pause client 1 for 1 ttl before breakfast 1; \
                 crash client 7 at 0ns; step clock of client 1 by +1s at 0ns";
-    let (run, _) =
-        alone(text, |node, _| async move { node.runtime().sleep(Duration::from_millis(1)).await });
+    let (run, _) = run_one_client(text, |node, _| async move {
+        node.runtime().sleep(Duration::from_millis(1)).await;
+    });
     assert_eq!(run.missed, plan(text).faults[..3]);
     assert_eq!(run.faults.len(), 1);
 }
@@ -97,7 +102,7 @@ fn faults_that_never_happen_are_listed() {
 #[test]
 fn a_set_wall_clock_moves_no_lease_but_a_set_server_clock_does() {
     let at = |text: &str| {
-        alone(text, |node, notes| async move {
+        run_one_client(text, |node, notes| async move {
             let wall = node.wall_clock();
             let before = wall.now();
             let guard = node.locker().acquire("job").await.unwrap();
@@ -117,7 +122,7 @@ fn a_set_wall_clock_moves_no_lease_but_a_set_server_clock_does() {
 fn a_skewed_clock_within_the_allowance_is_survived_and_one_beyond_it_is_found() {
     let found = |ppm: i32| {
         let text = format!("skew clock of client 1 by {ppm} ppm");
-        let (run, _) = alone(&text, |node, _| async move {
+        let (run, _) = run_one_client(&text, |node, _| async move {
             let guard = node.locker().acquire("job").await.unwrap();
             node.watch(&guard);
             node.runtime().sleep(Duration::from_secs(2)).await;

@@ -5,18 +5,19 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{LockKey, Ttl, backend::AcquireRequest};
 use leasehold_testkit::sim::Sim;
 
-use super::{Node, Notes, alone, key, note, plan, try_once};
+use super::{Node, Notes, key, note, plan, run_one_client, try_once};
 
 #[test]
 fn what_a_crashed_client_would_send_on_its_way_out_never_leaves() {
-    let (run, noted) = alone("crash client 1 for 300ms before write", |node, notes| async move {
-        note(&notes, &node, &format!("life {}", node.life()));
-        if node.life() == 0 {
-            let _guard = node.locker().acquire("job").await.unwrap();
-            node.point("write").await;
-            note(&notes, &node, "alive");
-        }
-    });
+    let (run, noted) =
+        run_one_client("crash client 1 for 300ms before write", |node, notes| async move {
+            note(&notes, &node, &format!("life {}", node.life()));
+            if node.life() == 0 {
+                let _guard = node.locker().acquire("job").await.unwrap();
+                node.point("write").await;
+                note(&notes, &node, "alive");
+            }
+        });
     assert_eq!(noted, ["life 0 at 0ns", "life 1 at 300ms"]);
     let calls: Vec<_> = run.server.operations().iter().map(|op| op.call.name()).collect();
     assert_eq!(calls, ["acquire"], "no release");
@@ -25,7 +26,7 @@ fn what_a_crashed_client_would_send_on_its_way_out_never_leaves() {
 
 #[test]
 fn a_lease_that_is_granted_after_its_client_crashed_is_no_orphan_of_the_next_life() {
-    let (run, _) = alone("crash client 1 for 100ms at acquire", |node, _| async move {
+    let (run, _) = run_one_client("crash client 1 for 100ms at acquire", |node, _| async move {
         if node.life() == 0 {
             let _guard = node.locker().acquire("job").await;
         }
@@ -46,9 +47,9 @@ async fn hold_and_look(node: Node, notes: Notes) {
 #[test]
 fn a_server_that_restarts_with_its_data_knows_the_leases_and_one_without_waits_until_they_are_over()
 {
-    let with = alone("restart server with data for 100ms at 200ms", hold_and_look).1;
+    let with = run_one_client("restart server with data for 100ms at 200ms", hold_and_look).1;
     assert_eq!(with, ["granted at 0ns", "1 leases at 500ms", "held lease at 500ms"]);
-    let without = alone("restart server without data for 100ms at 200ms", hold_and_look).1;
+    let without = run_one_client("restart server without data for 100ms at 200ms", hold_and_look).1;
     assert_eq!(without, ["granted at 0ns", "0 leases at 500ms", "held quarantine at 500ms"]);
 }
 
@@ -70,7 +71,7 @@ fn without_a_quarantine_a_server_that_lost_its_data_grants_twice_with_a_greater_
 #[test]
 fn a_failover_loses_the_last_writes() {
     let leases = |text: &str| {
-        alone(text, |node, notes| async move {
+        run_one_client(text, |node, notes| async move {
             try_once(node.clone(), Arc::clone(&notes)).await;
             let other = LockKey::new("other").unwrap();
             let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
@@ -91,7 +92,7 @@ fn a_failover_loses_the_last_writes() {
 
 #[test]
 fn a_paused_server_answers_afterwards_in_order() {
-    let (_, noted) = alone("pause server for 150ms", |node, notes| async move {
+    let (_, noted) = run_one_client("pause server for 150ms", |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node.clone(), Arc::clone(&notes)).await;
     });

@@ -61,12 +61,12 @@ impl Client {
         Arc::clone(&self.server.lock().unwrap())
     }
 
-    fn is(&self, bug: ClientBug) -> bool {
+    fn has_bug(&self, bug: ClientBug) -> bool {
         self.bug == Some(bug)
     }
 
     async fn renew_if(&self, bug: ClientBug, key: &LockKey, id: LeaseId) -> Result<()> {
-        if self.is(bug) {
+        if self.has_bug(bug) {
             let _or_lost = self.server().extend(key, id, minute()).await?;
         }
         Ok(())
@@ -79,7 +79,7 @@ impl Client {
                 return Ok(self.wait(request, *deadline).await?.into());
             }
             Request::ExtendMany { leases, .. } => return Ok(self.extend_each(leases).await.into()),
-            Request::Extend(_) if self.is(ClientBug::ExtendsTwice) => {
+            Request::Extend(_) if self.has_bug(ClientBug::ExtendsTwice) => {
                 let client = self.clone();
                 let call = call.clone();
                 tokio::spawn(async move {
@@ -87,13 +87,15 @@ impl Client {
                     call.send_to(&client.server()).await
                 });
             }
-            Request::Release { key, id } if self.is(ClientBug::ReleaseRenewsTheOtherReaders) => {
+            Request::Release { key, id }
+                if self.has_bug(ClientBug::ReleaseRenewsTheOtherReaders) =>
+            {
                 let asked = self.asked.lock().unwrap().clone();
                 for (key, other) in asked.iter().filter(|(of, other)| of == key && other != id) {
                     self.renew_if(ClientBug::ReleaseRenewsTheOtherReaders, key, *other).await?;
                 }
             }
-            Request::Summary(key) if self.is(ClientBug::SummaryCountsLeases) => {
+            Request::Summary(key) if self.has_bug(ClientBug::SummaryCountsLeases) => {
                 let mut state = self.inspect(key).await?;
                 state.leases.iter_mut().for_each(|lease| lease.permits = 1);
                 return Ok(KeySummary::from(&state).into());
@@ -104,7 +106,7 @@ impl Client {
             Request::KeepPermits { key, id, .. } => {
                 self.renew_if(ClientBug::KeepPermitsRenews, key, *id).await?;
             }
-            Request::Raise { token, .. } if self.is(ClientBug::RaiseOvershoots) => {
+            Request::Raise { token, .. } if self.has_bug(ClientBug::RaiseOvershoots) => {
                 *token = FencingToken::new(token.get() + 1).unwrap();
             }
             Request::Raise { key, id, .. } => {
@@ -117,7 +119,7 @@ impl Client {
 
     async fn try_once(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         self.asked.lock().unwrap().push((request.key().clone(), request.id()));
-        if !self.is(ClientBug::NoMutexOnTheServer) {
+        if !self.has_bug(ClientBug::NoMutexOnTheServer) {
             return self.server().try_acquire(request).await;
         }
         let _own = self.one_at_a_time.lock().await;
@@ -133,12 +135,12 @@ impl Client {
     }
 
     async fn wait(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        if self.is(ClientBug::DeadWaitersStay) {
+        if self.has_bug(ClientBug::DeadWaitersStay) {
             let long = AcquireRequest::new(request.key().clone(), request.id(), Ttl::MAX);
             return self.server().acquire(&long, deadline).await;
         }
         let outcome = self.server().acquire(request, deadline).await;
-        if self.is(ClientBug::NoWakeUp) {
+        if self.has_bug(ClientBug::NoWakeUp) {
             self.runtime.sleep(Duration::from_millis(500)).await;
         }
         outcome

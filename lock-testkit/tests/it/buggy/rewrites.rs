@@ -14,7 +14,7 @@ const MICROSECOND: Duration = Duration::from_micros(1);
 
 /// What such a bug has to remember.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct RewriteState {
     /// The request that was granted last, by key, and when.
     granted: BTreeMap<LockKey, (AcquireRequest, Timestamp)>,
     extended: Option<Timestamp>,
@@ -35,16 +35,16 @@ impl Wrapped {
     }
 
     /// The request as the backend stores it.
-    pub(super) fn stored(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
+    pub(super) fn as_stored(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
         let ttl = match self.bug {
-            Some(WrapperBug::DeadBeforeItsEnd) => request.ttl().get() - MICROSECOND,
+            Some(WrapperBug::ExpiresEarly) => request.ttl().get() - MICROSECOND,
             Some(WrapperBug::TtlRoundedToMilliseconds) => {
                 Duration::from_millis(request.ttl().as_micros() / 1_000)
             }
             _ => request.ttl().get(),
         };
         let holder = match request.holder().label().and_then(|label| label.split_once(':')) {
-            Some((cut, _)) if self.is(WrapperBug::LabelsCutAtAColon) => Holder::new(cut)?,
+            Some((cut, _)) if self.has_bug(WrapperBug::LabelsCutAtAColon) => Holder::new(cut)?,
             _ => request.holder().clone(),
         };
         let keys: Result<Vec<_>> = request.keys().iter().map(|key| self.key(key)).collect();
@@ -67,13 +67,13 @@ impl Wrapped {
         }
     }
 
-    pub(super) async fn after_try(
+    pub(super) async fn after_try_acquire(
         &self,
         request: &AcquireRequest,
         mut outcome: TryAcquire,
     ) -> Result<TryAcquire> {
         let (key, now) = (request.key(), self.runtime().now());
-        let last = self.notes.lock().unwrap().granted.get(key).cloned();
+        let last = self.rewrites.lock().unwrap().granted.get(key).cloned();
         match (self.bug, &mut outcome, last) {
             (Some(WrapperBug::SinceAfterTheGrant), TryAcquire::Granted(grant), _) => {
                 grant.since = now + Duration::from_millis(900);
@@ -101,7 +101,7 @@ impl Wrapped {
             _ => {}
         }
         if matches!(outcome, TryAcquire::Granted(_)) {
-            self.notes.lock().unwrap().granted.insert(key.clone(), (request.clone(), now));
+            self.rewrites.lock().unwrap().granted.insert(key.clone(), (request.clone(), now));
         }
         Ok(outcome)
     }
@@ -112,8 +112,8 @@ impl Wrapped {
         id: LeaseId,
         outcome: Extension,
     ) -> Result<Extension> {
-        self.notes.lock().unwrap().extended = Some(self.runtime().now());
-        if self.is(WrapperBug::ExtendCreates) && outcome == Extension::Lost {
+        self.rewrites.lock().unwrap().extended = Some(self.runtime().now());
+        if self.has_bug(WrapperBug::ExtendCreates) && outcome == Extension::Lost {
             let _or_refused =
                 self.inner.try_acquire(&AcquireRequest::new(key.clone(), id, Ttl::MAX)).await;
         }
@@ -121,33 +121,33 @@ impl Wrapped {
     }
 
     pub(super) fn after_release(&self, id: LeaseId, outcome: Release) -> Release {
-        if !self.is(WrapperBug::ReleaseOfAnEndedLease) {
+        if !self.has_bug(WrapperBug::ReleaseOfAnEndedLease) {
             return outcome;
         }
-        let granted = &mut self.notes.lock().unwrap().granted;
+        let granted = &mut self.rewrites.lock().unwrap().granted;
         let before = granted.len();
         granted.retain(|_, (request, _)| request.id() != id);
         if granted.len() < before { Release::Released } else { outcome }
     }
 
-    pub(super) async fn shown(&self, key: &LockKey) -> Result<KeyState> {
+    pub(super) async fn inspected_state(&self, key: &LockKey) -> Result<KeyState> {
         let mut state = self.inner.inspect(&self.key(key)?).await?;
         match self.bug {
             Some(WrapperBug::InspectShows128Leases) => state.leases.truncate(128),
-            Some(WrapperBug::TokenShownIsAnother) => {
+            Some(WrapperBug::InspectShowsWrongToken) => {
                 for lease in &mut state.leases {
                     lease.token = FencingToken::new(lease.token.get() + 1).unwrap();
                 }
             }
             Some(WrapperBug::ExtendRenewsAge) => {
-                let extended = self.notes.lock().unwrap().extended.unwrap_or(Timestamp::ORIGIN);
+                let extended = self.rewrites.lock().unwrap().extended.unwrap_or(Timestamp::ORIGIN);
                 let since = self.runtime().now().since(extended);
                 state.leases.iter_mut().for_each(|lease| lease.age = lease.age.min(since));
             }
-            Some(WrapperBug::DroppedInspectAnswersTheNext) => {
-                self.notes.lock().unwrap().unread.push(state);
+            Some(WrapperBug::CancelledInspectLeavesResponse) => {
+                self.rewrites.lock().unwrap().unread.push(state);
                 tokio::task::yield_now().await;
-                return Ok(self.notes.lock().unwrap().unread.remove(0));
+                return Ok(self.rewrites.lock().unwrap().unread.remove(0));
             }
             _ => {}
         }

@@ -79,7 +79,7 @@ impl Server {
         futures::future::select(written.boxed(), call(memory)).await.factor_first().0
     }
 
-    pub(super) fn note(&self, request: &AcquireRequest) {
+    pub(super) fn record_request(&self, request: &AcquireRequest) {
         self.requests.lock().unwrap().insert(request.id(), request.clone());
     }
 

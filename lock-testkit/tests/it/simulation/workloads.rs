@@ -39,7 +39,7 @@ pub(crate) fn transcript(run: &Run) -> String {
 
 /// Does a bit of everything that a locker can: keeps alive, outlives its lease, tries, drops what
 /// it holds and what it asks for.
-pub(crate) async fn everything(node: Node) {
+pub(crate) async fn mixed_workload(node: Node) {
     let locker = node.locker();
     let runtime = node.runtime();
     let own = format!("job of client {}", node.number());

@@ -118,7 +118,7 @@ impl Subject for Mistake {
 }
 
 /// It is found within 200 plans, wherever the hunt begins.
-fn is_found<S: Subject>(name: &str, subject: S) {
+fn assert_found<S: Subject>(name: &str, subject: S) {
     let harness = Harness::new(subject);
     for hunt in seeds(4) {
         let first = hunt * 1_000_000;
@@ -139,6 +139,6 @@ fn usual_mistakes_are_found_within_200_plans() {
         Mistake::LeadsForEver,
         Mistake::AsksAgain,
     ] {
-        is_found(&format!("{mistake:?}"), mistake);
+        assert_found(&format!("{mistake:?}"), mistake);
     }
 }

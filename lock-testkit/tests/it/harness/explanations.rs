@@ -19,7 +19,7 @@ use leasehold_testkit::harness::{
 use proptest::strategy::Just;
 use tokio::time::sleep;
 
-use super::log::{Appending, harness};
+use super::log_service::{LogHarness, harness};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -101,7 +101,7 @@ fn a_failure_that_comes_only_once_or_as_a_panic_of_the_check_is_explained_too() 
     assert_eq!(panicked.ran.run.finding(), Some(&Finding::Unjudged("twice".to_owned())));
 }
 
-fn failure(harness: &Appending, plan: &str, programs: Vec<Vec<()>>) -> Failure<(), ()> {
+fn failure(harness: &LogHarness, plan: &str, programs: Vec<Vec<()>>) -> Failure<(), ()> {
     let case =
         Case { seed: 0, plan: plan.parse().unwrap(), choices: Some(Choices::default()), programs };
     let ran = harness.run(&case);

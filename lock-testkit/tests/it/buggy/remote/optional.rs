@@ -14,7 +14,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use super::{Change, Flaw, Remote};
+use super::{Change, Remote, RemoteBug};
 
 #[async_trait]
 impl BatchBackend for Remote {
@@ -33,14 +33,14 @@ impl BatchBackend for Remote {
 impl AdminBackend for Remote {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         let answer = change!(self, Change::Revocation, [key], |it| it.revoke(&key))?;
-        if self.is(Flaw::RepeatsRevocations) && self.restarts_under_way().await {
+        if self.has_bug(RemoteBug::RepeatsRevocations) && self.restarts_in_flight().await {
             return self.revoke(key).await;
         }
         self.deliver(Change::Revocation, answer).await
     }
 
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-        if !self.is(Flaw::PagesByOffset) {
+        if !self.has_bug(RemoteBug::PagesByOffset) {
             return self.server.memory().list(request).await;
         }
         let everything = ListRequest::new(request.prefix())?.page_size(ListRequest::MAX_PAGE)?;
@@ -57,13 +57,13 @@ impl AdminBackend for Remote {
 #[async_trait]
 impl DowngradeBackend for Remote {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        let id = self.hit(Change::Downgrade, key, id).await?;
+        let id = self.affected_lease(Change::Downgrade, key, id).await?;
         let answer = change!(self, Change::Downgrade, [key], |it| it.downgrade(&key, id))?;
         self.deliver(Change::Downgrade, answer).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        let id = self.hit(Change::ReturnOfPermits, key, id).await?;
+        let id = self.affected_lease(Change::ReturnOfPermits, key, id).await?;
         let answer =
             change!(self, Change::ReturnOfPermits, [key], |it| it.keep_permits(&key, id, permits))?;
         self.deliver(Change::ReturnOfPermits, answer).await
@@ -73,7 +73,7 @@ impl DowngradeBackend for Remote {
 #[async_trait]
 impl VotingBackend for Remote {
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        let id = self.hit(Change::Raise, key, id).await?;
+        let id = self.affected_lease(Change::Raise, key, id).await?;
         let answer = change!(self, Change::Raise, [key], |it| it.raise(&key, id, token))?;
         self.deliver(Change::Raise, answer).await
     }
@@ -86,8 +86,8 @@ impl HandoverBackend for Remote {
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        self.server.note(request.to());
-        let from = self.hit(Change::Resume, request.to().key(), request.from()).await?;
+        self.server.record_request(request.to());
+        let from = self.affected_lease(Change::Resume, request.to().key(), request.from()).await?;
         let request =
             ResumeRequest::new(from, request.to().clone()).unwrap_or_else(|_| request.clone());
         let request = &request;

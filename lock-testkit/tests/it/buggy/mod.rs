@@ -1,8 +1,8 @@
 //! Backends with one flaw each.
 
 pub(crate) mod client;
-mod edited;
-mod overlooked;
+mod edge_cases;
 pub(crate) mod remote;
+mod rewrites;
 pub(crate) mod server;
 pub(crate) mod wrapped;

@@ -6,13 +6,13 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{ContentionReason, Effect, Runtime};
 use leasehold_testkit::suite::{Case, Fixture, Report, Running, Suite};
 
-use crate::flawed::{
-    remote::{Flaw, Remote},
+use crate::buggy::{
+    remote::{Remote, RemoteBug},
     server::{Change, Server},
 };
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Time {
+pub(crate) enum TimeMode {
     Virtual,
     Paused,
     /// Real time, and a background thread for each client.
@@ -21,15 +21,15 @@ pub(crate) enum Time {
 
 /// Two clients of a server that can restart.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Remotes {
-    pub(crate) time: Time,
-    pub(crate) flaw: Option<Flaw>,
+pub(crate) struct RemoteFixture {
+    pub(crate) time: TimeMode,
+    pub(crate) bug: Option<RemoteBug>,
     pub(crate) forgets: Option<Change>,
 }
 
-impl Remotes {
-    pub(crate) const fn with(flaw: Flaw, time: Time) -> Self {
-        Self { time, flaw: Some(flaw), forgets: None }
+impl RemoteFixture {
+    pub(crate) const fn with(bug: RemoteBug, time: TimeMode) -> Self {
+        Self { time, bug: Some(bug), forgets: None }
     }
 
     /// The report on the cases that have these words in their names.
@@ -46,25 +46,26 @@ impl Remotes {
     }
 }
 
-impl Fixture for Remotes {
+impl Fixture for RemoteFixture {
     type Backend = Remote;
 
     async fn start(&self) -> Running<Remote> {
-        if matches!(self.time, Time::Paused) {
+        if matches!(self.time, TimeMode::Paused) {
             tokio::time::pause();
         }
         let (manual, clock) = Runtime::manual(7);
-        let runtime = if matches!(self.time, Time::Virtual) { manual } else { Runtime::tokio() };
+        let runtime =
+            if matches!(self.time, TimeMode::Virtual) { manual } else { Runtime::tokio() };
         let server = Server::new(&runtime, self.forgets);
         let [first, second] = [1, 2].map(|number| {
-            let in_the_background = matches!(self.time, Time::Background);
+            let in_the_background = matches!(self.time, TimeMode::Background);
             let runtime = if in_the_background { Runtime::background() } else { runtime.clone() };
-            Remote { server: Arc::clone(&server), runtime, flaw: self.flaw, number }
+            Remote { server: Arc::clone(&server), runtime, bug: self.bug, number }
         });
         let running = match self.time {
-            Time::Virtual => Running::on_virtual_time(first, clock),
-            Time::Paused => Running::on_real_time(first),
-            Time::Background => Running::on_real_time(first).with_timeout(PATIENCE),
+            TimeMode::Virtual => Running::on_virtual_time(first, clock),
+            TimeMode::Paused => Running::on_real_time(first),
+            TimeMode::Background => Running::on_real_time(first).with_timeout(PATIENCE),
         };
         running.with_second_client(second).with_restart(move || server.restart())
     }
@@ -73,12 +74,12 @@ impl Fixture for Remotes {
 /// How long a case that must fail in real time waits.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-const BOTH: [Time; 2] = [Time::Virtual, Time::Paused];
+const BOTH: [TimeMode; 2] = [TimeMode::Virtual, TimeMode::Paused];
 
 #[test]
 fn right_clients_pass_every_case() {
     for time in BOTH {
-        let report = Suite::run_all(&Remotes { time, flaw: None, forgets: None });
+        let report = Suite::run_all(&RemoteFixture { time, bug: None, forgets: None });
         assert_eq!(report.passed.len(), Case::all().len(), "{report}");
     }
 }
@@ -93,7 +94,7 @@ fn every_change() -> impl Iterator<Item = Change> {
 #[test]
 fn a_restart_that_forgets_any_kind_of_change_is_found() {
     for change in every_change() {
-        let forgetful = Remotes { time: Time::Paused, flaw: None, forgets: Some(change) };
+        let forgetful = RemoteFixture { time: TimeMode::Paused, bug: None, forgets: Some(change) };
         let message = forgetful.fails("generated_restarts");
         assert!(message.contains("restart the server"), "{change:?}: {message}");
     }
@@ -103,8 +104,9 @@ fn a_restart_that_forgets_any_kind_of_change_is_found() {
 fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
     let forgets = Some(Change::SharedGrant);
     for (seconds, forgets, passes) in [(2, None, true), (61, forgets, true), (30, forgets, false)] {
-        let flaw = Some(Flaw::Quarantine(Duration::from_secs(seconds)));
-        let report = Remotes { time: Time::Paused, flaw, forgets }.run("generated_restarts");
+        let bug = Some(RemoteBug::Quarantine(Duration::from_secs(seconds)));
+        let report =
+            RemoteFixture { time: TimeMode::Paused, bug, forgets }.run("generated_restarts");
         assert_eq!(report.passed.len(), usize::from(passes), "{seconds} s: {report}");
     }
 }
@@ -112,31 +114,33 @@ fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
 #[test]
 fn only_the_quarantine_may_refuse_a_free_key_in_a_restart() {
     for time in BOTH {
-        for flaw in [Flaw::RefusesTries, Flaw::RefusesWaits] {
+        for bug in [RemoteBug::RejectsTryAcquire, RemoteBug::RejectsAcquire] {
             for reason in [ContentionReason::Lease, ContentionReason::Queue] {
-                let message = Remotes::with(flaw(reason), time).fails("look_held");
+                let message = RemoteFixture::with(bug(reason), time).fails("look_held");
                 assert!(message.contains(&format!("held by a {reason}")), "{message}");
             }
 
-            let report = Remotes::with(flaw(ContentionReason::Quarantine), time).run("look_held");
+            let report =
+                RemoteFixture::with(bug(ContentionReason::Quarantine), time).run("look_held");
             assert_eq!(report.passed.len(), 1, "{report}");
         }
     }
-    Remotes::with(Flaw::TakesSilenceForALease, Time::Paused).fails("look_held");
+    RemoteFixture::with(RemoteBug::ReportsLostResponseAsHeld, TimeMode::Paused).fails("look_held");
 }
 
 #[test]
 fn a_wait_that_misses_a_restart_is_found() {
-    Remotes::with(Flaw::AWaitMissesARestart, Time::Paused).fails("generated_restarts");
+    RemoteFixture::with(RemoteBug::WaitMissesRestart, TimeMode::Paused).fails("generated_restarts");
 }
 
 #[test]
 fn a_wait_that_a_restart_ends_is_found() {
-    let message =
-        Remotes::with(Flaw::ARestartEndsWaits(1), Time::Paused).fails("generated_restarts");
+    let message = RemoteFixture::with(RemoteBug::RestartFailsWaits(1), TimeMode::Paused)
+        .fails("generated_restarts");
     assert!(message.contains("has the result Some(\"Unavailable\")"), "{message}");
     for time in BOTH {
-        let message = Remotes::with(Flaw::ARestartEndsWaits(2), time).fails("outlasts_a_restart");
+        let message =
+            RemoteFixture::with(RemoteBug::RestartFailsWaits(2), time).fails("outlasts_a_restart");
         assert!(message.starts_with("a restart has ended the wait"), "{message}");
     }
 }
@@ -144,7 +148,9 @@ fn a_wait_that_a_restart_ends_is_found() {
 #[test]
 fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
     for change in [Change::ExclusiveGrant, Change::SharedGrant, Change::Renewal, Change::Release] {
-        let losing = |effect| Remotes::with(Flaw::LosesAnswers(change, effect), Time::Paused);
+        let losing = |effect| {
+            RemoteFixture::with(RemoteBug::LosesResponses(change, effect), TimeMode::Paused)
+        };
         let message = losing(Effect::None).fails("generated_restarts");
         assert!(message.contains("that call fails with `Effect::None`"), "{change:?}: {message}");
         let report = losing(Effect::Unknown).run("restart");
@@ -155,7 +161,9 @@ fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
 #[test]
 fn a_wrong_effect_of_any_kind_of_change_is_found() {
     for change in every_change() {
-        let losing = |effect| Remotes::with(Flaw::LosesAnswers(change, effect), Time::Paused);
+        let losing = |effect| {
+            RemoteFixture::with(RemoteBug::LosesResponses(change, effect), TimeMode::Paused)
+        };
         let message = losing(Effect::None).fails("without_effect");
         assert!(message.contains(" has made "), "{change:?}: {message}");
         let report = losing(Effect::Unknown).run("without_effect");
@@ -165,27 +173,27 @@ fn a_wrong_effect_of_any_kind_of_change_is_found() {
 
 #[test]
 fn a_restart_that_prolongs_a_wait_or_repeats_a_revocation_is_found() {
-    for (flaw, case, words) in [
-        (Flaw::ARestartProlongsWaits, "keeps_its_deadline", "too late"),
-        (Flaw::RepeatsRevocations, "not_repeated", "the next holder is revoked"),
+    for (bug, case, words) in [
+        (RemoteBug::RestartResetsDeadline, "keeps_its_deadline", "too late"),
+        (RemoteBug::RepeatsRevocations, "not_repeated", "the next holder is revoked"),
     ] {
-        let message = Remotes::with(flaw, Time::Paused).fails(case);
-        assert!(message.contains(words), "{flaw:?}: {message}");
+        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
+        assert!(message.contains(words), "{bug:?}: {message}");
     }
 }
 
 #[test]
 fn flaws_at_large_values_and_after_a_sign_off_are_found() {
-    for (flaw, case, words) in [
-        (Flaw::CountsHolders(100), "large_semaphore", "to be held"),
-        (Flaw::CountsHolders(1_024), "large_semaphore", "to be held"),
-        (Flaw::MinimumHoldsOfAnHour, "longest_minimum_hold", "too short"),
-        (Flaw::DeadlinesIn32Bits, "distant_deadline", "has ended"),
-        (Flaw::SigningOffFreesEveryKey, "outlasts_its_sign_off", ":held"),
-        (Flaw::SigningOffEndsMinimumHolds, "outlasts_its_sign_off", "after the sign-off"),
+    for (bug, case, words) in [
+        (RemoteBug::CountsHolders(100), "large_semaphore", "to be held"),
+        (RemoteBug::CountsHolders(1_024), "large_semaphore", "to be held"),
+        (RemoteBug::CapsMinHoldAtOneHour, "longest_minimum_hold", "too short"),
+        (RemoteBug::DeadlinesIn32Bits, "distant_deadline", "has ended"),
+        (RemoteBug::SigningOffFreesEveryKey, "outlasts_its_sign_off", ":held"),
+        (RemoteBug::SigningOffEndsMinimumHolds, "outlasts_its_sign_off", "after the sign-off"),
     ] {
-        let message = Remotes::with(flaw, Time::Paused).fails(case);
-        assert!(message.contains(words), "{flaw:?}: {message}");
+        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
+        assert!(message.contains(words), "{bug:?}: {message}");
     }
 }
 
@@ -194,7 +202,8 @@ fn any_call_that_looks_first_and_changes_later_is_found() {
     use Change::{Downgrade, Raise, Release, Renewal, Resume, ReturnOfPermits};
     for change in [Release, Renewal, Downgrade, ReturnOfPermits, Raise, Resume] {
         for time in BOTH {
-            let message = Remotes::with(Flaw::TwoSteps(change), time).fails("interruptions");
+            let message =
+                RemoteFixture::with(RemoteBug::CheckThenAct(change), time).fails("interruptions");
             assert!(message.contains("meanwhile: "), "{change:?}: {message}");
         }
     }
@@ -202,35 +211,36 @@ fn any_call_that_looks_first_and_changes_later_is_found() {
 
 #[test]
 fn flaws_that_need_an_end_of_a_lease_or_a_dropped_wait_are_found() {
-    use Flaw::{AShortReaderEndsAllReaders, AWakeUpIsDropped, TwoStepsInTheBackground};
-    for flaw in [TwoStepsInTheBackground, AShortReaderEndsAllReaders, AWakeUpIsDropped] {
+    use RemoteBug::{CheckThenActInTask, DropsWakeUp, ShortReaderExpiresAllReaders};
+    for bug in [CheckThenActInTask, ShortReaderExpiresAllReaders, DropsWakeUp] {
         for time in BOTH {
-            Remotes::with(flaw, time).fails("interruptions");
+            RemoteFixture::with(bug, time).fails("interruptions");
         }
     }
-    Remotes::with(AWakeUpIsDropped, Time::Paused).fails("does_not_stop_the_one_behind");
+    RemoteFixture::with(DropsWakeUp, TimeMode::Paused).fails("does_not_stop_the_one_behind");
 }
 
 #[test]
 fn flaws_of_listings_names_and_methods_with_a_default_are_found() {
-    for (flaw, case, words) in [
-        (Flaw::PagesByOffset, "generated_calls", "was in use all the time, and is not listed"),
-        (Flaw::FenceNameOfTheClient, "generated_calls", "client 2 has the fence names"),
-        (Flaw::NeverHealthy, "generated_calls", "client 1 is not healthy"),
-        (Flaw::FenceNamesFoldCase, "differ_in_any_byte", "has the fence name of another key"),
-        (Flaw::Confuses('/', ':'), "differ_in_any_byte", "expected a grant"),
-        (Flaw::Confuses('~', '#'), "differ_in_any_byte", "expected a grant"),
+    for (bug, case, words) in [
+        (RemoteBug::PagesByOffset, "generated_calls", "was in use all the time, and is not listed"),
+        (RemoteBug::FenceNameOfTheClient, "generated_calls", "client 2 has the fence names"),
+        (RemoteBug::NeverHealthy, "generated_calls", "client 1 is not healthy"),
+        (RemoteBug::FenceNamesFoldCase, "differ_in_any_byte", "has the fence name of another key"),
+        (RemoteBug::Confuses('/', ':'), "differ_in_any_byte", "expected a grant"),
+        (RemoteBug::Confuses('~', '#'), "differ_in_any_byte", "expected a grant"),
     ] {
-        let message = Remotes::with(flaw, Time::Paused).fails(case);
+        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
         assert!(message.contains(words), "{message}");
     }
-    Remotes::with(Flaw::SigningOffFreesEveryKey, Time::Paused).fails("signs_off");
+    RemoteFixture::with(RemoteBug::SigningOffFreesEveryKey, TimeMode::Paused).fails("signs_off");
 }
 
 #[test]
 fn a_dead_waiter_stops_though_it_waits_in_the_background() {
-    for time in [Time::Virtual, Time::Paused, Time::Background] {
-        let message = Remotes::with(Flaw::PlacesLastForEver, time).fails("a_dead_waiter");
+    for time in [TimeMode::Virtual, TimeMode::Paused, TimeMode::Background] {
+        let message =
+            RemoteFixture::with(RemoteBug::QueueEntriesNeverExpire, time).fails("a_dead_waiter");
         assert!(message.starts_with("still waiting after"), "{time:?}: {message}");
     }
 }

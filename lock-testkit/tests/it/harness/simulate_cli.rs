@@ -23,7 +23,7 @@ fn the_command() {
 /// Runs the command in another process.
 fn command(arguments: &str) -> Output {
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["harness::command::the_command", "--exact", "--nocapture"]);
+    child.args(["harness::simulate_cli::the_command", "--exact", "--nocapture"]);
     child.env(CHILD, format!("simulate {arguments}")).output().unwrap()
 }
 

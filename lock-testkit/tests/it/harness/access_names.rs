@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 
 use leasehold_testkit::harness::{Case, Failure, Kinds, SimReplay};
 
-use super::log::{Appending, harness};
+use super::log_service::{LogHarness, harness};
 
 const NAMES: [&str; 10] = [
     "s3.put",
@@ -20,7 +20,7 @@ const NAMES: [&str; 10] = [
 ];
 
 /// Retries the access `name` when its response is lost, which is a bug unless it is idempotent.
-fn retrying(name: &'static str, is_idempotent: bool) -> Appending {
+fn retrying(name: &'static str, is_idempotent: bool) -> LogHarness {
     let harness = harness(move |service| async move {
         let _guard = service.locker.acquire("log").await.ok()?;
         while service.log.try_access(name, |_| ()).await.is_err() {
@@ -34,7 +34,7 @@ fn retrying(name: &'static str, is_idempotent: bool) -> Appending {
 }
 
 #[track_caller]
-fn expect_failure(harness: &Appending, name: &str) -> Failure<(), ()> {
+fn expect_failure(harness: &LogHarness, name: &str) -> Failure<(), ()> {
     *harness.hunt(0, 200).failure.unwrap_or_else(|| panic!("no fault reached {name:?}"))
 }
 

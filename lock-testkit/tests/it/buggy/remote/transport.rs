@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use leasehold::{Error, ErrorKind, LockBackend as _, LockKey, Result, backend::AcquireRequest};
 
-use super::{Change, Flaw, Remote};
+use super::{Change, Remote, RemoteBug};
 
 impl Remote {
-    pub(super) async fn as_understood(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
-        match (self.flaw, request.min_hold()) {
-            (Some(Flaw::MinimumHoldsOfAnHour), Some(hold)) => {
+    pub(super) async fn distort_request(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
+        match (self.bug, request.min_hold()) {
+            (Some(RemoteBug::CapsMinHoldAtOneHour), Some(hold)) => {
                 return request.clone().with_min_hold(hold.min(Duration::from_secs(3_600)));
             }
-            (Some(Flaw::CountsHolders(most)), _) => {
+            (Some(RemoteBug::CountsHolders(most)), _) => {
                 let summary = self.server.memory().summary(request.key()).await?;
                 let is_full = summary.limit.is_some_and(|it| !it.allows(summary.permits + 1));
                 if is_full && self.inspect(request.key()).await?.leases.len() > most {
@@ -26,9 +26,9 @@ impl Remote {
     }
 
     pub(super) async fn deliver<T: Send>(&self, change: Change, answer: T) -> Result<T> {
-        if let Some(Flaw::LosesAnswers(lost, effect)) = self.flaw
+        if let Some(RemoteBug::LosesResponses(lost, effect)) = self.bug
             && lost == change
-            && self.restarts_under_way().await
+            && self.restarts_in_flight().await
         {
             return Err(Error::new(ErrorKind::Unavailable, effect, "a restart"));
         }
@@ -36,7 +36,7 @@ impl Remote {
     }
 
     /// Whether the server restarts in the time that an answer takes.
-    pub(super) async fn restarts_under_way(&self) -> bool {
+    pub(super) async fn restarts_in_flight(&self) -> bool {
         let restarts = self.server.copies.subscribe();
         self.runtime.sleep(Duration::from_millis(1)).await;
         restarts.has_changed().unwrap()

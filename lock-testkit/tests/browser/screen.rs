@@ -15,7 +15,7 @@ pub(crate) const PIXELS: &str = "
     };";
 
 /// How many pixels of the chart, right of the names and below the ruler, have this colour.
-pub(crate) fn pixels(browser: &mut Chromium, colour: &str) -> f64 {
+pub(crate) fn count_pixels(browser: &mut Chromium, colour: &str) -> f64 {
     browser.number(&format!(
         "(() => {{
             {PIXELS}
@@ -45,12 +45,12 @@ pub(crate) fn point_of(browser: &mut Chromium, op: &str) -> (f64, f64) {
     (x, y)
 }
 
-pub(crate) fn width(browser: &mut Chromium) -> f64 {
+pub(crate) fn view_width(browser: &mut Chromium) -> f64 {
     browser.number("view.to - view.from")
 }
 
 /// The middle of the chart, in the window.
-pub(crate) fn middle(browser: &mut Chromium) -> (f64, f64) {
+pub(crate) fn chart_centre(browser: &mut Chromium) -> (f64, f64) {
     let x = browser.number("chart.getBoundingClientRect().left + LABELS + (width - LABELS) / 2");
     let y = browser.number("chart.getBoundingClientRect().top + AXIS + (height - AXIS) / 2");
     (x, y)
@@ -67,7 +67,7 @@ pub(crate) fn click(browser: &mut Chromium, id: &str) {
 
 /// Each operation of the core is inside the window and its number is painted there in the colour of
 /// what is wrong.
-pub(crate) fn assert_the_violation_is_visible(browser: &mut Chromium) {
+pub(crate) fn assert_violation_visible(browser: &mut Chromium) {
     let count = browser.number("core.length");
     assert!(count >= 2.0, "{count} operations in the core");
     for index in 0..10 {
@@ -78,7 +78,7 @@ pub(crate) fn assert_the_violation_is_visible(browser: &mut Chromium) {
         let (x, y) = point_of(browser, &op);
         assert!(x > 0.0 && x < f64::from(super::WINDOW.0), "{op} at x {x}");
         assert!(y > 0.0 && y < f64::from(super::WINDOW.1), "{op} at y {y}");
-        let painted = browser.holds(&format!(
+        let painted = browser.eval_bool(&format!(
             "(() => {{
                 {PIXELS}
                 const wrong = colour(ink.wrong), box = chart.getBoundingClientRect();

@@ -2,7 +2,7 @@
 
 use leasehold_testkit::sim::{Kinds, Sim, Storm, generate_plan};
 
-use super::bodies::{POINTS, work};
+use super::workloads::{POINTS, work};
 use crate::searches::seeds;
 
 /// The replays of the runs that did not pass, with what is wrong.

@@ -9,7 +9,7 @@ use leasehold_testkit::{
     sim::{Choices, FaultPlan},
 };
 
-use super::log::{Appending, TTL, harness, passes, report};
+use super::log_service::{LogHarness, TTL, assert_passes, expect_report, harness};
 
 fn fence(lease: &Lease, fenced: bool) -> Option<u64> {
     fenced.then(|| lease.token().get())
@@ -17,20 +17,20 @@ fn fence(lease: &Lease, fenced: bool) -> Option<u64> {
 
 /// Without its fence the service is caught, and with it it passes.
 #[track_caller]
-fn needs_its_fence(service: impl Fn(bool) -> Appending) {
-    let report = report(&service(false));
+fn needs_its_fence(service: impl Fn(bool) -> LogHarness) {
+    let report = expect_report(&service(false));
     assert!(report.starts_with("twice"), "{report}");
-    passes(&service(true));
+    assert_passes(&service(true));
 }
 
 /// Appends under `keep_alive().with(…)`, between so many other accesses of the same name.
-fn kept_alive(fenced: bool, before: usize, after: usize) -> Appending {
+fn kept_alive(fenced: bool, before: usize, after: usize) -> LogHarness {
     harness(move |it| async move {
         let work = async |lease| {
             let number = it.read(fence(&lease, fenced)).await?;
-            it.chatter("write", before).await;
+            it.dummy_accesses("write", before).await;
             it.write("write", number, fence(&lease, fenced)).await?;
-            it.chatter("write", after).await;
+            it.dummy_accesses("write", after).await;
             Some(())
         };
         it.locker.lock("log").keep_alive().with(work).await.ok()?
@@ -40,7 +40,7 @@ fn kept_alive(fenced: bool, before: usize, after: usize) -> Appending {
 #[test]
 fn work_that_with_stops_needs_a_fence() {
     needs_its_fence(|fenced| kept_alive(fenced, 0, 0));
-    passes(&kept_alive(false, 0, 0).unfenced());
+    assert_passes(&kept_alive(false, 0, 0).unfenced());
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn an_access_after_long_work_needs_a_fence() {
 
 #[test]
 fn an_access_with_a_name_of_its_own_needs_a_fence() {
-    report(&harness(|it| async move {
+    expect_report(&harness(|it| async move {
         let work = async |_| it.write("commit", it.read(None).await?, None).await;
         it.locker.lock("log").keep_alive().with(work).await.ok()?
     }));
@@ -106,9 +106,9 @@ fn an_access_with_a_name_of_its_own_needs_a_fence() {
 
 #[test]
 fn a_fence_on_writes_alone_is_found_after_many_reads() {
-    report(&harness(|it| async move {
+    expect_report(&harness(|it| async move {
         let work = async |lease| {
-            it.chatter("read", 9).await;
+            it.dummy_accesses("read", 9).await;
             it.write("write", it.read(None).await?, fence(&lease, true)).await
         };
         it.locker.lock("log").keep_alive().with(work).await.ok()?
@@ -122,7 +122,7 @@ fn going_on_without_the_lock_is_found_however_long_the_wait() {
             let _or_not = it.locker.lock("log").wait(wait).await;
             it.append(None).await
         });
-        let report = report(&service.unfenced());
+        let report = expect_report(&service.unfenced());
         assert!(report.contains("without a lease"), "{report}");
     }
 }
@@ -131,7 +131,7 @@ fn going_on_without_the_lock_is_found_however_long_the_wait() {
 fn a_request_is_dropped_after_many_accesses_too() {
     let service = harness(|it| async move {
         let _guard = it.locker.acquire("log").await.ok()?;
-        it.chatter("read", 30).await;
+        it.dummy_accesses("read", 30).await;
         let late = async move {
             let number = it.read(None).await?;
             tokio::time::sleep(Duration::from_millis(500)).await;
@@ -139,7 +139,7 @@ fn a_request_is_dropped_after_many_accesses_too() {
         };
         tokio::spawn(late).await.ok()?
     });
-    let report = report(&service.unfenced());
+    let report = expect_report(&service.unfenced());
     assert!(report.contains("its caller disconnects"), "{report}");
 }
 

@@ -53,27 +53,27 @@ impl Service {
     }
 
     /// So many accesses that don't matter.
-    pub(super) async fn chatter(&self, point: &str, count: usize) {
+    pub(super) async fn dummy_accesses(&self, point: &str, count: usize) {
         for _ in 0..count {
             self.log.access(point, |_| ()).await;
         }
     }
 }
 
-pub(super) type Appending = Harness<Scenario<Log, Service, (), ()>>;
+pub(super) type LogHarness = Harness<Scenario<Log, Service, (), ()>>;
 
-pub(super) fn harness<F>(call: impl Fn(Service) -> F + Send + Sync + 'static) -> Appending
+pub(super) fn harness<F>(call: impl Fn(Service) -> F + Send + Sync + 'static) -> LogHarness
 where
     F: Future<Output = Option<()>> + Send + 'static,
 {
-    started_by(drop, call)
+    harness_with_startup(drop, call)
 }
 
 /// As [`harness`], for a service that does something at its start.
-pub(super) fn started_by<F>(
+pub(super) fn harness_with_startup<F>(
     begin: fn(Service),
     call: impl Fn(Service) -> F + Send + Sync + 'static,
-) -> Appending
+) -> LogHarness
 where
     F: Future<Output = Option<()>> + Send + 'static,
 {
@@ -94,7 +94,7 @@ where
 /// The report on a mistake that is found within 200 seeds, wherever the hunt begins.
 #[track_caller]
 #[expect(clippy::print_stdout, reason = "`--nocapture` shows what a user would read")]
-pub(super) fn report(harness: &Appending) -> String {
+pub(super) fn expect_report(harness: &LogHarness) -> String {
     let hunts = crate::searches::seeds(1).map(|hunt| harness.hunt(hunt * 1_000_000, 200));
     let reports = hunts.map(|hunted| {
         let report = hunted.failure.expect("the mistake is found").to_string();
@@ -107,6 +107,6 @@ pub(super) fn report(harness: &Appending) -> String {
 
 /// Checks 40 seeds, and 200 before a release.
 #[track_caller]
-pub(super) fn passes(harness: &Appending) {
+pub(super) fn assert_passes(harness: &LogHarness) {
     harness.check(crate::searches::seeds(40).end);
 }

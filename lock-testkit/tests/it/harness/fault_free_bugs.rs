@@ -46,7 +46,7 @@ where
 }
 
 #[track_caller]
-fn report(harness: &Harness<Appending>) -> String {
+fn expect_report(harness: &Harness<Appending>) -> String {
     harness.hunt(0, 200).failure.expect("the mistake is found").to_string()
 }
 
@@ -57,7 +57,7 @@ fn a_service_without_fencing_passes_only_as_unfenced_and_is_told_so() {
         service.append().await;
         Some(())
     }));
-    let report = report(&harness);
+    let report = expect_report(&harness);
     assert!(report.contains("`Harness::unfenced()`"), "{report}");
     harness.unfenced().check(seeds(200).end);
 }
@@ -71,7 +71,7 @@ async fn a_write_that_is_repeated_after_a_timeout_is_found() {
         while timeout(Duration::from_millis(200), write()).await.is_err() {}
         Some(())
     }));
-    let report = report(&harness.unfenced());
+    let report = expect_report(&harness.unfenced());
     assert!(report.contains("stopped waiting for the response to its `write`"), "{report}");
 }
 
@@ -83,7 +83,7 @@ fn a_scope_that_all_requests_share_is_found_unless_they_never_overlap() {
         Some(())
     }));
     let harness = harness.faults(0);
-    let report = report(&harness);
+    let report = expect_report(&harness);
     assert!(report.contains("served two requests at the same time"), "{report}");
     harness.without_overlaps().check(50);
 }
@@ -95,7 +95,7 @@ fn work_that_goes_on_when_its_request_is_dropped_is_found_unless_none_is() {
         tokio::spawn(async move { service.append().await }).await.ok()
     }));
     let harness = harness.unfenced();
-    let report = report(&harness);
+    let report = expect_report(&harness);
     assert!(report.contains("cancel ask") && report.contains("its caller disconnects"), "{report}");
     harness.without_cancellations().check(100);
 }
@@ -125,7 +125,7 @@ fn a_ring_of_waits_is_a_deadlock_also_if_they_never_end() {
 
 #[test]
 fn a_request_that_waits_for_itself_is_a_deadlock() {
-    let report = report(&Harness::new(scenario(|service| async move {
+    let report = expect_report(&Harness::new(scenario(|service| async move {
         let _outer = service.locker.acquire("log").await.ok()?;
         service.locker.acquire("log").await.ok().map(drop)
     })));

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use leasehold_testkit::sim::Finding;
 
-use super::alone;
+use super::run_one_client;
 
 #[test]
 fn a_foreign_wait_is_told_by_name() {
-    let (run, _) = alone("", |node, _| async move {
+    let (run, _) = run_one_client("", |node, _| async move {
         if node.number() == 1 {
             std::future::pending::<()>().await;
         }
@@ -19,7 +19,7 @@ fn a_foreign_wait_is_told_by_name() {
 
 #[test]
 fn a_body_that_asks_over_and_over_in_no_time_is_told_to_wait() {
-    let (run, _) = alone("restart server with data for 1 ttl", |node, _| async move {
+    let (run, _) = run_one_client("restart server with data for 1 ttl", |node, _| async move {
         let locker = node.locker();
         while locker.try_acquire("job").await.is_err() {}
     });
@@ -28,7 +28,7 @@ fn a_body_that_asks_over_and_over_in_no_time_is_told_to_wait() {
 
 #[test]
 fn a_body_that_never_ends_is_stuck() {
-    let (run, _) = alone("", |node, _| async move {
+    let (run, _) = run_one_client("", |node, _| async move {
         loop {
             node.runtime().sleep(Duration::from_secs(1)).await;
         }
@@ -38,14 +38,14 @@ fn a_body_that_never_ends_is_stuck() {
 
 #[test]
 fn a_panic_of_a_body_is_a_finding() {
-    let (run, _) = alone("", |_, _| async { panic!("out of stock") });
+    let (run, _) = run_one_client("", |_, _| async { panic!("out of stock") });
     let message = "out of stock".to_owned();
     assert_eq!(run.findings, [Finding::Panicked { client: 1, message }]);
 }
 
 #[test]
 fn a_panic_of_a_task_is_that_of_the_client_that_started_it() {
-    let (run, _) = alone("", |node, _| async move {
+    let (run, _) = run_one_client("", |node, _| async move {
         node.runtime().spawn(Box::pin(async { panic!("out of stock") }));
         node.point("write").await;
     });
@@ -61,7 +61,7 @@ fn a_panic_of_a_destructor_in_a_crash_is_a_finding() {
             panic!("out of stock");
         }
     }
-    let (run, _) = alone("crash client 1 at 1s", |node, _| async move {
+    let (run, _) = run_one_client("crash client 1 at 1s", |node, _| async move {
         for _ in 0..2 {
             let stock = Stock;
             node.runtime().spawn(Box::pin(async move {
