@@ -1,5 +1,4 @@
-//! A headless Chromium, spoken to over a pipe: its DevTools protocol is JSON messages that end with
-//! a zero byte.
+//! Drives a headless Chromium over a pipe. Its DevTools protocol uses NUL-terminated JSON messages.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -11,11 +10,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// A browser that says nothing for so long hangs.
-const SILENCE: Duration = Duration::from_secs(60);
+/// The browser is considered hung if it sends no message for this long.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Says where the browser is, if not on the path.
-const VARIABLE: &str = "LEASEHOLD_CHROMIUM";
+/// The environment variable with the browser's location, if it is not on the `PATH`.
+const CHROMIUM_ENV: &str = "LEASEHOLD_CHROMIUM";
 
 const FLAGS: [&str; 11] = [
     "--headless",
@@ -31,14 +30,14 @@ const FLAGS: [&str; 11] = [
     "--remote-debugging-pipe",
 ];
 
-/// One browser with one tab; everything that it complains of is kept.
+/// A browser with one tab. It collects exceptions, console output and dialogs as `problems`.
 pub(crate) struct Chromium {
     child: Child,
     input: ChildStdin,
     messages: Receiver<Value>,
     session: Option<String>,
-    number: u64,
-    complaints: Vec<String>,
+    last_id: u64,
+    problems: Vec<String>,
     requests: Vec<String>,
     loaded: bool,
     _profile: TempDir,
@@ -47,8 +46,9 @@ pub(crate) struct Chromium {
 impl Chromium {
     pub(crate) fn start() -> Self {
         let profile = tempfile::tempdir().unwrap();
-        let program = std::env::var_os(VARIABLE).unwrap_or_else(|| OsString::from("chromium"));
-        // It reads from descriptor 3 and writes to 4; what it says on its own goes nowhere.
+        let program = std::env::var_os(CHROMIUM_ENV).unwrap_or_else(|| OsString::from("chromium"));
+
+        // Chromium reads from descriptor 3 and writes to 4. Its other output is discarded.
         let mut child = Command::new("sh")
             .args(["-c", "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1"])
             .arg(program)
@@ -59,6 +59,7 @@ impl Chromium {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let input = child.stdin.take().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, messages) = channel();
@@ -70,13 +71,14 @@ impl Chromium {
                 }
             }
         });
+
         let mut browser = Self {
             child,
             input,
             messages,
             session: None,
-            number: 0,
-            complaints: Vec::new(),
+            last_id: 0,
+            problems: Vec::new(),
             requests: Vec::new(),
             loaded: false,
             _profile: profile,
@@ -90,43 +92,47 @@ impl Chromium {
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = self.call("Target.attachToTarget", &attach);
         self.session = session["sessionId"].as_str().map(str::to_owned);
+
         for domain in ["Page", "Runtime", "Log", "Network"] {
             self.call(&format!("{domain}.enable"), &json!({}));
         }
     }
 
-    /// Calls a method and returns its result; events that come first are noted.
+    /// Calls a DevTools method, and waits for its result. Events that arrive first are recorded.
     pub(crate) fn call(&mut self, method: &str, params: &Value) -> Value {
-        self.number += 1;
-        let mut message = json!({ "id": self.number, "method": method, "params": params });
+        self.last_id += 1;
+        let mut message = json!({ "id": self.last_id, "method": method, "params": params });
         if let Some(session) = &self.session {
             message["sessionId"] = json!(session);
         }
+
         let mut line = message.to_string().into_bytes();
         line.push(0);
         self.input.write_all(&line).unwrap();
+
         loop {
-            let answer = self.next();
-            if answer["id"] == json!(self.number) {
-                assert!(answer["error"].is_null(), "{method}: {}", answer["error"]);
-                return answer["result"].clone();
+            let response = self.wait_for_message();
+            if response["id"] == json!(self.last_id) {
+                assert!(response["error"].is_null(), "{method}: {}", response["error"]);
+                return response["result"].clone();
             }
         }
     }
 
-    /// The next message. An event is noted.
-    fn next(&mut self) -> Value {
-        let silent = format!(
+    /// Returns the next message, and records it if it is an event.
+    fn wait_for_message(&mut self) -> Value {
+        let timeout_message = format!(
             "the browser says nothing: can {} be run?",
-            std::env::var(VARIABLE).unwrap_or_else(|_| "chromium".to_owned())
+            std::env::var(CHROMIUM_ENV).unwrap_or_else(|_| "chromium".to_owned())
         );
-        let message = self.messages.recv_timeout(SILENCE).expect(&silent);
+        let message = self.messages.recv_timeout(MESSAGE_TIMEOUT).expect(&timeout_message);
+
         let params = &message["params"];
         match message["method"].as_str() {
-            Some("Runtime.exceptionThrown") => self.complaints.push(params.to_string()),
-            Some("Runtime.consoleAPICalled") => self.complaints.push(params.to_string()),
-            Some("Log.entryAdded") => self.complaints.push(params.to_string()),
-            Some("Page.javascriptDialogOpening") => self.complaints.push(params.to_string()),
+            Some("Runtime.exceptionThrown") => self.problems.push(params.to_string()),
+            Some("Runtime.consoleAPICalled") => self.problems.push(params.to_string()),
+            Some("Log.entryAdded") => self.problems.push(params.to_string()),
+            Some("Page.javascriptDialogOpening") => self.problems.push(params.to_string()),
             Some("Network.requestWillBeSent") => {
                 self.requests.push(params["request"]["url"].to_string());
             }
@@ -142,10 +148,12 @@ impl Chromium {
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", &size);
         self.set_colour_scheme(scheme);
-        (self.loaded, self.requests) = (false, Vec::new());
+
+        self.loaded = false;
+        self.requests = Vec::new();
         self.call("Page.navigate", &json!({ "url": format!("file://{}", file.display()) }));
         while !self.loaded {
-            self.next();
+            self.wait_for_message();
         }
         self.wait_for_paint();
     }
@@ -155,21 +163,21 @@ impl Chromium {
         self.call("Emulation.setEmulatedMedia", &json!({ "features": features }));
     }
 
-    /// Waits until what was asked for is on the screen.
+    /// Waits for two animation frames, so that pending changes are painted.
     pub(crate) fn wait_for_paint(&mut self) {
         self.eval("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))");
     }
 
-    /// The value of an expression in the page.
+    /// Evaluates a JavaScript expression in the page.
     pub(crate) fn eval(&mut self, expression: &str) -> Value {
         let params =
             json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
-        let told = self.call("Runtime.evaluate", &params);
-        assert!(told["exceptionDetails"].is_null(), "{expression}: {told}");
-        told["result"]["value"].clone()
+        let response = self.call("Runtime.evaluate", &params);
+        assert!(response["exceptionDetails"].is_null(), "{expression}: {response}");
+        response["result"]["value"].clone()
     }
 
-    pub(crate) fn number(&mut self, expression: &str) -> f64 {
+    pub(crate) fn eval_f64(&mut self, expression: &str) -> f64 {
         let value = self.eval(expression);
         value.as_f64().unwrap_or_else(|| panic!("{expression} is {value}"))
     }
@@ -183,8 +191,7 @@ impl Chromium {
         self.eval(expression) == json!(true)
     }
 
-    /// The pointer moves, goes down or up, or its wheel turns (`delta`), at this point of the
-    /// window.
+    /// Sends a mouse event at this point of the window. `delta` is the movement of the wheel.
     pub(crate) fn pointer(&mut self, kind: &str, (x, y): (f64, f64), delta: f64) {
         let held = u8::from(kind != "mouseReleased" && kind != "mouseWheel");
         let mut params = json!({ "type": kind, "x": x, "y": y, "deltaX": 0, "deltaY": delta });
@@ -193,6 +200,7 @@ impl Chromium {
             params["buttons"] = json!(held);
             params["clickCount"] = json!(1);
         }
+
         self.call("Input.dispatchMouseEvent", &params);
         self.wait_for_paint();
     }
@@ -208,26 +216,26 @@ impl Chromium {
             params["windowsVirtualKeyCode"] = json!(code);
             params["code"] = json!(key);
         }
+
         self.call("Input.dispatchKeyEvent", &params);
         params["type"] = json!("keyUp");
         self.call("Input.dispatchKeyEvent", &params);
         self.wait_for_paint();
     }
 
-    /// Nothing was written to the console, and nothing but the page itself was asked for.
+    /// Asserts that the page caused no errors or console output, and requested no other resource.
     pub(crate) fn assert_quiet(&mut self) {
         self.wait_for_paint();
-        assert!(self.complaints.is_empty(), "{:#?}", self.complaints);
+        assert!(self.problems.is_empty(), "{:#?}", self.problems);
         assert_eq!(self.requests.len(), 1, "{:?}", self.requests);
     }
 }
 
 impl Drop for Chromium {
     fn drop(&mut self) {
-        // Asked to close it ends its children and leaves its profile alone, which then can be
-        // removed.
-        let closing = b"{\"id\":0,\"method\":\"Browser.close\"}\0";
-        if self.input.write_all(closing).is_err() || std::thread::panicking() {
+        // A graceful exit stops the child processes, so that the profile directory can be removed.
+        let close_request = b"{\"id\":0,\"method\":\"Browser.close\"}\0";
+        if self.input.write_all(close_request).is_err() || std::thread::panicking() {
             self.child.kill().ok();
         }
         self.child.wait().ok();

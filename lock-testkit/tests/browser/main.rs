@@ -16,34 +16,41 @@ use screen::{
 
 const WINDOW: (u32, u32) = (1300, 850);
 
-type Made = (History, Vec<FaultBand>);
+type PageData = (History, Vec<FaultBand>);
 
-/// Opens the page of this history, does something with it, and sees that nothing was complained of.
-fn with_page(made: &Made, scheme: &str, act: impl FnOnce(&mut Chromium)) {
-    let (_folder, file) = pages::page(&made.0, &made.1);
+/// Opens the report of this history, runs `act`, and asserts that the page caused no errors.
+fn with_page(data: &PageData, scheme: &str, act: impl FnOnce(&mut Chromium)) {
+    let (_folder, file) = pages::page(&data.0, &data.1);
     let mut browser = Chromium::start();
     browser.open(&file, WINDOW, scheme);
+
     act(&mut browser);
     browser.assert_quiet();
 }
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_it_shows_bars_and_the_violation_of_10_and_of_10_000_operations() {
-    for (made, least) in [
+fn in_a_browser_bars_and_violation_are_visible_at_any_size() {
+    for (data, min_pixels) in [
         (pages::ten_operations(), 5_000.0),
         (pages::busy_with_violation(500), 300.0),
         (pages::busy_with_violation(10_000), 300.0),
     ] {
         for scheme in ["light", "dark"] {
-            with_page(&made, scheme, |browser| {
-                let said = format!("{} operations, {scheme}", made.0.len());
+            with_page(&data, scheme, |browser| {
+                let context = format!("{} operations, {scheme}", data.0.len());
                 let bars = count_pixels(browser, "ink.hues[0]");
-                assert!(bars > least, "{said}: {bars} pixels of bars");
-                assert!(count_pixels(browser, "ink.wrong") > 100.0, "{said}");
+                assert!(bars > min_pixels, "{context}: {bars} pixels of bars");
+                assert!(count_pixels(browser, "ink.wrong") > 100.0, "{context}");
                 assert_violation_visible(browser);
-                let ground = browser.eval_string("getComputedStyle(document.body).backgroundColor");
-                assert_eq!(ground == "rgb(255, 255, 255)", scheme == "light", "{said}: {ground}");
+
+                let background =
+                    browser.eval_string("getComputedStyle(document.body).backgroundColor");
+                assert_eq!(
+                    background == "rgb(255, 255, 255)",
+                    scheme == "light",
+                    "{context}: {background}"
+                );
             });
         }
     }
@@ -51,7 +58,7 @@ fn in_a_browser_it_shows_bars_and_the_violation_of_10_and_of_10_000_operations()
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_a_report_with_its_own_counts_gets_no_others() {
+fn in_a_browser_custom_counts_replace_the_default_ones() {
     let (history, faults) = pages::ten_operations();
     let correct = (history.filter(|op| op.id.0 < 3), faults);
     with_page(&correct, "light", |browser| {
@@ -78,15 +85,17 @@ fn in_a_browser_a_report_with_its_own_counts_gets_no_others() {
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_a_frame_draws_no_more_than_the_screen_has_room_for() {
+fn in_a_browser_marks_per_frame_are_bounded_by_screen_size() {
     with_page(&(pages::busy(10_000, 2), Vec::new()), "light", |browser| {
         click(browser, "all");
-        let room = browser.number(
+
+        let capacity = browser.eval_f64(
             "lanesShown().reduce((sum, [lane]) => sum + lane.tracks.length, 0) * (width - LABELS) / CELL",
         );
-        let (drawn, items) = (browser.number("drawn"), browser.number("items.length"));
-        assert!(items > 2.0 * room, "{items} items with room for {room} can't show it");
-        assert!(drawn > 300.0 && drawn <= room, "{drawn} marks, room for {room}");
+        let drawn = browser.eval_f64("drawn");
+        let items = browser.eval_f64("items.length");
+        assert!(items > 2.0 * capacity, "{items} items with room for {capacity} can't show it");
+        assert!(drawn > 300.0 && drawn <= capacity, "{drawn} marks, room for {capacity}");
     });
 }
 
@@ -96,46 +105,56 @@ fn in_a_browser_wheel_drag_buttons_and_keys_zoom_and_pan() {
     with_page(&pages::busy_with_violation(500), "light", |browser| {
         click(browser, "all");
         let point = chart_centre(browser);
-        let whole = view_width(browser);
-        let under = format!("toPlace({} - chart.getBoundingClientRect().left)", point.0 + 50.0);
-        let place = browser.number(&under);
+        let full_width = view_width(browser);
+        let under_pointer =
+            format!("toPlace({} - chart.getBoundingClientRect().left)", point.0 + 50.0);
+        let position = browser.eval_f64(&under_pointer);
+
         browser.pointer("mouseWheel", (point.0 + 50.0, point.1), -120.0);
-        let near = view_width(browser);
-        assert!(near < whole * 0.9, "the wheel zooms in: {whole} to {near}");
-        let stays = (browser.number(&under) - place).abs();
-        assert!(stays < whole / 1_000.0, "what is under the pointer moved by {stays}");
+        let zoomed = view_width(browser);
+        assert!(zoomed < full_width * 0.9, "the wheel zooms in: {full_width} to {zoomed}");
+        let drift = (browser.eval_f64(&under_pointer) - position).abs();
+        assert!(drift < full_width / 1_000.0, "what is under the pointer moved by {drift}");
+
         browser.pointer("mouseWheel", point, 120.0);
-        assert!(view_width(browser) > near, "the wheel zooms out");
+        assert!(view_width(browser) > zoomed, "the wheel zooms out");
 
         for _ in 0..4 {
             click(browser, "in");
         }
-        let (wide, from) = (view_width(browser), browser.number("view.from"));
-        assert!(wide < near, "the button zooms in");
+        let zoomed_width = view_width(browser);
+        let from = browser.eval_f64("view.from");
+        assert!(zoomed_width < zoomed, "the button zooms in");
+
         browser.pointer("mousePressed", point, 0.0);
         browser.pointer("mouseMoved", (point.0 - 100.0, point.1), 0.0);
         browser.pointer("mouseReleased", (point.0 - 100.0, point.1), 0.0);
-        let moved = browser.number("view.from") - from;
-        let expected = 100.0 * wide / browser.number("width - LABELS");
+        let moved = browser.eval_f64("view.from") - from;
+        let expected = 100.0 * zoomed_width / browser.eval_f64("width - LABELS");
         assert!((moved - expected).abs() < expected / 100.0, "dragged by {moved}, not {expected}");
-        assert!((view_width(browser) - wide).abs() < 1.0, "dragging keeps the zoom");
+        assert!((view_width(browser) - zoomed_width).abs() < 1.0, "dragging keeps the zoom");
 
         click(browser, "left");
-        assert!(browser.number("view.from") < from + moved, "the button moves");
+        assert!(browser.eval_f64("view.from") < from + moved, "the button moves");
+
         browser.eval("scroll.focus()");
         for (key, grows) in [("+", false), ("-", true)] {
             let before = view_width(browser);
             browser.press(key);
             assert_eq!(view_width(browser) > before, grows, "{key}");
         }
-        let from = browser.number("view.from");
+
+        let from = browser.eval_f64("view.from");
         browser.press("ArrowRight");
-        assert!(browser.number("view.from") > from, "the arrow moves");
+        assert!(browser.eval_f64("view.from") > from, "the arrow moves");
+
         browser.press("0");
-        assert!((view_width(browser) - whole).abs() < 1.0, "0 shows everything");
+        assert!((view_width(browser) - full_width).abs() < 1.0, "0 shows everything");
+
         browser.press("v");
-        assert!(view_width(browser) < whole, "v shows the violation");
+        assert!(view_width(browser) < full_width, "v shows the violation");
         assert_violation_visible(browser);
+
         click(browser, "all");
         click(browser, "fit");
         assert_violation_visible(browser);
@@ -144,38 +163,46 @@ fn in_a_browser_wheel_drag_buttons_and_keys_zoom_and_pan() {
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_hover_and_keyboard_tell_the_whole_of_an_operation() {
+fn in_a_browser_hover_and_keyboard_show_operation_details() {
     with_page(&pages::ten_operations(), "light", |browser| {
         assert!(browser.eval_bool("tip.hidden"));
+
         let point = point_of(browser, "ops[4]");
         browser.pointer("mouseMoved", point, 0.0);
-        let told = browser.eval_string("tip.innerText");
-        assert!(told.contains("#4 c3 try acquire"), "{told}");
-        let whole = (pages::TOKEN + 2).to_string();
-        assert_eq!(told.matches(&whole).count(), 2, "the token is not whole: {told}");
-        assert!(told.contains("1 of the 3 that contradict each other"), "{told}");
+        let tooltip = browser.eval_string("tip.innerText");
+        assert!(tooltip.contains("#4 c3 try acquire"), "{tooltip}");
+        let full_token = (pages::TOKEN + 2).to_string();
+        assert_eq!(tooltip.matches(&full_token).count(), 2, "the token is not whole: {tooltip}");
+        assert!(tooltip.contains("1 of the 3 that contradict each other"), "{tooltip}");
+
         let bar = browser.eval_string("barTexts(bars[2])[0]");
         assert_eq!(bar, "token …791 · TTL 30 ms");
 
-        let paused = browser.number("chart.getBoundingClientRect().left + toX(faults[0].from) + 5");
+        let paused =
+            browser.eval_f64("chart.getBoundingClientRect().left + toX(faults[0].from) + 5");
         let lane = point_of(browser, "ops[7]").1;
         browser.pointer("mouseMoved", (paused, lane), 0.0);
-        let told = browser.eval_string("tip.innerText");
-        assert!(told.contains("fault: paused") && told.contains("c2"), "{told}");
-        let outside = browser.number("chart.getBoundingClientRect().left + 5");
+        let tooltip = browser.eval_string("tip.innerText");
+        assert!(tooltip.contains("fault: paused") && tooltip.contains("c2"), "{tooltip}");
+
+        let outside = browser.eval_f64("chart.getBoundingClientRect().left + 5");
         browser.pointer("mouseMoved", (outside, lane), 0.0);
         assert!(browser.eval_bool("tip.hidden"), "nothing is under the pointer");
+
         browser.eval("document.activeElement.blur(), $('dim').focus()");
         browser.press("Tab");
         assert_eq!(browser.eval_string("document.activeElement.id"), "scroll");
+
         for number in 0..3 {
             browser.press("n");
-            let said = browser.eval_string("$('said').textContent");
-            assert!(said.starts_with(&format!("#{number} ")), "{said}");
+            let announcement = browser.eval_string("$('said').textContent");
+            assert!(announcement.starts_with(&format!("#{number} ")), "{announcement}");
             assert!(browser.eval_string("tip.innerText").contains(&format!("#{number} ")));
         }
+
         browser.press("p");
         assert!(browser.eval_string("tip.innerText").contains("#1 c2"));
+
         browser.press("Escape");
         assert!(browser.eval_bool("tip.hidden && view.chosen === null"));
     });
@@ -183,7 +210,7 @@ fn in_a_browser_hover_and_keyboard_tell_the_whole_of_an_operation() {
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_faults_shade_the_time_line_of_those_they_struck() {
+fn in_a_browser_faults_shade_the_lanes_of_affected_clients() {
     with_page(&pages::ten_operations(), "light", |browser| {
         let read = |name: &str| {
             format!(
@@ -196,13 +223,16 @@ fn in_a_browser_faults_shade_the_time_line_of_those_they_struck() {
                 }})()"
             )
         };
+
+        // Capture each band's pixels with and without the faults.
         browser.eval("window.bands = [...faults], 0");
         browser.eval(&read("shaded"));
         browser.eval("faults.splice(0), redraw(), 0");
         browser.wait_for_paint();
         browser.eval(&read("plain"));
+
         for index in 0..2 {
-            let share = browser.number(&format!(
+            let share = browser.eval_f64(&format!(
                 "shaded[{index}].filter((part, at) => part !== plain[{index}][at]).length / (shaded[{index}].length * 3 / 4)"
             ));
             assert!(share > 0.8, "{share} of band {index} is shaded");
@@ -217,21 +247,25 @@ fn in_a_browser_filters_lanes_and_search_choose_what_is_shown() {
         let choose = |id: &str, value: &str| {
             format!("$('{id}').value = '{value}', $('{id}').dispatchEvent(new Event('change')), 0")
         };
-        assert_eq!(browser.number("lanes.length"), 12.0);
+        assert_eq!(browser.eval_f64("lanes.length"), 12.0);
+
         browser.eval(&choose("client", "c3"));
         assert_eq!(browser.eval_string("lanes.map(lane => lane.name).join()"), "c3");
+
         browser.eval(&choose("client", ""));
         browser.eval(&choose("lanes", "key"));
         assert_eq!(browser.eval_string("lanes.map(lane => lane.name).join()"), "orders/42");
         browser.wait_for_paint();
         assert!(count_pixels(browser, "ink.hues[0]") > 100.0);
+
         browser.eval(&choose("lanes", "client"));
-        let from = browser.number("view.from");
+        let from = browser.eval_f64("view.from");
         browser.eval("$('find').focus(), $('find').value = '#3', 0");
         browser.press("Enter");
         browser.wait_for_paint();
-        assert_eq!(browser.number("view.chosen.id"), 3.0);
-        assert!(browser.number("view.from") < from, "the operation found is on the screen");
+        assert_eq!(browser.eval_f64("view.chosen.id"), 3.0);
+        assert!(browser.eval_f64("view.from") < from, "the operation found is on the screen");
+
         browser.eval(&choose("axis", "order"));
         click(browser, "fit");
         assert_violation_visible(browser);
@@ -240,9 +274,10 @@ fn in_a_browser_filters_lanes_and_search_choose_what_is_shown() {
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_the_colours_follow_the_reader() {
+fn in_a_browser_colours_follow_the_preferred_scheme() {
     with_page(&pages::ten_operations(), "light", |browser| {
         let light = browser.eval_string("ink.ground");
+
         browser.set_colour_scheme("dark");
         browser.wait_for_paint();
         assert_ne!(browser.eval_string("ink.ground"), light);
@@ -252,18 +287,19 @@ fn in_a_browser_the_colours_follow_the_reader() {
 
 #[test]
 #[ignore = "opens a browser: ./test --browser"]
-fn in_a_browser_labels_are_only_ever_text() {
+fn in_a_browser_labels_are_escaped() {
     for label in ["</script><script>hit()</script>", "<img src=x onerror=hit()>", "\"'`${hit()}"] {
         with_page(&pages::with_label(label), "light", |browser| {
             assert_eq!(browser.eval_string("ops[0].keys[0]"), label);
+
             browser.eval("scroll.focus()");
             browser.press("n");
             assert!(
                 browser.eval_string("tip.innerText").contains(label),
                 "the tip shows another text"
             );
-            assert_eq!(browser.number("document.images.length"), 0.0);
-            assert_eq!(browser.number("document.scripts.length"), 2.0);
+            assert_eq!(browser.eval_f64("document.images.length"), 0.0);
+            assert_eq!(browser.eval_f64("document.scripts.length"), 2.0);
         });
     }
 }

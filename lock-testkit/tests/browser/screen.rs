@@ -1,8 +1,9 @@
-//! What is on the screen, and where.
+//! Helpers that locate elements of the chart, and read its pixels.
 
 use super::chromium::Chromium;
 
-/// Defines `painted(x, y, wide, high)`, the pixels of a copy of the chart, and `colour(name)`.
+/// JavaScript that defines `colour(name)`, and `painted(x, y, width, height)` for the pixels of a
+/// copy of the chart.
 pub(crate) const PIXELS: &str = "
     const copy = document.createElement('canvas');
     Object.assign(copy, { width: chart.width, height: chart.height });
@@ -14,9 +15,9 @@ pub(crate) const PIXELS: &str = "
         return painted(0, 0, 1, 1);
     };";
 
-/// How many pixels of the chart, right of the names and below the ruler, have this colour.
+/// Counts the chart's pixels of this colour, excluding the labels and the axis.
 pub(crate) fn count_pixels(browser: &mut Chromium, colour: &str) -> f64 {
-    browser.number(&format!(
+    browser.eval_f64(&format!(
         "(() => {{
             {PIXELS}
             const [r, g, b] = colour({colour});
@@ -31,12 +32,12 @@ pub(crate) fn count_pixels(browser: &mut Chromium, colour: &str) -> f64 {
     ))
 }
 
-/// The point of the window at which the line from request to answer of an operation stands.
+/// Returns the window coordinates of the midpoint between an operation's request and response.
 pub(crate) fn point_of(browser: &mut Chromium, op: &str) -> (f64, f64) {
-    let x = browser.number(&format!(
+    let x = browser.eval_f64(&format!(
         "chart.getBoundingClientRect().left + (toX(placeOf({op}.invoked)) + toX(placeOf(closing({op})))) / 2"
     ));
-    let y = browser.number(&format!(
+    let y = browser.eval_f64(&format!(
         "(() => {{
             const [lane, y] = lanesShown().find(([lane]) => lane.rows.has(homes.get({op})));
             return chart.getBoundingClientRect().top + rowTop(y, lane.rows.get(homes.get({op}))) + BAR + 7;
@@ -46,13 +47,13 @@ pub(crate) fn point_of(browser: &mut Chromium, op: &str) -> (f64, f64) {
 }
 
 pub(crate) fn view_width(browser: &mut Chromium) -> f64 {
-    browser.number("view.to - view.from")
+    browser.eval_f64("view.to - view.from")
 }
 
-/// The middle of the chart, in the window.
+/// Returns the window coordinates of the chart's centre.
 pub(crate) fn chart_centre(browser: &mut Chromium) -> (f64, f64) {
-    let x = browser.number("chart.getBoundingClientRect().left + LABELS + (width - LABELS) / 2");
-    let y = browser.number("chart.getBoundingClientRect().top + AXIS + (height - AXIS) / 2");
+    let x = browser.eval_f64("chart.getBoundingClientRect().left + LABELS + (width - LABELS) / 2");
+    let y = browser.eval_f64("chart.getBoundingClientRect().top + AXIS + (height - AXIS) / 2");
     (x, y)
 }
 
@@ -60,24 +61,28 @@ pub(crate) fn click(browser: &mut Chromium, id: &str) {
     let at = |side: &str, size: &str| {
         format!("(box => box.{side} + box.{size} / 2)($('{id}').getBoundingClientRect())")
     };
-    let point = (browser.number(&at("left", "width")), browser.number(&at("top", "height")));
+    let point = (browser.eval_f64(&at("left", "width")), browser.eval_f64(&at("top", "height")));
+
     browser.pointer("mousePressed", point, 0.0);
     browser.pointer("mouseReleased", point, 0.0);
 }
 
-/// Each operation of the core is inside the window and its number is painted there in the colour of
-/// what is wrong.
+/// Asserts that each operation of the violation's core is inside the window, and that its number is
+/// painted in the error colour.
 pub(crate) fn assert_violation_visible(browser: &mut Chromium) {
-    let count = browser.number("core.length");
+    let count = browser.eval_f64("core.length");
     assert!(count >= 2.0, "{count} operations in the core");
+
     for index in 0..10 {
         if f64::from(index) >= count {
             break;
         }
+
         let op = format!("core[{index}]");
         let (x, y) = point_of(browser, &op);
         assert!(x > 0.0 && x < f64::from(super::WINDOW.0), "{op} at x {x}");
         assert!(y > 0.0 && y < f64::from(super::WINDOW.1), "{op} at y {y}");
+
         let painted = browser.eval_bool(&format!(
             "(() => {{
                 {PIXELS}

@@ -1,4 +1,5 @@
-//! Backends that block the thread they are called on: a file, a database without an async client.
+//! Tests the conformance suite on a backend that blocks its thread, as a file or a synchronous
+//! database client does.
 
 use leasehold::{Capability, Result, backend::poll_acquire};
 use leasehold_memory::MemoryBackend;
@@ -16,7 +17,8 @@ impl Blocking {
         if let Request::Acquire { request, deadline } = &call {
             return Ok(poll_acquire(self, request, *deadline).await?.into());
         }
-        // The runtime allows this only if it has other threads.
+
+        // Tokio allows `block_in_place` only on a multi-threaded runtime.
         block_in_place(|| Handle::current().block_on(call.send_to(&self.0)))
     }
 }
@@ -24,8 +26,11 @@ impl Blocking {
 backend_by_call! {
     operations of (Blocking) {
         fn capabilities(&self) -> Capabilities {
-            let [queue, revoke] = [Capability::Queue, Capability::Admin];
-            let [batch, downgrade] = [Capability::Batch, Capability::Downgrade];
+            let queue = Capability::Queue;
+            let revoke = Capability::Admin;
+            let batch = Capability::Batch;
+            let downgrade = Capability::Downgrade;
+
             let all = self.0.capabilities().without(queue).without(revoke);
             all.without(batch).without(downgrade)
         }
@@ -49,13 +54,12 @@ backend_by_call! {
     fn watch_revocations(&self, _: Weak<dyn RevocationListener>) {}
 }
 
-/// On virtual time or real, with so many threads.
-struct Started {
+struct BlockingFixture {
     virtual_time: bool,
     threads: usize,
 }
 
-impl Fixture for Started {
+impl Fixture for BlockingFixture {
     type Backend = Blocking;
 
     async fn start(&self) -> Running<Blocking> {
@@ -78,25 +82,25 @@ fn assert_passes(fixture: &impl Fixture) {
 }
 
 #[test]
-fn a_backend_that_blocks_is_tested_on_several_threads() {
+fn blocking_backend_passes_on_several_threads() {
     for threads in [2, 4] {
-        assert_passes(&Started { virtual_time: true, threads });
+        assert_passes(&BlockingFixture { virtual_time: true, threads });
     }
 }
 
 #[test]
-fn a_fixture_with_its_own_runtime_passes_in_real_time_and_behind_every_pointer() {
-    let started = || Started { virtual_time: true, threads: 2 };
-    assert_passes(&Started { virtual_time: false, threads: 2 });
-    assert_passes(&InArc(started()));
-    assert_passes(&InBox(started()));
-    assert_passes(&Erased(started()));
+fn blocking_backend_passes_in_real_time_and_behind_pointers() {
+    let fixture = || BlockingFixture { virtual_time: true, threads: 2 };
+
+    assert_passes(&BlockingFixture { virtual_time: false, threads: 2 });
+    assert_passes(&InArc(fixture()));
+    assert_passes(&InBox(fixture()));
+    assert_passes(&Erased(fixture()));
 }
 
-/// Where the runtime has one thread, nobody else may use it meanwhile.
 #[test]
-fn on_a_single_thread_it_can_not_be_tested() {
-    let report = Suite::run_those(&Started { virtual_time: true, threads: 1 }, |name| {
+fn blocking_backend_fails_on_single_thread() {
+    let report = Suite::run_those(&BlockingFixture { virtual_time: true, threads: 1 }, |name| {
         name == "g1_a_held_key_is_held_for_every_other_id"
     });
     assert_eq!(report.failed.len(), 1, "{report}");

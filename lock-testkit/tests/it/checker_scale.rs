@@ -1,10 +1,11 @@
-//! The lock checker stays near-linear: the configurations that it makes are bounded per operation.
+//! Tests that the lock checker explores a bounded number of configurations per operation.
 
 use leasehold_testkit::check::lock::{Options, check};
 use leasehold_testkit::history::Outcome;
 use leasehold_testkit::selftest::differential::{Shape, busy_history};
 
-const NEVER: u64 = 1 << 50;
+/// A TTL that outlasts every history, in nanoseconds.
+const ENDLESS_TTL: u64 = 1 << 50;
 
 fn shapes() -> Vec<Shape> {
     let shape = |operations, clients, ttl_ns, lost, waits| Shape {
@@ -15,7 +16,7 @@ fn shapes() -> Vec<Shape> {
         waits,
     };
     vec![
-        shape(500, 50, NEVER, 0, false),
+        shape(500, 50, ENDLESS_TTL, 0, false),
         shape(5_000, 20, 3_000, 0, false),
         shape(5_000, 50, 3_000, 0, true),
         shape(5_000, 5, 3_000, 10, false),
@@ -24,10 +25,11 @@ fn shapes() -> Vec<Shape> {
 }
 
 #[test]
-fn configurations_grow_with_the_operations() {
+fn explored_configurations_grow_linearly() {
     for shape in shapes() {
         let checked = check(&busy_history(shape, 1).unwrap(), &Options::default());
         assert!(checked.verdict.is_ok(), "{shape:?}");
+
         let bound = 4 * shape.operations as u64;
         assert!(checked.explored <= bound, "{shape:?}: {}", checked.explored);
         assert!(checked.widest <= 64, "{shape:?}: {}", checked.widest);
@@ -35,7 +37,7 @@ fn configurations_grow_with_the_operations() {
 }
 
 #[test]
-fn one_wrong_answer_late_in_a_long_history_is_found() {
+fn finds_one_wrong_outcome_late_in_long_history() {
     for shape in shapes() {
         let history = busy_history(shape, 2).unwrap();
         let mut changed = false;
@@ -51,6 +53,7 @@ fn one_wrong_answer_late_in_a_long_history_is_found() {
                 changed = true;
             }
         });
+
         let verdict = check(&corrupted, &Options::default()).verdict;
         assert_eq!(verdict.is_violation(), changed, "{shape:?}");
     }

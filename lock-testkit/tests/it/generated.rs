@@ -1,5 +1,4 @@
-//! Generated programs: the same every time, text and back, minimal when they fail, and no alarm on
-//! what is correct.
+//! Tests generated programs: determinism, text format, shrinking, and absence of false positives.
 
 use std::{
     env,
@@ -25,7 +24,7 @@ use leasehold_testkit::{
 
 use crate::searches::seeds;
 
-/// Given-up ids are remembered for longer than any program runs.
+/// Returns a backend that keeps tombstones for longer than any program runs.
 fn memory(runtime: Runtime) -> MemoryBackend {
     let time = Duration::from_secs(24 * 60 * 60);
     MemoryBackend::with_retention(runtime, Retention { time, ..Retention::default() })
@@ -37,7 +36,7 @@ fn bytes(history: &History) -> Vec<u8> {
     bytes
 }
 
-/// What happened in many runs, in one number.
+/// Hashes the histories of 400 programs.
 fn digest() -> u64 {
     let mut hasher = DefaultHasher::new();
     for number in 0..400 {
@@ -48,58 +47,63 @@ fn digest() -> u64 {
 }
 
 #[test]
-fn one_seed_gives_one_history_byte_for_byte() {
+fn same_seed_gives_identical_history() {
     for profile in [Profile::Grid, Profile::Latency] {
         for seed in 0..100 {
             let program = generate(profile, seed);
             assert_eq!(program, generate(profile, seed));
-            let (one, other) =
-                (on_virtual_time(&program, memory), on_virtual_time(&program, memory));
+
+            let one = on_virtual_time(&program, memory);
+            let other = on_virtual_time(&program, memory);
             assert_eq!(bytes(&one.history), bytes(&other.history), "{program}");
         }
     }
+
     assert_eq!(digest(), digest());
 }
 
 #[test]
-fn two_processes_give_the_same_bytes() {
+fn histories_are_identical_across_processes() {
     const CHILD: &str = "LEASEHOLD_PRINT_DIGEST";
     if env::var_os(CHILD).is_some() {
         println!("digest={:016x}", digest());
         return;
     }
+
     let child = Command::new(env::current_exe().unwrap())
-        .args(["--exact", "generated::two_processes_give_the_same_bytes", "--nocapture"])
+        .args(["--exact", "generated::histories_are_identical_across_processes", "--nocapture"])
         .env(CHILD, "1")
         .output()
         .unwrap();
-    let said = String::from_utf8(child.stdout).unwrap();
-    assert!(said.contains(&format!("digest={:016x}", digest())), "{said}");
+
+    let stdout = String::from_utf8(child.stdout).unwrap();
+    assert!(stdout.contains(&format!("digest={:016x}", digest())), "{stdout}");
 }
 
 #[test]
-fn another_seed_gives_another_program() {
+fn different_seeds_give_different_programs() {
     for profile in [Profile::Grid, Profile::Latency, Profile::Real] {
         assert_ne!(generate(profile, 1), generate(profile, 2));
     }
 }
 
 #[test]
-fn a_program_survives_its_text_and_its_json() {
+fn program_round_trips_through_text_and_json() {
     for profile in [Profile::Grid, Profile::Latency, Profile::Real] {
         for seed in 0..500 {
             let program = generate(profile, seed);
             let text = program.to_string();
             assert_eq!(text.parse::<Program>().unwrap(), program, "{text}");
             assert!(!text.contains('\''), "a shell takes it in single quotes: {text}");
+
             let json = serde_json::to_string(&program).unwrap();
             assert_eq!(serde_json::from_str::<Program>(&json).unwrap(), program);
         }
     }
 }
 
-/// The smallest program found for a bug on the grid.
-fn smallest(bug: Bug) -> Program {
+/// Hunts for `bug` with the grid profile, and returns the shrunk program.
+fn shrunk_program(bug: Bug) -> Program {
     let seeds = Hunt { profile: Profile::Grid, first: 0, programs: 2_000 };
     let run = |program: &Program| {
         on_virtual_time(program, |runtime| BrokenBackend::with_bug(bug, runtime))
@@ -108,32 +112,34 @@ fn smallest(bug: Bug) -> Program {
 }
 
 #[test]
-fn a_failure_gives_its_program_as_text_and_no_command_for_another_backend() {
+fn failure_prints_its_program_but_no_cargo_command() {
     let seeds = Hunt { profile: Profile::Grid, first: 0, programs: 2_000 };
     let start = |runtime| BrokenBackend::with_bug(Bug::NeverExpires, runtime);
     let failure = hunt(&seeds, |program| on_virtual_time(program, start)).failure.unwrap();
-    let told = failure.to_string();
-    assert!(told.contains(&format!("program: {}", failure.program)), "{told}");
-    assert!(!told.contains("cargo run"), "{told}");
+
+    let report = failure.to_string();
+    assert!(report.contains(&format!("program: {}", failure.program)), "{report}");
+    assert!(!report.contains("cargo run"), "{report}");
 }
 
 #[test]
-fn a_failure_that_does_not_repeat_is_told_all_the_same() {
+fn unreproducible_failure_is_still_reported() {
     let seeds = Hunt { profile: Profile::Grid, first: 0, programs: 2_000 };
     let start = |runtime| BrokenBackend::with_bug(Bug::NeverExpires, runtime);
     let mut failed = false;
-    let once = |program: &Program| {
-        let ran = on_virtual_time(program, start);
-        let first = ran.finding.is_some() && !std::mem::replace(&mut failed, true);
-        if first { ran } else { CheckedRun { finding: None, ..ran } }
+    let fail_once = |program: &Program| {
+        let run = on_virtual_time(program, start);
+        let first = run.finding.is_some() && !std::mem::replace(&mut failed, true);
+        if first { run } else { CheckedRun { finding: None, ..run } }
     };
-    let failure = hunt(&seeds, once).failure.expect("it failed once");
+
+    let failure = hunt(&seeds, fail_once).failure.expect("it failed once");
     assert!(!failure.repeats && failure.program == failure.first);
     assert!(!failure.history.is_empty() && failure.to_string().contains("did not fail again"));
 }
 
 #[test]
-fn a_failing_program_shrinks_to_the_few_steps_that_matter() {
+fn failing_program_shrinks_to_minimal_steps() {
     let cases = [
         (Bug::LiveAtItsEnd, 1),
         (Bug::NeverExpires, 1),
@@ -145,24 +151,27 @@ fn a_failing_program_shrinks_to_the_few_steps_that_matter() {
         (Bug::TokenStartsAnew, 1),
         (Bug::WriterBesideReaders, 2),
     ];
+
     for (bug, steps) in cases {
-        let program = smallest(bug);
+        let program = shrunk_program(bug);
         assert!(program.steps().count() <= steps, "{}: {program}", bug.name());
     }
 }
 
 #[test]
-fn the_smallest_program_fails_again_from_its_text() {
-    let program: Program = smallest(Bug::ExtendRevivesExpired).to_string().parse().unwrap();
+fn shrunk_program_reproduces_failure_from_text() {
+    let program: Program = shrunk_program(Bug::ExtendRevivesExpired).to_string().parse().unwrap();
     let start = |runtime| BrokenBackend::with_bug(Bug::ExtendRevivesExpired, runtime);
+
     assert!(on_virtual_time(&program, start).finding.is_some());
     assert!(on_virtual_time(&program, BrokenBackend::correct).finding.is_none());
 }
 
 #[test]
-fn programs_that_once_failed_pass() {
+fn regression_programs_pass() {
     let text = include_str!("../../regressions/programs.txt");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+
     for line in lines {
         let program: Program = line.parse().unwrap();
         assert_eq!(program.to_string(), line, "the text is in its usual form");
@@ -171,7 +180,8 @@ fn programs_that_once_failed_pass() {
     }
 }
 
-/// Runs the programs of these seeds, a thread for each processor; the first failure is reported.
+/// Runs the programs of `seeds` on all cores. Asserts that none has a finding, and that they cover
+/// unknown outcomes and overlapping calls.
 pub(crate) fn assert_programs_pass<B: LockBackend>(seeds: Range<u64>, start: fn(Runtime) -> B) {
     let next = AtomicU64::new(seeds.start);
     let total = Mutex::new(Evidence::default());
@@ -182,39 +192,43 @@ pub(crate) fn assert_programs_pass<B: LockBackend>(seeds: Range<u64>, start: fn(
             if number >= seeds.end {
                 break;
             }
+
             let (profile, program) = nth_program(0, number);
-            let ran = on_virtual_time(&program, start);
-            if let Some(finding) = ran.finding {
+            let run = on_virtual_time(&program, start);
+            if let Some(finding) = run.finding {
                 panic!("{profile}:{number}: {finding}\n{program}");
             }
-            evidence += Evidence::of(&ran.history);
+            evidence += Evidence::of(&run.history);
         }
         *total.lock().unwrap() += evidence;
     };
+
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(work);
         }
     });
+
     let evidence = total.into_inner().unwrap();
     assert!(!evidence.is_vacuous(), "{evidence}");
     assert!(evidence.unknown > 0 && evidence.overlap > 2, "{evidence}");
 }
 
 #[test]
-fn the_memory_backend_passes_without_an_alarm() {
+fn memory_backend_passes_generated_programs() {
     assert_programs_pass(seeds(1_000), memory);
 }
 
 #[test]
-fn the_reference_machine_passes_without_an_alarm() {
+fn reference_backend_passes_generated_programs() {
     assert_programs_pass(seeds(300), BrokenBackend::correct);
 }
 
 #[test]
-fn a_run_that_shows_nothing_is_said_to_be_vacuous() {
+fn run_without_evidence_is_vacuous() {
     let program: Program = "look a; release 1".parse().unwrap();
-    let ran = on_virtual_time(&program, memory);
-    assert!(ran.finding.is_none());
-    assert!(Evidence::of(&ran.history).is_vacuous());
+
+    let run = on_virtual_time(&program, memory);
+    assert!(run.finding.is_none());
+    assert!(Evidence::of(&run.history).is_vacuous());
 }

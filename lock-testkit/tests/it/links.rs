@@ -1,4 +1,4 @@
-//! Every link between the repository's pages leads somewhere.
+//! Checks the links between the repository's Markdown pages.
 
 use std::{
     collections::BTreeSet,
@@ -8,7 +8,7 @@ use std::{
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-/// What a page links to, and what can be linked to in it.
+/// The links and anchors of one page.
 #[derive(Debug, Default, PartialEq)]
 struct Page {
     /// Each link with its line.
@@ -17,23 +17,24 @@ struct Page {
 }
 
 #[test]
-fn every_link_between_pages_leads_somewhere() {
+fn every_relative_link_resolves() {
     let pages = pages();
     assert!(pages.len() > 20, "{pages:?}");
-    let mut dead = Vec::new();
+
+    let mut broken = Vec::new();
     for path in &pages {
         for (line, link) in relative_links(path) {
-            if !leads_somewhere(path, &link) {
-                dead.push(format!("{}:{line}: {link}", path.display()));
+            if !resolves(path, &link) {
+                broken.push(format!("{}:{line}: {link}", path.display()));
             }
         }
     }
-    assert!(dead.is_empty(), "these lead nowhere:\n{}", dead.join("\n"));
+    assert!(broken.is_empty(), "these lead nowhere:\n{}", broken.join("\n"));
 }
 
-/// It is shown by package registries, which have no other page of the repository.
+/// A registry shows the README without the rest of the repository.
 #[test]
-fn the_page_of_a_package_links_to_no_file() {
+fn crate_readmes_have_no_relative_file_links() {
     let packages = ["lock-api", "lock-api/macros", "lock-memory", "lock-redis", "lock-testkit"];
     for package in packages {
         let path = root().join(package).join("README.md");
@@ -44,7 +45,7 @@ fn the_page_of_a_package_links_to_no_file() {
 }
 
 #[test]
-fn links_and_anchors_are_read_as_they_are_shown() {
+fn parser_finds_links_and_anchors_as_rendered() {
     let text = "# One `two`: 3-4\n[a](b.md#c)\n\n```text\n[no](link)\n```\n\n## Same\n## Same\n\n\
                 | ![plot](d.svg) |\n|---|\n| [e] |\n\n[e]: https://example.org";
     let links = [(2, "b.md#c"), (11, "d.svg"), (13, "https://example.org")];
@@ -53,16 +54,18 @@ fn links_and_anchors_are_read_as_they_are_shown() {
         links: links.map(|(line, link)| (line, link.to_owned())).into(),
         anchors: anchors.map(str::to_owned).into(),
     };
-    assert_eq!(read(text), expected);
+
+    assert_eq!(parse(text), expected);
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
 }
 
-/// Every page of the repository, without what was built or installed there.
+/// Returns every Markdown file, except in hidden, build and dependency directories.
 fn pages() -> Vec<PathBuf> {
-    let (mut folders, mut pages) = (vec![root()], Vec::new());
+    let mut folders = vec![root()];
+    let mut pages = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -75,25 +78,26 @@ fn pages() -> Vec<PathBuf> {
             }
         }
     }
+
     pages.sort();
     pages
 }
 
 fn relative_links(page: &Path) -> Vec<(usize, String)> {
-    let mut links = read(&fs::read_to_string(page).unwrap()).links;
+    let mut links = parse(&fs::read_to_string(page).unwrap()).links;
     links.retain(|(_, link)| !link.contains("://") && !link.starts_with("mailto:"));
     links
 }
 
-fn leads_somewhere(page: &Path, link: &str) -> bool {
+fn resolves(page: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
     target.exists()
         && (anchor.is_empty()
-            || read(&fs::read_to_string(target).unwrap()).anchors.contains(anchor))
+            || parse(&fs::read_to_string(target).unwrap()).anchors.contains(anchor))
 }
 
-fn read(text: &str) -> Page {
+fn parse(text: &str) -> Page {
     let mut page = Page::default();
     let mut heading: Option<String> = None;
     for (event, at) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
@@ -112,7 +116,10 @@ fn read(text: &str) -> Page {
                 let anchor = anchor(&heading.take().unwrap());
                 let taken = |anchor: &String| page.anchors.contains(anchor);
                 let numbered = (1..).map(|number| format!("{anchor}-{number}"));
-                let free = [anchor.clone()].into_iter().chain(numbered).find(|it| !taken(it));
+                let free = [anchor.clone()]
+                    .into_iter()
+                    .chain(numbered)
+                    .find(|candidate| !taken(candidate));
                 page.anchors.extend(free);
             }
             _ => {}
@@ -121,7 +128,7 @@ fn read(text: &str) -> Page {
     page
 }
 
-/// What a heading is linked to by.
+/// Returns the URL fragment of a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.collect::<String>().to_lowercase().replace(' ', "-")

@@ -1,5 +1,5 @@
-//! A minimum hold begins when somebody hears of the grant: every checker says so, on a virtual
-//! clock and on a server.
+//! Tests that every checker applies `min_hold` only once the client knows of its grant, with and
+//! without clock slack.
 
 use leasehold_testkit::{
     check::{
@@ -14,10 +14,10 @@ use leasehold_testkit::{
 };
 
 const TTL: u64 = 9;
-const HOLD: u64 = 7;
+const MIN_HOLD: u64 = 7;
 
 fn request(lease: &str) -> LeaseRequest {
-    LeaseRequest { min_hold_ns: HOLD, ..LeaseRequest::exclusive(lease, "k", TTL) }
+    LeaseRequest { min_hold_ns: MIN_HOLD, ..LeaseRequest::exclusive(lease, "k", TTL) }
 }
 
 const fn granted(token: u64) -> Outcome {
@@ -26,25 +26,25 @@ const fn granted(token: u64) -> Outcome {
 
 /// A history on one key, written event by event.
 #[derive(Default)]
-struct Story(HistoryBuilder);
+struct Timeline(HistoryBuilder);
 
-impl Story {
-    fn wait(&mut self, at: u64) -> OpId {
+impl Timeline {
+    fn acquire(&mut self, at: u64) -> OpId {
         let call = Call::Acquire { request: request("w"), deadline_ns: at + 3 };
         self.0.invoke(at, "w", call).unwrap()
     }
 
-    /// A call that is over at once.
-    fn told(&mut self, at: u64, client: &str, call: Call, outcome: Outcome) {
+    /// Records a call that returns immediately.
+    fn record(&mut self, at: u64, client: &str, call: Call, outcome: Outcome) {
         let op = self.0.invoke(at, client, call).unwrap();
         self.0.returned(at, op, outcome).unwrap();
     }
 
-    /// A reading shows the waiter's lease, of which it has not heard.
-    fn shown(&mut self, at: u64) {
+    /// Records an `inspect` that shows the waiter's undelivered grant.
+    fn inspect_shows_lease(&mut self, at: u64) {
         let view = LeaseView { token: 1, mode: None, remaining_ns: None };
         let state = Outcome::State { leases: vec![view], waiters: None };
-        self.told(at, "looker", Call::Inspect { key: "k".into() }, state);
+        self.record(at, "looker", Call::Inspect { key: "k".into() }, state);
     }
 
     fn timed_out(&mut self, at: u64, op: OpId) {
@@ -53,129 +53,143 @@ impl Story {
 
     fn released(&mut self, at: u64) {
         let call = Call::Release { lease: "w".into(), key: "k".into() };
-        self.told(at, "w", call, Outcome::Released);
+        self.record(at, "w", call, Outcome::Released);
     }
 
-    fn tries(&mut self, at: u64, outcome: Outcome) {
-        self.told(at, "o", Call::TryAcquire(request("o")), outcome);
+    fn other_try_acquire(&mut self, at: u64, outcome: Outcome) {
+        self.record(at, "o", Call::TryAcquire(request("o")), outcome);
     }
 }
 
-/// What all checkers say of it, on each clock. The guarantees never refuse what they allow.
-fn is_allowed(story: Story) -> bool {
-    let history = story.0.finish();
-    let allowed = verdict(&history, Slack::EXACT);
-    assert_eq!(verdict(&history, Slack { jitter_ns: 1, ..Slack::EXACT }), allowed);
+/// Returns the verdict, and asserts that clock slack does not change it.
+fn is_allowed(timeline: Timeline) -> bool {
+    let history = timeline.0.finish();
+    let allowed = agreed_verdict(&history, Slack::EXACT);
+    assert_eq!(agreed_verdict(&history, Slack { jitter_ns: 1, ..Slack::EXACT }), allowed);
     allowed
 }
 
-fn verdict(history: &History, slack: Slack) -> bool {
+/// Asserts that all checkers agree, and that the invariants accept whatever the checkers allow.
+fn agreed_verdict(history: &History, slack: Slack) -> bool {
     let options = Options { slack, ..Options::default() };
     let case = Case { history: history.clone(), options, corrupted: true };
+
     let compared = compare(&case, true);
     let allowed = compared.brute == Some(true);
-    let said = Some(allowed);
-    assert_eq!(compared, Compared { brute: said, lock: said, linear: said });
-    let found = broken(history, &options, Bounds::default());
-    assert!(!allowed || found.is_empty(), "{found:?}");
+    let expected = Some(allowed);
+    assert_eq!(compared, Compared { brute: expected, lock: expected, linear: expected });
+
+    let violations = broken(history, &options, Bounds::default());
+    assert!(!allowed || violations.is_empty(), "{violations:?}");
     allowed
 }
 
 #[test]
-fn what_a_wait_was_granted_unheard_ends_with_it_without_its_hold() {
-    let mut story = Story::default();
-    let wait = story.wait(0);
-    story.shown(1);
-    story.timed_out(3, wait);
-    story.tries(4, granted(2));
-    assert!(is_allowed(story));
+fn undelivered_grant_ends_at_timeout_without_min_hold() {
+    let mut timeline = Timeline::default();
+    let wait = timeline.acquire(0);
+    timeline.inspect_shows_lease(1);
+    timeline.timed_out(3, wait);
+
+    timeline.other_try_acquire(4, granted(2));
+    assert!(is_allowed(timeline));
 }
 
 #[test]
-fn the_grant_of_a_dropped_wait_may_end_without_its_hold() {
-    let mut story = Story::default();
-    let wait = story.wait(0);
-    story.shown(1);
-    story.0.returned(2, wait, Outcome::unknown()).unwrap();
-    story.tries(4, granted(2));
-    assert!(is_allowed(story));
+fn grant_of_cancelled_wait_may_end_without_min_hold() {
+    let mut timeline = Timeline::default();
+    let wait = timeline.acquire(0);
+    timeline.inspect_shows_lease(1);
+    timeline.0.returned(2, wait, Outcome::unknown()).unwrap();
+
+    timeline.other_try_acquire(4, granted(2));
+    assert!(is_allowed(timeline));
 }
 
 #[test]
-fn nothing_stays_in_the_way_for_a_hold_that_never_began() {
-    let mut story = Story::default();
-    let wait = story.wait(0);
-    story.shown(1);
-    story.timed_out(3, wait);
-    story.tries(5, Outcome::Held { reason: ContentionReason::Lease });
-    assert!(!is_allowed(story));
+fn undelivered_grant_must_not_block_key_after_timeout() {
+    let mut timeline = Timeline::default();
+    let wait = timeline.acquire(0);
+    timeline.inspect_shows_lease(1);
+    timeline.timed_out(3, wait);
+
+    timeline.other_try_acquire(5, Outcome::Held { reason: ContentionReason::Lease });
+    assert!(!is_allowed(timeline));
 }
 
 #[test]
-fn a_lease_that_was_heard_of_keeps_its_hold() {
-    let end = |at, outcome| {
-        let mut story = Story::default();
-        let wait = story.wait(0);
-        story.0.returned(1, wait, granted(1)).unwrap();
-        story.released(2);
-        story.tries(at, outcome);
-        story
+fn delivered_grant_keeps_min_hold() {
+    let build = |at, outcome| {
+        let mut timeline = Timeline::default();
+        let wait = timeline.acquire(0);
+        timeline.0.returned(1, wait, granted(1)).unwrap();
+        timeline.released(2);
+        timeline.other_try_acquire(at, outcome);
+        timeline
     };
-    assert!(!is_allowed(end(4, granted(2))));
-    assert!(is_allowed(end(4, Outcome::Held { reason: ContentionReason::Lease })));
-    assert!(is_allowed(end(9, granted(2))));
-    let found = broken(&end(4, granted(2)).0.finish(), &Options::default(), Bounds::default());
-    let guarantees: Vec<_> = found.iter().map(|broken| broken.guarantee).collect();
+
+    assert!(!is_allowed(build(4, granted(2))));
+    assert!(is_allowed(build(4, Outcome::Held { reason: ContentionReason::Lease })));
+    assert!(is_allowed(build(9, granted(2))));
+
+    let violations =
+        broken(&build(4, granted(2)).0.finish(), &Options::default(), Bounds::default());
+    let guarantees: Vec<_> = violations.iter().map(|broken| broken.guarantee).collect();
     assert_eq!(guarantees, [Guarantee::G1]);
 }
 
 #[test]
-fn what_is_released_before_its_waiter_hears_keeps_its_hold_too() {
-    let end = |outcome| {
-        let mut story = Story::default();
-        let wait = story.wait(0);
-        story.released(1);
-        story.timed_out(3, wait);
-        story.tries(4, outcome);
-        story
+fn release_before_acquire_returns_keeps_min_hold() {
+    let build = |outcome| {
+        let mut timeline = Timeline::default();
+        let wait = timeline.acquire(0);
+        timeline.released(1);
+        timeline.timed_out(3, wait);
+        timeline.other_try_acquire(4, outcome);
+        timeline
     };
-    assert!(is_allowed(end(Outcome::Held { reason: ContentionReason::Lease })));
-    assert!(!is_allowed(end(granted(2))));
+
+    assert!(is_allowed(build(Outcome::Held { reason: ContentionReason::Lease })));
+    assert!(!is_allowed(build(granted(2))));
 }
 
 #[test]
-fn what_a_dropped_call_was_granted_may_be_released_without_its_hold() {
-    let end = |waits, shown, outcome| {
-        let mut story = Story::default();
+fn grant_of_cancelled_call_may_be_released_without_min_hold() {
+    let build = |waits, inspected, outcome| {
+        let mut timeline = Timeline::default();
         let call = if waits {
             Call::Acquire { request: request("w"), deadline_ns: 3 }
         } else {
             Call::TryAcquire(request("w"))
         };
-        let asked = story.0.invoke(0, "w", call).unwrap();
-        story.0.returned(1, asked, Outcome::unknown()).unwrap();
-        if shown {
-            story.shown(1);
+        let op = timeline.0.invoke(0, "w", call).unwrap();
+        timeline.0.returned(1, op, Outcome::unknown()).unwrap();
+        if inspected {
+            timeline.inspect_shows_lease(1);
         }
-        story.released(2);
-        story.tries(4, outcome);
-        story
+
+        timeline.released(2);
+        timeline.other_try_acquire(4, outcome);
+        timeline
     };
-    for (waits, shown) in [(false, false), (false, true), (true, false), (true, true)] {
-        assert!(is_allowed(end(waits, shown, granted(2))), "{waits} {shown}");
+
+    for (waits, inspected) in [(false, false), (false, true), (true, false), (true, true)] {
+        assert!(is_allowed(build(waits, inspected, granted(2))), "{waits} {inspected}");
         let held = Outcome::Held { reason: ContentionReason::Lease };
-        assert!(is_allowed(end(waits, shown, held)), "{waits} {shown}");
+        assert!(is_allowed(build(waits, inspected, held)), "{waits} {inspected}");
     }
 }
 
 #[test]
-fn a_caller_that_asked_again_and_got_the_grant_keeps_its_hold() {
-    let mut story = Story::default();
-    let tries = story.0.invoke(0, "w", Call::TryAcquire(request("w"))).unwrap();
-    story.0.returned(0, tries, Outcome::unknown()).unwrap();
-    story.0.settled(0, tries).unwrap();
-    story.told(1, "w", Call::TryAcquire(request("w")), granted(1));
-    story.released(2);
-    story.tries(4, granted(2));
-    assert!(!is_allowed(story));
+fn grant_delivered_by_retry_keeps_min_hold() {
+    let mut timeline = Timeline::default();
+    let first_try = timeline.0.invoke(0, "w", Call::TryAcquire(request("w"))).unwrap();
+    timeline.0.returned(0, first_try, Outcome::unknown()).unwrap();
+    timeline.0.settled(0, first_try).unwrap();
+
+    timeline.record(1, "w", Call::TryAcquire(request("w")), granted(1));
+    timeline.released(2);
+
+    timeline.other_try_acquire(4, granted(2));
+    assert!(!is_allowed(timeline));
 }

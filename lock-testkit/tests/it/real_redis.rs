@@ -1,4 +1,4 @@
-//! What users do with a Redis of their test's own.
+//! Tests `RedisServer` and `Relay` as a user's tests would use them.
 
 use std::time::Duration;
 
@@ -6,39 +6,43 @@ use leasehold::{Locker, Runtime};
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{RedisServer, Relay};
 
-async fn locker(url: String) -> Locker {
+async fn connect_locker(url: String) -> Locker {
     Locker::new(RedisBackend::connect(url).await.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_relay_delays_and_cuts_off_one_client() {
+async fn relay_delays_and_partitions_one_client() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let (far, near) = (locker(relay.url()).await, locker(server.url()).await);
-    let guard = far.lock("job").ttl(Duration::from_secs(3)).keep_alive().await.unwrap();
+    let relayed = connect_locker(relay.url()).await;
+    let direct = connect_locker(server.url()).await;
+    let guard = relayed.lock("job").ttl(Duration::from_secs(3)).keep_alive().await.unwrap();
 
-    let (runtime, delay) = (Runtime::tokio(), Duration::from_millis(50));
+    let runtime = Runtime::tokio();
+    let delay = Duration::from_millis(50);
     relay.delay(delay);
-    let began = runtime.now();
-    assert!(far.inspect("job").await.unwrap().is_locked());
-    assert!(runtime.now().since(began) >= delay * 2);
+    let start = runtime.now();
+    assert!(relayed.inspect("job").await.unwrap().is_locked());
+    assert!(runtime.now().since(start) >= delay * 2);
     relay.delay(Duration::ZERO);
 
     relay.partition();
-    let next = near.lock("job").wait(Duration::from_secs(30)).await.unwrap();
+    let next = direct.lock("job").wait(Duration::from_secs(30)).await.unwrap();
     assert!(!guard.is_valid() && next.token() > guard.token());
+
     relay.heal();
     drop(next);
-    let _again = far.lock("job").wait(Duration::from_secs(30)).await.unwrap();
+    let _again = relayed.lock("job").wait(Duration::from_secs(30)).await.unwrap();
 }
 
 /// The setup that the manual gives for tests that flush.
-async fn test_locker(url: &str) -> Locker {
+async fn locker_without_quarantine(url: &str) -> Locker {
     Locker::new(RedisBackend::builder(url).without_quarantine().connect().await.unwrap())
 }
 
-/// A test that leaves a lease and the mark of a job behind. A try fails in any quarantine.
-async fn finds_nothing_of_earlier_tests(locker: &Locker) -> leasehold::Guard {
+/// Acts as a user's test that leaves a lease and a job's mark behind. It uses `try_acquire`, which
+/// would fail during a quarantine.
+async fn assert_clean_and_leave_state(locker: &Locker) -> leasehold::Guard {
     let guard = locker.lock("order").keep_alive().try_acquire().await.unwrap().unwrap();
 
     let job = locker.job("report", Duration::from_secs(3_600));
@@ -48,23 +52,24 @@ async fn finds_nothing_of_earlier_tests(locker: &Locker) -> leasehold::Guard {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_quarantine_each_test_can_flush_or_start_a_server() {
+async fn without_quarantine_grants_at_once_after_flush_or_start() {
     let server = RedisServer::start();
-    let shared = test_locker(&server.url()).await;
+    let shared = locker_without_quarantine(&server.url()).await;
     let mut left_behind = Vec::new();
 
     for flush in ["FLUSHDB", "FLUSHALL"].repeat(2) {
         server.command(&[flush]);
-        let own = test_locker(&server.url()).await;
-        left_behind.push(finds_nothing_of_earlier_tests(&own).await);
+        let own = locker_without_quarantine(&server.url()).await;
+        left_behind.push(assert_clean_and_leave_state(&own).await);
 
         for connected_before in [&own, &shared] {
             server.command(&[flush]);
-            left_behind.push(finds_nothing_of_earlier_tests(connected_before).await);
+            left_behind.push(assert_clean_and_leave_state(connected_before).await);
         }
     }
 
-    let new = RedisServer::start();
-    let guard = finds_nothing_of_earlier_tests(&test_locker(&new.url()).await).await;
+    let new_server = RedisServer::start();
+    let guard =
+        assert_clean_and_leave_state(&locker_without_quarantine(&new_server.url()).await).await;
     guard.finish().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! The words of plans that came with the simulated Redis. They are read without its feature too.
+//! Tests the plan syntax for Redis faults, which also parses without the feature `redis`.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
 
 use crate::simulation::workloads::{plan, work};
 
-/// A line for each word. All of them fit a setup with Sentinels, except the last.
+/// One line for each keyword. All but the last are valid on a setup with Sentinels.
 pub(crate) const LINES: [&str; 28] = [
     "stop server at 2s",
     "stop server 1 silently for 2s keeping nothing at 2s",
@@ -38,27 +38,29 @@ pub(crate) const LINES: [&str; 28] = [
     "move slot 16383 to server 3 for 1s at 2s",
 ];
 
-/// The message with which this run is refused.
+/// Expects `sim` to panic instead of running, and returns the message.
 pub(crate) fn expect_rejection(sim: &Sim) -> String {
     let run = std::panic::AssertUnwindSafe(|| sim.run(async |_| {}).replay);
     *std::panic::catch_unwind(run).expect_err("the run is refused").downcast().unwrap()
 }
 
 #[test]
-fn each_line_is_printed_and_read_back_also_in_a_replay_line() {
+fn each_line_round_trips_through_plan_and_replay_text() {
     for line in LINES {
         assert_eq!(plan(&plan(line).to_string()), plan(line), "{line}");
     }
+
     assert_eq!(plan("  flush   server at 2s # why").to_string(), "flush server at 2s");
     assert_eq!(plan("crash client 1 on opening").to_string(), "crash client 1 on opening 1");
+
     let replay = SimReplay { seed: 7, plan: plan(&LINES.join("\n")), ..SimReplay::default() };
     assert_eq!(replay.plan.faults.len(), LINES.len());
     assert_eq!(replay.to_string().parse(), Ok(replay));
 }
 
 #[test]
-fn a_wrong_word_is_named_with_its_column_and_what_is_expected() {
-    for (line, column, words) in [
+fn parse_error_names_column_and_expected_word() {
+    for (line, column, expected) in [
         ("stop client 1", 6, "`server`, `old server`, `replica` or `sentinel` is expected"),
         ("stop server keeping some", 21, "`nothing` or `all but` is expected, not `some`"),
         ("freeze replica 0 for 1s", 16, "a number (1 to 9) is expected, not `0`"),
@@ -74,12 +76,12 @@ fn a_wrong_word_is_named_with_its_column_and_what_is_expected() {
         ("isolate server + holder for 1s", 31, "when there is a holder, is expected"),
     ] {
         let error = line.parse::<FaultPlan>().expect_err(line);
-        assert!(error.column == column && error.to_string().contains(words), "{line}: {error}");
+        assert!(error.column == column && error.to_string().contains(expected), "{line}: {error}");
     }
 }
 
 #[test]
-fn without_redis_each_line_is_refused_with_the_remedy() {
+fn redis_faults_are_rejected_without_on_redis() {
     for line in LINES {
         let expected = format!(
             "invalid fault plan: this fault needs a simulated Redis, so turn on the feature \
@@ -93,35 +95,44 @@ fn without_redis_each_line_is_refused_with_the_remedy() {
     }
 }
 
-fn in_memory(line: &str) -> Run {
+fn run_in_memory(line: &str) -> Run {
     Sim::new(1).plan(plan(line)).run(work)
 }
 
 #[test]
-fn from_skips_earlier_moments_and_plus_delays_the_fault() {
-    let struck = |when| {
-        let run = in_memory(&format!("pause holder for 1ms after grant 1 {when}"));
+fn from_skips_earlier_events_and_plus_delays_the_fault() {
+    let injected_at = |when| {
+        let run = run_in_memory(&format!("pause holder for 1ms after grant 1 {when}"));
         Duration::from_nanos(run.faults[0].from_ns)
     };
-    assert_eq!(struck("plus 70ms"), struck("") + Duration::from_millis(70));
-    assert!(struck("") < Duration::from_millis(100));
-    assert!((1_000..1_600).contains(&struck("from 1s").as_millis()), "{:?}", struck("from 1s"));
+
+    assert_eq!(injected_at("plus 70ms"), injected_at("") + Duration::from_millis(70));
+    assert!(injected_at("") < Duration::from_millis(100));
+    assert!(
+        (1_000..1_600).contains(&injected_at("from 1s").as_millis()),
+        "{:?}",
+        injected_at("from 1s")
+    );
 }
 
 #[test]
-fn a_failover_that_comes_later_loses_as_much_as_any_other() {
-    let is_kept = |when: &str| {
+fn failover_delayed_by_plus_loses_the_same_operations() {
+    let kept_leases = |when: &str| {
         let sim = Sim::new(1).clients(1);
         let sim = sim.plan(plan(&format!("failover server losing 1 operations {when}")));
         let run = sim.run(async |node| {
             let locker = node.locker();
-            let (old, new) = (locker.acquire("old").await, locker.acquire("new").await);
+            let old = locker.acquire("old").await;
+            let new = locker.acquire("new").await;
+
             node.runtime().sleep(Duration::from_millis(200)).await;
             let kept = (old.unwrap().finish().await.is_ok(), new.unwrap().finish().await.is_ok());
+            // The finding carries the result out of the simulation.
             node.fail(format!("{kept:?}"));
         });
         run.finding().unwrap().to_string()
     };
-    assert_eq!(is_kept("at 100ms"), "(true, false)");
-    assert_eq!(is_kept("after grant 2 plus 50ms"), "(true, false)");
+
+    assert_eq!(kept_leases("at 100ms"), "(true, false)");
+    assert_eq!(kept_leases("after grant 2 plus 50ms"), "(true, false)");
 }

@@ -1,4 +1,4 @@
-//! Every sample file has the verdict that its name or its note says.
+//! Checks the verdict of each history in `samples`.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -23,62 +23,68 @@ fn verdict(history: &History, slack_us: u64) -> Verdict {
 }
 
 #[test]
-fn every_sample_has_its_verdict() {
+fn samples_have_expected_verdict_and_round_trip() {
     let mut seen = 0;
     for entry in std::fs::read_dir(folder()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        let others =
+        let tested_separately =
             ["unreadable.jsonl", "late-expiry.jsonl", "fast-clock.jsonl", "process-2.jsonl"];
-        if others.contains(&name.as_str()) || name.starts_with("late-grant") {
+        if tested_separately.contains(&name.as_str()) || name.starts_with("late-grant") {
             continue;
         }
+
         let history = read(&name).unwrap();
-        let wrong = name.starts_with("violation");
-        assert_eq!(verdict(&history, 0).is_violation(), wrong, "{name}");
+        let is_violation = name.starts_with("violation");
+        assert_eq!(verdict(&history, 0).is_violation(), is_violation, "{name}");
+
         let mut text = Vec::new();
         history.write_to(&mut text).unwrap();
         assert_eq!(History::read_from(text.as_slice()).unwrap(), history, "{name}");
         seen += 1;
     }
+
     assert!(seen >= 8, "{seen}");
 }
 
 #[test]
-fn slack_decides_about_late_expiry() {
+fn late_expiry_is_allowed_only_within_slack() {
     let history = read("late-expiry.jsonl").unwrap();
     assert!(verdict(&history, 1_000).is_ok());
     assert!(verdict(&history, 500).is_violation());
 }
 
 #[test]
-fn the_rate_of_the_servers_clock_decides_about_early_expiry() {
+fn early_expiry_is_allowed_only_within_rate_ppm() {
     let history = read("fast-clock.jsonl").unwrap();
     let verdict = |rate_ppm| {
         let slack = Slack { rate_ppm, ..Slack::EXACT };
         check(&history, &Options { slack, ..Options::default() }).verdict
     };
+
     assert!(verdict(200).is_ok());
     assert!(verdict(50).is_violation());
 }
 
-/// Recorded on Redis: what a waiter was granted was over, or extended, before it heard of it.
+/// Recorded on Redis: a waiter's lease expired, was revoked or was extended before `acquire`
+/// returned.
 #[test]
-fn late_grants_are_allowed_on_a_server_and_nowhere_else() {
+fn late_grants_are_allowed_only_with_slack() {
     for name in ["late-grant-ran-out", "late-grant-revoked", "late-grant-extended"] {
         let history = read(&format!("{name}.jsonl")).unwrap();
         assert!(verdict(&history, 201).is_ok(), "{name}");
         assert!(verdict(&history, 0).is_violation(), "{name}");
-        let tried = history.map(|op| {
+
+        let without_waits = history.map(|op| {
             if let Call::Acquire { request, .. } = &op.call {
                 op.call = Call::TryAcquire(request.clone());
             }
         });
-        assert!(verdict(&tried, 201).is_violation(), "{name}: only who waits hears late");
+        assert!(verdict(&without_waits, 201).is_violation(), "{name}: only who waits hears late");
     }
 }
 
 #[test]
-fn processes_are_merged_before_they_are_checked() {
+fn merged_process_histories_pass() {
     let parts = [read("process-1.jsonl").unwrap(), read("process-2.jsonl").unwrap()];
     let merged = History::merge(&parts).unwrap();
     assert_eq!(merged.len(), 4);
@@ -86,14 +92,14 @@ fn processes_are_merged_before_they_are_checked() {
 }
 
 #[test]
-fn unreadable_input_is_placed() {
+fn parse_error_names_line_and_column() {
     let error = read("unreadable.jsonl").unwrap_err().to_string();
     assert!(error.starts_with("line 3, column 31: unknown variant `given`"), "{error}");
 }
 
 #[test]
-fn violations_are_told_in_the_vocabulary_of_locks() {
-    let told = [
+fn violation_report_names_guarantee_and_leases() {
+    let cases = [
         ("violation-double-grant.jsonl", "G1 mutual exclusion: c1.1 (token 1) and c2.1 (token 2)"),
         ("violation-late-extend.jsonl", "G4 late extend: c1.1 on \"k\" had ended by 1000 ns"),
         (
@@ -102,13 +108,15 @@ fn violations_are_told_in_the_vocabulary_of_locks() {
         ),
         ("violation-order.jsonl", "G6 barging: c2 was in the queue of \"k\" before c3 asked"),
     ];
-    for (name, sentence) in told {
+
+    for (name, expected) in cases {
         let history = read(name).unwrap();
         let options = Options::default();
         let checked = check(&history, &options);
         let report = Report::new(&history, &options, &checked, Replay::default());
-        let said = report.sentence.as_deref().unwrap_or_default();
-        assert!(said.starts_with(sentence), "{name}: {said}");
+
+        let message = report.sentence.as_deref().unwrap_or_default();
+        assert!(message.starts_with(expected), "{name}: {message}");
         assert!(report.core.is_some_and(|core| core.operations.len() <= 3), "{name}");
     }
 }

@@ -74,7 +74,7 @@ impl<B: LockBackend> Faulty<B> {
 
 backend_by_call!(impl<B: LockBackend> LockBackend for Faulty<B> as inner);
 
-async fn check_with(fault: Fault) {
+async fn assert_linearizable_with(fault: Fault) {
     let server = Arc::new(Faulty {
         inner: MemoryBackend::new(),
         fault,
@@ -92,25 +92,25 @@ async fn check_with(fault: Fault) {
 
 #[tokio::test(start_paused = true)]
 #[should_panic(expected = "connection refused")]
-async fn a_server_that_stays_down_fails() {
-    check_with(Fault::DownFor(Duration::from_secs(65))).await;
+async fn check_linearizable_fails_if_server_stays_down() {
+    assert_linearizable_with(Fault::DownFor(Duration::from_secs(65))).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[should_panic(expected = "the run never ends")]
-async fn a_server_that_hangs_during_the_programs_fails() {
-    check_with(Fault::Hangs).await;
+async fn check_linearizable_fails_if_server_hangs_during_programs() {
+    assert_linearizable_with(Fault::Hangs).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[should_panic(expected = "no call succeeded within 60 s after them: timed out")]
-async fn a_server_that_hangs_after_the_programs_fails() {
-    check_with(Fault::HangsAfterThePrograms).await;
+async fn check_linearizable_fails_if_server_hangs_after_programs() {
+    assert_linearizable_with(Fault::HangsAfterThePrograms).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_recovers_passes() {
-    check_with(Fault::DownFor(Duration::from_secs(55))).await;
-    check_with(Fault::FailsEveryTenthCall).await;
-    check_with(Fault::RecoversSlowly).await;
+async fn check_linearizable_passes_if_server_recovers() {
+    assert_linearizable_with(Fault::DownFor(Duration::from_secs(55))).await;
+    assert_linearizable_with(Fault::FailsEveryTenthCall).await;
+    assert_linearizable_with(Fault::RecoversSlowly).await;
 }

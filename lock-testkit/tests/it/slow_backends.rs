@@ -1,4 +1,5 @@
-//! The suite follows the resolution and the speed of a backend, and fails if it can't check.
+//! Tests that the suite adapts to a backend's resolution and speed, and fails a case that it can't
+//! check.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::{
 const MANY_IDS: &str = "g5_the_first_of_many_ids_that_were_given_up_is_not_granted";
 
 #[track_caller]
-fn passes_every_case(fixture: &RemoteFixture) {
+fn assert_passes_every_case(fixture: &RemoteFixture) {
     let report = Suite::run_all(fixture);
     assert_eq!(report.passed.len(), Case::all().len(), "{fixture:?}: {report}");
 }
@@ -28,7 +29,7 @@ fn passes_every_case(fixture: &RemoteFixture) {
 fn a_backend_with_a_coarse_clock_passes() {
     for (seconds, time) in [(1, TimeMode::Paused), (10, TimeMode::Paused), (10, TimeMode::Virtual)]
     {
-        passes_every_case(&RemoteFixture::with(
+        assert_passes_every_case(&RemoteFixture::with(
             RemoteBug::Resolution(Duration::from_secs(seconds)),
             time,
         ));
@@ -36,7 +37,8 @@ fn a_backend_with_a_coarse_clock_passes() {
 }
 
 fn clients(bug: RemoteBug) -> [Remote; 2] {
-    let (runtime, bug) = (Runtime::tokio(), Some(bug));
+    let runtime = Runtime::tokio();
+    let bug = Some(bug);
     let server = Server::new(&runtime, None);
     let client = Remote { server, runtime, bug, number: 1 };
     [client.clone(), client]
@@ -48,24 +50,25 @@ async fn a_server_with_a_coarse_clock_is_linearizable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_check_of_a_server_takes_the_jitter_that_it_is_given() {
+async fn server_check_uses_the_value_of_with_jitter() {
     let check = ServerCheck::new(&clients(RemoteBug::Resolution(Duration::ZERO))).await.unwrap();
     let check = check.with_jitter(Duration::from_millis(20));
     assert_eq!(check.criteria().options.slack.jitter_ns, 20_000_000);
+
     check.search(0..24).await.unwrap();
 }
 
 #[test]
-fn a_backend_passes_if_one_kind_of_call_alone_takes_time_on_a_virtual_clock() {
+fn backend_with_one_slow_operation_passes_on_virtual_time() {
     for change in [Change::Release, Change::Revocation] {
         let slow = RemoteBug::Slow(change, Duration::from_millis(1));
-        passes_every_case(&RemoteFixture::with(slow, TimeMode::Virtual));
+        assert_passes_every_case(&RemoteFixture::with(slow, TimeMode::Virtual));
     }
 }
 
-struct Excused(RemoteFixture, &'static str);
+struct WithSlowCase(RemoteFixture, &'static str);
 
-impl Fixture for Excused {
+impl Fixture for WithSlowCase {
     type Backend = Remote;
 
     async fn start(&self) -> Running<Remote> {
@@ -74,7 +77,7 @@ impl Fixture for Excused {
 }
 
 #[test]
-fn too_slow_is_a_failure_unless_the_fixture_excuses_that_case() {
+fn too_slow_case_fails_unless_named_in_with_slow_case() {
     for (change, seconds, case) in [
         (Change::Release, 1, MANY_IDS),
         (Change::SharedGrant, 5, "g1_the_last_of_many_readers_keeps_a_writer_out"),
@@ -84,20 +87,23 @@ fn too_slow_is_a_failure_unless_the_fixture_excuses_that_case() {
             RemoteBug::Slow(change, Duration::from_secs(seconds)),
             TimeMode::Paused,
         );
-        let run = |excused| Suite::run_those(&Excused(slow, excused), |name| name == case);
+        let run = |slow_case| Suite::run_those(&WithSlowCase(slow, slow_case), |name| name == case);
+
         let report = run("g1_a_released_key_is_free");
         let [(_, message)] = &report.failed[..] else { panic!("{case}: {report}") };
         assert!(message.contains("too slow") && message.contains("with_slow_case"), "{message}");
+
         let report = run(case);
         assert!(report.failed.is_empty() && report.passed.is_empty(), "{case}: {report}");
     }
 }
 
 #[test]
-fn an_excuse_covers_no_other_failure_and_must_name_a_case() {
-    let wrong = RemoteFixture::with(RemoteBug::Confuses('/', ':'), TimeMode::Paused);
+fn with_slow_case_hides_no_bug_and_rejects_unknown_names() {
+    let buggy = RemoteFixture::with(RemoteBug::Confuses('/', ':'), TimeMode::Paused);
     let case = "g1_keys_that_differ_in_any_byte_are_different_keys";
-    assert_eq!(Suite::run_those(&Excused(wrong, case), |name| name == case).failed.len(), 1);
+    assert_eq!(Suite::run_those(&WithSlowCase(buggy, case), |name| name == case).failed.len(), 1);
+
     let unknown = std::panic::catch_unwind(|| Running::on_real_time(()).with_slow_case("g9_none"));
     let message = unknown.unwrap_err().downcast::<String>().unwrap();
     assert!(message.ends_with("must be the name of a case of the suite, value=`g9_none`"));

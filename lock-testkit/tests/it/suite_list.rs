@@ -1,4 +1,4 @@
-//! The list of cases is whole: no case is written and not run, as a function or as a vector.
+//! Checks that `Case::all` lists every conformance case, whether it is a function or a vector.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -23,32 +23,36 @@ fn every_case_that_is_written_is_listed() {
         written.extend(cases_in(&fs::read_to_string(file.unwrap().path()).unwrap()));
     }
     written.sort_unstable();
+
     let mut listed: Vec<_> = Case::all().iter().map(|case| case.name().to_owned()).collect();
     listed.sort_unstable();
+
     assert_eq!(written, listed);
     assert!(listed.len() > 140, "{}", listed.len());
 }
 
 #[test]
-fn a_case_needs_what_its_vectors_need() {
+fn case_needs_every_capability_of_its_vectors() {
     for vector in Vector::specification() {
         for case in vector.cases().filter_map(Case::named) {
-            let lacks: Vec<_> = vector.needs().filter(|it| !case.needs().contains(it)).collect();
-            assert_eq!(lacks, [], "{} of {}", vector.name(), case.name());
+            let missing: Vec<_> =
+                vector.needs().filter(|need| !case.needs().contains(need)).collect();
+            assert_eq!(missing, [], "{} of {}", vector.name(), case.name());
         }
     }
 }
 
 #[test]
-fn a_case_is_found_in_source_text() {
+fn cases_in_finds_only_case_functions() {
     let source = "async fn helper() {}\npub(crate) async fn g1_so_it_is(trial: &Trial) {\n}\n";
     assert_eq!(cases_in(source), ["g1_so_it_is"]);
 }
 
 #[test]
-fn names_are_unique_and_begin_with_a_guarantee_that_a_backend_can_show() {
+fn case_names_are_unique_and_cover_all_backend_guarantees() {
     let names: BTreeSet<_> = Case::all().iter().map(|case| case.name()).collect();
     assert_eq!(names.len(), Case::all().len());
+
     let guarantees: BTreeSet<_> = Case::all().iter().map(Case::guarantee).collect();
     let all = ["G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8"];
     assert_eq!(guarantees, all.map(str::to_owned).into());

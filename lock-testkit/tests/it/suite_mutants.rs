@@ -1,5 +1,5 @@
-//! The suite's own test: backends with one flaw each, and every one fails a case of the guarantee
-//! it breaks.
+//! Mutation tests for the conformance suite. Each backend has one bug, and must fail a case of the
+//! guarantee that it breaks.
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
@@ -10,9 +10,9 @@ use leasehold_testkit::{
 
 use crate::buggy::wrapped::{Wrapped, WrapperBug};
 
-struct Broken(Bug);
+struct BrokenFixture(Bug);
 
-impl Fixture for Broken {
+impl Fixture for BrokenFixture {
     type Backend = BrokenBackend;
 
     async fn start(&self) -> Running<BrokenBackend> {
@@ -21,9 +21,9 @@ impl Fixture for Broken {
     }
 }
 
-struct Wrap(Option<WrapperBug>);
+struct WrappedFixture(Option<WrapperBug>);
 
-impl Fixture for Wrap {
+impl Fixture for WrappedFixture {
     type Backend = Wrapped;
 
     async fn start(&self) -> Running<Wrapped> {
@@ -33,8 +33,8 @@ impl Fixture for Wrap {
 }
 
 #[test]
-fn a_backend_without_a_flaw_passes() {
-    assert_passes(&Suite::run_all(&Wrap(None)));
+fn backend_without_bug_passes() {
+    assert_passes(&Suite::run_all(&WrappedFixture(None)));
 }
 
 fn assert_passes(report: &Report) {
@@ -43,25 +43,26 @@ fn assert_passes(report: &Report) {
 }
 
 fn assert_caught<B: LockBackend>(fixture: &impl Fixture<Backend = B>, guarantee: &str) {
-    // Only the cases of the broken guarantee: that they notice is what is claimed.
+    // A failure in a case of another guarantee does not count.
     let report = Suite::run_those(fixture, |name| name.starts_with(guarantee));
-    let by: Vec<_> = report.failed.iter().map(|(name, _)| name).collect();
-    assert!(!by.is_empty(), "no case of {guarantee} fails: {report}");
+    let failed: Vec<_> = report.failed.iter().map(|(name, _)| name).collect();
+    assert!(!failed.is_empty(), "no case of {guarantee} fails: {report}");
 }
 
-macro_rules! caught {
-    ($make:ident, $flaws:ident: $($test:ident $flaw:ident $guarantee:literal,)*) => {$(
+/// Defines a test for each line: its name, the bug, and the prefix of the cases that must catch it.
+macro_rules! mutant_tests {
+    ($fixture:ident, $bugs:ident: $($test:ident $bug:ident $guarantee:literal,)*) => {$(
         #[test]
         fn $test() {
-            assert_caught(&$make($flaws::$flaw.into()), $guarantee);
+            assert_caught(&$fixture($bugs::$bug.into()), $guarantee);
         }
     )*};
 }
 
-caught! { Broken, Bug:
+mutant_tests! { BrokenFixture, Bug:
     release_without_id_check ReleaseWithoutIdCheck "g4",
-    release_always_says_released ReleaseClaimsSuccess "g4",
-    live_at_its_end LiveAtItsEnd "g1",
+    release_always_returns_released ReleaseClaimsSuccess "g4",
+    lease_is_live_at_expiry LiveAtItsEnd "g1",
     never_expires NeverExpires "g1",
     ttl_rounded_up_to_seconds TtlRoundedUp "g1",
     token_reused_after_release TokenStartsAnew "g2",
@@ -70,34 +71,34 @@ caught! { Broken, Bug:
     extend_without_id_check ExtendWithoutIdCheck "g4",
     extend_shortens ExtendShortens "g3",
     extend_has_no_effect ExtendWithoutEffect "g3",
-    repeat_is_held RepeatIsHeld "g8",
-    repeat_gets_a_new_token RepeatGetsNewToken "g8",
-    repeat_shortens RepeatShortens "g8",
-    repeat_does_not_refresh RepeatDoesNotRefresh "g8",
+    retry_returns_held RepeatIsHeld "g8",
+    retry_gets_a_new_token RepeatGetsNewToken "g8",
+    retry_shortens_lease RepeatShortens "g8",
+    retry_does_not_refresh_lease RepeatDoesNotRefresh "g8",
     released_id_is_granted_again TombstoneMissing "g5",
     overtaken_acquire_is_granted UnknownIdNotBuried "g5",
-    wait_never_looks_again LostWakeUp "g7",
+    waiter_is_never_woken LostWakeUp "g7",
     wait_forgets_its_deadline DeadlineOverslept "g8",
     timed_out_wait_takes_the_key TimedOutWaiterIsGranted "g5",
-    dropped_wait_goes_on DroppedWaiterIsGranted "g5",
-    ended_lease_is_shown InspectShowsEnded "g1",
-    minimum_hold_ignored MinHoldIgnored "g1",
+    cancelled_wait_is_granted DroppedWaiterIsGranted "g5",
+    inspect_shows_expired_lease InspectShowsEnded "g1",
+    min_hold_ignored MinHoldIgnored "g1",
     permits_count_as_one LimitCountsLeases "g1",
-    only_the_first_of_several_keys OnlyFirstKeyChecked "g1",
+    multi_key_checks_only_first_key OnlyFirstKeyChecked "g1",
     waiters_hidden InspectHidesWaiters "g6",
-    several_keys_one_by_one PartialGrantStays "g1",
+    multi_key_keeps_partial_grant PartialGrantStays "g1",
 }
 
-caught! { Wrap, WrapperBug:
-    release_of_an_ended_lease_succeeds ReleaseOfAnEndedLease "g4",
-    dead_before_its_end ExpiresEarly "g1",
+mutant_tests! { WrappedFixture, WrapperBug:
+    release_of_expired_lease_succeeds ReleaseOfAnEndedLease "g4",
+    lease_expires_early ExpiresEarly "g1",
     ttl_rounded_down_to_milliseconds TtlRoundedToMilliseconds "g1",
-    grants_beside_a_live_lease GrantsHeldKey "g1",
-    held_try_takes_over HeldTryTakesOver "g1",
+    grants_held_key GrantsHeldKey "g1",
+    rejected_try_acquire_takes_over HeldTryTakesOver "g1",
     keys_fold_case KeysFoldCase "g1",
     keys_are_trimmed KeysAreTrimmed "g1",
     keys_cut_to_255_bytes KeysCutTo255Bytes "g1",
-    token_shown_is_another InspectShowsWrongToken "g2",
+    inspect_shows_wrong_token InspectShowsWrongToken "g2",
     extend_creates ExtendCreates "g3",
     extend_renews_age ExtendRenewsAge "g2",
     since_after_the_grant SinceAfterTheGrant "g3",
@@ -106,44 +107,44 @@ caught! { Wrap, WrapperBug:
     an_endless_wait_overflows EndlessWaitOverflows "g7",
     held_hides_the_holder HeldHidesTheHolder "g8",
     retry_after_too_late RetryAfterTooLate "g8",
-    shared_requests_are_not_refused SharedNotDeclared "g8",
+    shared_not_declared SharedNotDeclared "g8",
     claims_administration ClaimsAdministration "g8_what_is_declared",
-    a_batch_only_answers_after_100 BatchPretendsAfter100 "g3_a_large",
-    a_batch_only_answers_after_1000 BatchPretendsAfter1000 "g3_a_large",
+    extend_many_fakes_results_after_100 BatchPretendsAfter100 "g3_a_large",
+    extend_many_fakes_results_after_1000 BatchPretendsAfter1000 "g3_a_large",
     inspect_shows_128_leases InspectShows128Leases "g1_the_last_of_many",
-    a_revocation_takes_a_prefix RevokeTakesAPrefix "g8_generated",
-    a_listing_takes_an_underscore_for_anything ListUnderscoreIsWildcard "g8_a_prefix",
+    revoke_matches_by_prefix RevokeTakesAPrefix "g8_generated",
+    list_treats_underscore_as_wildcard ListUnderscoreIsWildcard "g8_a_prefix",
     only_64_ids_are_remembered Remembers64Ids "g5_the_first_of_many",
     ids_are_remembered_for_a_second RemembersIdsForASecond "g5_an_id_stays",
     tokens_begin_again_after_a_day TokensBeginAgainAfterADay "g2",
     a_wait_ends_after_five_minutes WaitEndsAfterFiveMinutes "g6_waiters_keep",
-    a_refused_try_renews_the_lease HeldTryRenews "g8_generated",
+    rejected_try_acquire_renews_lease HeldTryRenews "g8_generated",
     labels_are_cut_at_a_colon LabelsCutAtAColon "g8_generated",
-    a_dropped_reading_answers_the_next CancelledInspectLeavesResponse "g8_generated",
+    cancelled_inspect_leaves_stale_response CancelledInspectLeavesResponse "g8_generated",
     queue_that_polls QueuePolls "g6",
     revocation_does_nothing RevokeDoesNothing "g1",
-    a_listing_stops_after_a_page ListStopsAfterAPage "g8",
-    a_listing_ignores_the_prefix ListIgnoresThePrefix "g8",
-    a_listing_takes_a_star_for_anything ListStarIsWildcard "g8",
-    a_listing_forgets_the_waiters ListForgetsWaiters "g8",
-    batch_answers_backwards BatchResultsReversed "g4",
-    batch_stops_at_the_first_loss BatchStopsAtALoss "g4",
+    list_stops_after_a_page ListStopsAfterAPage "g8",
+    list_ignores_the_prefix ListIgnoresThePrefix "g8",
+    list_treats_star_as_wildcard ListStarIsWildcard "g8",
+    list_omits_waiters ListForgetsWaiters "g8",
+    extend_many_reverses_results BatchResultsReversed "g4",
+    extend_many_stops_at_first_loss BatchStopsAtALoss "g4",
     limit_ignored LimitIgnored "g1",
     readers_exclude_each_other ReadersExcludeEachOther "g1",
     inspect_shows_released_as_held ReleasedShownAsHeld "g1",
     batch_not_declared BatchNotDeclared "g8",
     long_ttls_cut_to_32_bits LongTtlsCutTo32Bits "g1",
-    nobody_behind_a_timed_out_waiter TimeoutStrandsLaterWaiters "g7",
-    a_second_release_makes_room SecondReleaseMakesRoom "g1",
-    the_same_holder_gets_in SameHolderIsGranted "g1",
-    the_same_process_gets_in SameProcessIsGranted "g1",
-    a_queue_read_by_the_page QueueReadByThePage "g6",
-    a_batch_cut_at_100 BatchCutAt100 "g3",
+    timeout_strands_later_waiters TimeoutStrandsLaterWaiters "g7",
+    second_release_adds_a_permit SecondReleaseMakesRoom "g1",
+    same_holder_is_granted_twice SameHolderIsGranted "g1",
+    same_process_is_granted_twice SameProcessIsGranted "g1",
+    queue_serves_only_first_page QueueReadByThePage "g6",
+    extend_many_truncated_at_100 BatchCutAt100 "g3",
 }
 
 #[test]
-fn a_case_that_does_not_apply_has_not_passed() {
-    let needs_more = |name: &str| name.contains("restart") || name.contains("resume");
-    let report = Suite::run_those(&Wrap(None), needs_more);
+fn inapplicable_case_neither_passes_nor_fails() {
+    let is_unsupported = |name: &str| name.contains("restart") || name.contains("resume");
+    let report = Suite::run_those(&WrappedFixture(None), is_unsupported);
     assert!(report.passed.is_empty() && report.failed.is_empty(), "{:?}", report.passed);
 }

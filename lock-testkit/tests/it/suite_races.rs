@@ -1,5 +1,5 @@
-//! The suite finds what a backend gets wrong when a lease ends, another client acts or the server
-//! restarts in the middle of a call.
+//! Tests that the conformance suite finds bugs that need an expiry, another client's call or a
+//! restart in the middle of a call.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,9 @@ use crate::buggy::{
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeMode {
+    /// A manual clock.
     Virtual,
+    /// Tokio's paused clock, which the suite treats as real time.
     Paused,
     /// Real time, and a background thread for each client.
     Background,
@@ -32,14 +34,15 @@ impl RemoteFixture {
         Self { time, bug: Some(bug), forgets: None }
     }
 
-    /// The report on the cases that have these words in their names.
+    /// Runs the cases whose names contain `cases`.
     pub(crate) fn run(&self, cases: &str) -> Report {
         Suite::run_those(self, |name| name.contains(cases))
     }
 
-    /// The message of the one case with these words in its name, which must fail.
+    /// Runs the cases whose names contain `case`, expects exactly one failure, and returns its
+    /// message.
     #[track_caller]
-    fn fails(&self, case: &str) -> String {
+    fn expect_failure(&self, case: &str) -> String {
         let report = self.run(case);
         let [(_, message)] = &report.failed[..] else { panic!("{self:?}: {report}") };
         message.clone()
@@ -53,6 +56,7 @@ impl Fixture for RemoteFixture {
         if matches!(self.time, TimeMode::Paused) {
             tokio::time::pause();
         }
+
         let (manual, clock) = Runtime::manual(7);
         let runtime =
             if matches!(self.time, TimeMode::Virtual) { manual } else { Runtime::tokio() };
@@ -62,23 +66,24 @@ impl Fixture for RemoteFixture {
             let runtime = if in_the_background { Runtime::background() } else { runtime.clone() };
             Remote { server: Arc::clone(&server), runtime, bug: self.bug, number }
         });
+
         let running = match self.time {
             TimeMode::Virtual => Running::on_virtual_time(first, clock),
             TimeMode::Paused => Running::on_real_time(first),
-            TimeMode::Background => Running::on_real_time(first).with_timeout(PATIENCE),
+            TimeMode::Background => Running::on_real_time(first).with_timeout(REAL_TIME_TIMEOUT),
         };
         running.with_second_client(second).with_restart(move || server.restart())
     }
 }
 
-/// How long a case that must fail in real time waits.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Bounds the wait of a case that is expected to fail in real time.
+const REAL_TIME_TIMEOUT: Duration = Duration::from_secs(2);
 
-const BOTH: [TimeMode; 2] = [TimeMode::Virtual, TimeMode::Paused];
+const SIMULATED_TIMES: [TimeMode; 2] = [TimeMode::Virtual, TimeMode::Paused];
 
 #[test]
-fn right_clients_pass_every_case() {
-    for time in BOTH {
+fn correct_clients_pass_every_case() {
+    for time in SIMULATED_TIMES {
         let report = Suite::run_all(&RemoteFixture { time, bug: None, forgets: None });
         assert_eq!(report.passed.len(), Case::all().len(), "{report}");
     }
@@ -92,16 +97,16 @@ fn every_change() -> impl Iterator<Item = Change> {
 }
 
 #[test]
-fn a_restart_that_forgets_any_kind_of_change_is_found() {
+fn finds_any_change_lost_in_restart() {
     for change in every_change() {
         let forgetful = RemoteFixture { time: TimeMode::Paused, bug: None, forgets: Some(change) };
-        let message = forgetful.fails("generated_restarts");
+        let message = forgetful.expect_failure("generated_restarts");
         assert!(message.contains("restart the server"), "{change:?}: {message}");
     }
 }
 
 #[test]
-fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
+fn server_may_lose_leases_only_if_quarantine_outlasts_them() {
     let forgets = Some(Change::SharedGrant);
     for (seconds, forgets, passes) in [(2, None, true), (61, forgets, true), (30, forgets, false)] {
         let bug = Some(RemoteBug::Quarantine(Duration::from_secs(seconds)));
@@ -112,11 +117,11 @@ fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
 }
 
 #[test]
-fn only_the_quarantine_may_refuse_a_free_key_in_a_restart() {
-    for time in BOTH {
+fn only_quarantine_may_reject_free_key_after_restart() {
+    for time in SIMULATED_TIMES {
         for bug in [RemoteBug::RejectsTryAcquire, RemoteBug::RejectsAcquire] {
             for reason in [ContentionReason::Lease, ContentionReason::Queue] {
-                let message = RemoteFixture::with(bug(reason), time).fails("look_held");
+                let message = RemoteFixture::with(bug(reason), time).expect_failure("look_held");
                 assert!(message.contains(&format!("held by a {reason}")), "{message}");
             }
 
@@ -125,66 +130,72 @@ fn only_the_quarantine_may_refuse_a_free_key_in_a_restart() {
             assert_eq!(report.passed.len(), 1, "{report}");
         }
     }
-    RemoteFixture::with(RemoteBug::ReportsLostResponseAsHeld, TimeMode::Paused).fails("look_held");
+
+    RemoteFixture::with(RemoteBug::ReportsLostResponseAsHeld, TimeMode::Paused)
+        .expect_failure("look_held");
 }
 
 #[test]
-fn a_wait_that_misses_a_restart_is_found() {
-    RemoteFixture::with(RemoteBug::WaitMissesRestart, TimeMode::Paused).fails("generated_restarts");
+fn finds_wait_that_misses_restart() {
+    RemoteFixture::with(RemoteBug::WaitMissesRestart, TimeMode::Paused)
+        .expect_failure("generated_restarts");
 }
 
 #[test]
-fn a_wait_that_a_restart_ends_is_found() {
+fn finds_wait_that_fails_on_restart() {
     let message = RemoteFixture::with(RemoteBug::RestartFailsWaits(1), TimeMode::Paused)
-        .fails("generated_restarts");
+        .expect_failure("generated_restarts");
     assert!(message.contains("has the result Some(\"Unavailable\")"), "{message}");
-    for time in BOTH {
-        let message =
-            RemoteFixture::with(RemoteBug::RestartFailsWaits(2), time).fails("outlasts_a_restart");
+
+    for time in SIMULATED_TIMES {
+        let message = RemoteFixture::with(RemoteBug::RestartFailsWaits(2), time)
+            .expect_failure("outlasts_a_restart");
         assert!(message.starts_with("a restart has ended the wait"), "{message}");
     }
 }
 
 #[test]
-fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
+fn response_lost_in_restart_must_have_unknown_effect() {
     for change in [Change::ExclusiveGrant, Change::SharedGrant, Change::Renewal, Change::Release] {
         let losing = |effect| {
             RemoteFixture::with(RemoteBug::LosesResponses(change, effect), TimeMode::Paused)
         };
-        let message = losing(Effect::None).fails("generated_restarts");
+        let message = losing(Effect::None).expect_failure("generated_restarts");
         assert!(message.contains("that call fails with `Effect::None`"), "{change:?}: {message}");
+
         let report = losing(Effect::Unknown).run("restart");
         assert_eq!(report.passed.len(), 8, "{change:?}: {report}");
     }
 }
 
 #[test]
-fn a_wrong_effect_of_any_kind_of_change_is_found() {
+fn finds_wrong_effect_for_every_change() {
     for change in every_change() {
         let losing = |effect| {
             RemoteFixture::with(RemoteBug::LosesResponses(change, effect), TimeMode::Paused)
         };
-        let message = losing(Effect::None).fails("without_effect");
+        let message = losing(Effect::None).expect_failure("without_effect");
         assert!(message.contains(" has made "), "{change:?}: {message}");
+
         let report = losing(Effect::Unknown).run("without_effect");
         assert_eq!(report.passed.len(), 1, "{change:?}: {report}");
     }
 }
 
 #[test]
-fn a_restart_that_prolongs_a_wait_or_repeats_a_revocation_is_found() {
-    for (bug, case, words) in [
+fn finds_reset_deadline_and_repeated_revoke_after_restart() {
+    for (bug, case, expected) in [
         (RemoteBug::RestartResetsDeadline, "keeps_its_deadline", "too late"),
         (RemoteBug::RepeatsRevocations, "not_repeated", "the next holder is revoked"),
     ] {
-        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
-        assert!(message.contains(words), "{bug:?}: {message}");
+        let message = RemoteFixture::with(bug, TimeMode::Paused).expect_failure(case);
+        assert!(message.contains(expected), "{bug:?}: {message}");
     }
 }
 
 #[test]
-fn flaws_at_large_values_and_after_a_sign_off_are_found() {
-    for (bug, case, words) in [
+fn finds_bugs_with_large_values_and_in_sign_off() {
+    for (bug, case, expected) in [
         (RemoteBug::CountsHolders(100), "large_semaphore", "to be held"),
         (RemoteBug::CountsHolders(1_024), "large_semaphore", "to be held"),
         (RemoteBug::CapsMinHoldAtOneHour, "longest_minimum_hold", "too short"),
@@ -192,37 +203,39 @@ fn flaws_at_large_values_and_after_a_sign_off_are_found() {
         (RemoteBug::SigningOffFreesEveryKey, "outlasts_its_sign_off", ":held"),
         (RemoteBug::SigningOffEndsMinimumHolds, "outlasts_its_sign_off", "after the sign-off"),
     ] {
-        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
-        assert!(message.contains(words), "{bug:?}: {message}");
+        let message = RemoteFixture::with(bug, TimeMode::Paused).expect_failure(case);
+        assert!(message.contains(expected), "{bug:?}: {message}");
     }
 }
 
 #[test]
-fn any_call_that_looks_first_and_changes_later_is_found() {
+fn finds_check_then_act_races() {
     use Change::{Downgrade, Raise, Release, Renewal, Resume, ReturnOfPermits};
     for change in [Release, Renewal, Downgrade, ReturnOfPermits, Raise, Resume] {
-        for time in BOTH {
-            let message =
-                RemoteFixture::with(RemoteBug::CheckThenAct(change), time).fails("interruptions");
+        for time in SIMULATED_TIMES {
+            let message = RemoteFixture::with(RemoteBug::CheckThenAct(change), time)
+                .expect_failure("interruptions");
             assert!(message.contains("meanwhile: "), "{change:?}: {message}");
         }
     }
 }
 
 #[test]
-fn flaws_that_need_an_end_of_a_lease_or_a_dropped_wait_are_found() {
+fn finds_bugs_that_need_expiry_or_cancelled_wait() {
     use RemoteBug::{CheckThenActInTask, DropsWakeUp, ShortReaderExpiresAllReaders};
     for bug in [CheckThenActInTask, ShortReaderExpiresAllReaders, DropsWakeUp] {
-        for time in BOTH {
-            RemoteFixture::with(bug, time).fails("interruptions");
+        for time in SIMULATED_TIMES {
+            RemoteFixture::with(bug, time).expect_failure("interruptions");
         }
     }
-    RemoteFixture::with(DropsWakeUp, TimeMode::Paused).fails("does_not_stop_the_one_behind");
+
+    RemoteFixture::with(DropsWakeUp, TimeMode::Paused)
+        .expect_failure("does_not_stop_the_one_behind");
 }
 
 #[test]
-fn flaws_of_listings_names_and_methods_with_a_default_are_found() {
-    for (bug, case, words) in [
+fn finds_bugs_in_list_key_names_and_default_methods() {
+    for (bug, case, expected) in [
         (RemoteBug::PagesByOffset, "generated_calls", "was in use all the time, and is not listed"),
         (RemoteBug::FenceNameOfTheClient, "generated_calls", "client 2 has the fence names"),
         (RemoteBug::NeverHealthy, "generated_calls", "client 1 is not healthy"),
@@ -230,17 +243,19 @@ fn flaws_of_listings_names_and_methods_with_a_default_are_found() {
         (RemoteBug::Confuses('/', ':'), "differ_in_any_byte", "expected a grant"),
         (RemoteBug::Confuses('~', '#'), "differ_in_any_byte", "expected a grant"),
     ] {
-        let message = RemoteFixture::with(bug, TimeMode::Paused).fails(case);
-        assert!(message.contains(words), "{message}");
+        let message = RemoteFixture::with(bug, TimeMode::Paused).expect_failure(case);
+        assert!(message.contains(expected), "{message}");
     }
-    RemoteFixture::with(RemoteBug::SigningOffFreesEveryKey, TimeMode::Paused).fails("signs_off");
+
+    RemoteFixture::with(RemoteBug::SigningOffFreesEveryKey, TimeMode::Paused)
+        .expect_failure("signs_off");
 }
 
 #[test]
-fn a_dead_waiter_stops_though_it_waits_in_the_background() {
+fn dead_waiter_case_also_stops_background_waits() {
     for time in [TimeMode::Virtual, TimeMode::Paused, TimeMode::Background] {
-        let message =
-            RemoteFixture::with(RemoteBug::QueueEntriesNeverExpire, time).fails("a_dead_waiter");
+        let message = RemoteFixture::with(RemoteBug::QueueEntriesNeverExpire, time)
+            .expect_failure("a_dead_waiter");
         assert!(message.starts_with("still waiting after"), "{time:?}: {message}");
     }
 }

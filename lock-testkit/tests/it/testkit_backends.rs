@@ -1,5 +1,4 @@
-//! The testkit's own wrappers keep every promise of the backend in them, and so does the backend
-//! that the broken ones deviate from.
+//! Runs the conformance suite on the testkit's wrappers, and on `BrokenBackend` without a bug.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use leasehold_testkit::{
     suite::{Fixture, Running},
 };
 
-/// Starts a backend on a clock turned by hand.
+/// Starts a backend on a manual clock.
 struct Manual<B>(fn(Runtime) -> B);
 
 impl<B: LockBackend> Fixture for Manual<B> {

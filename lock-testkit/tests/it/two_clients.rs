@@ -1,4 +1,4 @@
-//! What a fixture with a second client and a restart finds, and what the check of a server does.
+//! Tests fixtures with a second client or a restart, and `ServerCheck`.
 
 use std::{
     sync::{Arc, Mutex},
@@ -22,10 +22,10 @@ fn server(backend: impl LockBackend) -> Server {
     Arc::new(Mutex::new(Arc::new(backend)))
 }
 
-/// Two clients on tokio's paused time, which the suite takes for real time.
-struct Two(Option<ClientBug>);
+/// Two clients on tokio's paused clock, which the suite treats as real time.
+struct TwoClients(Option<ClientBug>);
 
-impl Fixture for Two {
+impl Fixture for TwoClients {
     type Backend = Client;
 
     async fn start(&self) -> Running<Client> {
@@ -37,9 +37,9 @@ impl Fixture for Two {
     }
 }
 
-struct TwoOnVirtualTime;
+struct TwoClientsOnVirtualTime;
 
-impl Fixture for TwoOnVirtualTime {
+impl Fixture for TwoClientsOnVirtualTime {
     type Backend = MemoryBackend;
 
     async fn start(&self) -> Running<MemoryBackend> {
@@ -50,10 +50,10 @@ impl Fixture for TwoOnVirtualTime {
     }
 }
 
-/// Its restart loses all data.
-struct Unlogged;
+/// A server that loses all data in a restart.
+struct VolatileServer;
 
-impl Fixture for Unlogged {
+impl Fixture for VolatileServer {
     type Backend = Client;
 
     async fn start(&self) -> Running<Client> {
@@ -66,34 +66,35 @@ impl Fixture for Unlogged {
 }
 
 #[test]
-fn two_right_clients_pass_the_suite() {
-    for report in [Suite::run_all(&Two(None)), Suite::run_all(&TwoOnVirtualTime)] {
+fn two_correct_clients_pass_the_suite() {
+    for report in [Suite::run_all(&TwoClients(None)), Suite::run_all(&TwoClientsOnVirtualTime)] {
         assert!(report.failed.is_empty() && report.passed.len() > 150, "{report}");
     }
 }
 
 #[test]
-fn flaws_between_processes_are_found() {
+fn with_second_client_finds_cross_process_bugs() {
     for (bug, case) in [
         (ClientBug::NoMutexOnTheServer, "g1_of_two_clients_that_try_at_once"),
         (ClientBug::NoMutexOnTheServer, "g1_of_many_tries_at_once"),
         (ClientBug::NoWakeUp, "g7_a_release_wakes_the_waiter_of_another_client"),
         (ClientBug::DeadWaitersStay, "g7_a_dead_waiter"),
     ] {
-        let report = Suite::run_those(&Two(Some(bug)), |name| name.starts_with(case));
+        let report = Suite::run_those(&TwoClients(Some(bug)), |name| name.starts_with(case));
         assert_eq!(report.failed.len(), 1, "{bug:?}: {report}");
     }
 }
 
 #[test]
-fn a_server_that_forgets_in_a_restart_fails_every_case_on_what_it_keeps() {
-    let report =
-        Suite::run_those(&Unlogged, |name| name.contains("restart") && !name.starts_with("g8"));
+fn with_restart_finds_data_loss_in_every_durability_case() {
+    let report = Suite::run_those(&VolatileServer, |name| {
+        name.contains("restart") && !name.starts_with("g8")
+    });
     assert_eq!((report.failed.len(), report.passed.len()), (4, 0), "{report}");
 }
 
 #[test]
-fn a_call_that_does_more_or_less_than_it_should_is_found_in_a_few_calls() {
+fn generated_calls_find_and_shrink_wrong_side_effects() {
     for (bug, call) in [
         (ClientBug::BatchUsesTheFirstTtl, "extend_many"),
         (ClientBug::BatchSkipsRepeatedKeys, "extend_many"),
@@ -104,28 +105,34 @@ fn a_call_that_does_more_or_less_than_it_should_is_found_in_a_few_calls() {
         (ClientBug::SummaryCountsLeases, "try_acquire"),
         (ClientBug::ReleaseRenewsTheOtherReaders, "release"),
     ] {
-        let report = Suite::run_those(&Two(Some(bug)), |name| name.contains("generated_calls"));
+        let report =
+            Suite::run_those(&TwoClients(Some(bug)), |name| name.contains("generated_calls"));
         let [(_, message)] = &report.failed[..] else { panic!("{bug:?}: {report}") };
         assert!(message.lines().count() <= 9, "{message}");
         assert!(message.lines().last().unwrap().contains(call), "{message}");
     }
 }
 
-/// Two clients whose calls take this long on average.
-fn far(latency: Duration) -> [Arc<Network<MemoryBackend>>; 2] {
-    let (backend, link) = (MemoryBackend::new(), Link { seed: 7, delay: latency, loss: 0 });
+/// Returns two clients whose calls take `latency` on average.
+fn clients_with_latency(latency: Duration) -> [Arc<Network<MemoryBackend>>; 2] {
+    let backend = MemoryBackend::new();
+    let link = Link { seed: 7, delay: latency, loss: 0 };
     [1, 2].map(|client| Arc::new(Network::new(backend.clone(), link, client)))
 }
 
+/// The programs must also adapt to the latency, so that most extensions reach a live lease.
 #[tokio::test(start_paused = true)]
-async fn a_right_server_passes_at_any_latency_and_most_extensions_meet_a_live_lease() {
+async fn check_linearizable_passes_correct_server_at_any_latency() {
     for latency in [0, 50].map(Duration::from_millis) {
-        let clients = far(latency);
+        let clients = clients_with_latency(latency);
         check_linearizable(&clients, 50).await;
+
         let check = ServerCheck::new(&clients).await.unwrap();
-        let (mut extended, mut lost) = (0, 0);
+        let mut extended = 0;
+        let mut lost = 0;
         for seed in 0..40 {
-            let (program, prefix) = (check.program(seed), format!("{seed}:"));
+            let program = check.program(seed);
+            let prefix = format!("{seed}:");
             let erased = clients.clone().map(|client| client as Arc<dyn LockBackend>);
             let history = in_real_time(&program, clients[0].runtime(), &erased, &prefix).await;
             for op in history.unwrap().operations() {
@@ -134,26 +141,28 @@ async fn a_right_server_passes_at_any_latency_and_most_extensions_meet_a_live_le
                 lost += u32::from(extends && op.outcome() == Some(&Outcome::Lost));
             }
         }
+
         println!("at {latency:?}: {extended} extended, {lost} lost");
         assert!(extended > lost * 3 / 2, "at {latency:?}: {extended} extended, {lost} lost");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_server_is_found_and_its_program_is_shrunk() {
+async fn server_check_finds_bug_and_shrinks_program() {
     for bug in [ClientBug::NoMutexOnTheServer, ClientBug::ExtendsTwice] {
         let server = server(MemoryBackend::new());
         let clients = [(); 2].map(|()| Client::of(&server, Some(bug)));
         let check = ServerCheck::new(&clients).await.unwrap();
-        let found = check.search(0..200).await.expect_err("it is found");
-        assert!(found.program.steps().count() <= 4, "{found}");
-        assert!(found.to_string().ends_with(&found.program.to_string()), "{found}");
-        assert!(check.run(&found.program).await.finding.is_some(), "{found}");
+
+        let failure = check.search(0..200).await.expect_err("it is found");
+        assert!(failure.program.steps().count() <= 4, "{failure}");
+        assert!(failure.to_string().ends_with(&failure.program.to_string()), "{failure}");
+        assert!(check.run(&failure.program).await.finding.is_some(), "{failure}");
     }
 }
 
 #[tokio::test]
 #[should_panic(expected = "invalid clients")]
-async fn a_check_without_clients_is_refused() {
+async fn check_linearizable_panics_without_clients() {
     check_linearizable::<MemoryBackend>(&[], 1).await;
 }

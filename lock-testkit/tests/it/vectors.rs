@@ -1,4 +1,4 @@
-//! The outcome vectors: the memory backend keeps to each, and a wrong answer is seen.
+//! Tests that correct backends match the specification's vectors, and that mismatches are reported.
 
 use std::collections::BTreeSet;
 
@@ -14,52 +14,54 @@ use leasehold_testkit::{
 
 use crate::third_party::MapBackend;
 
-/// Every mismatch, and how many vectors were for this backend.
+/// Returns the mismatches, and the number of vectors that applied to the backend and passed.
 async fn run_all<B: LockBackend>(make: impl Fn() -> (B, VirtualClock)) -> (Vec<String>, usize) {
-    let (mut mismatches, mut ran) = (Vec::new(), 0);
+    let mut mismatches = Vec::new();
+    let mut ran = 0;
     for vector in Vector::specification() {
         let (backend, clock) = make();
         match run(vector, &mut BackendMachine::new(backend, clock)).await {
-            Ok(was_for_it) => ran += usize::from(was_for_it),
+            Ok(applied) => ran += usize::from(applied),
             Err(mismatch) => mismatches.push(mismatch.to_string()),
         }
     }
     (mismatches, ran)
 }
 
-fn broken(runtime: Runtime, bug: Option<Bug>) -> BrokenBackend {
+fn backend_with(runtime: Runtime, bug: Option<Bug>) -> BrokenBackend {
     match bug {
         Some(bug) => BrokenBackend::with_bug(bug, runtime),
         None => BrokenBackend::correct(runtime),
     }
 }
 
-fn manual(bug: Option<Bug>) -> (BrokenBackend, VirtualClock) {
+fn manual_backend(bug: Option<Bug>) -> (BrokenBackend, VirtualClock) {
     let (runtime, clock) = Runtime::manual(7);
-    (broken(runtime, bug), clock)
+    (backend_with(runtime, bug), clock)
 }
 
 #[tokio::test]
-async fn the_memory_backend_keeps_to_every_vector() {
+async fn memory_backend_matches_every_vector() {
     let (mismatches, ran) = run_all(|| MemoryBackend::manual(7)).await;
     assert_eq!(mismatches, [""; 0]);
     assert_eq!(ran, Vector::specification().len());
 }
 
 #[tokio::test]
-async fn a_backend_that_can_less_keeps_to_those_that_are_for_it() {
+async fn minimal_backend_matches_applicable_vectors() {
     let (mismatches, ran) = run_all(|| {
         let (runtime, clock) = Runtime::manual(7);
         (MapBackend::new(runtime), clock)
     })
     .await;
+
     assert_eq!(mismatches, [""; 0]);
     assert!(ran > 30, "only {ran} vectors ran");
 }
 
 #[tokio::test]
-async fn a_wrong_answer_is_seen_with_its_step() {
-    for (bug, says) in [
+async fn mismatch_names_vector_and_step() {
+    for (bug, expected) in [
         (Bug::LiveAtItsEnd, "exclusive: at its end a lease is dead: step 2: "),
         (Bug::ReleaseWithoutIdCheck, "release: a foreign id releases nothing: step 2: "),
         (Bug::ExtendShortens, "extend: extending never shortens: step 2: k: "),
@@ -77,12 +79,15 @@ async fn a_wrong_answer_is_seen_with_its_step() {
             "tombstones: a late duplicate of a released acquire grants nobody: step 3: ",
         ),
     ] {
-        let (mismatches, _) = run_all(|| manual(Some(bug))).await;
-        assert!(mismatches.iter().any(|text| text.starts_with(says)), "{bug:?}: {mismatches:?}");
+        let (mismatches, _) = run_all(|| manual_backend(Some(bug))).await;
+        assert!(
+            mismatches.iter().any(|text| text.starts_with(expected)),
+            "{bug:?}: {mismatches:?}"
+        );
     }
 }
 
-/// In real time, which jumps to the next timer.
+/// Runs on tokio's paused clock, which the suite treats as real time.
 struct InRealTime(Option<Bug>);
 
 impl Fixture for InRealTime {
@@ -90,12 +95,12 @@ impl Fixture for InRealTime {
 
     async fn start(&self) -> Running<BrokenBackend> {
         tokio::time::pause();
-        Running::on_real_time(broken(Runtime::tokio(), self.0))
+        Running::on_real_time(backend_with(Runtime::tokio(), self.0))
     }
 }
 
 #[test]
-fn a_wrong_answer_is_seen_in_real_time_too() {
+fn mismatch_is_also_found_in_real_time() {
     let cases: BTreeSet<_> = Vector::specification().iter().flat_map(Vector::cases).collect();
     let failed = |bug| {
         let report = Suite::run_those(&InRealTime(bug), |name| cases.contains(name));
@@ -103,7 +108,8 @@ fn a_wrong_answer_is_seen_in_real_time_too() {
         report.failed
     };
     assert_eq!(failed(None), []);
-    for (bug, case, says) in [
+
+    for (bug, case, expected) in [
         (Bug::NeverExpires, "g1_a_lease_is_dead_at_its_end", "expected Granted(2), got Held"),
         (Bug::ExtendWithoutEffect, "g3_extend_moves_the_end", "expected an end at"),
         (Bug::ExtendShortens, "g3_extend_never_shortens", "expected an end at"),
@@ -113,39 +119,40 @@ fn a_wrong_answer_is_seen_in_real_time_too() {
         (Bug::ExtendRevivesExpired, "g3_extend_never_brings_a_lease_back", "got Extended"),
     ] {
         let failed = failed(Some(bug));
-        let seen = failed.iter().any(|(name, text)| *name == case && text.contains(says));
+        let seen = failed.iter().any(|(name, text)| *name == case && text.contains(expected));
         assert!(seen, "{bug:?}: {failed:?}");
     }
 }
 
-/// What happens in each vector, as a history that the model judges by itself.
-async fn judge_all<B: LockBackend>(make: impl Fn() -> (B, VirtualClock)) -> Vec<String> {
-    let mut refused = Vec::new();
+/// Records a history for each vector, and returns the vectors whose history the model rejects.
+async fn rejected_by_model<B: LockBackend>(make: impl Fn() -> (B, VirtualClock)) -> Vec<String> {
+    let mut rejected = Vec::new();
     for vector in Vector::specification() {
         let (backend, clock) = make();
         let recorder = Recorder::in_process(backend);
-        let _kept_to = run(vector, &mut BackendMachine::new(recorder.clone(), clock)).await;
+
+        let _result = run(vector, &mut BackendMachine::new(recorder.clone(), clock)).await;
         if check(&recorder.history(), &Options::default()).verdict != Verdict::Ok {
-            refused.push(format!("{}: {}", vector.topic(), vector.name()));
+            rejected.push(format!("{}: {}", vector.topic(), vector.name()));
         }
     }
-    refused
+    rejected
 }
 
 #[tokio::test]
-async fn the_model_allows_what_the_vectors_say() {
-    assert_eq!(judge_all(|| MemoryBackend::manual(7)).await, [""; 0]);
+async fn model_accepts_vector_histories_of_correct_backend() {
+    assert_eq!(rejected_by_model(|| MemoryBackend::manual(7)).await, [""; 0]);
 }
 
 #[tokio::test]
-async fn the_model_refuses_what_the_vectors_refuse() {
+async fn model_rejects_vector_histories_of_broken_backends() {
     for bug in [Bug::LiveAtItsEnd, Bug::ReleaseWithoutIdCheck, Bug::TokenStartsAnew] {
-        assert_ne!(judge_all(|| manual(Some(bug))).await, [""; 0], "{bug:?}");
+        assert_ne!(rejected_by_model(|| manual_backend(Some(bug))).await, [""; 0], "{bug:?}");
     }
 }
 
 #[test]
-fn every_topic_of_the_specification_is_there() {
+fn specification_has_every_topic_and_unique_names() {
     let vectors = Vector::specification();
     let topics: BTreeSet<_> = vectors.iter().map(Vector::topic).collect();
     let all = [
@@ -164,32 +171,37 @@ fn every_topic_of_the_specification_is_there() {
         "tombstones",
     ];
     assert_eq!(topics, all.into());
+
     let names: BTreeSet<_> = vectors.iter().map(|vector| (vector.topic(), vector.name())).collect();
     assert_eq!(names.len(), vectors.len(), "two vectors have one name");
     assert!(vectors.iter().map(Vector::steps).sum::<usize>() > 300);
 }
 
 #[test]
-fn a_file_that_strays_from_the_format_is_refused_with_its_place() {
+fn read_rejects_malformed_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("x.json");
-    let read = |text: &str| {
+    let read_error = |text: &str| {
         std::fs::write(&path, text).unwrap();
         Vector::read(&path).unwrap_err()
     };
-    let with = |version: u32, step: &str| {
+    let file_with = |version: u32, step: &str| {
         let vectors = format!(r#"[{{"name": "v", "steps": [{step}]}}]"#);
         format!(r#"{{"version": {version}, "topic": "t", "vectors": {vectors}}}"#)
     };
+
     let step = r#"{"at": 0, "do": {"release": {"id": "a"}}, "expect": "not_held"}"#;
-    assert!(matches!(read(&with(2, step)), VectorError::Version { found: 2, .. }));
-    let odd = step.replace(r#""id""#, r#""name": "b", "id""#);
+    assert!(matches!(read_error(&file_with(2, step)), VectorError::Version { found: 2, .. }));
+
+    let unknown_field = step.replace(r#""id""#, r#""name": "b", "id""#);
     assert!(
-        matches!(read(&with(1, &odd)), VectorError::Format { source, .. } if source.line() == 1)
+        matches!(read_error(&file_with(1, &unknown_field)), VectorError::Format { source, .. } if source.line() == 1)
     );
-    let bad = r#"{"at": 0, "do": {"try_acquire": {"id": "a", "ttl": 0}}, "expect": "queued"}"#;
-    assert!(matches!(read(&with(1, bad)), VectorError::Value { .. }));
+
+    let zero_ttl = r#"{"at": 0, "do": {"try_acquire": {"id": "a", "ttl": 0}}, "expect": "queued"}"#;
+    assert!(matches!(read_error(&file_with(1, zero_ttl)), VectorError::Value { .. }));
     assert!(Vector::read(folder.path().join("none.json")).is_err());
-    std::fs::write(&path, with(1, step)).unwrap();
+
+    std::fs::write(&path, file_with(1, step)).unwrap();
     assert_eq!(Vector::read(&path).unwrap()[0].steps(), 1);
 }

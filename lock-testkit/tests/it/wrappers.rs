@@ -1,4 +1,4 @@
-//! A backend within a wrapper keeps every promise that it keeps alone.
+//! Runs the conformance suite on the wrappers `Prefix` and `Timeout`.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use leasehold::wrap::{Prefix, Timeout};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::suite::{Fixture, Running};
 
-struct Prefixed;
+struct WithPrefix;
 
-impl Fixture for Prefixed {
+impl Fixture for WithPrefix {
     type Backend = Prefix<MemoryBackend>;
 
     async fn start(&self) -> Running<Self::Backend> {
@@ -18,9 +18,9 @@ impl Fixture for Prefixed {
     }
 }
 
-struct Bounded;
+struct WithTimeout;
 
-impl Fixture for Bounded {
+impl Fixture for WithTimeout {
     type Backend = Timeout<MemoryBackend>;
 
     async fn start(&self) -> Running<Self::Backend> {
@@ -31,6 +31,6 @@ impl Fixture for Bounded {
 }
 
 leasehold_testkit::conformance! {
-    mod prefix: Prefixed,
-    mod timeout: Bounded,
+    mod prefix: WithPrefix,
+    mod timeout: WithTimeout,
 }

@@ -1,5 +1,5 @@
-//! Clients of one server with a flaw that shows only between two of them, over a restart, or in
-//! what a call should have left alone.
+//! Clients with a bug that shows only between two clients, across a restart, or as a side effect of
+//! a call.
 
 use std::{
     sync::{Arc, Mutex},
@@ -16,11 +16,11 @@ use crate::call::{Request, Response, backend_by_call};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientBug {
-    /// Looks, then takes, and keeps only its own tasks from coming in between.
+    /// Checks and then acquires, under a mutex that excludes only the client's own tasks.
     NoMutexOnTheServer,
-    /// A waiter hears of its grant half a second late.
+    /// A waiter is notified of its grant half a second late.
     NoWakeUp,
-    /// A turn that nobody takes never ends.
+    /// The grant to a dead waiter never expires.
     DeadWaitersStay,
     BatchUsesTheFirstTtl,
     BatchSkipsRepeatedKeys,
@@ -34,7 +34,7 @@ pub(crate) enum ClientBug {
     ExtendsTwice,
 }
 
-/// What a restart replaces.
+/// The shared backend, which a restart replaces.
 pub(crate) type Server = Arc<Mutex<Arc<dyn LockBackend>>>;
 
 #[derive(Clone, Debug)]
@@ -42,19 +42,20 @@ pub(crate) struct Client {
     server: Server,
     runtime: Runtime,
     bug: Option<ClientBug>,
-    one_at_a_time: Arc<tokio::sync::Mutex<()>>,
-    asked: Arc<Mutex<Vec<(LockKey, LeaseId)>>>,
+    local_mutex: Arc<tokio::sync::Mutex<()>>,
+    requested: Arc<Mutex<Vec<(LockKey, LeaseId)>>>,
 }
 
-fn minute() -> Ttl {
+fn one_minute_ttl() -> Ttl {
     Ttl::new(Duration::from_secs(60)).unwrap()
 }
 
 impl Client {
     pub(crate) fn of(server: &Server, bug: Option<ClientBug>) -> Self {
         let runtime = server.lock().unwrap().runtime().clone();
-        let (one_at_a_time, asked) = Default::default();
-        Self { server: Arc::clone(server), runtime, bug, one_at_a_time, asked }
+        let local_mutex = Arc::default();
+        let requested = Arc::default();
+        Self { server: Arc::clone(server), runtime, bug, local_mutex, requested }
     }
 
     fn server(&self) -> Arc<dyn LockBackend> {
@@ -67,7 +68,7 @@ impl Client {
 
     async fn renew_if(&self, bug: ClientBug, key: &LockKey, id: LeaseId) -> Result<()> {
         if self.has_bug(bug) {
-            let _or_lost = self.server().extend(key, id, minute()).await?;
+            let _outcome = self.server().extend(key, id, one_minute_ttl()).await?;
         }
         Ok(())
     }
@@ -90,8 +91,10 @@ impl Client {
             Request::Release { key, id }
                 if self.has_bug(ClientBug::ReleaseRenewsTheOtherReaders) =>
             {
-                let asked = self.asked.lock().unwrap().clone();
-                for (key, other) in asked.iter().filter(|(of, other)| of == key && other != id) {
+                let requested = self.requested.lock().unwrap().clone();
+                for (key, other) in
+                    requested.iter().filter(|(other_key, other)| other_key == key && other != id)
+                {
                     self.renew_if(ClientBug::ReleaseRenewsTheOtherReaders, key, *other).await?;
                 }
             }
@@ -114,20 +117,24 @@ impl Client {
             }
             _ => {}
         }
+
         call.send_to(&self.server()).await
     }
 
     async fn try_once(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        self.asked.lock().unwrap().push((request.key().clone(), request.id()));
+        self.requested.lock().unwrap().push((request.key().clone(), request.id()));
         if !self.has_bug(ClientBug::NoMutexOnTheServer) {
             return self.server().try_acquire(request).await;
         }
-        let _own = self.one_at_a_time.lock().await;
+
+        let _guard = self.local_mutex.lock().await;
         let free = self.inspect(request.key()).await? == KeyState::default();
         tokio::task::yield_now().await;
+
         Ok(match self.server().try_acquire(request).await? {
             TryAcquire::Held(_) if free => {
-                let (token, since) = (FencingToken::new(1).unwrap(), self.runtime.now());
+                let token = FencingToken::new(1).unwrap();
+                let since = self.runtime.now();
                 TryAcquire::Granted(Grant { token, ttl: request.ttl(), since })
             }
             outcome => outcome,
@@ -139,6 +146,7 @@ impl Client {
             let long = AcquireRequest::new(request.key().clone(), request.id(), Ttl::MAX);
             return self.server().acquire(&long, deadline).await;
         }
+
         let outcome = self.server().acquire(request, deadline).await;
         if self.has_bug(ClientBug::NoWakeUp) {
             self.runtime.sleep(Duration::from_millis(500)).await;
@@ -146,18 +154,18 @@ impl Client {
         outcome
     }
 
-    async fn extend_each(&self, all: &[ExtendRequest]) -> Vec<Result<Extension>> {
-        let mut answers = Vec::new();
-        for (place, ExtendRequest { key, id, ttl }) in all.iter().enumerate() {
-            let repeated = all[..place].iter().any(|before| before.key == *key);
+    async fn extend_each(&self, leases: &[ExtendRequest]) -> Vec<Result<Extension>> {
+        let mut results = Vec::new();
+        for (index, ExtendRequest { key, id, ttl }) in leases.iter().enumerate() {
+            let repeated = leases[..index].iter().any(|before| before.key == *key);
             let ttl = match self.bug {
-                Some(ClientBug::BatchUsesTheFirstTtl) => all[0].ttl,
+                Some(ClientBug::BatchUsesTheFirstTtl) => leases[0].ttl,
                 Some(ClientBug::BatchSkipsRepeatedKeys) if repeated => Ttl::MIN,
                 _ => *ttl,
             };
-            answers.push(self.server().extend(key, *id, ttl).await);
+            results.push(self.server().extend(key, *id, ttl).await);
         }
-        answers
+        results
     }
 }
 

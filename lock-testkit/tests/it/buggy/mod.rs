@@ -1,4 +1,4 @@
-//! Backends with one flaw each.
+//! Backends with one bug each.
 
 pub(crate) mod client;
 mod edge_cases;

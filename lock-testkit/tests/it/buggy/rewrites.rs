@@ -1,4 +1,4 @@
-//! Bugs that change an argument on its way in, or an answer on its way out.
+//! Bugs that rewrite a request or a response.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,13 +12,13 @@ use super::wrapped::{Wrapped, WrapperBug};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
 
-/// What such a bug has to remember.
+/// The state that these bugs keep between calls.
 #[derive(Debug, Default)]
 pub(super) struct RewriteState {
-    /// The request that was granted last, by key, and when.
+    /// The last granted request of each key, and the time of the grant.
     granted: BTreeMap<LockKey, (AcquireRequest, Timestamp)>,
     extended: Option<Timestamp>,
-    /// The answers of readings that were dropped.
+    /// The responses to cancelled `inspect` calls.
     unread: Vec<KeyState>,
 }
 
@@ -47,6 +47,7 @@ impl Wrapped {
             Some((cut, _)) if self.has_bug(WrapperBug::LabelsCutAtAColon) => Holder::new(cut)?,
             _ => request.holder().clone(),
         };
+
         let keys: Result<Vec<_>> = request.keys().iter().map(|key| self.key(key)).collect();
         AcquireRequest::for_keys(keys?, request.id(), Ttl::new(ttl.max(Ttl::MIN.get()))?)?
             .with_holder(holder)
@@ -72,8 +73,10 @@ impl Wrapped {
         request: &AcquireRequest,
         mut outcome: TryAcquire,
     ) -> Result<TryAcquire> {
-        let (key, now) = (request.key(), self.runtime().now());
+        let key = request.key();
+        let now = self.runtime().now();
         let last = self.rewrites.lock().unwrap().granted.get(key).cloned();
+
         match (self.bug, &mut outcome, last) {
             (Some(WrapperBug::SinceAfterTheGrant), TryAcquire::Granted(grant), _) => {
                 grant.since = now + Duration::from_millis(900);
@@ -92,7 +95,7 @@ impl Wrapped {
                 held.retry_after = held.retry_after.map(|after| after + MICROSECOND);
             }
             (Some(WrapperBug::HeldTryRenews), TryAcquire::Held(_), Some((holder, _))) => {
-                let _or_lost = self.inner.extend(key, holder.id(), holder.ttl()).await?;
+                let _outcome = self.inner.extend(key, holder.id(), holder.ttl()).await?;
             }
             (Some(WrapperBug::HeldTryTakesOver), TryAcquire::Held(_), Some((holder, _))) => {
                 self.inner.release(key, holder.id()).await?;
@@ -100,6 +103,7 @@ impl Wrapped {
             }
             _ => {}
         }
+
         if matches!(outcome, TryAcquire::Granted(_)) {
             self.rewrites.lock().unwrap().granted.insert(key.clone(), (request.clone(), now));
         }
@@ -114,7 +118,7 @@ impl Wrapped {
     ) -> Result<Extension> {
         self.rewrites.lock().unwrap().extended = Some(self.runtime().now());
         if self.has_bug(WrapperBug::ExtendCreates) && outcome == Extension::Lost {
-            let _or_refused =
+            let _result =
                 self.inner.try_acquire(&AcquireRequest::new(key.clone(), id, Ttl::MAX)).await;
         }
         Ok(outcome)
@@ -124,6 +128,7 @@ impl Wrapped {
         if !self.has_bug(WrapperBug::ReleaseOfAnEndedLease) {
             return outcome;
         }
+
         let granted = &mut self.rewrites.lock().unwrap().granted;
         let before = granted.len();
         granted.retain(|_, (request, _)| request.id() != id);

@@ -1,4 +1,4 @@
-//! A server that writes each change to a disk, and begins with that after a restart.
+//! A server that persists each change to a simulated disk, and reloads the disk in a restart.
 
 use std::{
     collections::BTreeMap,
@@ -40,10 +40,10 @@ impl Change {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// What it has in memory, and on its disk. A restart replaces both.
+    /// The state in memory and on disk. A restart replaces both.
     pub(super) copies: watch::Sender<[MemoryBackend; 2]>,
     pub(super) restarted: Mutex<Option<Timestamp>>,
-    /// The kind of change that it does not write.
+    /// The kind of change that is not persisted.
     forgets: Option<Change>,
     requests: Mutex<BTreeMap<LeaseId, AcquireRequest>>,
 }
@@ -51,7 +51,8 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(runtime: &Runtime, forgets: Option<Change>) -> Arc<Self> {
         let copies = [(); 2].map(|()| MemoryBackend::with_runtime(runtime.clone()));
-        let (restarted, requests) = Default::default();
+        let restarted = Mutex::default();
+        let requests = Mutex::default();
         Arc::new(Self { copies: watch::Sender::new(copies), restarted, forgets, requests })
     }
 
@@ -64,7 +65,7 @@ impl Server {
         self.copies.borrow()[0].clone()
     }
 
-    /// Makes a change on the disk, unless it is of the forgotten kind, and in memory.
+    /// Applies a change in memory, and also on disk unless the server `forgets` its kind.
     pub(super) async fn change<T>(
         &self,
         change: Change,
@@ -76,6 +77,8 @@ impl Server {
             futures::future::OptionFuture::from(written).await;
             std::future::pending().await
         };
+
+        // `written` never completes, so the result is always that of the copy in memory.
         futures::future::select(written.boxed(), call(memory)).await.factor_first().0
     }
 
@@ -83,7 +86,7 @@ impl Server {
         self.requests.lock().unwrap().insert(request.id(), request.clone());
     }
 
-    /// The requests whose leases this key has.
+    /// Returns the requests of the current holders of `key`.
     pub(super) async fn holders(&self, key: &LockKey) -> Result<Vec<AcquireRequest>> {
         let leases = self.memory().inspect(key).await?.leases;
         let holds = |request: &&AcquireRequest| {

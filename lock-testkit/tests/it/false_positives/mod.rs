@@ -1,5 +1,4 @@
-//! Backends and services that are right, each in a way that is easily taken for wrong: no check
-//! raises an alarm.
+//! Tests that no check fails a correct backend or service whose behaviour merely looks suspicious.
 
 mod programs;
 mod services;

@@ -1,4 +1,4 @@
-//! Services in the simulator.
+//! Runs unusual but correct services in the simulator.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use leasehold_testkit::sim::{Kinds, Node, Sim, generate_plan};
 
 use crate::{searches::seeds, simulation::workloads::plan};
 
-/// What is wrong with the first run of this service that something is wrong with, under plans of
-/// every kind.
-fn first_alarm<F>(service: fn(Node) -> F) -> Option<String>
+/// Runs `service` under plans with every kind of fault, and returns the first finding with its
+/// replay line.
+fn first_finding<F>(service: fn(Node) -> F) -> Option<String>
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -23,8 +23,8 @@ where
     })
 }
 
-/// Waits for less than the server's clock may be set by.
-async fn impatient(node: Node) {
+/// Uses waits that are shorter than a step of the server's clock can be.
+async fn short_waits(node: Node) {
     let locker = node.locker();
     for millis in [1, 2, 5, 20, 100] {
         let waiting = locker.lock("job").wait(Duration::from_millis(millis));
@@ -36,7 +36,7 @@ async fn impatient(node: Node) {
     }
 }
 
-/// Campaigns until it has led, whatever it takes.
+/// Retries its campaign until it has been the leader once.
 async fn candidate(node: Node) {
     let locker = node.locker();
     let election = locker.election("leader");
@@ -53,16 +53,16 @@ async fn candidate(node: Node) {
 
 #[test]
 fn short_waits_pass_every_plan() {
-    assert_eq!(first_alarm(impatient), None);
+    assert_eq!(first_finding(short_waits), None);
 }
 
 #[test]
 fn candidates_pass_every_plan() {
-    assert_eq!(first_alarm(candidate), None);
+    assert_eq!(first_finding(candidate), None);
 }
 
 #[test]
-fn a_candidate_whose_request_or_reply_is_lost_leads_in_the_end() {
+fn campaign_succeeds_after_lost_request_or_response() {
     for lost in ["lose request of acquire 1", "lose reply of acquire 1"] {
         let run = Sim::new(1).clients(1).plan(plan(lost)).run(candidate);
         assert_eq!(run.findings, [], "{lost}\n{}", run.trace);
@@ -70,51 +70,56 @@ fn a_candidate_whose_request_or_reply_is_lost_leads_in_the_end() {
     }
 }
 
-/// The server's clock is set while somebody waits: the wait is over on the server before any time
-/// has passed.
+/// The step moves the server past the deadline, although no time has passed for the client.
 #[test]
-fn a_short_wait_may_end_at_once_when_the_clock_is_set() {
-    let set = plan("step clock of server by +20ms at inspect 2");
-    let sim = Sim::new(1).clients(1).plan(set).latency(Duration::ZERO).drift_ppm(0);
+fn short_wait_may_time_out_at_once_after_server_clock_step() {
+    let clock_step = plan("step clock of server by +20ms at inspect 2");
+    let sim = Sim::new(1).clients(1).plan(clock_step).latency(Duration::ZERO).drift_ppm(0);
+
     let run = sim.run(|node| async move {
         let key = LockKey::new("job").unwrap();
-        let ask = || {
+        let request = || {
             let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
             AcquireRequest::new(key.clone(), node.runtime().lease_id(), ttl)
         };
-        let holds = ask();
-        let granted = node.backend().try_acquire(&holds).await.unwrap();
+
+        let holder = request();
+        let granted = node.backend().try_acquire(&holder).await.unwrap();
         assert!(matches!(granted, TryAcquire::Granted(_)));
+
         let deadline = node.runtime().now() + Duration::from_millis(5);
-        let waits = ask();
+        let waiter = request();
         let backend = node.backend();
-        let looks = async {
+        let inspections = async {
             for _ in 0..3 {
                 backend.inspect(&key).await.unwrap();
             }
         };
-        let (waited, ()) = futures::join!(backend.acquire(&waits, deadline), looks);
-        assert!(matches!(waited, Ok(Acquire::TimedOut(_))), "{waited:?}");
-        backend.release(&key, holds.id()).await.unwrap();
+        let (result, ()) = futures::join!(backend.acquire(&waiter, deadline), inspections);
+        assert!(matches!(result, Ok(Acquire::TimedOut(_))), "{result:?}");
+
+        backend.release(&key, holder.id()).await.unwrap();
     });
+
     assert_eq!((run.findings, run.missed), (vec![], vec![]), "{}", run.trace);
 }
 
-/// The request of the crashed client arrives late, and takes the lease for which the next one
-/// waits.
+/// The request from before the crash arrives late, and acquires the lease for which the restarted
+/// client waits.
 #[test]
-fn a_client_that_is_back_before_its_old_request_arrives_leads_in_the_end() {
-    let late = "delay request of acquire 1 by 500ms; crash client 1 for 0.1 ttl at 0.01 ttl";
-    let run = Sim::new(1).clients(1).plan(plan(late)).run(candidate);
+fn campaign_succeeds_despite_late_request_from_before_crash() {
+    let faults = "delay request of acquire 1 by 500ms; crash client 1 for 0.1 ttl at 0.01 ttl";
+    let run = Sim::new(1).clients(1).plan(plan(faults)).run(candidate);
     assert_eq!(run.findings, [], "{}", run.trace);
     assert_eq!(run.missed, []);
 }
 
 #[test]
-fn a_server_may_lose_its_data_at_the_instant_at_which_its_clock_is_set() {
-    let at_once = "restart server without data for 2 ttl before work 1; step clock of server by +2 ttl before work 1";
-    let sim = Sim::new(1).clients(1).plan(plan(at_once)).latency(Duration::ZERO);
-    let run = sim.run(impatient);
+fn simultaneous_data_loss_and_clock_step_cause_no_finding() {
+    let faults = "restart server without data for 2 ttl before work 1; step clock of server by +2 ttl before work 1";
+    let sim = Sim::new(1).clients(1).plan(plan(faults)).latency(Duration::ZERO);
+
+    let run = sim.run(short_waits);
     assert_eq!(run.findings, [], "{}", run.trace);
     assert_eq!(run.missed, []);
 }

@@ -1,4 +1,4 @@
-//! The conformance suite, on backends whose calls take time, or whose leases are limited.
+//! Runs the conformance suite on backends with latency or a maximum TTL.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::{
     third_party::MapBackend,
 };
 
-/// Each call takes up to twice this time on the backend's clock.
-struct Far<F>(Duration, F);
+/// A fixture whose calls take up to twice the given duration, on the backend's clock.
+struct WithLatency<F>(Duration, F);
 
-impl<B: LockBackend, F: Fn(Runtime) -> B + Send + Sync> Fixture for Far<F> {
+impl<B: LockBackend, F: Fn(Runtime) -> B + Send + Sync> Fixture for WithLatency<F> {
     type Backend = Network<B>;
 
     async fn start(&self) -> Running<Network<B>> {
@@ -36,8 +36,8 @@ fn assert_passes(fixture: &impl Fixture) {
 #[test]
 fn a_backend_whose_calls_take_time_passes_the_suite() {
     for delay in [5, 50, 80].map(Duration::from_millis) {
-        assert_passes(&Far(delay, MemoryBackend::with_runtime));
-        assert_passes(&Far(delay, MapBackend::new));
+        assert_passes(&WithLatency(delay, MemoryBackend::with_runtime));
+        assert_passes(&WithLatency(delay, MapBackend::new));
     }
 }
 
@@ -45,7 +45,7 @@ fn a_backend_whose_calls_take_time_passes_the_suite() {
 fn a_backend_that_declares_a_longest_ttl_passes_the_suite() {
     for longest in [5, 60].map(Duration::from_secs) {
         for delay in [0, 2].map(Duration::from_millis) {
-            assert_passes(&Far(delay, |runtime| {
+            assert_passes(&WithLatency(delay, |runtime| {
                 Wrapped::new(
                     MemoryBackend::with_runtime(runtime),
                     Some(WrapperBug::TtlsAbove(longest)),

@@ -1,4 +1,4 @@
-//! A report says what the lock answered, what a client waits for, and what the clocks showed.
+//! Tests that a report names causes: the lock server's responses, pending waits and clock offsets.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
 use std::{future::pending, time::Duration};
@@ -12,49 +12,55 @@ use super::log_service::{
 const SECOND: Duration = Duration::from_secs(1);
 
 #[track_caller]
-fn says(report: &str, parts: &[&str]) {
+fn assert_summary_contains(report: &str, parts: &[&str]) {
     let (summary, _) = report.split_once("what happened:").unwrap();
     assert!(parts.iter().all(|part| summary.contains(part)), "{parts:?}:\n{report}");
 }
 
 #[test]
-fn a_wait_that_ran_out_is_in_the_summary_and_in_the_trace() {
-    let service = harness(|it| async move {
-        let _or_not = it.locker.acquire("log").await;
-        let number = it.read(None).await?;
+fn timed_out_wait_appears_in_summary_and_trace() {
+    let harness = harness(|service| async move {
+        let _result = service.locker.acquire("log").await;
+        let number = service.read(None).await?;
         sleep(SECOND * 12).await;
-        it.write("write", number, None).await
+        service.write("write", number, None).await
     });
-    let report = expect_report(&service.faults(0));
-    let answer = "acquire of \"log\" (exclusive): timed out, held by client ";
-    says(&report, &["Responses from the lock server:", answer]);
-    assert!(report.matches(answer).count() > 1, "{report}");
+
+    let report = expect_report(&harness.faults(0));
+    let response = "acquire of \"log\" (exclusive): timed out, held by client ";
+    assert_summary_contains(&report, &["Responses from the lock server:", response]);
+    assert!(report.matches(response).count() > 1, "{report}");
 }
 
 #[test]
-fn a_hang_says_who_waits_for_whom_in_few_lines() {
-    let service = harness(|it| async move {
-        let _guard = it.locker.lock("log").keep_alive().await.ok()?;
-        while it.locker.try_acquire("log").await.ok()?.is_none() {
+fn hang_report_names_waiter_and_holder_briefly() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.lock("log").keep_alive().await.ok()?;
+        while service.locker.try_acquire("log").await.ok()?.is_none() {
             sleep(SECOND * 5).await;
         }
         Some(())
     });
-    let report = expect_report(&service.clients(1).operations(1).faults(0));
-    says(&report, &["It has been waiting for \"log\" since ", "Client 1 has held \"log\" since "]);
+
+    let report = expect_report(&harness.clients(1).operations(1).faults(0));
+    assert_summary_contains(
+        &report,
+        &["It has been waiting for \"log\" since ", "Client 1 has held \"log\" since "],
+    );
     assert!(report.contains("more lines like those above"), "{report}");
     assert!(report.lines().count() < 100, "{report}");
 }
 
 #[test]
 fn a_hang_in_the_service_is_not_blamed_on_the_lock() {
-    let service = harness(|it| async move {
-        let _guard = it.locker.lock("log").keep_alive().await.ok()?;
-        it.read(None).await?;
+    let harness = harness(|service| async move {
+        let _guard = service.locker.lock("log").keep_alive().await.ok()?;
+        service.read(None).await?;
         pending().await
     });
-    let report = expect_report(&service.clients(1).operations(1).faults(0));
-    says(
+
+    let report = expect_report(&harness.clients(1).operations(1).faults(0));
+    assert_summary_contains(
         &report,
         &["in its own code, not for a lock", "its last access was `read`", "It holds \"log\"."],
     );
@@ -62,61 +68,80 @@ fn a_hang_in_the_service_is_not_blamed_on_the_lock() {
 
 #[test]
 fn a_leader_in_a_spawned_task_passes() {
-    fn lead(it: Service) {
+    fn lead(service: Service) {
         tokio::spawn(async move {
             let term = async |lease: leasehold::Lease| {
-                it.append(Some(lease.token().get())).await;
+                service.append(Some(lease.token().get())).await;
                 pending::<()>().await;
             };
-            it.locker.election("leader").run(term).await
+            service.locker.election("leader").run(term).await
         });
     }
+
     let wait = |_| async {
         sleep(SECOND).await;
         Some(())
     };
+
     assert_passes(&harness_with_startup(lead, wait).operations(1));
 }
 
 #[test]
-fn a_guard_that_a_request_leaves_to_a_task_for_ever_is_found() {
-    let service = harness(|it| async move {
-        let guard = it.locker.lock("log").keep_alive().await.ok()?;
+fn guard_leaked_to_a_task_is_found() {
+    let harness = harness(|service| async move {
+        let guard = service.locker.lock("log").keep_alive().await.ok()?;
         tokio::spawn(async move {
             let _kept = guard;
             pending::<()>().await;
         });
         Some(())
     });
-    says(&expect_report(&service), &["is still on the server", "a task still has it"]);
+
+    assert_summary_contains(
+        &expect_report(&harness),
+        &["is still on the server", "a task still has it"],
+    );
 }
 
 #[test]
-fn clocks_that_matter_are_in_the_summary_and_can_be_bounded() {
-    let service = || {
-        harness(|it| async move {
-            let ahead = it.node.wall_clock().now().since(it.node.true_time() + SECOND * 86_400);
+fn clock_offset_is_reported_and_can_be_bounded() {
+    let build_harness = || {
+        harness(|service| async move {
+            let ahead =
+                service.node.wall_clock().now().since(service.node.true_time() + SECOND * 86_400);
             if ahead > TTL / 2 {
-                it.node.fail("too early");
+                service.node.fail("too early");
             }
-            let guard = it.locker.acquire("log").await.ok()?;
-            it.append(Some(guard.token().get())).await
+
+            let guard = service.locker.acquire("log").await.ok()?;
+            service.append(Some(guard.token().get())).await
         })
     };
-    says(&expect_report(&service().faults(0)), &["The wall clocks started ", "s apart"]);
-    assert_passes(&service().clock_offset(SECOND));
+
+    assert_summary_contains(
+        &expect_report(&build_harness().faults(0)),
+        &["The wall clocks started ", "s apart"],
+    );
+    assert_passes(&build_harness().clock_offset(SECOND));
 }
 
 #[test]
-fn a_write_under_a_read_lock_or_a_permit_is_named() {
-    let reader = harness(|it| async move {
-        let _guard = it.locker.read("log").await.ok()?;
-        it.append(None).await
+fn write_under_read_lock_or_permit_is_reported() {
+    let reader = harness(|service| async move {
+        let _guard = service.locker.read("log").await.ok()?;
+        service.append(None).await
     });
-    says(&expect_report(&reader.faults(0)), &["wrote to the store under a read lock on \"log\""]);
-    let one_of_two = harness(|it| async move {
-        let _permit = it.locker.semaphore("log", 2).acquire().await.ok()?;
-        it.append(None).await
+    assert_summary_contains(
+        &expect_report(&reader.faults(0)),
+        &["wrote to the store under a read lock on \"log\""],
+    );
+
+    let semaphore = harness(|service| async move {
+        let _permit = service.locker.semaphore("log", 2).acquire().await.ok()?;
+        service.append(None).await
     });
-    says(&expect_report(&one_of_two.faults(0)), &["wrote to the store under a permit on \"log\""]);
+    assert_summary_contains(
+        &expect_report(&semaphore.faults(0)),
+        &["wrote to the store under a permit on \"log\""],
+    );
 }

@@ -1,4 +1,4 @@
-//! Usual mistakes of services that use locks are found soon.
+//! Tests that the harness quickly finds common bugs of services that use locks.
 
 use leasehold::{Guard, Leadership, LockBackend, Locker};
 use leasehold_testkit::{
@@ -10,33 +10,33 @@ use tokio::sync::Mutex;
 
 use crate::searches::seeds;
 
-/// Counts up by reading and writing.
+/// A bug of a service that increments a counter with a read and a write.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Mistake {
-    /// Tries to lock, and looks at nothing later.
+enum CounterBug {
+    /// Calls `try_acquire`, and never checks the lease again.
     TriesOnce,
-    /// Looks at the data first, and locks what it does then.
+    /// Reads before it acquires the lock.
     LocksLate,
-    /// Each client locks another key.
+    /// Each client locks a different key.
     OwnKey,
-    /// Leads for as long as it asks, and writes without its term.
+    /// Leads during one request, and does not fence the write with its term.
     NoTerm,
-    /// Was elected once, and believes so for ever.
+    /// Assumes that it stays the leader once elected.
     LeadsForEver,
-    /// Asks again if it hears nothing.
-    AsksAgain,
+    /// Retries a write whose outcome is unknown.
+    RetriesWrite,
 }
 
 struct Counter {
-    mistake: Mistake,
+    bug: CounterBug,
     locker: Locker,
     client: u32,
     count: SimStore<u32>,
-    leads: Mutex<Option<Leadership<dyn LockBackend>>>,
+    leadership: Mutex<Option<Leadership<dyn LockBackend>>>,
 }
 
 impl Counter {
-    async fn up(&self) {
+    async fn increment(&self) {
         let count = self.count.access("read", |count| *count).await;
         self.write(count).await;
     }
@@ -50,33 +50,33 @@ impl Counter {
     }
 
     async fn count(&self) -> Option<()> {
-        match self.mistake {
-            Mistake::TriesOnce => {
+        match self.bug {
+            CounterBug::TriesOnce => {
                 let _guard = self.locker.try_acquire("count").await.ok()??;
-                self.up().await;
+                self.increment().await;
             }
-            Mistake::LocksLate => {
+            CounterBug::LocksLate => {
                 let count = self.count.access("read", |count| *count).await;
                 let _guard = self.lock("count").await?;
                 self.write(count).await;
             }
-            Mistake::OwnKey => {
+            CounterBug::OwnKey => {
                 let _guard = self.lock(&format!("count:{}", self.client)).await?;
-                self.up().await;
+                self.increment().await;
             }
-            Mistake::NoTerm => {
+            CounterBug::NoTerm => {
                 let _term = self.locker.election("count").try_campaign().await.ok()??;
-                self.up().await;
+                self.increment().await;
             }
-            Mistake::LeadsForEver => {
-                let mut leads = self.leads.lock().await;
-                if leads.is_none() {
-                    *leads = self.locker.election("count").try_campaign().await.ok()?;
+            CounterBug::LeadsForEver => {
+                let mut leadership = self.leadership.lock().await;
+                if leadership.is_none() {
+                    *leadership = self.locker.election("count").try_campaign().await.ok()?;
                 }
-                leads.as_ref()?;
-                self.up().await;
+                leadership.as_ref()?;
+                self.increment().await;
             }
-            Mistake::AsksAgain => {
+            CounterBug::RetriesWrite => {
                 let _guard = self.lock("count").await?;
                 while self.count.try_access("write", |count| *count += 1).await.is_err() {}
             }
@@ -85,7 +85,7 @@ impl Counter {
     }
 }
 
-impl Subject for Mistake {
+impl Subject for CounterBug {
     type Store = u32;
     type Service = Counter;
     type Op = ();
@@ -94,30 +94,36 @@ impl Subject for Mistake {
     fn store(&self) -> u32 {
         0
     }
+
     fn shows(count: &u32) -> Option<String> {
         Some(count.to_string())
     }
+
     fn service(&self, node: &Node, count: SimStore<u32>) -> Counter {
-        let leads = Mutex::default();
-        Counter { mistake: *self, locker: node.locker(), client: node.number(), count, leads }
+        let leadership = Mutex::default();
+        Counter { bug: *self, locker: node.locker(), client: node.number(), count, leadership }
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call(counter: &Counter, (): ()) -> Option<()> {
         counter.count().await
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        let (done, asked) = (end.outputs().count(), end.calls.len());
+        let done = end.outputs().count();
+        let requested = end.calls.len();
         let count = *end.store as usize;
-        if (done..=asked).contains(&count) {
+        if (done..=requested).contains(&count) {
             return Ok(());
         }
-        Err(format!("miscounted: {done} of {asked} made {count}"))
+        Err(format!("miscounted: {done} of {requested} made {count}"))
     }
 }
 
-/// It is found within 200 plans, wherever the hunt begins.
+/// Asserts that each of several hunts finds a failure within 200 plans.
 fn assert_found<S: Subject>(name: &str, subject: S) {
     let harness = Harness::new(subject);
     for hunt in seeds(4) {
@@ -130,15 +136,15 @@ fn assert_found<S: Subject>(name: &str, subject: S) {
 }
 
 #[test]
-fn usual_mistakes_are_found_within_200_plans() {
-    for mistake in [
-        Mistake::TriesOnce,
-        Mistake::LocksLate,
-        Mistake::OwnKey,
-        Mistake::NoTerm,
-        Mistake::LeadsForEver,
-        Mistake::AsksAgain,
+fn common_bugs_are_found_within_200_plans() {
+    for bug in [
+        CounterBug::TriesOnce,
+        CounterBug::LocksLate,
+        CounterBug::OwnKey,
+        CounterBug::NoTerm,
+        CounterBug::LeadsForEver,
+        CounterBug::RetriesWrite,
     ] {
-        assert_found(&format!("{mistake:?}"), mistake);
+        assert_found(&format!("{bug:?}"), bug);
     }
 }

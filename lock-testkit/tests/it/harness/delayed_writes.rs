@@ -1,4 +1,4 @@
-//! What was sent to a store takes effect, whatever has become of who sent it.
+//! Tests that a request to the store takes effect even if its sender has crashed or lost its lease.
 
 use leasehold::Locker;
 use leasehold_testkit::{
@@ -7,7 +7,7 @@ use leasehold_testkit::{
 };
 use proptest::strategy::{Just, Strategy};
 
-/// Gives every number out once, under a lock that stops the work when it is lost.
+/// Issues each number once, under a lock whose loss cancels the work.
 struct Numbers;
 
 struct Dispenser {
@@ -24,12 +24,15 @@ impl Subject for Numbers {
     fn store(&self) -> u32 {
         0
     }
+
     fn service(&self, node: &Node, last: SimStore<u32>) -> Dispenser {
         Dispenser { locker: node.locker(), last }
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call(Dispenser { locker, last }: &Dispenser, (): ()) -> Option<u32> {
         let next = async |_lease| {
             let number = last.access("read", |last| *last + 1).await;
@@ -38,10 +41,11 @@ impl Subject for Numbers {
         };
         locker.with("numbers", next).await.ok()
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let mut seen = std::collections::BTreeSet::new();
-        let twice = end.outputs().find(|number| !seen.insert(**number));
-        twice.map_or(Ok(()), |number| Err(format!("given out twice: {number}")))
+        let duplicate = end.outputs().find(|number| !seen.insert(**number));
+        duplicate.map_or(Ok(()), |number| Err(format!("given out twice: {number}")))
     }
 }
 
@@ -51,7 +55,7 @@ fn run(plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), u32> {
 }
 
 #[test]
-fn a_write_that_is_on_its_way_when_the_lease_is_lost_still_lands() {
+fn in_flight_write_is_applied_after_lease_loss() {
     let failure = Harness::new(Numbers).kinds(Kinds::Survivable).hunt(0, 1_000).failure;
     let failure = failure.expect("no lock can take a write back");
     assert!(failure.sentence().starts_with("given out twice"), "{failure}");
@@ -59,19 +63,23 @@ fn a_write_that_is_on_its_way_when_the_lease_is_lost_still_lands() {
 }
 
 #[test]
-fn a_delayed_request_takes_effect_late_and_a_delayed_reply_at_once() {
-    let late = run("delay request of write by 2 ttl", vec![vec![(), ()]]);
-    assert_eq!(late.calls.iter().map(|call| call.out).collect::<Vec<_>>(), [None, Some(1)]);
-    let heard_late = run("delay reply of write by 2 ttl", vec![vec![(), ()]]);
-    assert_eq!(heard_late.calls.iter().map(|call| call.out).collect::<Vec<_>>(), [None, Some(2)]);
+fn delayed_request_applies_late_and_delayed_reply_at_once() {
+    let late_request = run("delay request of write by 2 ttl", vec![vec![(), ()]]);
+    assert_eq!(late_request.calls.iter().map(|call| call.out).collect::<Vec<_>>(), [None, Some(1)]);
+
+    let late_response = run("delay reply of write by 2 ttl", vec![vec![(), ()]]);
+    assert_eq!(
+        late_response.calls.iter().map(|call| call.out).collect::<Vec<_>>(),
+        [None, Some(2)]
+    );
 }
 
-/// Writes once, without a lock: every write must have arrived in the end.
-struct Writing {
+/// Writes once, without a lock. The write must have been applied when the run ends.
+struct SingleWrite {
     disk_is_full: bool,
 }
 
-impl Subject for Writing {
+impl Subject for SingleWrite {
     type Store = u32;
     type Service = SimStore<u32>;
     type Op = bool;
@@ -80,12 +88,15 @@ impl Subject for Writing {
     fn store(&self) -> u32 {
         0
     }
+
     fn service(&self, _: &Node, store: SimStore<u32>) -> SimStore<u32> {
         store
     }
+
     fn operations(&self) -> impl Strategy<Value = bool> {
         Just(self.disk_is_full)
     }
+
     async fn call(store: &SimStore<u32>, disk_is_full: bool) -> Option<()> {
         let write = move |count: &mut u32| {
             assert!(!disk_is_full, "the disk is full");
@@ -94,42 +105,44 @@ impl Subject for Writing {
         store.access("write", write).await;
         Some(())
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let arrived = *end.store == 1 || self.disk_is_full;
         if arrived { Ok(()) } else { Err(format!("written: {}", end.store)) }
     }
 }
 
-fn write_late(disk_is_full: bool) -> Vec<Finding> {
+fn delayed_write_findings(disk_is_full: bool) -> Vec<Finding> {
     let plan = "delay request of write by 5 ttl; crash client 1 at 1 ttl".parse().unwrap();
     let case = Case { seed: 0, plan, choices: None, programs: vec![vec![disk_is_full]] };
-    Harness::new(Writing { disk_is_full }).run(&case).run.findings
+    Harness::new(SingleWrite { disk_is_full }).run(&case).run.findings
 }
 
 #[test]
-fn what_is_on_its_way_in_the_end_belongs_to_the_data() {
-    assert_eq!(write_late(false), []);
+fn in_flight_write_is_applied_before_final_check() {
+    assert_eq!(delayed_write_findings(false), []);
 }
 
 #[test]
-fn a_store_that_panics_at_a_late_request_is_a_finding() {
+fn store_panic_in_delayed_request_is_a_finding() {
     let message = "the disk is full".to_owned();
-    assert_eq!(write_late(true), [Finding::Panicked { client: 1, message }]);
+    assert_eq!(delayed_write_findings(true), [Finding::Panicked { client: 1, message }]);
 }
 
 #[test]
-fn a_user_may_think_before_the_next_question() {
-    let thinks = run("delay request of ask 2 by 2 ttl", vec![vec![(), ()]]);
-    assert_eq!(thinks.calls.iter().map(|call| call.out).collect::<Vec<_>>(), [Some(1), Some(2)]);
-    let [first, next] = &thinks.calls[..] else { panic!("{:?}", thinks.calls) };
+fn delay_of_ask_postpones_the_next_request() {
+    let result = run("delay request of ask 2 by 2 ttl", vec![vec![(), ()]]);
+    assert_eq!(result.calls.iter().map(|call| call.out).collect::<Vec<_>>(), [Some(1), Some(2)]);
+
+    let [first, next] = &result.calls[..] else { panic!("{:?}", result.calls) };
     assert_eq!(next.from.at_ns - first.to.unwrap().at_ns, 2_000_000_000);
 }
 
-/// Writes once over a connection that can break, and says whether it heard of it. So many writes
-/// must be there in the end.
-struct Unsure(u32);
+/// Writes once with `try_access`, and returns whether it got a response. The field is the expected
+/// number of applied writes.
+struct FallibleWrite(u32);
 
-impl Subject for Unsure {
+impl Subject for FallibleWrite {
     type Store = u32;
     type Service = SimStore<u32>;
     type Op = ();
@@ -138,36 +151,44 @@ impl Subject for Unsure {
     fn store(&self) -> u32 {
         0
     }
+
     fn service(&self, _: &Node, store: SimStore<u32>) -> SimStore<u32> {
         store
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call(store: &SimStore<u32>, (): ()) -> Option<bool> {
         Some(store.try_access("write", |count| *count += 1).await.is_ok())
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         if *end.store == self.0 { Ok(()) } else { Err(format!("written: {}", end.store)) }
     }
 }
 
 #[test]
-fn a_lost_request_does_nothing_and_a_lost_answer_leaves_it_done() {
-    for (plan, written, heard) in [
+fn try_access_is_applied_if_only_its_response_is_lost() {
+    for (plan, written, acknowledged) in [
         ("lose request of write", 0, false),
         ("lose reply of write", 1, false),
         ("nothing", 1, true),
     ] {
         let case =
             Case { seed: 0, plan: plan.parse().unwrap(), choices: None, programs: vec![vec![()]] };
-        let tried = Harness::new(Unsure(written)).run(&case);
-        assert_eq!((tried.run.findings, tried.calls[0].out), (vec![], Some(heard)), "{plan}");
+        let result = Harness::new(FallibleWrite(written)).run(&case);
+        assert_eq!(
+            (result.run.findings, result.calls[0].out),
+            (vec![], Some(acknowledged)),
+            "{plan}"
+        );
     }
 }
 
 #[test]
-fn an_access_that_can_not_tell_of_a_loss_loses_nothing() {
-    let tried = run("lose reply of write", vec![vec![()]]);
-    assert_eq!((tried.calls[0].out, tried.run.missed.len()), (Some(1), 1));
+fn infallible_access_ignores_message_loss() {
+    let result = run("lose reply of write", vec![vec![()]]);
+    assert_eq!((result.calls[0].out, result.run.missed.len()), (Some(1), 1));
 }

@@ -1,4 +1,4 @@
-//! Clients start at different times, and are shut down and replaced.
+//! Tests staggered starts, shutdowns and replacement of clients.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
 use std::time::Duration;
@@ -13,109 +13,118 @@ use super::log_service::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn run(harness: &LogHarness, plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), ()> {
+/// Runs one case, and asserts that it has no finding and that every fault was injected.
+fn expect_clean_run(
+    harness: &LogHarness,
+    plan: &str,
+    programs: Vec<Vec<()>>,
+) -> CaseResult<(), ()> {
     let choices = Some(Choices::default());
-    let ran = harness.run(&Case { seed: 0, plan: plan.parse().unwrap(), choices, programs });
+    let result = harness.run(&Case { seed: 0, plan: plan.parse().unwrap(), choices, programs });
     assert!(
-        ran.run.is_ok() && ran.run.missed.is_empty(),
+        result.run.is_ok() && result.run.missed.is_empty(),
         "{:?}\n{}",
-        ran.run.findings,
-        ran.run.trace
+        result.run.findings,
+        result.run.trace
     );
-    ran
+    result
 }
 
-/// The second in which each request began.
-fn beginnings(ran: &CaseResult<(), ()>) -> Vec<u64> {
-    ran.calls.iter().map(|call| Duration::from_nanos(call.from.at_ns).as_secs()).collect()
+/// Returns the start time of each request, in whole seconds.
+fn start_seconds(result: &CaseResult<(), ()>) -> Vec<u64> {
+    result.calls.iter().map(|call| Duration::from_nanos(call.from.at_ns).as_secs()).collect()
 }
 
 #[test]
-fn a_client_starts_when_the_plan_says_and_faults_have_their_whole_time_afterwards() {
+fn start_delays_clients_and_the_fault_phase() {
     let plan =
         "start all clients at 1000s; start client 2 at 1007s; pause client 2 for 1s at 1008s";
-    let service = harness(|_| async {
+    let harness = harness(|_| async {
         sleep(SECOND * 2).await;
         Some(())
     });
-    assert_eq!(beginnings(&run(&service, plan, vec![vec![()]; 2])), [1_000, 1_007]);
+
+    assert_eq!(start_seconds(&expect_clean_run(&harness, plan, vec![vec![()]; 2])), [1_000, 1_007]);
 }
 
 #[test]
-fn the_lines_of_a_deployment_survive_their_text_and_refuse_what_means_nothing() {
+fn start_and_shut_down_round_trip_and_reject_bad_syntax() {
     let text = "start client 2 at 7s; shut down holder within 1 ttl before write 2 plus 1ms";
     assert_eq!(text.parse::<FaultPlan>().unwrap().to_string(), text);
-    for (wrong, expected) in [
+
+    for (invalid, expected) in [
         ("start holder at 1s", "`client` or `all clients`"),
         ("start client 2 after grant", "`at`"),
         ("shut down client 1 at 1s", "`within`"),
     ] {
-        assert_eq!(wrong.parse::<FaultPlan>().unwrap_err().expected, expected);
+        assert_eq!(invalid.parse::<FaultPlan>().unwrap_err().expected, expected);
     }
 }
 
-/// The owner works for most of each period, and never asks whether it still is the owner.
-async fn periodic_job(it: Service) {
-    let election = it.locker.election("job");
+/// The owner works for most of each period, without checking that it is still the owner.
+async fn periodic_job(service: Service) {
+    let election = service.locker.election("job");
     let mut ticks = interval(SECOND * 25);
     for _ in 0..4 {
         ticks.tick().await;
         if matches!(election.claim().await, Ok(true)) {
-            let number = it.read(None).await.unwrap();
+            let number = service.read(None).await.unwrap();
             sleep(SECOND * 20).await;
-            it.write("write", number, None).await;
+            service.write("write", number, None).await;
         }
     }
 }
 
 #[test]
-fn a_job_that_is_right_only_while_all_timers_have_one_phase_is_found() {
+fn finds_job_that_relies_on_aligned_timers() {
     let wait = |_| async {
         sleep(SECOND * 100).await;
         Some(())
     };
-    let service = harness_with_startup(|it| drop(tokio::spawn(periodic_job(it))), wait);
-    let failure = service.operations(1).unfenced().hunt(0, 16).failure.expect("it is found");
+    let harness = harness_with_startup(|service| drop(tokio::spawn(periodic_job(service))), wait);
+
+    let failure = harness.operations(1).unfenced().hunt(0, 16).failure.expect("it is found");
     assert!(failure.sentence().starts_with("twice"), "{failure}");
     assert!(failure.case.plan.to_string().contains("start client "), "{failure}");
 }
 
-/// Gives a message up if its error is not retryable. The right one makes an exception of `Closed`.
-fn consumer(wrong: bool) -> LogHarness {
-    let service = harness(move |it| async move {
-        match it.locker.acquire("log").await {
-            Ok(_guard) => it.append(None).await,
+/// Discards a message after a permanent error. Only the `buggy` variant treats `Closed` as one.
+fn consumer(buggy: bool) -> LogHarness {
+    let harness = harness(move |service| async move {
+        match service.locker.acquire("log").await {
+            Ok(_guard) => service.append(None).await,
             Err(error) if error.is_retryable() || error.is_contended() => None,
-            Err(error) if error.kind() == ErrorKind::Closed && !wrong => None,
+            Err(error) if error.kind() == ErrorKind::Closed && !buggy => None,
             Err(error) => {
-                it.node.fail(format!("given up: {error}"));
+                service.node.fail(format!("given up: {error}"));
                 None
             }
         }
     });
-    service.unfenced()
+    harness.unfenced()
 }
 
 #[test]
-fn a_message_that_is_lost_in_a_shutdown_is_found_on_request() {
+fn with_shutdowns_finds_message_lost_in_shutdown() {
     let report = expect_report(&consumer(true).with_shutdowns());
     assert!(report.starts_with("given up") && report.contains("as in a deployment"), "{report}");
+
     assert_passes(&consumer(true));
     assert_passes(&consumer(false).with_shutdowns());
 }
 
 #[test]
-fn a_client_that_is_shut_down_finishes_its_request_and_leaves_the_next_to_its_successor() {
+fn shut_down_finishes_request_and_leaves_next_to_successor() {
     let shutdown = "shut down holder within 10s before read";
-    let ran = run(&consumer(true), shutdown, vec![vec![(), ()]]);
-    assert_eq!(beginnings(&ran), [0, 10]);
-    assert!(ran.calls.iter().all(|call| call.out.is_some()), "{}", ran.run.trace);
+    let result = expect_clean_run(&consumer(true), shutdown, vec![vec![(), ()]]);
+    assert_eq!(start_seconds(&result), [0, 10]);
+    assert!(result.calls.iter().all(|call| call.out.is_some()), "{}", result.run.trace);
 
-    let ran = run(
+    let result = expect_clean_run(
         &consumer(true),
         &format!("{shutdown}; crash client 1 for 1s at 2s"),
         vec![vec![(), ()]],
     );
-    assert_eq!(beginnings(&ran), [0, 3]);
-    assert_eq!(ran.run.trace.to_string().matches("client 1 restarts").count(), 1);
+    assert_eq!(start_seconds(&result), [0, 3]);
+    assert_eq!(result.run.trace.to_string().matches("client 1 restarts").count(), 1);
 }

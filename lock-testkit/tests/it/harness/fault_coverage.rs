@@ -1,4 +1,5 @@
-//! Faults reach every access, however the work is stopped and however many accesses come before.
+//! Tests that faults reach every access, however the work is cancelled and however many accesses
+//! precede it.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
 use std::time::Duration;
@@ -11,50 +12,52 @@ use leasehold_testkit::{
 
 use super::log_service::{LogHarness, TTL, assert_passes, expect_report, harness};
 
-fn fence(lease: &Lease, fenced: bool) -> Option<u64> {
+fn token_if(lease: &Lease, fenced: bool) -> Option<u64> {
     fenced.then(|| lease.token().get())
 }
 
-/// Without its fence the service is caught, and with it it passes.
+/// Asserts that the service fails without fencing, and passes with it.
 #[track_caller]
-fn needs_its_fence(service: impl Fn(bool) -> LogHarness) {
-    let report = expect_report(&service(false));
+fn assert_needs_fence(build_harness: impl Fn(bool) -> LogHarness) {
+    let report = expect_report(&build_harness(false));
     assert!(report.starts_with("twice"), "{report}");
-    assert_passes(&service(true));
+
+    assert_passes(&build_harness(true));
 }
 
-/// Appends under `keep_alive().with(…)`, between so many other accesses of the same name.
+/// Appends under `keep_alive().with(…)`, with dummy accesses of the same name `before` and `after`
+/// the write.
 fn kept_alive(fenced: bool, before: usize, after: usize) -> LogHarness {
-    harness(move |it| async move {
+    harness(move |service| async move {
         let work = async |lease| {
-            let number = it.read(fence(&lease, fenced)).await?;
-            it.dummy_accesses("write", before).await;
-            it.write("write", number, fence(&lease, fenced)).await?;
-            it.dummy_accesses("write", after).await;
+            let number = service.read(token_if(&lease, fenced)).await?;
+            service.dummy_accesses("write", before).await;
+            service.write("write", number, token_if(&lease, fenced)).await?;
+            service.dummy_accesses("write", after).await;
             Some(())
         };
-        it.locker.lock("log").keep_alive().with(work).await.ok()?
+        service.locker.lock("log").keep_alive().with(work).await.ok()?
     })
 }
 
 #[test]
-fn work_that_with_stops_needs_a_fence() {
-    needs_its_fence(|fenced| kept_alive(fenced, 0, 0));
+fn work_cancelled_by_with_needs_a_fence() {
+    assert_needs_fence(|fenced| kept_alive(fenced, 0, 0));
     assert_passes(&kept_alive(false, 0, 0).unfenced());
 }
 
 #[test]
 fn a_write_among_many_needs_a_fence() {
-    needs_its_fence(|fenced| kept_alive(fenced, 12, 7));
+    assert_needs_fence(|fenced| kept_alive(fenced, 12, 7));
 }
 
 #[test]
-fn a_task_that_is_aborted_at_the_loss_needs_a_fence() {
-    needs_its_fence(|fenced| {
-        harness(move |it| async move {
-            let guard = it.locker.lock("log").keep_alive().await.ok()?;
-            let token = fence(guard.lease(), fenced);
-            let mut task = tokio::spawn(async move { it.append(token).await });
+fn task_aborted_on_lease_loss_needs_a_fence() {
+    assert_needs_fence(|fenced| {
+        harness(move |service| async move {
+            let guard = service.locker.lock("log").keep_alive().await.ok()?;
+            let token = token_if(guard.lease(), fenced);
+            let mut task = tokio::spawn(async move { service.append(token).await });
             tokio::select! {
                 biased;
                 _ = guard.lost() => task.abort(),
@@ -67,88 +70,94 @@ fn a_task_that_is_aborted_at_the_loss_needs_a_fence() {
 }
 
 #[test]
-fn a_lease_that_is_longer_than_the_others_needs_a_fence() {
-    needs_its_fence(|fenced| {
-        harness(move |it| async move {
-            let work = async |lease| it.append(fence(&lease, fenced)).await;
-            it.locker.lock("log").ttl(TTL * 10).with(work).await.ok()?
+fn lease_longer_than_harness_ttl_needs_a_fence() {
+    assert_needs_fence(|fenced| {
+        harness(move |service| async move {
+            let work = async |lease| service.append(token_if(&lease, fenced)).await;
+            service.locker.lock("log").ttl(TTL * 10).with(work).await.ok()?
         })
     });
 }
 
 #[test]
 fn an_access_after_long_work_needs_a_fence() {
-    let service = |fenced, before_the_lock, under_it| {
-        harness(move |it| async move {
+    let build_harness = |fenced, before_the_lock, under_the_lock| {
+        harness(move |service| async move {
             tokio::time::sleep(before_the_lock).await;
             let work = async |lease| {
-                tokio::time::sleep(under_it).await;
-                it.append(fence(&lease, fenced)).await
+                tokio::time::sleep(under_the_lock).await;
+                service.append(token_if(&lease, fenced)).await
             };
-            it.locker.lock("log").keep_alive().with(work).await.ok()?
+            service.locker.lock("log").keep_alive().with(work).await.ok()?
         })
     };
+
     // One hunt each, since long runs are slow to shrink.
     for (before, under) in [(Duration::ZERO, TTL * 4), (TTL * 4, Duration::ZERO)] {
-        let failure = service(false, before, under).hunt(0, 200).failure.expect("it is found");
+        let failure =
+            build_harness(false, before, under).hunt(0, 200).failure.expect("it is found");
         assert!(failure.sentence().starts_with("twice"), "{failure}");
     }
-    service(true, Duration::ZERO, TTL * 4).check(crate::searches::seeds(20).end);
+
+    build_harness(true, Duration::ZERO, TTL * 4).check(crate::searches::seeds(20).end);
 }
 
 #[test]
-fn an_access_with_a_name_of_its_own_needs_a_fence() {
-    expect_report(&harness(|it| async move {
-        let work = async |_| it.write("commit", it.read(None).await?, None).await;
-        it.locker.lock("log").keep_alive().with(work).await.ok()?
+fn access_with_custom_name_needs_a_fence() {
+    expect_report(&harness(|service| async move {
+        let work = async |_| service.write("commit", service.read(None).await?, None).await;
+        service.locker.lock("log").keep_alive().with(work).await.ok()?
     }));
 }
 
 #[test]
-fn a_fence_on_writes_alone_is_found_after_many_reads() {
-    expect_report(&harness(|it| async move {
+fn finds_unfenced_read_after_many_other_reads() {
+    expect_report(&harness(|service| async move {
         let work = async |lease| {
-            it.dummy_accesses("read", 9).await;
-            it.write("write", it.read(None).await?, fence(&lease, true)).await
+            service.dummy_accesses("read", 9).await;
+            service.write("write", service.read(None).await?, token_if(&lease, true)).await
         };
-        it.locker.lock("log").keep_alive().with(work).await.ok()?
+        service.locker.lock("log").keep_alive().with(work).await.ok()?
     }));
 }
 
 #[test]
-fn going_on_without_the_lock_is_found_however_long_the_wait() {
+fn finds_ignored_lock_error_however_long_the_wait() {
     for wait in [TTL / 3, TTL * 10] {
-        let service = harness(move |it| async move {
-            let _or_not = it.locker.lock("log").wait(wait).await;
-            it.append(None).await
+        let harness = harness(move |service| async move {
+            let _result = service.locker.lock("log").wait(wait).await;
+            service.append(None).await
         });
-        let report = expect_report(&service.unfenced());
+
+        let report = expect_report(&harness.unfenced());
         assert!(report.contains("without a lease"), "{report}");
     }
 }
 
 #[test]
-fn a_request_is_dropped_after_many_accesses_too() {
-    let service = harness(|it| async move {
-        let _guard = it.locker.acquire("log").await.ok()?;
-        it.dummy_accesses("read", 30).await;
+fn cancellation_is_injected_after_many_accesses() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.dummy_accesses("read", 30).await;
         let late = async move {
-            let number = it.read(None).await?;
+            let number = service.read(None).await?;
             tokio::time::sleep(Duration::from_millis(500)).await;
-            it.write("write", number, None).await
+            service.write("write", number, None).await
         };
         tokio::spawn(late).await.ok()?
     });
-    let report = expect_report(&service.unfenced());
+
+    let report = expect_report(&harness.unfenced());
     assert!(report.contains("its caller disconnects"), "{report}");
 }
 
 #[test]
-fn a_pause_before_an_access_lets_the_loss_stop_it_and_one_while_it_is_sent_does_not() {
+fn lease_loss_stops_access_only_if_paused_before_sending() {
     for (when, is_sent) in [("before", false), ("while sending", true)] {
         let text = format!("pause holder for 2 ttl {when} write 1 of client 1");
         let plan: FaultPlan = text.parse().unwrap();
         assert_eq!(plan.to_string(), text);
+
         let case =
             Case { seed: 0, plan, choices: Some(Choices::default()), programs: vec![vec![()]] };
         let trace = kept_alive(false, 0, 0).run(&case).run.trace.to_string();
@@ -157,7 +166,7 @@ fn a_pause_before_an_access_lets_the_loss_stop_it_and_one_while_it_is_sent_does_
 }
 
 #[test]
-fn a_request_that_is_dropped_after_a_time_survives_its_text() {
+fn cancel_after_round_trips_through_plan_text() {
     let text = "cancel ask 2 of client 1 after 15ms";
     assert_eq!(text.parse::<FaultPlan>().unwrap().to_string(), text);
 }

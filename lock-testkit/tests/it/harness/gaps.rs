@@ -1,4 +1,4 @@
-//! A service that never came into danger does not pass.
+//! Tests gaps: a service does not pass if the faults never put it at risk.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use proptest::strategy::{Just, Strategy};
 
 const PRODUCTION_TTL: Duration = Duration::from_secs(30);
 
-/// Touches its data under a lock, and can't go wrong.
+/// A service that accesses its store under a lock, and whose invariant always holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Careful {
-    /// As the simulation has it.
-    Fitting,
-    /// Asks for the ttl that it has in production.
-    AsksForMore,
-    /// The same with a locker that refuses that ttl.
-    IsRefused,
-    /// Its operations can't be made.
-    AsksNothing,
+enum SafeService {
+    /// Uses the simulation's TTL.
+    SimulationTtl,
+    /// Requests `PRODUCTION_TTL`.
+    ProductionTtl,
+    /// Requests `PRODUCTION_TTL` from a locker whose `max_ttl` is lower.
+    RejectedTtl,
+    /// Has a strategy that generates no operation.
+    NoOperations,
 }
 
-impl Subject for Careful {
+impl Subject for SafeService {
     type Store = ();
     type Service = (Self, Locker, SimStore<()>);
     type Op = ();
@@ -32,75 +32,86 @@ impl Subject for Careful {
     const POINTS: &'static [&'static str] = &["save"];
 
     fn store(&self) {}
+
     fn service(&self, node: &Node, store: SimStore<()>) -> Self::Service {
         let config = node.config().max_ttl(PRODUCTION_TTL / 2).build();
-        let own = *self == Self::IsRefused;
-        (*self, if own { node.locker_with(config.unwrap()) } else { node.locker() }, store)
+        let limits_ttl = *self == Self::RejectedTtl;
+        (*self, if limits_ttl { node.locker_with(config.unwrap()) } else { node.locker() }, store)
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
-        let nothing = *self == Self::AsksNothing;
-        Just(()).prop_filter("there is nothing to ask", move |()| !nothing)
+        let rejects_all = *self == Self::NoOperations;
+        Just(()).prop_filter("there is nothing to ask", move |()| !rejects_all)
     }
+
     async fn call((kind, locker, store): &Self::Service, (): ()) -> Option<()> {
         let mut request = locker.lock("job");
-        if matches!(kind, Self::AsksForMore | Self::IsRefused) {
+        if matches!(kind, Self::ProductionTtl | Self::RejectedTtl) {
             request = request.ttl(PRODUCTION_TTL);
         }
+
         let _guard = request.acquire().await.ok()?;
         store.access("save", |()| ()).await;
         Some(())
     }
+
     fn holds(&self, _: &End<'_, Self>) -> Result<(), String> {
         Ok(())
     }
 }
 
 #[test]
-fn a_service_that_was_in_danger_passes() {
-    Harness::new(Careful::Fitting).check(200);
+fn service_exposed_to_faults_passes() {
+    Harness::new(SafeService::SimulationTtl).check(200);
+
     let sim = Sim::new(0).ttl(PRODUCTION_TTL);
-    Harness::new(Careful::AsksForMore).simulation(sim).check(200);
+    Harness::new(SafeService::ProductionTtl).simulation(sim).check(200);
 }
 
 #[test]
 #[should_panic(expected = "no lease was ever granted")]
-fn a_service_whose_leases_are_refused_does_not_pass() {
-    Harness::new(Careful::IsRefused).check(200);
+fn check_fails_if_no_lease_is_granted() {
+    Harness::new(SafeService::RejectedTtl).check(200);
 }
 
 #[test]
 #[should_panic(expected = "no lease ever ran out under its holder")]
-fn a_service_whose_leases_outlast_every_pause_does_not_pass() {
-    Harness::new(Careful::AsksForMore).check(200);
+fn check_fails_if_leases_outlast_every_pause() {
+    Harness::new(SafeService::ProductionTtl).check(200);
 }
 
 #[test]
 fn seeds_without_a_plan_do_not_count() {
-    let hunted = Harness::new(Careful::AsksNothing).hunt(0, 10);
-    assert_eq!(hunted.plans, 0);
+    let result = Harness::new(SafeService::NoOperations).hunt(0, 10);
+    assert_eq!(result.plans, 0);
+
     let gap = "10 seeds had no plan: a filter of the strategy rejected every request".to_owned();
-    assert!(hunted.gaps.contains(&gap), "{:?}", hunted.gaps);
+    assert!(result.gaps.contains(&gap), "{:?}", result.gaps);
 }
 
-/// Its store has other names than the points that are listed.
+/// A service whose access names differ from the default `POINTS`.
 struct Misnamed;
 
 impl Subject for Misnamed {
     type Store = ();
-    type Service = <Careful as Subject>::Service;
+    type Service = <SafeService as Subject>::Service;
     type Op = ();
     type Out = ();
 
     fn store(&self) {}
+
     fn service(&self, node: &Node, store: SimStore<()>) -> Self::Service {
-        Careful::Fitting.service(node, store)
+        SafeService::SimulationTtl.service(node, store)
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call(service: &Self::Service, (): ()) -> Option<()> {
-        Careful::call(service, ()).await
+        SafeService::call(service, ()).await
     }
+
     fn holds(&self, _: &End<'_, Self>) -> Result<(), String> {
         Ok(())
     }
@@ -108,6 +119,6 @@ impl Subject for Misnamed {
 
 #[test]
 #[should_panic(expected = "no client ever came to the point `read`, only to `save`")]
-fn a_service_whose_points_have_other_names_does_not_pass() {
+fn check_fails_if_a_point_is_never_reached() {
     Harness::new(Misnamed).check(200);
 }

@@ -1,4 +1,4 @@
-//! A service with the settings of production that appends numbers to a log, each once.
+//! A service with production settings that appends consecutive numbers to a log.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use leasehold_testkit::{
 };
 use proptest::strategy::Just;
 
-/// The ttl of `Config::default()`.
+/// The TTL of `Config::default()`.
 pub(super) const TTL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -23,7 +23,8 @@ impl Log {
         self.numbers.len()
     }
 
-    fn admits(&mut self, token: Option<u64>) -> Option<()> {
+    /// Records `token`, and returns `None` if it is stale. An access without a token always passes.
+    fn admit(&mut self, token: Option<u64>) -> Option<()> {
         self.newest_token = self.newest_token.max(token.unwrap_or(0));
         token.is_none_or(|token| token == self.newest_token).then_some(())
     }
@@ -37,22 +38,20 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Appends the length of the log to it, behind a fence if there is a token.
+    /// Appends the log's length to the log. The accesses are fenced if there is a token.
     pub(super) async fn append(&self, token: Option<u64>) -> Option<()> {
         self.write("write", self.read(token).await?, token).await
     }
 
     pub(super) async fn read(&self, token: Option<u64>) -> Option<usize> {
-        self.log.access("read", move |log| log.admits(token).map(|()| log.numbers.len())).await
+        self.log.access("read", move |log| log.admit(token).map(|()| log.numbers.len())).await
     }
 
     pub(super) async fn write(&self, point: &str, number: usize, token: Option<u64>) -> Option<()> {
-        self.log
-            .access(point, move |log| log.admits(token).map(|()| log.numbers.push(number)))
-            .await
+        self.log.access(point, move |log| log.admit(token).map(|()| log.numbers.push(number))).await
     }
 
-    /// So many accesses that don't matter.
+    /// Makes `count` accesses that change nothing.
     pub(super) async fn dummy_accesses(&self, point: &str, count: usize) {
         for _ in 0..count {
             self.log.access(point, |_| ()).await;
@@ -62,6 +61,7 @@ impl Service {
 
 pub(super) type LogHarness = Harness<Scenario<Log, Service, (), ()>>;
 
+/// Returns a harness that serves each request with `call`, and checks that no number is repeated.
 pub(super) fn harness<F>(call: impl Fn(Service) -> F + Send + Sync + 'static) -> LogHarness
 where
     F: Future<Output = Option<()>> + Send + 'static,
@@ -69,9 +69,9 @@ where
     harness_with_startup(drop, call)
 }
 
-/// As [`harness`], for a service that does something at its start.
+/// Like [`harness`], but calls `startup` whenever a client starts.
 pub(super) fn harness_with_startup<F>(
-    begin: fn(Service),
+    startup: fn(Service),
     call: impl Fn(Service) -> F + Send + Sync + 'static,
 ) -> LogHarness
 where
@@ -79,27 +79,28 @@ where
 {
     let start = move |node: Node, log| async move {
         let service = Service { locker: node.locker_with(Config::default()), node, log };
-        begin(service.clone());
+        startup(service.clone());
         service
     };
     let call = move |service: Arc<Service>, ()| call((*service).clone());
+
     let scenario = Scenario::new(Log::default, start, Just(()), call).holds(|end| {
         let numbers = &end.store.numbers;
-        let right = numbers.iter().copied().eq(0..numbers.len());
-        if right { Ok(()) } else { Err(format!("twice: {numbers:?}")) }
+        let is_sequential = numbers.iter().copied().eq(0..numbers.len());
+        if is_sequential { Ok(()) } else { Err(format!("twice: {numbers:?}")) }
     });
     Harness::new(scenario).ttl(TTL)
 }
 
-/// The report on a mistake that is found within 200 seeds, wherever the hunt begins.
+/// Expects each hunt to find a failure within 200 seeds, and returns the first report.
 #[track_caller]
 #[expect(clippy::print_stdout, reason = "`--nocapture` shows what a user would read")]
 pub(super) fn expect_report(harness: &LogHarness) -> String {
     let hunts = crate::searches::seeds(1).map(|hunt| harness.hunt(hunt * 1_000_000, 200));
-    let reports = hunts.map(|hunted| {
-        let report = hunted.failure.expect("the mistake is found").to_string();
-        let (told, _) = report.split_once("what happened:").unwrap();
-        println!("found with seed {} of 200: {told}", hunted.plans);
+    let reports = hunts.map(|result| {
+        let report = result.failure.expect("the mistake is found").to_string();
+        let (summary, _) = report.split_once("what happened:").unwrap();
+        println!("found with seed {} of 200: {summary}", result.plans);
         report
     });
     reports.collect::<Vec<_>>().remove(0)

@@ -1,5 +1,4 @@
-//! The harness for services that use locks: it finds what is broken, passes what is right, and says
-//! why.
+//! Tests that `Harness` finds and explains the bugs of a service, and passes a correct one.
 
 mod access_names;
 mod causes;

@@ -1,4 +1,4 @@
-//! The report says in plain words what a service did wrong with its locks.
+//! Tests how a report describes a service's misuse of locks.
 
 use leasehold::Locker;
 use leasehold_testkit::{
@@ -9,17 +9,17 @@ use proptest::strategy::{Just, Strategy};
 
 use super::simulate::{harness, inventory::Inventory, payment::Paying};
 
-/// Counts up by reading and writing, with one mistake.
+/// A bug of a service that increments a counter with a read and a write.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Mistake {
+enum CounterBug {
     NoLock,
-    /// Each client locks another key.
+    /// Each client locks a different key.
     OwnKey,
-    /// What it read under one lease it writes under the next.
+    /// Reads under one lease, and writes under the next.
     CarriesOver,
 }
 
-impl Subject for Mistake {
+impl Subject for CounterBug {
     type Store = u32;
     type Service = (Self, Locker, u32, SimStore<u32>);
     type Op = ();
@@ -28,28 +28,33 @@ impl Subject for Mistake {
     fn store(&self) -> u32 {
         0
     }
+
     fn service(&self, node: &Node, store: SimStore<u32>) -> Self::Service {
         (*self, node.locker(), node.number(), store)
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
-    async fn call((mistake, locker, client, store): &Self::Service, (): ()) -> Option<()> {
-        let key =
-            if *mistake == Self::OwnKey { format!("count:{client}") } else { "count".to_owned() };
+
+    async fn call((bug, locker, client, store): &Self::Service, (): ()) -> Option<()> {
+        let key = if *bug == Self::OwnKey { format!("count:{client}") } else { "count".to_owned() };
         let mut guard = None;
-        if *mistake != Self::NoLock {
+        if *bug != Self::NoLock {
             guard = Some(locker.acquire(&*key).await.ok()?);
         }
+
         let count = store.access("read", |count| *count).await;
-        if *mistake == Self::CarriesOver {
+        if *bug == Self::CarriesOver {
             drop(guard.take());
             guard = Some(locker.acquire(&*key).await.ok()?);
         }
+
         store.access("write", move |stored| *stored = count + 1).await;
         drop(guard);
         Some(())
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let done = end.outputs().count();
         if done <= *end.store as usize {
@@ -60,31 +65,33 @@ impl Subject for Mistake {
     }
 }
 
-fn failure(mistake: Mistake) -> Failure<(), ()> {
-    let hunted = Harness::new(mistake).hunt(0, 200);
-    *hunted.failure.unwrap_or_else(|| panic!("{mistake:?} is not found"))
+fn expect_failure(bug: CounterBug) -> Failure<(), ()> {
+    let result = Harness::new(bug).hunt(0, 200);
+    *result.failure.unwrap_or_else(|| panic!("{bug:?} is not found"))
 }
 
 #[test]
-fn work_without_a_lock_or_under_another_one_or_across_two_is_named_in_the_report() {
-    let mistakes = [
-        (Mistake::NoLock, "accesses were sent without a lease: `read`, `write`."),
-        (Mistake::OwnKey, "used the store at the same time, one under \"count:"),
+fn report_describes_missing_wrong_and_reacquired_locks() {
+    let cases = [
+        (CounterBug::NoLock, "accesses were sent without a lease: `read`, `write`."),
+        (CounterBug::OwnKey, "used the store at the same time, one under \"count:"),
         (
-            Mistake::CarriesOver,
+            CounterBug::CarriesOver,
             "Every access reached the store while its client held a valid lease.",
         ),
     ];
-    for (mistake, sentence) in mistakes {
-        let failure = failure(mistake);
-        assert!(failure.to_string().contains(sentence), "{failure}");
+
+    for (bug, expected) in cases {
+        let failure = expect_failure(bug);
+        assert!(failure.to_string().contains(expected), "{failure}");
     }
 }
 
 #[test]
-fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server() {
+fn report_and_html_show_late_access_with_server_leases() {
     let hunt = harness(Inventory { fenced: false }).kinds(Kinds::Survivable).hunt(0, 1_000);
     let failure = hunt.failure.expect("broken");
+
     let text = failure.to_string();
     for part in [
         "'s `write` reached the store ",
@@ -93,6 +100,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
     ] {
         assert!(text.contains(part), "{part:?} is missing from\n{text}");
     }
+
     let page = failure.html();
     let steps = [
         "<p id=\"story\">Client ",
@@ -108,7 +116,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
 }
 
 #[test]
-fn a_store_that_shows_nothing_is_told_of_too() {
+fn report_gives_advice_for_subject_without_shows() {
     let failure = *harness(Paying { idempotent: false })
         .without_cancellations()
         .hunt(0, 1_000)

@@ -1,17 +1,17 @@
-//! The three worked services: each is found broken, and passes when right.
+//! Tests the three example services: each broken variant fails, and each correct one passes.
 
 use leasehold_testkit::harness::Subject;
 
 use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Deposits};
 use crate::searches::seeds;
 
-/// The broken one is found within so many plans, wherever the hunt begins, with this sentence.
-fn assert_found<S: Subject>(subject: S, within: u64, sentence: &str) {
+/// Asserts that each of ten hunts finds the `expected` failure within `max_plans`.
+fn assert_found<S: Subject>(subject: S, max_plans: u64, expected: &str) {
     let harness = harness(subject);
     for first in (0..10).map(|hunt| hunt * 1_000_000) {
-        let hunted = harness.hunt(first, within);
-        let failure = hunted.failure.unwrap_or_else(|| panic!("not found from seed {first} on"));
-        assert!(failure.sentence().contains(sentence), "{failure}");
+        let result = harness.hunt(first, max_plans);
+        let failure = result.failure.unwrap_or_else(|| panic!("not found from seed {first} on"));
+        assert!(failure.sentence().contains(expected), "{failure}");
     }
 }
 
@@ -21,7 +21,7 @@ fn an_inventory_without_fences_oversells() {
 }
 
 #[test]
-fn an_inventory_with_fences_holds() {
+fn an_inventory_with_fences_never_oversells() {
     harness(Inventory { fenced: true }).check(1_000);
 }
 

@@ -1,4 +1,4 @@
-//! A failure is small, and the same every time.
+//! Tests that the harness shrinks failures, and that they are reproducible.
 
 use std::sync::{
     Arc,
@@ -15,67 +15,74 @@ use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Dep
 
 type FailureOf<S> = Failure<<S as Subject>::Op, <S as Subject>::Out>;
 
-fn failure<S: Subject>(harness: &Harness<S>) -> FailureOf<S> {
+fn expect_failure<S: Subject>(harness: &Harness<S>) -> FailureOf<S> {
     *harness.hunt(0, 5_000).failure.expect("broken")
 }
 
 /// Every case that is one fault or one operation smaller.
-fn smaller<Op: Clone>(case: &Case<Op>) -> Vec<Case<Op>> {
-    let mut all = Vec::new();
-    for place in 0..case.plan.faults.len() {
-        let mut less = case.clone();
-        less.plan.faults.remove(place);
-        all.push(less);
+fn smaller_cases<Op: Clone>(case: &Case<Op>) -> Vec<Case<Op>> {
+    let mut cases = Vec::new();
+    for index in 0..case.plan.faults.len() {
+        let mut smaller = case.clone();
+        smaller.plan.faults.remove(index);
+        cases.push(smaller);
     }
+
     for client in 0..case.programs.len() {
-        for place in 0..case.programs[client].len() {
-            let mut less = case.clone();
-            less.programs[client].remove(place);
-            all.push(less);
+        for index in 0..case.programs[client].len() {
+            let mut smaller = case.clone();
+            smaller.programs[client].remove(index);
+            cases.push(smaller);
         }
     }
-    all
+    cases
 }
 
-fn is_minimal<S: Subject>(subject: S) {
+fn assert_minimal<S: Subject>(subject: S) {
     let harness = harness(subject);
-    let failure = failure(&harness);
+    let failure = expect_failure(&harness);
     let check = |case: &Case<S::Op>| harness.run(case).run.finding().map(Finding::check);
-    let wrong = check(&failure.case);
-    assert!(wrong.is_some(), "the smallest case fails again");
-    assert_eq!(check(&failure.first), wrong, "so does the first");
-    for less in smaller(&failure.case) {
+
+    let failed_check = check(&failure.case);
+    assert!(failed_check.is_some(), "the smallest case fails again");
+    assert_eq!(check(&failure.first), failed_check, "so does the first");
+
+    for smaller in smaller_cases(&failure.case) {
         for choices in [Some(Choices::default()), failure.case.choices.clone(), None] {
-            let less = Case { choices, ..less.clone() };
-            assert_ne!(check(&less), wrong, "{less} is smaller than\n{failure}");
+            let smaller = Case { choices, ..smaller.clone() };
+            assert_ne!(check(&smaller), failed_check, "{smaller} is smaller than\n{failure}");
         }
     }
 }
 
 #[test]
-fn nothing_can_be_left_out_of_the_smallest_case() {
-    is_minimal(Inventory { fenced: false });
-    is_minimal(Paying { idempotent: false });
-    is_minimal(Deposits { fence_reads: false });
+fn shrunk_case_is_minimal() {
+    assert_minimal(Inventory { fenced: false });
+    assert_minimal(Paying { idempotent: false });
+    assert_minimal(Deposits { fence_reads: false });
 }
 
-/// Is always wrong, with a judgement that panics if nobody ever asked for anything.
-struct Wrong;
+/// Always fails. Without any request, its check panics instead, which is a different failure.
+struct AlwaysFails;
 
-impl Subject for Wrong {
+impl Subject for AlwaysFails {
     type Store = ();
     type Service = ();
     type Op = ();
     type Out = ();
 
     fn store(&self) {}
+
     fn service(&self, _: &Node, _: SimStore<()>) {}
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call((): &(), (): ()) -> Option<()> {
         Some(())
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let first = end.calls.first().expect("somebody asks");
         Err(format!("sold for nothing: to client {}", first.client))
@@ -83,41 +90,45 @@ impl Subject for Wrong {
 }
 
 #[test]
-fn a_failure_is_not_made_small_into_another() {
-    let failure = failure(&Harness::new(Wrong));
+fn shrinking_preserves_the_kind_of_failure() {
+    let failure = expect_failure(&Harness::new(AlwaysFails));
     assert!(failure.sentence().starts_with("sold for nothing"), "{failure}");
     assert_eq!(failure.after.operations, 1);
 }
 
 #[test]
-fn one_seed_gives_one_result() {
+fn same_seed_gives_identical_report() {
     let texts = [(), ()].map(|()| {
-        let failure = failure(&harness(Inventory { fenced: false }));
+        let failure = expect_failure(&harness(Inventory { fenced: false }));
         format!("{failure}{:?}{}", failure.ran.calls, failure.html())
     });
     assert_eq!(texts[0], texts[1]);
 }
 
-/// Answers by a count that outlasts the run.
+/// Responds with a counter that persists across runs.
 #[derive(Default)]
-struct Moody(Arc<AtomicU32>);
+struct Nondeterministic(Arc<AtomicU32>);
 
-impl Subject for Moody {
+impl Subject for Nondeterministic {
     type Store = ();
     type Service = Arc<AtomicU32>;
     type Op = ();
     type Out = u32;
 
     fn store(&self) {}
+
     fn service(&self, _: &Node, _: SimStore<()>) -> Arc<AtomicU32> {
         Arc::clone(&self.0)
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         Just(())
     }
+
     async fn call(count: &Arc<AtomicU32>, (): ()) -> Option<u32> {
         Some(count.fetch_add(1, Ordering::Relaxed))
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         if end.outputs().any(|count| *count == 21) {
             Err("out of numbers".to_owned())
@@ -128,25 +139,27 @@ impl Subject for Moody {
 }
 
 #[test]
-fn a_failure_that_the_seed_does_not_decide_is_told_as_such_and_not_made_small() {
-    let failure = failure(&Harness::new(Moody::default()));
+fn unreproducible_failure_is_reported_and_not_shrunk() {
+    let failure = expect_failure(&Harness::new(Nondeterministic::default()));
     let Some(Finding::Unrepeatable(first)) = failure.ran.run.finding() else { panic!("{failure}") };
     assert_eq!((&**first, failure.tried), ("out of numbers", 0));
     assert!(failure.sentence().contains("`biased;`"), "{failure}");
 }
 
 #[test]
-fn the_seed_of_a_report_leads_to_the_same_report_at_once() {
+fn reported_seed_reproduces_the_report() {
     let harness = harness(Deposits { fence_reads: false });
-    let found = failure(&harness);
+    let found = expect_failure(&harness);
+
     let again = harness.hunt(found.first.seed, 1).failure.expect("the same plan");
     assert_eq!(again.to_string(), found.to_string());
 }
 
 #[test]
-fn a_report_says_what_broke_under_which_plan_and_how_to_have_it_again() {
+fn report_has_finding_plan_and_replay_instructions() {
     let harness = harness(Inventory { fenced: false }).command("simulate --seed {seed}");
-    let failure = failure(&harness);
+    let failure = expect_failure(&harness);
+
     let report = failure.to_string();
     let seed = failure.first.seed;
     let parts = [
@@ -163,6 +176,7 @@ fn a_report_says_what_broke_under_which_plan_and_how_to_have_it_again() {
     for part in parts {
         assert!(report.contains(&part), "{part:?} is missing from\n{report}");
     }
+
     let page = failure.html();
     for part in ["oversold: 3 of 2", "simulate --seed", "\"faults\":[{", "violation"] {
         assert!(page.contains(part), "{part:?} is missing from the page");

@@ -1,4 +1,5 @@
-//! What the harness makes of services that are simple, wrong in themselves, or strange.
+//! Tests the harness on subjects that are trivial, that panic or hang, or that are otherwise
+//! unusual.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,21 +17,20 @@ use super::simulate::{
     inventory::{Inventory, Sell},
 };
 
-/// A counter with a step for each operation, which needs no lock; or it is wrong in some way.
+/// Variants of a service that atomically adds to a counter, and so needs no lock.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Counting {
-    Right,
-    /// The service panics at 3.
+    Correct,
+    /// The service panics if the step is 3.
     Panics,
-    /// The constructor of the service panics.
-    PanicsAtFirst,
-    /// The judgement panics.
-    PanicsAtLast,
-    /// The service waits for something that never comes.
+    PanicsInConstructor,
+    /// `holds` panics.
+    PanicsInCheck,
+    /// The service awaits a future that the simulation can't wake.
     Foreign,
-    /// The service never answers.
+    /// The service sleeps in an endless loop.
     Stuck,
-    /// The service does not say what it did.
+    /// The service returns no output, so each outcome is unknown.
     Silent,
 }
 
@@ -50,13 +50,16 @@ impl Subject for Counting {
     fn store(&self) -> u32 {
         0
     }
+
     fn service(&self, node: &Node, count: SimStore<u32>) -> Counter {
-        assert!(*self != Self::PanicsAtFirst, "no service today");
+        assert!(*self != Self::PanicsInConstructor, "no service today");
         Counter { kind: *self, node: node.clone(), count, _locker: node.locker() }
     }
+
     fn operations(&self) -> impl Strategy<Value = u32> {
         1_u32..4
     }
+
     async fn call(counter: &Counter, step: u32) -> Option<u32> {
         match counter.kind {
             Self::Panics => assert_ne!(step, 3, "three is too much"),
@@ -66,77 +69,89 @@ impl Subject for Counting {
             },
             _ => {}
         }
+
         let count = counter.count.access("write", move |count| {
             *count += step;
             *count
         });
         Some(count.await).filter(|_| counter.kind != Self::Silent)
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        assert!(*self != Self::PanicsAtLast, "no judgement today");
-        let most: u32 = end.calls.iter().map(|call| call.op).sum();
-        let least: u32 =
-            end.calls.iter().filter(|call| call.out.is_some()).map(|call| call.op).sum();
-        let right = (least..=most).contains(end.store);
-        if right { Ok(()) } else { Err(format!("{} of {least}..={most}", end.store)) }
+        assert!(*self != Self::PanicsInCheck, "no judgement today");
+
+        let max: u32 = end.calls.iter().map(|call| call.op).sum();
+        let min: u32 = end.calls.iter().filter(|call| call.out.is_some()).map(|call| call.op).sum();
+        let in_range = (min..=max).contains(end.store);
+        if in_range { Ok(()) } else { Err(format!("{} of {min}..={max}", end.store)) }
     }
 }
 
-fn finding(subject: Counting) -> Finding {
+fn expect_finding(subject: Counting) -> Finding {
     let failure = Harness::new(subject).hunt(0, 100).failure.expect("something is wrong");
     failure.ran.run.finding().unwrap().clone()
 }
 
 #[test]
 fn a_service_that_needs_no_lock_passes() {
-    assert!(Harness::new(Counting::Right).hunt(0, 1_000).failure.is_none());
+    assert!(Harness::new(Counting::Correct).hunt(0, 1_000).failure.is_none());
 }
 
 #[test]
-fn a_service_that_cannot_tell_what_it_did_passes() {
+fn service_with_only_unknown_outcomes_passes() {
     assert!(Harness::new(Counting::Silent).hunt(0, 200).failure.is_none());
 }
 
 #[test]
-fn a_service_that_panics_is_reported_as_such() {
-    let Finding::Panicked { message, .. } = finding(Counting::Panics) else { panic!("no panic") };
+fn service_panic_is_reported_and_shrunk() {
+    let Finding::Panicked { message, .. } = expect_finding(Counting::Panics) else {
+        panic!("no panic")
+    };
     assert!(message.contains("three is too much"), "{message}");
+
     let failure = Harness::new(Counting::Panics).hunt(0, 100).failure.unwrap();
     assert_eq!((failure.after.faults, failure.after.operations), (0, 1), "{failure}");
     assert_eq!(failure.case.programs.concat(), [3]);
 }
 
 #[test]
-fn a_constructor_or_a_judgement_that_panics_is_reported_as_such() {
-    let Finding::Panicked { message, .. } = finding(Counting::PanicsAtFirst) else { panic!() };
+fn panic_in_constructor_or_holds_is_reported() {
+    let Finding::Panicked { message, .. } = expect_finding(Counting::PanicsInConstructor) else {
+        panic!()
+    };
     assert_eq!(message, "no service today");
-    let Finding::Unjudged(message) = finding(Counting::PanicsAtLast) else { panic!() };
+    let Finding::Unjudged(message) = expect_finding(Counting::PanicsInCheck) else { panic!() };
     assert_eq!(message, "no judgement today");
 }
 
 #[test]
-fn a_service_that_never_answers_is_reported_as_stuck() {
-    assert!(matches!(finding(Counting::Stuck), Finding::Stuck { .. }));
+fn service_that_never_responds_is_reported_as_stuck() {
+    assert!(matches!(expect_finding(Counting::Stuck), Finding::Stuck { .. }));
 }
 
 #[test]
-fn a_service_that_waits_for_something_foreign_is_told_so() {
-    let told = finding(Counting::Foreign).to_string();
-    assert!(told.contains("did not come within the simulation"), "{told}");
+fn wait_outside_the_simulation_is_reported() {
+    let message = expect_finding(Counting::Foreign).to_string();
+    assert!(message.contains("did not come within the simulation"), "{message}");
 }
 
 #[test]
-fn the_page_of_a_broken_service_does_not_blame_its_lock() {
+fn html_report_does_not_blame_lock_for_service_failure() {
     // The second client is granted the lock while the first one has it.
     let plan =
         "step clock of server by +2 ttl before write 1; pause holder for 0.5 ttl before write 1";
     let programs = vec![vec![Sell], vec![Sell]];
     let case = Case { seed: 0, plan: plan.parse().unwrap(), choices: None, programs };
+
     let mut ran = harness(Inventory { fenced: true }).run(&case);
     assert_eq!(ran.run.findings, []);
+
     ran.run.findings.push(Finding::Failed("out of paper".to_owned()));
-    let (first, size, command) = (case.clone(), Size::default(), String::new());
+    let first = case.clone();
+    let size = Size::default();
+    let command = String::new();
     let failure = Failure { first, case, ran, before: size, after: size, tried: 0, command };
+
     let page = failure.html();
     assert!(page.contains("out of paper") && page.contains("\"core\":[]"), "{page}");
 }
@@ -148,53 +163,61 @@ fn a_check_panics_with_the_report() {
 }
 
 #[test]
-fn a_client_that_crashes_gets_no_answer_and_goes_on_with_its_next_operation() {
+fn crashed_client_loses_its_response_and_runs_next_operation() {
     let plan: FaultPlan = "crash client 1 for 1 ttl before write 2 of client 1".parse().unwrap();
     let programs = vec![vec![1, 2, 3]];
     let case = Case { seed: 5, plan, choices: None, programs };
-    let tried = Harness::new(Counting::Right).run(&case);
-    assert!(tried.run.is_ok(), "{:?}", tried.run.findings);
-    let outs: Vec<_> = tried.calls.iter().map(|call| (call.op, call.out)).collect();
-    assert_eq!(outs, [(1, Some(1)), (2, None), (3, Some(4))]);
-    assert_eq!(tried.calls[1].to, None);
+
+    let result = Harness::new(Counting::Correct).run(&case);
+    assert!(result.run.is_ok(), "{:?}", result.run.findings);
+
+    let outputs: Vec<_> = result.calls.iter().map(|call| (call.op, call.out)).collect();
+    assert_eq!(outputs, [(1, Some(1)), (2, None), (3, Some(4))]);
+    assert_eq!(result.calls[1].to, None);
 }
 
 /// Leads in the background for as long as it can.
-struct Leading;
+struct BackgroundLeader;
 
-impl Subject for Leading {
+impl Subject for BackgroundLeader {
     type Store = ();
     type Service = Locker;
     type Op = ();
     type Out = ();
 
     fn store(&self) {}
+
     fn service(&self, node: &Node, _: SimStore<()>) -> Locker {
-        let (locker, runtime) = (node.locker(), node.runtime().clone());
+        let locker = node.locker();
+        let runtime = node.runtime().clone();
         let election = locker.election("scheduler");
         runtime.spawn(Box::pin(async move {
             let _closed = election.run(|_lease| std::future::pending::<()>()).await;
         }));
         locker
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         proptest::strategy::Just(())
     }
+
     async fn call(_: &Locker, (): ()) -> Option<()> {
         Some(())
     }
+
     async fn stop(locker: Locker) {
         let _report = locker.shutdown(Duration::from_secs(1)).await;
     }
+
     fn holds(&self, _: &End<'_, Self>) -> Result<(), String> {
         Ok(())
     }
 }
 
 #[test]
-fn a_service_that_leads_in_the_background_is_stopped_before_its_leases_are_looked_for() {
-    let hunted = Harness::new(Leading).hunt(0, 200);
-    assert!(hunted.failure.is_none(), "{}", hunted.failure.unwrap());
+fn stop_runs_before_the_check_for_leaked_leases() {
+    let result = Harness::new(BackgroundLeader).hunt(0, 200);
+    assert!(result.failure.is_none(), "{}", result.failure.unwrap());
 }
 
 /// Reads and writes a fenced store under one fence.
@@ -210,54 +233,63 @@ impl Subject for Fenced {
     fn store(&self) -> Arc<FencedMemory> {
         Arc::default()
     }
+
     fn service(&self, _: &Node, store: Self::Service) -> Self::Service {
         store
     }
+
     fn operations(&self) -> impl Strategy<Value = u64> {
         1_u64..9
     }
+
     async fn call(store: &Self::Service, token: u64) -> Option<bool> {
         let owner = LeaseId::from_bytes([7; 16]);
         let fence = Fence { token: FencingToken::new(token).unwrap(), owner, shared: false };
+
         let read = store.read("name", fence).await.unwrap();
         let written = store.write("name", fence, b"value").await.unwrap();
         let removed = store.remove("name", fence).await.unwrap();
+
         let done = [matches!(read, FencedAccess::Done(None)), written == FencedAccess::Done(())];
         Some(done == [true; 2] && removed == FencedAccess::Done(()))
     }
+
     fn holds(&self, _: &End<'_, Self>) -> Result<(), String> {
         Ok(())
     }
 }
 
 #[test]
-fn a_fenced_store_behind_points_is_one_and_stops_at_them() {
+fn sim_store_implements_fenced_store_with_points() {
     let plan = "pause holder for 1 ttl before write 1 of client 1".parse().unwrap();
     let programs = vec![vec![3], vec![4]];
-    let tried = Harness::new(Fenced).run(&Case { seed: 0, plan, choices: None, programs });
-    assert!(tried.run.is_ok(), "{:?}", tried.run.findings);
-    let outs: Vec<_> = tried.calls.iter().map(|call| (call.op, call.out)).collect();
-    assert_eq!(outs, [(3, Some(false)), (4, Some(true))]);
-    assert!(tried.run.trace.to_string().contains("reaches `remove`"));
+
+    let result = Harness::new(Fenced).run(&Case { seed: 0, plan, choices: None, programs });
+    assert!(result.run.is_ok(), "{:?}", result.run.findings);
+
+    let outputs: Vec<_> = result.calls.iter().map(|call| (call.op, call.out)).collect();
+    assert_eq!(outputs, [(3, Some(false)), (4, Some(true))]);
+    assert!(result.run.trace.to_string().contains("reaches `remove`"));
 }
 
 #[test]
-fn a_server_whose_clock_is_set_a_ttl_ahead_at_a_grant_raises_no_alarm() {
+fn server_clock_step_past_ttl_at_grant_causes_no_finding() {
     let half = "step clock of server by +0.75 ttl before read 1";
     for plan in ["step clock of server by +1 ttl before read 1", &format!("{half}; {half}")] {
-        // No message takes any time, so that the lease is granted, ended and released in one
-        // instant.
-        let (plan, choices) = (plan.parse().unwrap(), Some(Choices::default()));
+        // Without latency, the lease is granted, expires and is released in one instant.
+        let plan = plan.parse().unwrap();
+        let choices = Some(Choices::default());
         let case = Case { seed: 0, plan, choices, programs: vec![vec![Sell]] };
-        let tried = harness(Inventory { fenced: true }).run(&case);
-        assert!(tried.run.is_ok(), "{:?}", tried.run.findings);
+
+        let result = harness(Inventory { fenced: true }).run(&case);
+        assert!(result.run.is_ok(), "{:?}", result.run.findings);
     }
 }
 
-/// Counts, and answers the first two questions in the wrong order.
-struct Backwards;
+/// Returns 2 and then 1, whereas its model counts up from 1.
+struct Countdown;
 
-impl Subject for Backwards {
+impl Subject for Countdown {
     type Store = u32;
     type Service = SimStore<u32>;
     type Op = ();
@@ -266,12 +298,15 @@ impl Subject for Backwards {
     fn store(&self) -> u32 {
         3
     }
+
     fn service(&self, _: &Node, store: SimStore<u32>) -> SimStore<u32> {
         store
     }
+
     fn operations(&self) -> impl Strategy<Value = ()> {
         proptest::strategy::Just(())
     }
+
     async fn call(store: &SimStore<u32>, (): ()) -> Option<u32> {
         let left = store.access("write", |left| {
             *left -= 1;
@@ -279,24 +314,27 @@ impl Subject for Backwards {
         });
         Some(left.await)
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        end.linearizable_by(0, |count, (), answer| {
-            answer.is_none_or(|answer| *answer == count + 1).then_some(count + 1)
+        end.linearizable_by(0, |count, (), output| {
+            output.is_none_or(|output| *output == count + 1).then_some(count + 1)
         })
     }
 }
 
 #[test]
-fn an_order_that_explains_the_answers_must_be_that_of_time() {
-    // The plainest choices run the clients in turns.
+fn linearizable_by_respects_real_time_order() {
+    // The default choices run the clients in turn.
     let choices = Some(Choices::default());
     let case = |programs| {
         let choices = choices.clone();
         Case { seed: 0, plan: FaultPlan::NONE, choices, programs }
     };
-    let after = Harness::new(Backwards).run(&case(vec![vec![(), ()]]));
-    let sentence = after.run.finding().unwrap().to_string();
-    assert_eq!(sentence, "no order explains () by client 1 -> 2: the state is 0 after nothing");
-    let beside = Harness::new(Backwards).run(&case(vec![vec![()], vec![()]]));
-    assert!(beside.run.is_ok(), "{:?}", beside.run.findings);
+
+    let sequential = Harness::new(Countdown).run(&case(vec![vec![(), ()]]));
+    let message = sequential.run.finding().unwrap().to_string();
+    assert_eq!(message, "no order explains () by client 1 -> 2: the state is 0 after nothing");
+
+    let concurrent = Harness::new(Countdown).run(&case(vec![vec![()], vec![()]]));
+    assert!(concurrent.run.is_ok(), "{:?}", concurrent.run.findings);
 }

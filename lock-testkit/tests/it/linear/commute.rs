@@ -1,4 +1,4 @@
-//! Operations that commute: fewer orders are tried, and nothing else changes.
+//! Tests that `Model::commute` prunes the search without changing a verdict.
 
 use leasehold_testkit::check::Limits;
 use leasehold_testkit::check::linear::{Moment, Recorded, Verdict, check};
@@ -12,7 +12,7 @@ use crate::searches::seeds;
 
 const ACCOUNTS: usize = 4;
 
-/// Accounts, two coins in the first at first; a move takes a coin from one to another.
+/// Accounts between which single coins move. The first account starts with two coins.
 struct Bank;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,7 +56,7 @@ impl Model for Bank {
         next: &mut Vec<Self::State>,
     ) {
         let mut after = *state;
-        let answer = match *op {
+        let expected = match *op {
             BankOp::Read(account) => BankRet::Coins(state[account]),
             BankOp::Move(from, to) if state[from] > 0 => {
                 after[from] -= 1;
@@ -65,7 +65,8 @@ impl Model for Bank {
             }
             BankOp::Move(..) => BankRet::Refused,
         };
-        if ret.is_none_or(|ret| *ret == answer) {
+
+        if ret.is_none_or(|ret| *ret == expected) {
             next.push(after);
         }
     }
@@ -85,25 +86,29 @@ impl Model for Bank {
     fn part(&self, _op: &BankOp) {}
 }
 
-/// Up to eight operations of four clients, some answers lost, some wrong.
-fn random(rng: &mut SmallRng) -> Vec<Recorded<BankOp, BankRet>> {
+/// Generates eight operations of four clients. Some results are lost, and some are wrong.
+fn random_history(rng: &mut SmallRng) -> Vec<Recorded<BankOp, BankRet>> {
     const OPERATIONS: usize = 8;
     let mut history: Vec<Recorded<BankOp, BankRet>> = Vec::new();
     let mut running: [Option<usize>; 4] = [None; 4];
-    let (mut event, mut state) = (0, Bank.init());
+    let mut event = 0;
+    let mut state = Bank.init();
+
     while history.len() < OPERATIONS || running.iter().any(Option::is_some) {
         let client = rng.random_range(0..running.len());
         event += 1;
         if let Some(index) = running[client].take() {
             let before = state;
-            let answers = [0, 1, 2, 3, 4].map(BankRet::Coins);
-            let answers = answers.into_iter().chain([BankRet::Done, BankRet::Refused]);
-            let possible = answers.clone().find(|ret| {
-                let (mut next, window) = (Vec::new(), Window { from_ns: 0, to_ns: u64::MAX });
+            let results = [0, 1, 2, 3, 4].map(BankRet::Coins);
+            let results = results.into_iter().chain([BankRet::Done, BankRet::Refused]);
+            let possible = results.clone().find(|ret| {
+                let mut next = Vec::new();
+                let window = Window { from_ns: 0, to_ns: u64::MAX };
                 Bank.step(&before, &history[index].op, Some(ret), window, &mut next);
                 state = next.first().copied().unwrap_or(state);
                 !next.is_empty()
             });
+
             let wrong = if rng.random_bool(0.5) { BankRet::Done } else { BankRet::Coins(0) };
             let ret = if rng.random_bool(0.05) { Some(wrong) } else { possible };
             history[index].ret = ret.filter(|_| !rng.random_bool(0.2));
@@ -123,19 +128,23 @@ fn random(rng: &mut SmallRng) -> Vec<Recorded<BankOp, BankRet>> {
 }
 
 #[test]
-fn with_operations_that_commute_every_order_tried_says_the_same() {
-    let (mut sound, mut wrong) = (0, 0);
+fn checker_agrees_with_brute_force_on_commuting_operations() {
+    let mut linearizable = 0;
+    let mut violations = 0;
+
     for seed in seeds(1_000) {
-        let history = random(&mut SmallRng::seed_from_u64(seed));
+        let history = random_history(&mut SmallRng::seed_from_u64(seed));
         let expected = brute_force(&Bank, &history, &mut Vec::new(), &Bank.init());
         assert_eq!(is_linearizable(&Bank, &history), expected, "seed {seed}: {history:?}");
-        if expected { sound += 1 } else { wrong += 1 }
+        if expected { linearizable += 1 } else { violations += 1 }
     }
-    assert!(sound > 150 && wrong > 150, "{sound} {wrong}");
+
+    assert!(linearizable > 150 && violations > 150, "{linearizable} {violations}");
 }
 
+/// The read commutes with the move from 0 to 1, but depends on it through the other move.
 #[test]
-fn what_must_come_first_may_depend_on_what_does_not_touch_it() {
+fn pruning_keeps_transitive_dependencies() {
     let history = [
         op(BankOp::Read(2), BankRet::Coins(1), 0, 3),
         op(BankOp::Move(1, 2), BankRet::Done, 1, 4),
@@ -144,8 +153,9 @@ fn what_must_come_first_may_depend_on_what_does_not_touch_it() {
     assert!(is_linearizable(&Bank, &history));
 }
 
-/// Appends that all overlap, each to its own key, then a read of nobody's text.
-fn apart(keys: usize) -> Vec<Recorded<KvOp, KvRet>> {
+/// Returns concurrent appends to different keys, followed by a read of a value that was never
+/// written.
+fn independent_appends(keys: usize) -> Vec<Recorded<KvOp, KvRet>> {
     let append = |key: usize| {
         let name = key.to_string().into();
         op(KvOp::Append(name, "x".into()), KvRet::Done, key, 100 + key)
@@ -157,10 +167,12 @@ fn apart(keys: usize) -> Vec<Recorded<KvOp, KvRet>> {
 
 #[test]
 fn operations_that_commute_are_not_tried_in_every_order() {
-    let history = apart(20);
+    let history = independent_appends(20);
+
     let checked = check(&WholeKv, &history, Limits::default());
     assert!(matches!(checked.verdict, Verdict::Violation(_)));
     assert!(checked.explored < 50, "{}", checked.explored);
+
     let by_key = check(&Kv, &history, Limits::default()).verdict;
     assert!(matches!(by_key, Verdict::Violation(_)));
 }

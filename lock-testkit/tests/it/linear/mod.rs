@@ -1,5 +1,5 @@
-//! The general checker: worked models, unknown outcomes, the purity trap, limits, and brute force
-//! over orders.
+//! Tests the general linearizability checker: its models, unknown outcomes, pure operations,
+//! limits, and agreement with brute force.
 
 mod brute;
 mod commute;
@@ -48,17 +48,19 @@ fn a_register_reads_what_was_written() {
     let write = |value| RegisterOp::Write(value);
     let done = RegisterRet::Written;
     let register = Register::default();
+
     let overlapping =
         [op(write(1), done, 0, 5), op(READ, value(1), 1, 2), op(READ, value(1), 3, 4)];
     assert!(is_linearizable(&register, &overlapping));
-    let back = [op(write(1), done, 0, 5), op(READ, value(1), 1, 2), op(READ, value(0), 3, 4)];
-    assert!(!is_linearizable(&register, &back));
+
+    let stale_read = [op(write(1), done, 0, 5), op(READ, value(1), 1, 2), op(READ, value(0), 3, 4)];
+    assert!(!is_linearizable(&register, &stale_read));
 }
 
 #[test]
-fn a_write_of_the_value_at_hand_is_not_pure() {
-    // The second write of 1 must come after the write of 2; taking it early, because it changes
-    // nothing there, would lose the only explanation.
+fn write_of_the_current_value_is_not_pure() {
+    // The second write of 1 must follow the write of 2. Applying it early, where it changes
+    // nothing, would lose the only valid order.
     let write = |value| RegisterOp::Write(value);
     let done = RegisterRet::Written;
     let history = [
@@ -67,34 +69,41 @@ fn a_write_of_the_value_at_hand_is_not_pure() {
         op(write(2), done, 3, 4),
         op(READ, value(1), 5, 6),
     ];
+
     assert!(is_linearizable(&Register::default(), &history));
 }
 
 #[test]
-fn an_unknown_write_may_happen_late_or_never_but_not_after_it_is_settled() {
+fn unknown_write_may_apply_late_or_never_until_settled() {
     let write = |value| RegisterOp::Write(value);
     let register = Register::default();
+
     let late = [unknown_op(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(3), 3, 4)];
     assert!(is_linearizable(&register, &late));
+
     let never = [unknown_op(write(3), 0, None), op(READ, value(0), 1, 2), op(READ, value(0), 3, 4)];
     assert!(is_linearizable(&register, &never));
+
     let settled =
         [unknown_op(write(3), 0, Some(1)), op(READ, value(0), 2, 3), op(READ, value(3), 4, 5)];
     assert!(!is_linearizable(&register, &settled));
+
     let before = [unknown_op(write(3), 0, Some(2)), op(READ, value(3), 3, 4)];
     assert!(is_linearizable(&register, &before));
 }
 
 #[test]
-fn worked_models_refuse_what_they_should() {
+fn cas_mutex_and_permits_models_reject_wrong_results() {
     let cas = CasOp::CompareAndSet(1, 2);
     let first = || op(CasOp::Write(1), CasRet::Done, 0, 1);
     assert!(is_linearizable(&Cas, &[first(), op(cas, CasRet::Done, 2, 3)]));
     assert!(!is_linearizable(&Cas, &[first(), op(cas, CasRet::Refused, 2, 3)]));
-    let take = |who| MutexOp::TryLock(who);
+
+    let take = |client| MutexOp::TryLock(client);
     let taken = || op(take(1), MutexRet::Done, 0, 1);
     assert!(is_linearizable(&Mutex, &[taken(), op(take(2), MutexRet::Refused, 2, 3)]));
     assert!(!is_linearizable(&Mutex, &[taken(), op(take(2), MutexRet::Done, 2, 3)]));
+
     let permits = Permits { limit: 2 };
     let two = || op(PermitsOp::TryTake(2), PermitsRet::Done, 0, 1);
     assert!(is_linearizable(
@@ -116,7 +125,7 @@ fn get(key: &str) -> KvOp {
 }
 
 #[test]
-fn the_refuted_part_and_operation_are_named() {
+fn violation_names_part_and_operation() {
     let read = |text: &str| KvRet::Value(Arc::from(text));
     let history = [
         op(put("a", "x"), KvRet::Done, 0, 1),
@@ -124,6 +133,7 @@ fn the_refuted_part_and_operation_are_named() {
         op(get("b"), read("z"), 4, 5),
         op(get("a"), read("x"), 6, 7),
     ];
+
     let Verdict::Violation(refuted) = check(&Kv, &history, Limits::default()).verdict else {
         panic!("not refuted");
     };
@@ -131,10 +141,10 @@ fn the_refuted_part_and_operation_are_named() {
     assert_eq!(refuted.explained, [1]);
 }
 
-/// The map of [`Kv`] without its look ahead: with it nothing here would be hard.
-struct Plain;
+/// [`Kv`] without its lookahead, which would make these histories easy to check.
+struct KvWithoutLookahead;
 
-impl Model for Plain {
+impl Model for KvWithoutLookahead {
     type State = Arc<str>;
     type Op = KvOp;
     type Ret = KvRet;
@@ -164,8 +174,8 @@ impl Model for Plain {
     }
 }
 
-/// One key on which everything is possible and nothing explains the last answer, and one that is
-/// plainly wrong.
+/// Returns a history with two violations. The one on key `a`, in the first 19 operations, takes a
+/// search of every order. The one on key `b` is obvious.
 fn hard_and_easy() -> Vec<Recorded<KvOp, KvRet>> {
     let mut history: Vec<_> = (0..18)
         .map(|index| {
@@ -174,6 +184,7 @@ fn hard_and_easy() -> Vec<Recorded<KvOp, KvRet>> {
         })
         .collect();
     history.push(op(get("a"), KvRet::Value("impossible".into()), 200, 201));
+
     history.extend((0..40).map(|index| {
         let at = 300 + 2 * index;
         op(put("b", "x"), KvRet::Done, at, at + 1)
@@ -183,36 +194,40 @@ fn hard_and_easy() -> Vec<Recorded<KvOp, KvRet>> {
 }
 
 #[test]
-fn a_hard_part_does_not_hide_a_wrong_one() {
-    let Checked { verdict, explored, .. } = check(&Plain, &hard_and_easy(), Limits::default());
+fn hard_part_does_not_hide_violation_in_another() {
+    let Checked { verdict, explored, .. } =
+        check(&KvWithoutLookahead, &hard_and_easy(), Limits::default());
     assert!(matches!(verdict, Verdict::Violation(refuted) if refuted.part == "\"b\""));
     assert!(explored < 10_000, "{explored}");
 }
 
 #[test]
-fn a_limit_is_said() {
+fn verdict_is_unknown_when_limit_is_reached() {
     let limits = Limits { explored: 5_000, ..Limits::default() };
     let hard = &hard_and_easy()[..19];
-    let verdict = check(&Plain, hard, limits).verdict;
+
+    let verdict = check(&KvWithoutLookahead, hard, limits).verdict;
     assert_eq!(verdict, Verdict::Unknown(LimitReached::Explored(5_000)));
 }
 
 #[test]
-fn an_answer_that_is_out_of_reach_is_seen_before_every_order_was_tried() {
+fn lookahead_rejects_unreachable_result_early() {
     let Checked { verdict, explored, .. } = check(&Kv, &hard_and_easy()[..19], Limits::default());
     assert!(matches!(verdict, Verdict::Violation(refuted) if refuted.op == 18));
     assert!(explored < 100, "{explored}");
 }
 
-/// Up to four appends and puts of short texts that begin like one another, and gets, some of them
+/// Generates seven appends, puts and gets of short values with common prefixes. Some gets are
 /// wrong.
-fn random_texts(rng: &mut SmallRng) -> Vec<Recorded<KvOp, KvRet>> {
+fn random_kv_history(rng: &mut SmallRng) -> Vec<Recorded<KvOp, KvRet>> {
     let mut events: Vec<usize> = (0..14).collect();
     let mut history = Vec::new();
     let mut texts: Vec<String> = vec![String::new()];
+
     for _ in 0..7 {
-        let mut draw = || events.remove(rng.random_range(0..events.len().min(4)));
-        let (one, other) = (draw(), draw());
+        let mut take_event = || events.remove(rng.random_range(0..events.len().min(4)));
+        let one = take_event();
+        let other = take_event();
         let text = ["x", "y", "xy", "xx"][rng.random_range(0..4)];
         let last = texts[rng.random_range(0..texts.len())].clone();
         let (call, ret) = match rng.random_range(0..5) {
@@ -220,38 +235,51 @@ fn random_texts(rng: &mut SmallRng) -> Vec<Recorded<KvOp, KvRet>> {
             1 | 2 => (KvOp::Append("a".into(), text.into()), KvRet::Done),
             _ => (get("a"), KvRet::Value(last.as_str().into())),
         };
+
         match call {
             KvOp::Put(..) => texts.push(text.to_owned()),
             KvOp::Append(..) => texts.push(last + text),
             KvOp::Get(_) => {}
         }
+
         let known = rng.random_bool(0.85);
-        let (from, to) = (one.min(other), one.max(other));
-        let made = if known { op(call, ret, from, to) } else { unknown_op(call, from, None) };
-        history.push(made);
+        let from = one.min(other);
+        let to = one.max(other);
+        let recorded = if known { op(call, ret, from, to) } else { unknown_op(call, from, None) };
+        history.push(recorded);
     }
     history
 }
 
 #[test]
-fn looking_ahead_changes_no_verdict() {
-    let (mut sound, mut wrong) = (0, 0);
+fn lookahead_changes_no_verdict() {
+    let mut linearizable = 0;
+    let mut violations = 0;
+
     for seed in seeds(1_000) {
-        let history = random_texts(&mut SmallRng::seed_from_u64(seed));
+        let history = random_kv_history(&mut SmallRng::seed_from_u64(seed));
         let expected = brute_force(&Kv, &history, &mut Vec::new(), &Kv.init());
         assert_eq!(is_linearizable(&Kv, &history), expected, "seed {seed}: {history:?}");
-        assert_eq!(is_linearizable(&Plain, &history), expected, "seed {seed}: {history:?}");
-        *(if expected { &mut sound } else { &mut wrong }) += 1;
+        assert_eq!(
+            is_linearizable(&KvWithoutLookahead, &history),
+            expected,
+            "seed {seed}: {history:?}"
+        );
+        *(if expected { &mut linearizable } else { &mut violations }) += 1;
     }
-    assert!(sound > 80 && wrong > 80, "{sound} {wrong}");
+
+    assert!(linearizable > 80 && violations > 80, "{linearizable} {violations}");
 }
 
-/// Up to seven operations of three clients on a compare-and-set register, some without an answer.
-fn random(rng: &mut SmallRng) -> Vec<Recorded<CasOp, CasRet>> {
+/// Generates seven operations of three clients on a compare-and-set register. Some have unknown
+/// outcomes.
+fn random_cas_history(rng: &mut SmallRng) -> Vec<Recorded<CasOp, CasRet>> {
     let mut history: Vec<Recorded<CasOp, CasRet>> = Vec::new();
     let mut running: [Option<usize>; 3] = [None; 3];
-    let (mut event, mut state) = (0, None);
+    let mut event = 0;
+    let mut state = None;
     let number = |rng: &mut SmallRng| rng.random_range(1..=2_i64);
+
     while history.len() < 7 || running.iter().any(Option::is_some) {
         let client = rng.random_range(0..3);
         event += 1;
@@ -266,6 +294,7 @@ fn random(rng: &mut SmallRng) -> Vec<Recorded<CasOp, CasRet>> {
                 _ if replaced => CasRet::Done,
                 _ => CasRet::Refused,
             };
+
             state = next[0];
             history[index].ret = (!rng.random_bool(0.2)).then_some(ret);
             let settles = history[index].ret.is_some() || rng.random_bool(0.5);
@@ -284,13 +313,16 @@ fn random(rng: &mut SmallRng) -> Vec<Recorded<CasOp, CasRet>> {
 }
 
 #[test]
-fn every_order_tried_says_the_same() {
-    let (mut sound, mut wrong) = (0, 0);
+fn checker_agrees_with_brute_force_on_cas_histories() {
+    let mut linearizable = 0;
+    let mut violations = 0;
+
     for seed in seeds(1_000) {
-        let history = random(&mut SmallRng::seed_from_u64(seed));
+        let history = random_cas_history(&mut SmallRng::seed_from_u64(seed));
         let expected = brute_force(&Cas, &history, &mut Vec::new(), &None);
         assert_eq!(is_linearizable(&Cas, &history), expected, "seed {seed}: {history:?}");
-        if expected { sound += 1 } else { wrong += 1 }
+        if expected { linearizable += 1 } else { violations += 1 }
     }
-    assert!(sound > 150 && wrong > 150, "{sound} {wrong}");
+
+    assert!(linearizable > 150 && violations > 150, "{linearizable} {violations}");
 }

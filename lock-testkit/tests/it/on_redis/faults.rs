@@ -1,4 +1,4 @@
-//! What the words of a plan do on Redis.
+//! Tests the effect of each fault on the simulated Redis.
 
 use std::{sync::mpsc, time::Duration};
 
@@ -11,43 +11,51 @@ use crate::{
     simulation::workloads::plan,
 };
 
-/// Whether a holder keeps its lease over a fault at 5 s, and how long after that another key is
-/// granted.
+/// Runs `sim`, whose fault must start at 5 s. Returns whether a holder kept its lease, and the time
+/// from the fault until another key was granted.
 fn outcome(sim: &Sim) -> (bool, Duration) {
-    let ((kept, was_kept), (granted, was_granted)) = (mpsc::channel(), mpsc::channel());
+    let (kept_tx, kept_rx) = mpsc::channel();
+    let (granted_tx, granted_rx) = mpsc::channel();
+
     assert_passes(&sim.run(|node| {
-        let (kept, granted) = (kept.clone(), granted.clone());
+        let kept_tx = kept_tx.clone();
+        let granted_tx = granted_tx.clone();
         async move {
-            let (locker, runtime) = (node.locker(), node.runtime());
+            let locker = node.locker();
+            let runtime = node.runtime();
             if node.number() == 1 {
                 let guard = locker.lock("held").keep_alive().acquire().await.unwrap();
                 runtime.sleep(seconds(45)).await;
-                kept.send(guard.finish().await.is_ok()).unwrap();
+                kept_tx.send(guard.finish().await.is_ok()).unwrap();
             } else {
                 runtime.sleep(Duration::from_millis(5_100)).await;
                 let guard = locker.acquire("other").await.unwrap();
-                granted.send(Duration::from_nanos(node.true_time().as_nanos())).unwrap();
+                granted_tx.send(Duration::from_nanos(node.true_time().as_nanos())).unwrap();
                 guard.finish().await.unwrap();
             }
         }
     }));
-    (was_kept.try_recv().unwrap(), was_granted.try_recv().unwrap() - seconds(5))
+
+    (kept_rx.try_recv().unwrap(), granted_rx.try_recv().unwrap() - seconds(5))
 }
 
 #[test]
-fn a_restart_without_data_keeps_the_lease_and_grants_again_within_three_seconds() {
+fn restart_without_data_keeps_lease_and_grants_within_3_s() {
     let restart = "restart server without data at 5s";
+
     let (kept, wait) = outcome(&sim(SimRedis::one_server(), restart));
     assert!(kept && (seconds(2)..=seconds(3)).contains(&wait), "{kept}, {wait:?}");
+
     let (kept, wait) = outcome(&Sim::new(1).ttl(seconds(30)).plan(plan(restart)));
     assert!(!kept && wait >= seconds(59), "in memory: {kept}, {wait:?}");
 }
 
 #[test]
-fn a_lease_that_no_other_process_knows_is_lost_with_the_data_if_its_holder_is_paused() {
+fn data_loss_loses_lease_known_only_to_paused_holder() {
     let restart = "restart server without data after grant 1";
     let pause = format!("pause holder for 20s after grant 1; {restart}");
-    for (faults, is_shared) in [(restart, false), (&pause, true)] {
+
+    for (faults, is_granted_twice) in [(restart, false), (&pause, true)] {
         assert_passes(&sim(SimRedis::one_server(), faults).run(move |node| async move {
             if node.number() == 1 {
                 let guard = node.locker().acquire("job").await.unwrap();
@@ -56,7 +64,7 @@ fn a_lease_that_no_other_process_knows_is_lost_with_the_data_if_its_holder_is_pa
             } else {
                 node.runtime().sleep(seconds(10)).await;
                 let guard = node.locker().try_acquire("job").await.unwrap();
-                assert_eq!(guard.is_some(), is_shared);
+                assert_eq!(guard.is_some(), is_granted_twice);
             }
         }));
     }
@@ -71,7 +79,7 @@ fn a_blocked_holder_keeps_its_lease_and_a_paused_one_loses_it() {
 }
 
 #[test]
-fn a_server_that_is_out_of_reach_grants_when_the_fault_is_over() {
+fn unreachable_server_grants_after_the_fault_ends() {
     for fault in [
         "stop server for 4s",
         "stop server silently for 4s",
@@ -87,7 +95,7 @@ fn a_server_that_is_out_of_reach_grants_when_the_fault_is_over() {
     }
 }
 
-/// Comes to the moments of a plan for twelve seconds.
+/// Contends for one key for 12 s, which produces the events that trigger faults.
 async fn contend(node: Node) {
     let locker = node.locker_with(Config::default());
     while node.true_time().as_nanos() < 12_000_000_000 {
@@ -100,17 +108,18 @@ async fn contend(node: Node) {
 }
 
 #[test]
-fn each_event_of_redis_comes_and_sets_off_its_fault() {
+fn each_redis_event_triggers_its_fault() {
     let events =
         ["connection", "command", "heartbeat", "reclaim", "handoff", "opening", "promotion"];
     let faults = events.map(|event| format!("slow holder by 1ms for 1ms on {event}")).join(";");
     let failover = "failover server losing 2 operations after grant 3";
     let redis = SimRedis::replicas_behind_one_address();
+
     assert_passes(&sim(redis, &format!("{failover}; {faults}")).run(contend));
 }
 
 #[test]
-fn locks_hold_under_each_line() {
+fn locks_stay_safe_under_each_fault() {
     for line in LINES {
         let redis = if line.contains("slot") { SimRedis::cluster() } else { SimRedis::sentinels() };
         let run = sim(redis, line).run(contend);
@@ -119,7 +128,7 @@ fn locks_hold_under_each_line() {
 }
 
 #[test]
-fn a_fault_that_finds_no_client_is_missed() {
+fn fault_without_matching_client_is_missed() {
     for line in [
         "disconnect client 3 at 1s",
         "isolate holder for 1s at 0s",
@@ -132,11 +141,13 @@ fn a_fault_that_finds_no_client_is_missed() {
 }
 
 #[test]
-fn a_plan_that_names_what_the_setup_lacks_is_refused() {
-    let (one, sentinels) = (SimRedis::one_server, SimRedis::sentinels);
+fn plan_that_does_not_fit_the_setup_is_rejected() {
+    let one = SimRedis::one_server;
+    let sentinels = SimRedis::sentinels;
     let last = |word, count| format!("the last {word} of this setup of Redis is `{word} {count}`");
     let no_replica = "this setup of Redis has no replica";
-    for (redis, line, why) in [
+
+    for (redis, line, reason) in [
         (one(), "stop server 2", &*last("server", 1)),
         (one(), "stop replica 1", no_replica),
         (one(), "freeze old server for 1s", no_replica),
@@ -149,13 +160,13 @@ fn a_plan_that_names_what_the_setup_lacks_is_refused() {
         (sentinels(), "flush replica 1", "a replica can't be flushed"),
         (sentinels(), "flush sentinel 1", "a Sentinel has no data and no replica"),
     ] {
-        let expected = format!("invalid fault plan: {why}, fault=`{line}`");
+        let expected = format!("invalid fault plan: {reason}, fault=`{line}`");
         assert_eq!(expect_rejection(&sim(redis, line)), expected);
     }
 }
 
 #[test]
-fn a_renewal_that_fails_is_not_told_as_the_end_of_its_lease() {
+fn failed_renewal_is_not_traced_as_lease_expiry() {
     let sim = sim(SimRedis::one_server(), "stop server for 10s at 5s").clients(1);
     let run = sim.run(async |node| {
         let guard = node.locker().lock("held").keep_alive().acquire().await.unwrap();
@@ -163,6 +174,7 @@ fn a_renewal_that_fails_is_not_told_as_the_end_of_its_lease() {
         guard.finish().await.unwrap();
     });
     assert_passes(&run);
+
     let trace = run.trace.to_string();
     assert!(trace.contains("the error `unavailable`") && !trace.contains("had ended"), "{trace}");
 }

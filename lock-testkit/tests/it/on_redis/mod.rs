@@ -1,4 +1,4 @@
-//! The real Redis backend in the simulator, as a user meets it.
+//! Tests the real Redis backend in the simulator, through the public API.
 
 mod faults;
 mod setups;
@@ -14,14 +14,15 @@ const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Two clients on these servers, with the ttl of `Config::default()`.
+/// Returns a simulation of two clients, with the TTL of `Config::default()`.
 fn sim(redis: SimRedis, faults: &str) -> Sim {
     Sim::new(1).ttl(seconds(30)).on_redis(redis).plan(plan(faults))
 }
 
-/// Nothing is wrong with the run, and all its faults have happened.
+/// Asserts that the run has no finding, and that every fault was injected.
 #[track_caller]
 fn assert_passes(run: &Run) {
-    let (findings, missed) = (&run.findings, &run.missed);
+    let findings = &run.findings;
+    let missed = &run.missed;
     assert!(run.is_ok() && missed.is_empty(), "{findings:?}, missed {missed:?}\n{}", run.trace);
 }

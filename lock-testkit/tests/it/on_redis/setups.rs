@@ -1,4 +1,4 @@
-//! Each setup, and the settings of the backend.
+//! Tests each `SimRedis` setup, and the backend's settings.
 
 use leasehold::{Config, ErrorKind};
 use leasehold_testkit::{
@@ -30,7 +30,7 @@ async fn take_turns(node: Node) {
 }
 
 #[test]
-fn on_each_setup_a_holder_and_a_waiter_outlive_lost_data() {
+fn holder_and_waiter_survive_data_loss_on_each_setup() {
     for redis in setups() {
         for fault in ["restart server without data", "failover server losing 2 operations"] {
             let run = sim(redis.clone(), &format!("{fault} after grant 1")).run(take_turns);
@@ -41,7 +41,7 @@ fn on_each_setup_a_holder_and_a_waiter_outlive_lost_data() {
 }
 
 #[test]
-fn on_each_setup_a_client_is_healthy_and_its_first_try_is_granted() {
+fn first_try_acquire_and_health_succeed_on_each_setup() {
     for redis in setups() {
         // This locker's operations time out long before the first quarantine ends.
         assert_passes(&sim(redis, "").ttl(seconds(1)).run(async |node| {
@@ -54,22 +54,25 @@ fn on_each_setup_a_client_is_healthy_and_its_first_try_is_granted() {
 }
 
 #[test]
-fn on_each_setup_a_seed_and_its_replay_line_give_one_trace() {
+fn seed_and_replay_line_reproduce_trace_on_each_setup() {
     for redis in setups() {
         let faults = "restart server without data after grant 1; disconnect client 2 at 3s";
         let sim = sim(redis.clone(), faults).storm(Storm::MIXED);
+
         let run = sim.run(take_turns);
         assert!(transcript(&sim.run(take_turns)) == transcript(&run), "{redis:?}");
+
         let replay: SimReplay = run.replay.to_string().parse().unwrap();
         let again = |replay| transcript(&sim.clone().again(replay).run(take_turns));
         assert!(again(replay.clone()) == transcript(&run), "{redis:?}");
+
         let other = sim.clone().again(SimReplay { seed: 2, ..replay }).run(take_turns);
         assert!(other.trace != run.trace, "{redis:?}");
     }
 }
 
 #[test]
-fn only_sentinels_and_a_cluster_replace_a_dead_primary_by_themselves() {
+fn only_sentinels_and_cluster_fail_over_automatically() {
     for (redis, is_replaced) in [
         (SimRedis::sentinels(), true),
         (SimRedis::cluster(), true),
@@ -79,6 +82,7 @@ fn only_sentinels_and_a_cluster_replace_a_dead_primary_by_themselves() {
             move |node| async move {
                 let locker = node.locker_with(Config::default());
                 let guard = locker.acquire("job").await.unwrap();
+
                 node.runtime().sleep(seconds(20)).await;
                 assert_eq!(locker.inspect("job").await.is_ok(), is_replaced);
                 drop(guard);
@@ -100,13 +104,14 @@ fn a_quorum_grants_while_one_server_is_down_but_not_while_two_are() {
 }
 
 #[test]
-fn plain_keys_refuse_a_read_lock_as_in_production() {
+fn plain_keys_reject_read_locks() {
     let plain = SimRedis::one_server().on_plain_keys();
-    for (redis, refusal) in [(SimRedis::one_server(), None), (plain, Some(ErrorKind::Unsupported))]
+    for (redis, expected_error) in
+        [(SimRedis::one_server(), None), (plain, Some(ErrorKind::Unsupported))]
     {
         assert_passes(&sim(redis, "").run(move |node| async move {
             let granted = node.locker().read("job").acquire().await;
-            assert_eq!(granted.err().map(|error| error.kind()), refusal);
+            assert_eq!(granted.err().map(|error| error.kind()), expected_error);
         }));
     }
 }
@@ -116,13 +121,14 @@ fn the_settings_reach_the_backend() {
     let redis = SimRedis::one_server().settings(|config| config.full_quarantine());
     assert_passes(&sim(redis, "").clients(1).run(async |node| {
         let guard = node.locker().lock("job").acquire().await.unwrap();
+        // The first grant has to wait for the full quarantine.
         assert_eq!(node.true_time().as_nanos() / 1_000_000_000, 73);
         guard.finish().await.unwrap();
     }));
 }
 
 #[test]
-fn settings_out_of_bounds_are_refused_with_the_error_of_the_backend() {
+fn invalid_settings_are_rejected_with_the_backends_error() {
     let redis = SimRedis::one_server().settings(|config| config.lanes(0));
     let message = expect_rejection(&sim(redis, ""));
     assert!(message.starts_with("invalid settings of the simulated Redis: "), "{message}");

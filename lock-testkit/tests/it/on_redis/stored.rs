@@ -1,12 +1,12 @@
-//! What users have stored with 0.1.2. These tests pass on that release too.
+//! Tests replay lines that users have stored with 0.1.2. These tests pass on that release too.
 
 use std::time::Duration;
 
 use leasehold_testkit::harness::{Case, Harness, Node, Scenario, SimRedis, SimReplay, SimStore};
 use proptest::strategy::Just;
 
-/// Two clients sell a ticket each, without a fence, which takes 0.7 ttl. Returns the tickets, each
-/// with the quarter of a second in which it was sold.
+/// Two clients sell a ticket each, without fencing. A sale takes 0.7 TTL. Returns each ticket's
+/// number and its time of sale, in quarters of a second.
 fn sales(redis: SimRedis, replay: &str) -> Vec<(usize, u64)> {
     let start = |node: Node, sold: SimStore<usize>| async move { (node.locker(), sold) };
     let scenario = Scenario::new(usize::default, start, Just(()), |service, ()| async move {
@@ -17,9 +17,11 @@ fn sales(redis: SimRedis, replay: &str) -> Vec<(usize, u64)> {
         sold.access("write", move |sold| *sold = number + 1).await;
         Some(number)
     });
+
     let SimReplay { seed, plan, choices } = replay.parse().unwrap();
     let case = Case { seed, plan, choices: Some(choices), programs: vec![vec![()]; 2] };
     let calls = Harness::new(scenario).on_redis(redis).run(&case).calls;
+
     let sales = calls.iter().filter_map(|call| Some((call.out?, call.to?.at_ns / 250_000_000)));
     let mut sales: Vec<_> = sales.collect();
     sales.sort_unstable();
@@ -27,7 +29,7 @@ fn sales(redis: SimRedis, replay: &str) -> Vec<(usize, u64)> {
 }
 
 #[test]
-fn a_fault_at_a_fixed_time_meets_the_first_holder() {
+fn fault_at_fixed_time_hits_the_first_holder() {
     for redis in [
         SimRedis::one_server(),
         SimRedis::one_server().on_plain_keys(),

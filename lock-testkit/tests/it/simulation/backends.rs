@@ -1,5 +1,4 @@
-//! The bugs of the catalogue that only show when something goes wrong are found by fault plans, and
-//! by nothing else.
+//! Tests that fault plans find the catalogued backend bugs that no fault-free run shows.
 
 use std::{
     sync::{Arc, Mutex},
@@ -18,28 +17,28 @@ use leasehold_testkit::{
 use super::workloads::{POINTS, mixed_workload};
 use crate::searches::seeds;
 
-/// Bugs that correct lockers never meet as long as nothing goes wrong, with what it takes.
+/// The bugs that a correct locker triggers only under faults, each with its trigger.
 const NEED_FAULTS: &[(Bug, &str)] = &[
-    // An acquire that comes twice, or after its release.
+    // An acquire that is duplicated, or arrives after its release.
     (Bug::RepeatGetsNewToken, "an acquire twice"),
     (Bug::RepeatIsHeld, "an acquire twice"),
     (Bug::TombstoneMissing, "an acquire after its release"),
     (Bug::UnknownIdNotBuried, "an acquire after its release"),
-    // A release that comes twice, or too late.
+    // A release that is duplicated or late.
     (Bug::SecondReleaseFreesNext, "a release twice"),
-    // A renewal that comes too late.
+    // A late renewal.
     (Bug::ExtendRevivesExpired, "a renewal after the end"),
     (Bug::ExtendWithoutIdCheck, "a renewal after the next grant"),
     (Bug::ExtendTooLateIsLost, "a renewal just before the end"),
     (Bug::ExtendAdds, "a holder that dies right after its renewal"),
-    // A client that dies in the middle.
+    // A client that crashes during a call.
     (Bug::DroppedWaiterIsGranted, "a waiter that dies"),
     (Bug::TtlSetInSecondStep, "a client that dies between two commands"),
-    // Two things at one moment.
+    // A race with the expiry.
     (Bug::ClientClockDecides, "a request in the last moment of a lease"),
 ];
 
-/// So many plans find each of them.
+/// Enough plans to find each of these bugs.
 const PLANS: u64 = 3_000;
 
 const HUNT: PlanHunt = PlanHunt {
@@ -51,16 +50,16 @@ const HUNT: PlanHunt = PlanHunt {
     plans: PLANS,
 };
 
-fn with(bug: Option<Bug>) -> Sim {
+fn sim_with(bug: Option<Bug>) -> Sim {
     Sim::new(0).clients(3).backend(move |runtime| match bug {
         Some(bug) => BrokenBackend::with_bug(bug, runtime),
         None => BrokenBackend::correct(runtime),
     })
 }
 
-/// The first plan that finds something wrong, with its finding.
-fn first_found(bug: Option<Bug>, hunt: &PlanHunt) -> Option<(u64, Finding)> {
-    let sim = with(bug);
+/// Returns the first finding, with the number of plans that it took.
+fn first_finding(bug: Option<Bug>, hunt: &PlanHunt) -> Option<(u64, Finding)> {
+    let sim = sim_with(bug);
     (0..hunt.plans).find_map(|seed| {
         let plan = generate_plan(seed, hunt.kinds, hunt.clients, hunt.faults, hunt.points);
         let run = sim.clone().attempt(&Attempt { seed, plan, choices: None }).run(mixed_workload);
@@ -73,40 +72,43 @@ fn a_bug_that_needs_faults_is_found_by_generated_plans() {
     let survivors: Vec<_> = NEED_FAULTS
         .iter()
         .filter(|(bug, _)| {
-            !matches!(first_found(Some(*bug), &HUNT), Some((_, Finding::Backend(_))))
+            !matches!(first_finding(Some(*bug), &HUNT), Some((_, Finding::Backend(_))))
         })
         .collect();
+
     assert!(survivors.is_empty(), "{survivors:?}");
 }
 
 #[test]
-fn without_faults_none_of_them_shows() {
+fn bugs_that_need_faults_do_not_show_without_them() {
     for (bug, _) in NEED_FAULTS {
         for seed in seeds(20) {
             let attempt = Attempt { seed, ..Attempt::default() };
-            let run = with(Some(*bug)).attempt(&attempt).run(mixed_workload);
+            let run = sim_with(Some(*bug)).attempt(&attempt).run(mixed_workload);
             assert_eq!(run.findings, [], "{bug:?} needs no fault: seed {seed}");
         }
     }
 }
 
 #[test]
-fn the_same_backend_without_a_bug_survives_the_plans() {
-    assert_eq!(first_found(None, &PlanHunt { plans: seeds(300).end, ..HUNT }), None);
+fn correct_backend_passes_generated_plans() {
+    assert_eq!(first_finding(None, &PlanHunt { plans: seeds(300).end, ..HUNT }), None);
 }
 
-/// The lease of whoever came last.
-type Inside = Arc<Mutex<Option<Lease>>>;
+/// The most recently granted lease.
+type LatestLease = Arc<Mutex<Option<Lease>>>;
 
-/// Takes the lock and says so if somebody else still has it: no loss of data is an excuse.
-async fn alone(node: Node, inside: Inside) {
+/// Acquires the lock repeatedly, and fails the run if the previous lease is still valid, even after
+/// data loss.
+async fn check_exclusion(node: Node, latest: LatestLease) {
     let locker = node.locker();
     for _ in 0..8 {
         if let Ok(guard) = locker.lock("job").wait(Duration::from_secs(4)).acquire().await {
-            let before = inside.lock().unwrap().replace((*guard).clone());
-            if before.is_some_and(|before| before.is_valid()) && guard.is_valid() {
+            let previous = latest.lock().unwrap().replace((*guard).clone());
+            if previous.is_some_and(|previous| previous.is_valid()) && guard.is_valid() {
                 node.fail("two holders at once");
             }
+
             node.point("write").await;
             node.runtime().sleep(Duration::from_millis(700)).await;
             let _released = guard.release().await;
@@ -115,31 +117,34 @@ async fn alone(node: Node, inside: Inside) {
     }
 }
 
-/// Whether it can be told who holds a lease: not of the dead, and not by a server whose clock is
-/// wrong.
-fn can_be_told(fault: &Fault) -> bool {
+/// Whether `is_valid` still identifies the holder under this fault. It does not after a client's
+/// crash or a step of the server's clock.
+fn keeps_validity_reliable(fault: &Fault) -> bool {
     !matches!(fault.action, Action::Crash { .. } | Action::Step { who: Who::Server, .. })
 }
 
-fn hunt_loss(sim: &Sim) -> PlanSearchResult {
+fn hunt_double_grant(sim: &Sim) -> PlanSearchResult {
     hunt_plans(&PlanHunt { kinds: Kinds::All, plans: 1_000, ..HUNT }, |attempt| {
         let mut attempt = attempt.clone();
-        attempt.plan.faults.retain(can_be_told);
-        let inside = Inside::default();
-        sim.clone().attempt(&attempt).run(|node| alone(node, Arc::clone(&inside)))
+        attempt.plan.faults.retain(keeps_validity_reliable);
+        let latest = LatestLease::default();
+        sim.clone().attempt(&attempt).run(|node| check_exclusion(node, Arc::clone(&latest)))
     })
 }
 
 #[test]
-fn a_server_without_a_quarantine_is_found_by_one_loss_of_its_data_and_one_with_it_never() {
+fn data_loss_causes_double_grant_only_without_quarantine() {
     let sim = Sim::new(0).clients(3);
-    let failure = hunt_loss(&sim.clone().quarantine(Duration::ZERO)).failure;
+
+    let failure = hunt_double_grant(&sim.clone().quarantine(Duration::ZERO)).failure;
     let failure = failure.expect("two hold the key after a loss");
     assert_eq!(failure.finding, Finding::Failed("two holders at once".to_owned()), "{failure}");
+
     let [fault] = &failure.run.replay.plan.faults[..] else { panic!("{failure}") };
-    let loss =
+    let is_data_loss =
         matches!(fault.action, Action::Restart { data: false, .. } | Action::Failover { .. });
-    assert!(loss, "{failure}");
-    let with = hunt_loss(&sim).failure;
-    assert!(with.is_none(), "{}", with.unwrap());
+    assert!(is_data_loss, "{failure}");
+
+    let with_quarantine = hunt_double_grant(&sim).failure;
+    assert!(with_quarantine.is_none(), "{}", with_quarantine.unwrap());
 }

@@ -1,19 +1,19 @@
-//! What is correct passes.
+//! Tests that a correct locker on a correct backend passes generated plans.
 
 use leasehold_testkit::sim::{Kinds, Sim, Storm, generate_plan};
 
 use super::workloads::{POINTS, work};
 use crate::searches::seeds;
 
-/// The replays of the runs that did not pass, with what is wrong.
+/// Returns the reason and the replay line of each run that failed or was undecided.
 fn failures(kinds: Kinds, storm: Storm) -> String {
     let mut failures = String::new();
     for seed in seeds(300) {
         let plan = generate_plan(seed, kinds, 3, 4, &POINTS);
         let run = Sim::new(seed).clients(3).plan(plan).storm(storm).run(work);
-        let wrong = run.finding().map(ToString::to_string).or(run.undecided);
-        if let Some(wrong) = wrong {
-            failures += &format!("{wrong}\n{}\n", run.replay);
+        let reason = run.finding().map(ToString::to_string).or(run.undecided);
+        if let Some(reason) = reason {
+            failures += &format!("{reason}\n{}\n", run.replay);
         }
     }
     failures

@@ -1,4 +1,4 @@
-//! One seed, one run.
+//! Tests that the seed determines a simulated run.
 
 use std::{
     env,
@@ -16,30 +16,32 @@ fn sim(seed: u64) -> Sim {
 }
 
 #[test]
-fn one_seed_gives_one_run_byte_for_byte() {
+fn same_seed_gives_identical_run() {
     for seed in 0..50 {
-        let (one, other) = (sim(seed).run(work), sim(seed).run(work));
+        let one = sim(seed).run(work);
+        let other = sim(seed).run(work);
         assert!(transcript(&one) == transcript(&other), "seed {seed}");
     }
 }
 
 #[test]
-fn two_seeds_give_two_runs() {
+fn different_seeds_give_different_runs() {
     assert_ne!(transcript(&sim(1).run(work)), transcript(&sim(2).run(work)));
 }
 
 #[test]
-fn a_run_is_repeated_by_its_replay_as_text() {
+fn replay_line_reproduces_the_run() {
     for seed in 0..50 {
         let run = sim(seed).run(work);
         let replay: SimReplay = run.replay.to_string().parse().unwrap();
         assert_eq!(replay, run.replay);
+
         let again = sim(seed + 1).again(replay).run(work);
         assert!(transcript(&again) == transcript(&run), "seed {seed}");
     }
 }
 
-/// What happened in some runs, in one number.
+/// Hashes the transcripts of 50 runs.
 fn digest() -> u64 {
     let mut hasher = DefaultHasher::new();
     for seed in 0..50 {
@@ -51,15 +53,17 @@ fn digest() -> u64 {
 const CHILD: &str = "LEASEHOLD_SIMULATION_DIGEST";
 
 #[test]
-fn another_process_has_the_same_runs() {
+fn runs_are_identical_across_processes() {
     if env::var_os(CHILD).is_some() {
         println!("digest={:016x}", digest());
         return;
     }
-    let name = "simulation::determinism::another_process_has_the_same_runs";
+
+    let name = "simulation::determinism::runs_are_identical_across_processes";
     let mut child = Command::new(env::current_exe().unwrap());
     let output = child.args([name, "--exact", "--nocapture"]).env(CHILD, "1").output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    let mine = format!("digest={:016x}", digest());
-    assert!(said.contains(&mine), "{mine}, but the other process said: {said}");
+
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let expected = format!("digest={:016x}", digest());
+    assert!(stdout.contains(&expected), "{expected}, but the other process said: {stdout}");
 }

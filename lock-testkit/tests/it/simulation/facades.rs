@@ -1,4 +1,4 @@
-//! Every façade with a bug is found by generated plans; the correct ones pass them all.
+//! Tests that generated plans find every `FacadeBug`, and pass the correct implementations.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use super::workloads::mixed_workload;
 use crate::searches::seeds;
 
 #[test]
-fn every_bug_of_a_facade_is_found_within_a_thousand_plans_by_the_check_of_its_guarantee() {
-    let mut wrong = Vec::new();
+fn every_facade_bug_is_found_by_the_check_of_its_guarantee() {
+    let mut mismatches = Vec::new();
     for bug in FacadeBug::ALL {
         let trial = put_facade_to_the_test(*bug, FACADE_PLANS.plans, 5);
         let check = trial.caught.as_ref().map_or("nothing", |(_, check)| check);
@@ -24,48 +24,50 @@ fn every_bug_of_a_facade_is_found_within_a_thousand_plans_by_the_check_of_its_gu
             _ => &["validity", "two holders"],
         };
         if !expected.contains(&check) {
-            wrong.push(trial.to_string());
+            mismatches.push(trial.to_string());
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn the_same_holder_without_a_bug_survives_every_plan() {
+fn facade_without_bug_passes_every_plan() {
     for kinds in [Kinds::Survivable, Kinds::All] {
         let hunt = PlanHunt { kinds, plans: seeds(300).end, ..FACADE_PLANS };
-        let hunted = hunt_plans(&hunt, |attempt| simulate_facade(None, attempt));
-        assert!(hunted.failure.is_none(), "{}", hunted.failure.unwrap());
+        let result = hunt_plans(&hunt, |attempt| simulate_facade(None, attempt));
+        assert!(result.failure.is_none(), "{}", result.failure.unwrap());
     }
 }
 
 #[test]
-fn a_locker_that_does_the_same_survives_every_plan() {
+fn locker_passes_every_facade_plan() {
     for kinds in [Kinds::Survivable, Kinds::All] {
         let hunt = PlanHunt { kinds, plans: seeds(200).end, ..FACADE_PLANS };
         let sim = Sim::new(0).clients(3);
-        let hunted = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(mixed_workload));
-        assert!(hunted.failure.is_none(), "{}", hunted.failure.unwrap());
+        let result = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(mixed_workload));
+        assert!(result.failure.is_none(), "{}", result.failure.unwrap());
     }
 }
 
 #[test]
-fn a_flag_that_a_timer_clears_is_found_by_one_pause() {
-    let hunted = hunt_facade_bug(FacadeBug::ValidityByTimer, &FACADE_PLANS);
-    let failure = hunted.failure.expect("one of a thousand plans finds it");
+fn validity_by_timer_shrinks_to_one_fault_and_replays() {
+    let result = hunt_facade_bug(FacadeBug::ValidityByTimer, &FACADE_PLANS);
+    let failure = result.failure.expect("one of a thousand plans finds it");
     assert_eq!(failure.run.replay.plan.faults.len(), 1, "{failure}");
-    let again = Attempt {
+
+    let replay = Attempt {
         seed: failure.run.replay.seed,
         plan: failure.run.replay.plan.clone(),
         choices: Some(failure.run.replay.choices.clone()),
     };
     let bug = Some(FacadeBug::ValidityByTimer);
-    assert_eq!(simulate_facade(bug, &again).findings, failure.run.findings);
-    assert_eq!(simulate_facade(None, &again).findings, []);
+    assert_eq!(simulate_facade(bug, &replay).findings, failure.run.findings);
+    assert_eq!(simulate_facade(None, &replay).findings, []);
 }
 
 #[test]
-fn each_bug_of_a_facade_has_a_name_of_its_own() {
+fn facade_bug_names_are_unique() {
     let names: BTreeSet<_> = FacadeBug::ALL.iter().map(|bug| bug.name()).collect();
     assert_eq!(names.len(), FacadeBug::ALL.len());
 }

@@ -1,5 +1,4 @@
-//! The simulator: the same run every time, faults that do what they say, no alarm on what is
-//! correct.
+//! Tests the simulator: determinism, the effect of faults, and absence of false positives.
 
 mod backends;
 mod correct_clients;

@@ -1,4 +1,4 @@
-//! Plans as values and as text.
+//! Tests the parsing and printing of fault plans.
 
 use leasehold_testkit::sim::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, SimReplay, Span, Trigger, Who, plans,
@@ -6,7 +6,7 @@ use leasehold_testkit::sim::{
 use proptest::{option, prelude::*};
 
 #[test]
-fn a_fault_of_the_holder_says_when() {
+fn holder_fault_requires_a_trigger() {
     let error = "pause holder for 2 ttl".parse::<FaultPlan>().unwrap_err().to_string();
     let expected = "no fault plan: line 1, column 23: `at`, `after` or `before`, when there is a holder, is expected, \
                     not the end";
@@ -14,13 +14,15 @@ fn a_fault_of_the_holder_says_when() {
 }
 
 #[test]
-fn a_line_ends_in_any_of_three_ways() {
+fn parser_accepts_lf_crlf_and_cr() {
     let lines =
         ["# a comment", "crash client 1", "unconfirm holder after grant 2", "only 2 clients"];
+
     for end in ["\n", "\r\n", "\r"] {
         let plan: FaultPlan = lines.join(end).parse().unwrap();
         let text = "crash client 1 at 0s; unconfirm holder after grant 2; only 2 clients";
         assert_eq!(plan.to_string(), text, "{end:?}");
+
         let error = format!("crash client 1{end}{end}crash me").parse::<FaultPlan>().unwrap_err();
         assert_eq!((error.line, error.column), (3, 7), "{end:?}");
     }
@@ -60,7 +62,7 @@ fn malformed_and_reserved_names_are_rejected() {
 
 proptest! {
     #[test]
-    fn any_name_survives_its_text(name in "(sending )?((?s).{0,8}|of|by|from|plus|nothing|acquire)") {
+    fn any_name_round_trips(name in "(sending )?((?s).{0,8}|of|by|from|plus|nothing|acquire)") {
         let lose = Action::Message { leg: Leg::Reply, change: Change::Lose };
         let crash = Action::Crash { who: Who::Holder, down: None };
         let when = Trigger::Point { name, nth: 2, client: Some(1) };
@@ -71,15 +73,16 @@ proptest! {
     }
 
     #[test]
-    fn a_plan_survives_its_text(plan in plans(Kinds::All, 3, 8, &["write", "read-2"])) {
+    fn any_plan_round_trips(plan in plans(Kinds::All, 3, 8, &["write", "read-2"])) {
         let text = plan.to_string();
         prop_assert_eq!(text.parse::<FaultPlan>(), Ok(plan.clone()), "{}", text);
+
         let lines = text.replace("; ", "\n");
         prop_assert_eq!(lines.parse::<FaultPlan>(), Ok(plan), "{}", lines);
     }
 
     #[test]
-    fn a_delay_of_an_access_survives_its_text(nth in 1_u32..9, client in option::of(1_u32..9)) {
+    fn access_delay_round_trips(nth in 1_u32..9, client in option::of(1_u32..9)) {
         let action = Action::Message { leg: Leg::Request, change: Change::Delay(Span::ttls(2)) };
         let when = Trigger::Point { name: "write".to_owned(), nth, client };
         let plan = FaultPlan { faults: vec![Fault { action, when }] };
@@ -87,16 +90,17 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_the_reader_panic(text in "[a-z0-9 .;#+\\-\n\u{e4}]{0,60}") {
-        let _read = text.parse::<FaultPlan>();
+    fn parser_never_panics(text in "[a-z0-9 .;#+\\-\n\u{e4}]{0,60}") {
+        let _result = text.parse::<FaultPlan>();
     }
 }
 
 #[test]
-fn a_pause_with_a_later_moment_is_a_pause_that_a_program_can_change() {
+fn pause_with_plus_is_editable_as_action_pause() {
     let text = "pause client 1 for 1000ms after grant 1 plus 5ms";
     let mut plan: FaultPlan = text.parse().unwrap();
     assert_eq!(plan.to_string(), text);
+
     let Action::Pause { span, .. } = &mut plan.faults[0].action else { panic!("{plan:?}") };
     *span = Span::ttls(2);
     assert_eq!(plan.to_string(), "pause client 1 for 2 ttl after grant 1 plus 5ms");

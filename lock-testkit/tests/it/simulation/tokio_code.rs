@@ -28,8 +28,9 @@ fn note(node: &Node, log: &Log) {
     log.lock().unwrap().push(u128::from(node.true_time().as_nanos()) / 1_000_000);
 }
 
+/// Asserts that no time is early, or late by more than 11 ms or 1%, whichever is greater.
 #[track_caller]
-fn are_about(times: &[u128], expected: &[u128]) {
+fn assert_times_near(times: &[u128], expected: &[u128]) {
     let near = |(time, due): (&u128, &u128)| (*due..=due + 11.max(due / 100)).contains(time);
     assert!(times.len() == expected.len() && times.iter().zip(expected).all(near), "{times:?}");
 }
@@ -47,7 +48,7 @@ async fn ticker(node: Node, log: Log) {
 }
 
 #[test]
-fn a_task_and_its_timers_follow_the_client() {
+fn tasks_and_timers_follow_client_pause_crash_and_skew() {
     for (faults, expected) in [
         ("", &[0, 1_000, 2_000, 3_000][..]),
         ("pause client 1 for 2s at 500ms", &[0, 2_500, 2_500, 3_000]),
@@ -57,19 +58,20 @@ fn a_task_and_its_timers_follow_the_client() {
     ] {
         let (run, times) = run_one_client(faults, ticker);
         assert_eq!(run.findings, [], "{faults}");
-        are_about(&times, expected);
+        assert_times_near(&times, expected);
     }
 }
 
 #[tokio::test]
-async fn a_timeout_fires_also_within_a_test_of_tokio() {
+async fn timeout_fires_inside_tokio_test() {
     let (run, times) = run_one_client("", |node, log| async move {
         let slow = node.runtime().sleep(Duration::from_secs(1));
         assert!(timeout(Duration::from_millis(200), slow).await.is_err());
         note(&node, &log);
     });
+
     assert_eq!(run.findings, []);
-    are_about(&times, &[200]);
+    assert_times_near(&times, &[200]);
 }
 
 #[test]
@@ -83,12 +85,13 @@ fn a_timeout_fires_while_the_client_is_never_idle_for_long() {
         assert!(timeout(Duration::from_millis(200), busy).await.is_err());
         note(&node, &log);
     });
+
     assert_eq!(run.findings, []);
-    are_about(&times, &[200]);
+    assert_times_near(&times, &[200]);
 }
 
 #[test]
-fn a_task_of_the_node_may_use_tokio_too() {
+fn task_spawned_on_node_runtime_can_use_tokio() {
     let (run, times) = run_one_client("", |node, log| async move {
         node.clone().runtime().spawn(Box::pin(async move {
             tokio::spawn(sleep(Duration::from_millis(300))).await.unwrap();
@@ -96,8 +99,9 @@ fn a_task_of_the_node_may_use_tokio_too() {
         }));
         sleep(Duration::from_secs(1)).await;
     });
+
     assert_eq!(run.findings, []);
-    are_about(&times, &[300]);
+    assert_times_near(&times, &[300]);
 }
 
 #[test]
@@ -112,6 +116,7 @@ fn blocking_work_takes_no_simulated_time() {
             note(&node, &log);
         }
     });
+
     assert_eq!((run.findings, times), (vec![], vec![0; 3]));
 }
 
@@ -123,16 +128,18 @@ fn the_panic_of_a_detached_task_is_a_finding() {
     let (blocking, _) = run_one_client("", |_, _| async {
         tokio::task::spawn_blocking(|| panic!("out of stock"));
     });
+
     for run in [task, blocking] {
         assert_eq!(run.findings, [Finding::Panicked { client: 1, message: "out of stock".into() }]);
     }
 }
 
 #[test]
-fn a_socket_is_refused_with_what_to_take_instead() {
+fn socket_use_is_reported_with_an_alternative() {
     let (run, _) = run_one_client("", |_, _| async {
         tokio::spawn(async { tokio::net::UnixStream::pair().map(drop) });
     });
+
     assert!(run.findings[0].to_string().contains("`SimStore::postgres`"), "{:?}", run.findings);
 }
 
@@ -143,5 +150,6 @@ fn an_endless_loop_with_tokios_timers_is_stuck() {
             sleep(Duration::from_secs(1)).await;
         }
     });
+
     assert!(matches!(run.findings[..], [Finding::Stuck { .. }]), "{:?}", run.findings);
 }

@@ -1,4 +1,4 @@
-//! What a client believes is looked at whenever it matters.
+//! Tests that the simulator rechecks the validity that a client claims for its lease.
 
 use std::{
     sync::{Arc, Mutex},
@@ -11,28 +11,31 @@ use leasehold::{
 };
 use leasehold_testkit::sim::{Finding, Node, Run, Sim};
 
-/// Until when a client believes; what it says is not what it should.
-type Belief = Arc<Mutex<Option<Timestamp>>>;
+/// The time until which a client claims that its lease is valid.
+type ValidUntil = Arc<Mutex<Option<Timestamp>>>;
 
-/// A run of one client that holds a lease of a second, and believes what it likes.
-fn believing<F>(body: impl Fn(Node, Belief) -> F + Send + Sync) -> Run
+/// Runs one client that acquires a lease for 1 s and claims it for 900 ms. `body` may then change
+/// the claim.
+fn run_with_claim<F>(body: impl Fn(Node, ValidUntil) -> F + Send + Sync) -> Run
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let sim = Sim::new(1).clients(1).latency(Duration::ZERO).drift_ppm(0);
     sim.run(|node| {
-        let belief = Belief::default();
-        let body = body(node.clone(), Arc::clone(&belief));
+        let valid_until = ValidUntil::default();
+        let body = body(node.clone(), Arc::clone(&valid_until));
         async move {
             let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
             let request = AcquireRequest::new(key(), node.runtime().lease_id(), ttl);
             let granted = node.backend().try_acquire(&request).await.unwrap();
             let TryAcquire::Granted(grant) = granted else { panic!("nobody else is there") };
-            *belief.lock().unwrap() = Some(node.runtime().now() + ms(900));
-            let said = Arc::clone(&belief);
-            node.claim(key(), grant.token, move || *said.lock().unwrap());
+
+            *valid_until.lock().unwrap() = Some(node.runtime().now() + ms(900));
+            let claimed = Arc::clone(&valid_until);
+            node.claim(key(), grant.token, move || *claimed.lock().unwrap());
+
             body.await;
-            *belief.lock().unwrap() = None;
+            *valid_until.lock().unwrap() = None;
         }
     })
 }
@@ -45,34 +48,36 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn not_held(run: &Run) -> bool {
+fn has_not_held_finding(run: &Run) -> bool {
     matches!(run.findings[..], [Finding::NotHeld { client: 1, .. }])
 }
 
 #[test]
-fn relying_on_a_lease_exactly_until_its_end_is_no_finding() {
-    let run = believing(|node, _| async move { node.runtime().sleep(ms(2_000)).await });
+fn claim_within_ttl_causes_no_finding() {
+    let run = run_with_claim(|node, _| async move { node.runtime().sleep(ms(2_000)).await });
     assert_eq!(run.findings, []);
 }
 
 #[test]
-fn relying_on_a_lease_for_ever_longer_without_a_renewal_is_found() {
-    let run = believing(|node, belief| async move {
+fn claim_extended_without_renewal_is_found() {
+    let run = run_with_claim(|node, valid_until| async move {
         for _ in 0..10 {
             node.runtime().sleep(ms(300)).await;
-            *belief.lock().unwrap() = Some(node.runtime().now() + ms(900));
+            *valid_until.lock().unwrap() = Some(node.runtime().now() + ms(900));
         }
     });
-    assert!(not_held(&run), "{:?}", run.findings);
+
+    assert!(has_not_held_finding(&run), "{:?}", run.findings);
 }
 
 #[test]
-fn relying_on_an_ended_lease_again_because_of_an_answer_is_found() {
-    let run = believing(|node, belief| async move {
+fn claim_revived_after_expiry_is_found() {
+    let run = run_with_claim(|node, valid_until| async move {
         node.runtime().sleep(ms(1_500)).await;
-        let _any = node.backend().inspect(&key()).await;
-        *belief.lock().unwrap() = Some(node.runtime().now() + ms(900));
+        let _response = node.backend().inspect(&key()).await;
+        *valid_until.lock().unwrap() = Some(node.runtime().now() + ms(900));
         node.runtime().sleep(ms(100)).await;
     });
-    assert!(not_held(&run), "{:?}", run.findings);
+
+    assert!(has_not_held_finding(&run), "{:?}", run.findings);
 }

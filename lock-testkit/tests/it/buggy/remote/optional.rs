@@ -1,4 +1,4 @@
-//! The operations that not every backend has.
+//! The optional backend traits of [`Remote`].
 
 use std::sync::Weak;
 
@@ -21,10 +21,11 @@ impl BatchBackend for Remote {
     async fn extend_many(
         &self,
         leases: &[ExtendRequest],
-        end: Timestamp,
+        deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
-        let answers = change!(self, Change::Batch, [leases], |it| it.extend_many(&leases, end));
-        let delivered = self.deliver(Change::Batch, answers).await;
+        let responses =
+            change!(self, Change::Batch, [leases], |db| db.extend_many(&leases, deadline));
+        let delivered = self.deliver(Change::Batch, responses).await;
         delivered.unwrap_or_else(|error| vec![Err(error); leases.len()])
     }
 }
@@ -32,17 +33,18 @@ impl BatchBackend for Remote {
 #[async_trait]
 impl AdminBackend for Remote {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        let answer = change!(self, Change::Revocation, [key], |it| it.revoke(&key))?;
+        let response = change!(self, Change::Revocation, [key], |db| db.revoke(&key))?;
         if self.has_bug(RemoteBug::RepeatsRevocations) && self.restarts_in_flight().await {
             return self.revoke(key).await;
         }
-        self.deliver(Change::Revocation, answer).await
+        self.deliver(Change::Revocation, response).await
     }
 
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         if !self.has_bug(RemoteBug::PagesByOffset) {
             return self.server.memory().list(request).await;
         }
+
         let everything = ListRequest::new(request.prefix())?.page_size(ListRequest::MAX_PAGE)?;
         let all = self.server.memory().list(&everything).await?.keys;
         let offset = request.cursor().map_or(0, |cursor| cursor.as_str().parse().unwrap());
@@ -58,15 +60,15 @@ impl AdminBackend for Remote {
 impl DowngradeBackend for Remote {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
         let id = self.affected_lease(Change::Downgrade, key, id).await?;
-        let answer = change!(self, Change::Downgrade, [key], |it| it.downgrade(&key, id))?;
-        self.deliver(Change::Downgrade, answer).await
+        let response = change!(self, Change::Downgrade, [key], |db| db.downgrade(&key, id))?;
+        self.deliver(Change::Downgrade, response).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
         let id = self.affected_lease(Change::ReturnOfPermits, key, id).await?;
-        let answer =
-            change!(self, Change::ReturnOfPermits, [key], |it| it.keep_permits(&key, id, permits))?;
-        self.deliver(Change::ReturnOfPermits, answer).await
+        let response =
+            change!(self, Change::ReturnOfPermits, [key], |db| db.keep_permits(&key, id, permits))?;
+        self.deliver(Change::ReturnOfPermits, response).await
     }
 }
 
@@ -74,8 +76,8 @@ impl DowngradeBackend for Remote {
 impl VotingBackend for Remote {
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
         let id = self.affected_lease(Change::Raise, key, id).await?;
-        let answer = change!(self, Change::Raise, [key], |it| it.raise(&key, id, token))?;
-        self.deliver(Change::Raise, answer).await
+        let response = change!(self, Change::Raise, [key], |db| db.raise(&key, id, token))?;
+        self.deliver(Change::Raise, response).await
     }
 }
 
@@ -91,7 +93,8 @@ impl HandoverBackend for Remote {
         let request =
             ResumeRequest::new(from, request.to().clone()).unwrap_or_else(|_| request.clone());
         let request = &request;
-        let answer = change!(self, Change::Resume, [request], |it| it.resume(&request))?;
-        self.deliver(Change::Resume, answer).await
+
+        let response = change!(self, Change::Resume, [request], |db| db.resume(&request))?;
+        self.deliver(Change::Resume, response).await
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that crash, and a server that restarts, fails over or pauses.
+//! Tests client crashes, and server restarts, failovers and pauses.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use leasehold_testkit::sim::Sim;
 use super::{Node, Notes, key, note, plan, run_one_client, try_once};
 
 #[test]
-fn what_a_crashed_client_would_send_on_its_way_out_never_leaves() {
+fn crashed_client_sends_no_release() {
     let (run, noted) =
         run_one_client("crash client 1 for 300ms before write", |node, notes| async move {
             note(&notes, &node, &format!("life {}", node.life()));
@@ -18,6 +18,7 @@ fn what_a_crashed_client_would_send_on_its_way_out_never_leaves() {
                 note(&notes, &node, "alive");
             }
         });
+
     assert_eq!(noted, ["life 0 at 0ns", "life 1 at 300ms"]);
     let calls: Vec<_> = run.server.operations().iter().map(|op| op.call.name()).collect();
     assert_eq!(calls, ["acquire"], "no release");
@@ -25,38 +26,43 @@ fn what_a_crashed_client_would_send_on_its_way_out_never_leaves() {
 }
 
 #[test]
-fn a_lease_that_is_granted_after_its_client_crashed_is_no_orphan_of_the_next_life() {
+fn grant_after_crash_is_not_an_orphan_of_next_incarnation() {
     let (run, _) = run_one_client("crash client 1 for 100ms at acquire", |node, _| async move {
         if node.life() == 0 {
             let _guard = node.locker().acquire("job").await;
         }
     });
+
     assert_eq!(run.server.len(), 1, "the request arrived");
     assert_eq!(run.findings, []);
 }
 
-/// Takes the key, and asks who has it after half a second.
-async fn hold_and_look(node: Node, notes: Notes) {
+/// Acquires the key. After 500 ms, inspects it and tries to acquire it again.
+async fn acquire_and_inspect(node: Node, notes: Notes) {
     try_once(node.clone(), Arc::clone(&notes)).await;
+
     node.runtime().sleep(Duration::from_millis(500)).await;
-    let seen = node.backend().inspect(&key()).await.unwrap();
-    note(&notes, &node, &format!("{} leases", seen.leases.len()));
+    let state = node.backend().inspect(&key()).await.unwrap();
+    note(&notes, &node, &format!("{} leases", state.leases.len()));
     try_once(node, notes).await;
 }
 
 #[test]
-fn a_server_that_restarts_with_its_data_knows_the_leases_and_one_without_waits_until_they_are_over()
-{
-    let with = run_one_client("restart server with data for 100ms at 200ms", hold_and_look).1;
-    assert_eq!(with, ["granted at 0ns", "1 leases at 500ms", "held lease at 500ms"]);
-    let without = run_one_client("restart server without data for 100ms at 200ms", hold_and_look).1;
-    assert_eq!(without, ["granted at 0ns", "0 leases at 500ms", "held quarantine at 500ms"]);
+fn restart_keeps_leases_with_data_and_quarantines_without() {
+    let with_data =
+        run_one_client("restart server with data for 100ms at 200ms", acquire_and_inspect).1;
+    assert_eq!(with_data, ["granted at 0ns", "1 leases at 500ms", "held lease at 500ms"]);
+
+    let without_data =
+        run_one_client("restart server without data for 100ms at 200ms", acquire_and_inspect).1;
+    assert_eq!(without_data, ["granted at 0ns", "0 leases at 500ms", "held quarantine at 500ms"]);
 }
 
 #[test]
-fn without_a_quarantine_a_server_that_lost_its_data_grants_twice_with_a_greater_token() {
+fn data_loss_without_quarantine_grants_twice() {
     let plan = plan("restart server without data at 200ms");
     let sim = Sim::new(1).clients(2).plan(plan).quarantine(Duration::ZERO);
+
     let run = sim.run(async |node| {
         node.runtime().sleep(Duration::from_millis(300) * (node.number() - 1)).await;
         if let Some(guard) = node.locker().try_acquire("job").await.unwrap() {
@@ -64,6 +70,7 @@ fn without_a_quarantine_a_server_that_lost_its_data_grants_twice_with_a_greater_
             node.runtime().sleep(Duration::from_millis(600)).await;
         }
     });
+
     let granted = run.trace.to_string().matches("is granted token").count();
     assert_eq!(granted, 2, "{}", run.trace);
 }
@@ -77,24 +84,27 @@ fn a_failover_loses_the_last_writes() {
             let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
             let second = AcquireRequest::new(other.clone(), node.runtime().lease_id(), ttl);
             node.backend().try_acquire(&second).await.unwrap();
+
             node.runtime().sleep(Duration::from_millis(500)).await;
             for key in [key(), other] {
-                let seen = node.backend().inspect(&key).await.unwrap();
-                notes.lock().unwrap().push(seen.leases.len().to_string());
+                let state = node.backend().inspect(&key).await.unwrap();
+                notes.lock().unwrap().push(state.leases.len().to_string());
             }
         })
         .1
     };
+
     assert_eq!(leases("failover server losing 0 operations at 200ms")[1..], ["1", "1"]);
     assert_eq!(leases("failover server losing 1 operation at 200ms")[1..], ["1", "0"]);
     assert_eq!(leases("failover server losing 2 operations at 200ms")[1..], ["0", "0"]);
 }
 
 #[test]
-fn a_paused_server_answers_afterwards_in_order() {
+fn paused_server_responds_after_the_pause() {
     let (_, noted) = run_one_client("pause server for 150ms", |node, notes| async move {
         node.runtime().sleep(Duration::from_millis(1)).await;
         try_once(node.clone(), Arc::clone(&notes)).await;
     });
+
     assert_eq!(noted, ["granted at 150ms"]);
 }
