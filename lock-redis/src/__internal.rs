@@ -1,5 +1,5 @@
-//! What only the testkit and the command use. It is no part of the interface, and can change in any
-//! release: they require exactly their own version.
+//! Items for the testkit and the CLI. They are not public API, and can change in any release,
+//! because both crates require this exact version.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use leasehold::__internal::Timeout;
 use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};
 
-/// The same settings for the command, whose options say how long it waits.
+/// Adapts a configuration for the CLI, whose flags determine how long it waits.
 ///
 /// `connect` waits only for the shortest quarantines. A single call waits for its response while
 /// the server is seen to hold it back, as in a pause of writes, unless `response_timeout` is set.
@@ -18,13 +18,13 @@ pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
     config
 }
 
-/// The shortest quarantine that a heartbeat asks for.
+/// The shortest quarantine that a heartbeat requests.
 pub const SHORTEST_QUARANTINE: Duration = crate::timing::SHORTEST_QUARANTINE;
 
-/// Which argument of a heartbeat is the quarantine that it asks for, in µs.
+/// The index of the heartbeat argument that holds the requested quarantine, in µs.
 pub const LEAST_QUARANTINE_INDEX: usize = crate::args::LEAST_QUARANTINE_INDEX;
 
-/// The same settings for a process on a simulated machine.
+/// Makes a configuration use a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {
     config.machine = Some(machine);
     config

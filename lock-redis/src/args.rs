@@ -29,12 +29,13 @@ pub(crate) struct Ticket {
     pub(crate) ttl: Duration,
     pub(crate) until: Timestamp,
     pub(crate) channel: Arc<str>,
-    /// If it renews all places that its process has for the key: the latest of their deadlines.
+    /// The latest deadline among this process's waiters for the key, if the call renews all their
+    /// tickets.
     pub(crate) line_until: Option<Timestamp>,
 }
 
 impl Ticket {
-    /// The µs for which a call at `now` keeps a place whose deadline is `until`.
+    /// The remaining TTL at `now`, in µs, of a ticket whose deadline is `until`.
     pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
         micros(self.ttl.min(until.since(now))).max(1)
     }
@@ -47,20 +48,20 @@ impl Ticket {
     }
 }
 
-/// A request, with the arguments of `acquire.lua` that depend on nothing else.
+/// A request, with the arguments of `acquire.lua` that depend only on the request.
 #[derive(Debug)]
 pub(crate) struct AcquireArgs {
     pub(crate) request: AcquireRequest,
-    /// The name of each record with a line end, and then the claim.
+    /// The Redis key of each record on its own line, followed by the claim.
     text: String,
-    /// Where the first name ends, and where the claim begins.
+    /// The offsets in `text` at which the first Redis key ends and the claim begins.
     ends: [usize; 2],
     /// The lease to replace, if these are the arguments of `resume.lua`.
     pub(crate) resumes: Option<LeaseId>,
     pub(crate) dispatch: Dispatch,
 }
 
-/// Whether any copy of a request was sent. Its sender, and a caller that gives up, race for that.
+/// Whether any attempt of a request was sent. The sender races with a caller that cancels.
 #[derive(Debug, Default)]
 pub(crate) struct Dispatch(AtomicU8);
 
@@ -79,7 +80,7 @@ impl Dispatch {
         self.0.compare_exchange(Self::OPEN, Self::WITHDRAWN, SeqCst, SeqCst) != Err(Self::SENT)
     }
 
-    /// Called when the caller asks again.
+    /// Undoes a withdrawal, when the caller retries.
     pub(crate) fn reopen(&self) {
         let _was_sent = self.0.compare_exchange(Self::WITHDRAWN, Self::OPEN, SeqCst, SeqCst);
     }
@@ -104,7 +105,7 @@ impl AcquireArgs {
         Self { resumes: Some(request.from()), ..Self::new(request.to(), keyspace) }
     }
 
-    /// The name of the first record, which is the only one of most requests.
+    /// The Redis key of the first record. Most requests have only one.
     pub(crate) fn record(&self) -> &str {
         &self.text[..self.ends[0]]
     }
@@ -118,13 +119,13 @@ impl AcquireArgs {
         &self.text[self.ends[1]..]
     }
 
-    /// Whether nothing about this request needs its record after the release. Without a record,
-    /// nothing refuses a later acquire of its id.
+    /// Whether the record can be deleted on release. The server then can't reject a later acquire
+    /// with the same id.
     pub(crate) fn needs_no_record(&self) -> bool {
         self.request.has_single_use_id() && self.request.min_hold().is_none()
     }
 
-    /// Whether `group.lua` can decide this request.
+    /// Whether `group.lua` can execute this request.
     pub(crate) fn fits_group(&self) -> bool {
         let request = &self.request;
         request.mode().is_exclusive()
@@ -140,7 +141,7 @@ pub(crate) enum ReleaseKind {
     /// The holder releases its lease.
     Plain,
     /// The holder releases its lease, but a duplicate of its acquire may still reach the server,
-    /// which must refuse it.
+    /// which must reject it.
     Tombstone,
     /// The caller never received its lease. So the lease ends at once, even within its minimum
     /// hold.
@@ -156,7 +157,7 @@ pub(crate) struct ReleaseArgs {
     pub(crate) record: Record,
 }
 
-/// What a release knows of the key's record.
+/// The record that a release applies to.
 #[derive(Clone, Debug)]
 pub(crate) enum Record {
     Named(Arc<str>),
@@ -195,7 +196,8 @@ impl ReleaseArgs {
 }
 
 impl AsGranted {
-    /// Appends the record that `group.lua` wrote for it, if the key had none.
+    /// Appends the record that `group.lua` wrote for this lease, assuming that the key had none
+    /// before.
     pub(crate) fn push_record(&self, text: &mut String, head: &str) {
         text.push_str(head);
         text.push(' ');
@@ -211,13 +213,12 @@ impl AsGranted {
     }
 }
 
-/// A duration in the unit of the scripts.
+/// Converts a duration to microseconds, the unit of the scripts.
 pub(crate) fn micros(duration: Duration) -> u64 {
     duration.as_secs().saturating_mul(1_000_000).saturating_add(duration.subsec_micros().into())
 }
 
-/// Appends the request as the record will have it: id, minimum hold in µs, `-` for no extras,
-/// holder.
+/// Appends the request in the record's format: id, minimum hold in µs, `-` for no extras, holder.
 pub(crate) fn push_claim(text: &mut String, request: &AcquireRequest) {
     push_id(text, request.id());
     match request.min_hold() {
@@ -242,7 +243,7 @@ pub(crate) fn push_number(text: &mut String, number: u64) {
     text.push_str(itoa::Buffer::new().format(number));
 }
 
-/// Appends a time in the 16 digits that records have.
+/// Appends a timestamp, zero-padded to 16 digits as in a record.
 fn push_time(text: &mut String, time: u64) {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(time);

@@ -82,7 +82,7 @@ impl FencedRedis {
         let token = fence.token.to_string();
         let owner = fence.owner.expose_hex();
         let shared = if fence.shared { constants::ACCESS_SHARED } else { "" }.as_bytes();
-        // A write is sent only once, since a late copy could undo a newer write.
+        // A write is never retried, since a delayed duplicate could undo a newer write.
         let resend =
             if operation == constants::ACCESS_READ { Resend::UntilTimeout } else { Resend::Never };
         let key = name.clone();

@@ -1,12 +1,12 @@
-//! Public access to private parts that need no server, for the fuzz targets. This is not part of
-//! the interface.
+//! Exposes the parsers and other code that needs no server to the fuzz targets. This is not public
+//! API.
 #![allow(missing_docs, reason = "hidden: for the fuzz targets alone")]
 
 use leasehold::{LockKey, Ttl};
 
 use crate::{key::Keyspace, queue::Push, reply, topology};
 
-/// Reads one response of a server, as bytes on the wire, with every reader.
+/// Runs every response parser on these bytes.
 pub fn read_reply(wire: &[u8]) {
     let Ok(answer) = redis::parse_redis_value(wire) else {
         return;
@@ -28,12 +28,12 @@ pub fn read_reply(wire: &[u8]) {
     }
 }
 
-/// Whether a message on a subscription can be read.
+/// Whether a pub/sub message parses.
 pub fn read_push(text: &str) -> bool {
     Keyspace::new("lh").ok().and_then(|keyspace| Push::read(text, &keyspace)).is_some()
 }
 
-/// The key's name on a server, and the key that is read back from that name.
+/// Encodes a lock key as a Redis key, and decodes it again. Returns both results.
 pub fn there_and_back(key: &LockKey) -> Option<(String, Option<LockKey>)> {
     let keyspace = Keyspace::new("lh").ok()?;
     let name = keyspace.record(key);
@@ -41,7 +41,7 @@ pub fn there_and_back(key: &LockKey) -> Option<(String, Option<LockKey>)> {
     Some((name, back))
 }
 
-/// The key that a name on a server stands for.
+/// Decodes a Redis key into its lock key.
 pub fn key_of(name: &str) -> Option<LockKey> {
     Keyspace::new("lh").ok()?.key(name)
 }

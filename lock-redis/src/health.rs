@@ -34,7 +34,7 @@ impl RedisBackend {
         self.health_boxed().await
     }
 
-    /// In a box, this is compiled here and not in the caller's crate.
+    /// Boxed, so that it is compiled here and not in the caller's crate.
     fn health_boxed(&self) -> BoxFuture<'_, Result<Health>> {
         Box::pin(async move {
             let checked = self.run(|core| async move { health(&core.nodes).await }).await;

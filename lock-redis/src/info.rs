@@ -5,7 +5,7 @@ use redis::{Cmd, RedisResult, Value};
 
 use crate::{error, reply, scripts::constants::EPOCH_HALF_LEN};
 
-/// The responses to what every connection asks first, in one round trip.
+/// The `INFO` that every new connection reads first, in one round trip.
 #[derive(Debug)]
 pub(crate) struct ServerInfo {
     /// The sections `server`, `replication` and `memory` of `INFO`. The last one is missing if this
@@ -14,7 +14,7 @@ pub(crate) struct ServerInfo {
 }
 
 impl ServerInfo {
-    /// What to ask. The last command gives the connection this name.
+    /// The commands to send. If `name` is given, the last one sets the connection's name.
     pub(crate) fn questions(name: Option<&str>) -> Vec<Cmd> {
         let sections = ["server", "replication", "memory"]
             .map(|section| redis::cmd("INFO").arg(section).clone());
@@ -24,7 +24,7 @@ impl ServerInfo {
 
     /// Reads the responses to the [`questions`](Self::questions).
     pub(crate) fn read(answers: Vec<RedisResult<Value>>) -> Result<Self> {
-        // The last two commands may be refused, but each must get a response.
+        // The last two commands may be rejected, but each must get a response.
         let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
         if let Some(error) = errors.find(|error| error.code().is_none()) {
             return Err(error::connecting(error.clone()));
@@ -62,8 +62,8 @@ impl ServerInfo {
         Some([digits("run_id")?, digits("master_replid")?].concat())
     }
 
-    /// The beginning of `id` that all ids of its epoch share. A first replica changes the rest,
-    /// and so does a promotion, which begins another epoch.
+    /// The prefix of `id` that is stable throughout its epoch. The rest changes when the first
+    /// replica attaches, and also in a promotion, which begins a new epoch.
     pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
         let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
         id.get(..EPOCH_HALF_LEN).filter(|_| !was_promoted).unwrap_or(id)
@@ -85,8 +85,8 @@ pub(crate) fn mode(info: &str) -> Option<&str> {
     field(info, "redis_mode").or_else(|| field(info, "server_mode"))
 }
 
-/// Refuses a server that is too old. Returns whether it knows script flags, as Redis 7 and Valkey
-/// do.
+/// Rejects a server that is too old. Returns whether it supports script flags, as Redis 7 and
+/// Valkey do.
 pub(crate) fn check_server(info: &str) -> Result<bool> {
     let Some(redis) = field(info, "redis_version").and_then(version) else {
         return Err(Error::unsupported("the server's INFO names no redis_version"));

@@ -1,6 +1,6 @@
-//! The times on which recovery rests. `docs/internals/invariants.md` has the argument.
+//! The timing constants of recovery. `docs/internals/invariants.md` explains why they are safe.
 //!
-//! Released processes count on these values when they share a server with this one.
+//! Earlier releases rely on these values when they share a server with this one.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub(crate) const REGISTRATION_MARGIN: Duration = Duration::from_secs(5);
 /// absent processes and for old primaries count from its end.
 pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a new epoch stays closed at least. A holder that reaches its server is back by then,
-/// even if nobody knows of it.
+/// The minimum time for which a new epoch stays closed. A holder that can reach its server has
+/// reconnected by then, even if no other process knows of it.
 pub(crate) const SHORTEST_QUARANTINE: Duration = Duration::from_secs(2);
 
 /// How often a process that holds a lease checks its server's epoch between heartbeats.

@@ -67,7 +67,7 @@ impl<T> Sender<T> {
         self.bell.0.notify_waiters();
     }
 
-    /// `modify` returns whether the receivers are to see a change.
+    /// Calls `modify`, and notifies the receivers if it returns true.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) {
         if self.value.send_if_modified(modify) {
             self.bell.0.notify_waiters();
@@ -93,7 +93,7 @@ impl<T: Send + Sync> Receiver<T> {
         }
     }
 
-    /// Waits until the value is as wanted. An error if the sender is gone before.
+    /// Waits until `is_wanted` holds for the value. Fails if the sender is dropped first.
     pub(crate) async fn wait_for(
         &mut self,
         mut is_wanted: impl FnMut(&T) -> bool + Send,
@@ -109,7 +109,7 @@ impl<T: Send + Sync> Receiver<T> {
     }
 }
 
-/// For all that does not wait, since tokio's ways to wait take a mutable reference.
+/// Exposes only the methods that don't wait, since tokio's waiting methods need `&mut self`.
 impl<T> Deref for Receiver<T> {
     type Target = watch::Receiver<T>;
 

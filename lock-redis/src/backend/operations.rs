@@ -1,4 +1,4 @@
-//! The traits of [`RedisBackend`]: the operations on locks.
+//! Implements the backend traits for [`RedisBackend`].
 
 use std::{
     sync::{Arc, Weak},
@@ -25,7 +25,7 @@ use crate::{
 };
 
 impl RedisBackend {
-    /// As [`run`](Self::run), for an operation on a key, whose errors get its name and the key.
+    /// Like [`run`](Self::run), but adds the operation's name and the key to any error.
     async fn run_on<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
         name: &'static str,
@@ -54,7 +54,7 @@ impl LockBackend for RedisBackend {
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if request.keys().len() > 1 {
-            // In a box, this does not make the future of every acquire larger.
+            // Boxed, so that it does not enlarge the future of every acquire.
             return poll_acquire(self, request, deadline).boxed().await;
         }
 
@@ -71,7 +71,7 @@ impl LockBackend for RedisBackend {
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         let core = &self.connected(None).await.map_err(about("release", key))?.core;
         // An acquire of this id that had no response may reach the server after this release. The
-        // server must then refuse it.
+        // server must then reject it.
         let kind = core.sent_ids.release_kind(id);
         core.release(key, id, kind, Resend::UntilTimeout).await.map_err(about("release", key))
     }
@@ -99,8 +99,8 @@ impl LockBackend for RedisBackend {
                 Capability::Downgrade,
             ]);
 
-        // The keys of a Cluster are on different servers. If that turns out only later, such a
-        // request is refused, and the locker takes the keys in turn.
+        // A Cluster's keys are on different servers. If the backend discovers a Cluster only later,
+        // it rejects multi-key requests, and `Locker` acquires the keys one by one.
         if !self.startup.connected().is_some_and(|queue| queue.core.nodes.is_cluster()) {
             capabilities = capabilities.with(Capability::SeveralKeys);
         }

@@ -46,7 +46,7 @@ impl AddressMap {
         }
     }
 
-    /// The address of a server that the one at `by` has announced.
+    /// Translates a host and port that the server at `by` has announced.
     pub(crate) async fn announced(
         &self,
         by: &ConnectionAddr,
@@ -57,7 +57,7 @@ impl AddressMap {
         Ok(Self::reached_as(by, host, port))
     }
 
-    /// The address of a host and port that is reached with TLS if `other` is.
+    /// Builds an address from a host and port, with the same TLS settings as `other`.
     pub(crate) fn reached_as(other: &ConnectionAddr, host: String, port: u16) -> ConnectionAddr {
         match other {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => ConnectionAddr::TcpTls {

@@ -93,7 +93,7 @@ impl RedisConfig {
         self
     }
 
-    /// The login that was given for the Sentinels.
+    /// The credentials that were configured for the Sentinels.
     pub(crate) fn sentinel_credentials(&self) -> Result<Option<Credentials>> {
         match (self.sentinel_user.as_deref(), &self.sentinel_password) {
             (Some(_), None) => {

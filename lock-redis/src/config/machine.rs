@@ -11,8 +11,8 @@ pub type Socket = Pin<Box<dyn AsyncStream + Send + Sync>>;
 
 /// A simulated machine, in place of the operating system.
 pub trait Machine: Send + Sync {
-    /// Opens a TCP connection. Its kernel probes a peer that is silent for `idle`. It ends the
-    /// connection when sent data has no acknowledgement for `unacknowledged` and a round trip.
+    /// Opens a TCP connection. The simulated kernel sends keepalive probes after `idle`, and closes
+    /// the connection if sent data is not acknowledged within `unacknowledged` plus a round trip.
     fn connect(
         &self,
         host: &str,
@@ -27,6 +27,7 @@ pub trait Machine: Send + Sync {
     /// Describes the process, in place of [`Holder::this_process`].
     fn process(&self) -> Holder;
 
-    /// Fails the run. On such a machine, recovery checks its invariants after each event.
+    /// Fails the simulation run. On a simulated machine, recovery checks its invariants after each
+    /// event.
     fn report_broken(&self, invariant: &str);
 }

@@ -108,7 +108,7 @@ impl fmt::Debug for RedisConfig {
     }
 }
 
-/// What a client keeps on its server.
+/// The kind of data that a client stores on its server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stores {
     #[default]
@@ -117,13 +117,13 @@ pub(crate) enum Stores {
     FencedValues,
 }
 
-/// How to send an operation that the fast paths of the scripts can decide.
+/// How to send an operation that qualifies for the scripts' fast paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptPath {
-    /// By the fast paths, in a group with those that wait at the same time.
+    /// Use the fast paths, batched with concurrent operations.
     Usual,
-    /// By the fast paths, and never in a group.
+    /// Use the fast paths, without batching.
     Alone,
-    /// By the general scripts, like every other operation.
+    /// Use the general scripts, like every other operation.
     General,
 }

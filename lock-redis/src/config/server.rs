@@ -9,7 +9,7 @@ use super::{RedisConfig, url::Endpoints};
 /// The longest name of a connection, in bytes.
 const MAX_NAME: usize = 128;
 
-/// The server's address, and the login.
+/// The server's address and credentials.
 #[derive(Clone)]
 pub(crate) enum ServerSource {
     Url(String),
@@ -19,7 +19,7 @@ pub(crate) enum ServerSource {
 }
 
 impl ServerSource {
-    /// Reads the address and the login, without connecting.
+    /// Parses the address and the credentials, without connecting.
     pub(crate) fn endpoints(&self) -> Result<Endpoints> {
         match self {
             Self::Url(url) => Endpoints::read(url),
@@ -35,7 +35,7 @@ impl ServerSource {
     }
 }
 
-/// Refuses a name that the server would refuse.
+/// Rejects a connection name that the server would reject.
 pub(super) fn check_name(name: &str) -> Result<()> {
     if !name.is_empty() && name.len() <= MAX_NAME && name.bytes().all(is_visible) {
         return Ok(());
@@ -44,7 +44,7 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     Err(Error::invalid("client_name", format_args!("{name:?}"), bound))
 }
 
-/// The name of this program, cut to what the server accepts as the name of a connection.
+/// This program's name, reduced to a valid connection name.
 pub(super) fn program() -> String {
     let process = Holder::this_process();
     let name = process.label().unwrap_or_default().bytes().filter(|&byte| is_visible(byte));

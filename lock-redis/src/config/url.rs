@@ -1,4 +1,4 @@
-//! Reads a url. Its password is never shown.
+//! Parses a URL. Errors never show its password.
 
 use leasehold::{Error, Result, setting};
 use percent_encoding::percent_decode_str;
@@ -9,17 +9,17 @@ use super::url_options;
 /// The default port of a Sentinel.
 const SENTINEL_PORT: u16 = 26_379;
 
-/// What the error asks for if a special character in the password cuts the url in two.
+/// The requirement shown in the error if an unescaped character in the password splits the URL.
 const ENCODE: &str =
     "a url with user and password percent-encoded (`#` as %23, `/` as %2F, `?` as %3F, `%` as %25)";
 
-/// The same, for options as StackExchange.Redis takes them.
+/// The requirement shown in the error for options in the style of StackExchange.Redis.
 const BEHIND_HOSTS: &str = "a url without `,name=value` behind its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
 
-/// What a url names.
+/// A parsed URL.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    /// The login and the settings, for the first host.
+    /// The credentials and connection settings, with the first host's address.
     pub(crate) info: ConnectionInfo,
     /// The hosts: one server, servers of one Cluster, or Sentinels.
     pub(crate) hosts: Vec<ConnectionAddr>,
@@ -34,7 +34,7 @@ impl Endpoints {
         Self { info: info.clone(), hosts: vec![info.addr().clone()], primary: None }
     }
 
-    /// Reads a url. An error does not repeat the url, which may have a password.
+    /// Parses a URL. An error does not repeat the URL, which may contain a password.
     pub(crate) fn read(url: &str) -> Result<Self> {
         let given = setting::trim(url);
         // The parser would join the lines, and a password in the second would be shown as a path.
@@ -69,7 +69,7 @@ impl Endpoints {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 
-    /// Reads what is before and behind `+sentinel://`.
+    /// Parses a Sentinel URL from the parts before and after `+sentinel://`.
     fn read_sentinels(scheme: &str, rest: &str) -> Result<Self> {
         let refused = || {
             let bound = "redis+sentinel://HOST:26379,HOST:26379/NAME, with the name of the primary that the Sentinels watch";
@@ -105,7 +105,7 @@ impl Endpoints {
         Ok(Self { primary: Some(name.into_owned()), ..read })
     }
 
-    /// One host, or several with commas between them.
+    /// Parses a URL with one host, or a comma-separated list of hosts.
     fn read_hosts(url: &str) -> Result<Self> {
         let (scheme, rest) = url.split_once("://").unwrap_or((url, ""));
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
@@ -136,7 +136,7 @@ impl Endpoints {
     }
 }
 
-/// Reads a url of one server.
+/// Parses the URL of a single server.
 fn parse(url: &str) -> Result<ConnectionInfo> {
     let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
     let refused = |bound: &str| Err(Error::invalid("url", shown(scheme), bound));
@@ -154,7 +154,7 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
         }
     }
 
-    // The `redis` crate reads `rediss://` only with a TLS of its own, which is not used.
+    // The `redis` crate parses `rediss://` only with its own TLS features, which we don't enable.
     let is_tls = matches!(scheme, "rediss" | "valkeys");
     let plain = if is_tls { url.replacen(scheme, "redis", 1) } else { url.to_owned() };
     let info = plain.into_connection_info().or_else(|error| {
@@ -171,7 +171,8 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
     })
 }
 
-/// What a text that is no url must be, if it is one with something around it.
+/// Recognizes a URL that is empty or was pasted with extra text, and returns the requirement to
+/// show in the error.
 fn pasting_mistake(url: &str) -> Option<&'static str> {
     const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
     let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
@@ -205,8 +206,8 @@ fn check_tls(url: &str) -> Result<()> {
     Ok(())
 }
 
-/// Only the scheme, since the rest of the url may be secret, even if it does not parse. Text before
-/// a colon may be secret too, so it is shown only if it looks like a scheme.
+/// The part of a URL that an error may show. That is only the scheme, since the rest may be secret
+/// even if it does not parse. Text before a colon may be secret too, so it must look like a scheme.
 fn shown(scheme: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '+';
     if !scheme.is_empty() && scheme.len() <= 16 && scheme.chars().all(plain) {

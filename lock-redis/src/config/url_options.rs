@@ -1,8 +1,10 @@
-//! Refuses options in a url that would be dropped, if they decide database, login or encryption.
+//! Rejects URL options that would be ignored, if they select the database, credentials or
+//! encryption.
 //!
-//! Other clients obey them. To ignore `?db=3` would put this process into another database than the
-//! programs that share its url, and both would hold one key. To obey it would do the same between
-//! versions of Leasehold. So such an option passes only if it says what happens anyway.
+//! Other clients honour these options. Ignoring `?db=3` would put this process into a different
+//! database than other programs with the same URL, so both could hold one key. Honouring it would
+//! do the same between versions of Leasehold. Such an option is therefore accepted only if it
+//! agrees with the rest of the URL.
 
 use leasehold::{Error, Result, setting};
 use percent_encoding::percent_decode_str;
@@ -19,14 +21,14 @@ enum OptionKind {
     Tls,
     /// Whether the server's certificate is checked.
     Verification,
-    /// The same, the other way round.
+    /// Whether that check is disabled.
     NoVerification,
     /// Certificates, protocol versions and other details of TLS.
     TlsDetail,
 }
 
 impl OptionKind {
-    /// `None` for an option that does no harm if it is ignored, such as `family`.
+    /// Classifies an option. Returns `None` if it is safe to ignore, such as `family`.
     fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
         let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
@@ -49,7 +51,7 @@ impl OptionKind {
         })
     }
 
-    /// Whether the connection is made as this value says.
+    /// Whether `info` already agrees with this value of the option.
     fn is_obeyed(self, value: &str, info: &ConnectionInfo) -> bool {
         let settings = info.redis_settings();
         let switch = setting::parse::<bool>(value).ok();
@@ -68,7 +70,7 @@ impl OptionKind {
         }
     }
 
-    /// What to write instead.
+    /// Explains what to write instead of the option.
     fn remedy(self, value: &str, info: &ConnectionInfo) -> String {
         let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
         let number =
@@ -91,7 +93,7 @@ impl OptionKind {
     }
 }
 
-/// Checks the options of a url, which are what follows its `?` or `#`, against what was read of it.
+/// Checks that a URL's options, which follow its `?` or `#`, agree with the parsed `info`.
 pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
     let decode =
         |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
@@ -107,7 +109,8 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
     };
 
     for option in options.split(['&', '#']) {
-        // Some clients have other separators, which a password that is in use may contain.
+        // Some clients use other separators. An accepted option is not split, since it may be a
+        // password that contains them.
         if !passes(option)? {
             option.split([';', ',', '?']).try_for_each(|part| passes(part).map(drop))?;
         }
@@ -115,7 +118,8 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
     Ok(())
 }
 
-/// The value is never shown, and the name only if it can't be a part of one.
+/// The error for a rejected option. It never shows the value, nor a name that could be part of a
+/// value.
 fn refused(name: &str, remedy: &str) -> Error {
     let plain = |c: char| c.is_ascii_alphabetic() || "_-.".contains(c);
     let name = if name.len() <= 32 && name.chars().all(plain) { name } else { "…" };

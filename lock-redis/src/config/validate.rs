@@ -1,4 +1,4 @@
-//! Checks the bounds of settings, and computes what depends on several of them.
+//! Validates the settings, and computes the values derived from them.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl RedisConfig {
         self.check().map_err(|error| self.with_variable(error))
     }
 
-    /// Rejects settings that don't work in a Cluster, where each primary needs names of its own.
+    /// Rejects settings that don't work in a Cluster, where each primary needs its own Redis keys.
     pub(crate) fn validate_for_cluster(&self) -> Result<()> {
         self.reject_hash_tag("without braces in a Cluster, where each key has its own hash tag")
             .map_err(|error| self.with_variable(error))
@@ -88,7 +88,7 @@ impl RedisConfig {
     }
 
     /// How long after it was sent an acquire may still reach the server. For this long, the server
-    /// remembers the ids that it must refuse.
+    /// remembers the ids that it must reject.
     pub(crate) fn max_transit(&self) -> Duration {
         self.tombstone_ttl.unwrap_or_else(|| self.least_tombstone())
     }
@@ -98,13 +98,14 @@ impl RedisConfig {
         timeouts.saturating_add(Duration::from_secs(5))
     }
 
-    /// The longest ttl that a lease can have, if there is a limit.
+    /// The longest TTL that a lease can have, if there is a limit.
     pub(crate) fn longest_ttl(&self) -> Option<Duration> {
         let is_limited = self.quarantined && (self.max_ttl.is_some() || self.full_quarantine);
         is_limited.then(|| self.outlasted_ttl())
     }
 
-    /// The ttl that a full quarantine outlasts. Versions without a registry have no longer one.
+    /// The longest TTL that a full quarantine covers. Releases without a registry grant no longer
+    /// one.
     fn outlasted_ttl(&self) -> Duration {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }
@@ -129,7 +130,7 @@ impl RedisConfig {
         matches!(self.stores, Stores::PlainKeys)
     }
 
-    /// The names that this backend uses on the server.
+    /// The Redis keys that this backend uses.
     pub(crate) fn keyspace(&self) -> Result<Keyspace> {
         let keyspace = Keyspace::new(&self.prefix)?;
         Ok(if self.is_plain() { keyspace.of_plain_keys() } else { keyspace })

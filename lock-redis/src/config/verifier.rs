@@ -53,7 +53,7 @@ impl ServerCertVerifier for Verifier {
         );
 
         if self.given.iter().any(|given| given == shown) {
-            // The dates are checked before anything else, so no other error hides theirs.
+            // Validity dates are checked first, so no other error can hide an expired certificate.
             chain.or_else(|error| if is_about_dates(&error) { Err(error) } else { Ok(()) })?;
         } else {
             chain?;

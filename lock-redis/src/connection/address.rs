@@ -27,12 +27,12 @@ impl Address {
         self.0.send_if_modified(|current| std::mem::replace(current, address) != *current);
     }
 
-    /// Has all connections to the server replaced.
+    /// Causes all connections to the server to be replaced.
     pub(crate) fn reconnect(&self) {
         self.0.send_if_modified(|_same| true);
     }
 
-    /// The current address, and the means to notice when it changes.
+    /// Returns the current address, and a signal for its next change.
     pub(crate) fn watch(&self) -> (ConnectionAddr, Moved) {
         let mut receiver = self.0.subscribe();
         let current = receiver.borrow_and_update().clone();
@@ -46,7 +46,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Notices that a server has another address, or is no longer used.
+/// Signals that a server's address has changed, or that the server is no longer used.
 #[derive(Clone, Debug)]
 pub(crate) struct Moved(watch::Receiver<ConnectionAddr>);
 
@@ -56,7 +56,7 @@ impl Moved {
     }
 }
 
-/// Notices that a connection has become useless: the server has closed it, its executor is gone, or
+/// Signals that a connection is obsolete: the server has closed it, its executor is gone, or
 /// another server has taken over.
 #[derive(Clone, Debug)]
 pub(crate) struct Ended {
@@ -73,7 +73,7 @@ impl Ended {
         self.closed.is_closed() || self.moved.0.has_changed().unwrap_or(true)
     }
 
-    /// Waits until the connection is useless.
+    /// Waits until the connection is obsolete.
     pub(crate) async fn wait(self) {
         select(pin!(self.closed.wait()), pin!(self.moved.wait())).await;
     }

@@ -12,24 +12,24 @@ use tokio::{sync::mpsc, task::unconstrained};
 
 use crate::{info::ServerInfo, watch};
 
-/// Clones share the socket.
+/// A handle for sending commands. Clones share the socket.
 #[derive(Clone)]
 pub(crate) struct Commands(Arc<Inner>);
 
 struct Inner {
     connection: MultiplexedConnection,
     detector: FailureDetector,
-    /// Its clock is the real one.
+    /// A runtime with the real clock.
     runtime: Runtime,
 }
 
-/// Notices that the server has closed a connection, or that its task has ended.
+/// Signals that the server has closed a connection, or that the connection's task has ended.
 #[derive(Clone, Debug)]
 pub(super) struct Closed(watch::Receiver<()>);
 
 impl Closed {
-    /// The connection must be made with the returned handler, which it drops when it ends. The
-    /// handler passes what is published to `messages`.
+    /// Returns the signal and a push handler for the connection, which drops the handler when it
+    /// ends. The handler forwards pub/sub messages to `messages`.
     pub(super) fn new(
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> (Self, impl AsyncPushSender) {
@@ -64,13 +64,13 @@ impl Commands {
         Self(Arc::new(Inner { connection, detector, runtime }))
     }
 
-    /// The first poll adds the command to the socket's queue. A refusal is an error, and so is a
-    /// socket that has fallen silent.
+    /// Sends a command, which is queued on the first poll. Fails on an error reply, or if the
+    /// connection stays silent.
     pub(crate) fn ask<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, RedisResult<Value>> {
         Box::pin(self.ask_unless(command, || false))
     }
 
-    /// As [`ask`](Self::ask), but a late response is not awaited on a socket that `is_given_up`.
+    /// Like [`ask`](Self::ask), but stops waiting for a late response once `is_given_up` is true.
     pub(super) async fn ask_unless(
         &self,
         command: &Cmd,
@@ -111,15 +111,14 @@ impl Commands {
         self.0.detector.is_slow(self.0.runtime.now())
     }
 
-    /// As [`ask`](Self::ask), for however long it takes.
+    /// Like [`ask`](Self::ask), but without any timeout.
     pub(super) async fn ask_patiently(&self, command: &Cmd) -> RedisResult<Value> {
         let mut connection = self.0.connection.clone();
         // If tokio's budget held this command back, a later one could overtake it.
         unconstrained(connection.send_packed_command(command)).await?.extract_error()
     }
 
-    /// Reads what the server says of itself. Also gives the connection this name for operators, if
-    /// this user may do so.
+    /// Reads the server's `INFO`. Also sets the connection's name, if the user has that permission.
     pub(super) fn server_info(&self, name: Option<&str>) -> BoxFuture<'_, Result<ServerInfo>> {
         let questions = ServerInfo::questions(name);
         Box::pin(async move {
@@ -135,8 +134,8 @@ impl Commands {
         self.for_each("UNSUBSCRIBE", channels).await
     }
 
-    /// Sends one command for each channel. A command for several channels has several responses,
-    /// and before version 1.8 the `redis` crate takes the further ones for the responses to later
+    /// Sends one command per channel. A command with several channels has several responses, and
+    /// before version 1.8 the `redis` crate mistakes the extra ones for responses to later
     /// commands.
     async fn for_each(&self, command: &str, channels: &[String]) -> RedisResult<()> {
         let all: Vec<_> =
@@ -151,7 +150,7 @@ impl fmt::Debug for Commands {
     }
 }
 
-/// On a real server.
+/// These tests use a real server.
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

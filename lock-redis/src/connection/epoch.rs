@@ -16,16 +16,17 @@ pub(crate) struct Epoch {
     number: u64,
     /// The start of a new record, which ends in the epoch id.
     head: String,
-    /// The latest end of its quarantine, in µs of the server's clock. Zero once it is open.
+    /// The latest possible end of the quarantine, in µs of the server's clock. Zero once the epoch
+    /// is open.
     closed: AtomicU64,
-    /// Whether this process has left it. Then its connections are replaced.
+    /// Whether this process has left the epoch, so that its connections must be replaced.
     is_over: AtomicBool,
-    /// The name on the server under which it is recorded.
+    /// The Redis key that stores the epoch's state.
     name: Mutex<String>,
 }
 
 impl Epoch {
-    /// A new epoch, which counts as closed until a heartbeat says otherwise.
+    /// Creates an epoch, which counts as closed until a heartbeat reports that it is open.
     pub(crate) fn new(number: u64, id: &str) -> Self {
         let head = format!("{MAGIC} {NO_EXTRAS} {id}");
         let name = Mutex::default();
@@ -67,7 +68,7 @@ impl Epoch {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Takes over what the last heartbeat has said.
+    /// Stores the quarantine's end and the Redis key from the latest heartbeat.
     pub(crate) fn update(&self, closed: u64, name: &str) {
         name.clone_into(&mut self.name.lock());
         self.closed.store(closed, Ordering::Release);
@@ -86,7 +87,7 @@ impl Epoch {
         }
     }
 
-    /// Its id and its quarantine, as one argument of `release.lua`.
+    /// The epoch id and the quarantine, as one argument of `release.lua`.
     pub(crate) fn release_arg(&self) -> String {
         [self.id(), " ", &self.quarantine_arg()].concat()
     }

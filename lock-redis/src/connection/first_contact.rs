@@ -1,4 +1,5 @@
-//! Tracks whether a new backend's server responds promptly, so that a first call should wait.
+//! Tracks whether a new backend's server responds promptly, in which case the first call waits for
+//! the connection.
 //!
 //! With TLS, the first reply takes four round trips. Until then, a distant server differs from a
 //! slow or silent one in that each step of the connection setup completes in time.
@@ -16,7 +17,7 @@ pub(crate) struct FirstContact {
 
 #[derive(Clone, Copy)]
 enum Progress {
-    /// No step of connecting is late before this instant.
+    /// Connection setup is on time until this instant.
     OnTimeUntil(Timestamp),
     /// A server or a Sentinel has responded to its first command within the `response_timeout`.
     Answered,
@@ -52,7 +53,7 @@ impl FirstContact {
         *self.progress.lock() = Progress::Answered;
     }
 
-    /// Waits for as long as the server is prompt, but not beyond `latest`.
+    /// Waits while the server keeps responding promptly, but not beyond `latest`.
     pub(crate) async fn wait_while_prompt(&self, latest: Timestamp) {
         loop {
             let until = match *self.progress.lock() {

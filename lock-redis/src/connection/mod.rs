@@ -1,4 +1,4 @@
-//! A single connection to a server: how it is made, what runs on it, and when it has ended.
+//! A single connection to a server: its setup, its commands, and the detection of its end.
 
 mod address;
 mod client;

@@ -41,23 +41,22 @@ struct Inner {
     ended: Ended,
     abandoned: AtomicBool,
     loading_slowly: AtomicBool,
-    /// The refusal of a server that is a replica or has lost our login, once it has come.
+    /// The `READONLY` or `NOAUTH` error that ended this connection, if any.
     refusal: OnceLock<Error>,
     scripts: Arc<Scripts>,
     uploads: [Uploads; Op::COUNT],
-    /// In a Cluster, the names that calls of scripts must declare.
+    /// In a Cluster, provides the Redis keys that script calls must declare.
     declared: Option<Keyspace>,
     /// The epoch of the server, as far as this process knows.
     epoch: Mutex<Arc<Epoch>>,
-    /// From when the next script must check that epoch, in ns of the local clock.
+    /// When the next script must verify that epoch, in ns of the local clock.
     next_look: AtomicU64,
     made: Timestamp,
     runtime: Runtime,
 }
 
 impl Connection {
-    /// Runs these scripts on an open socket. `declared` is given if the server is part of a
-    /// Cluster.
+    /// Wraps an open socket. `declared` is set if the server is part of a Cluster.
     pub(crate) fn new(
         socket: Socket,
         address: ConnectionAddr,
@@ -96,7 +95,7 @@ impl Connection {
         &self.0.runtime
     }
 
-    /// The commands of the socket, which know how promptly the server responds.
+    /// The socket's command handle, which includes its failure detector.
     pub(crate) fn commands(&self) -> &Commands {
         &self.0.socket.commands
     }
@@ -106,7 +105,7 @@ impl Connection {
         self.0.socket.host(guest);
     }
 
-    /// Asks again what the server says of itself.
+    /// Reads the server's `INFO` again.
     pub(crate) async fn server_info(&self) -> Result<ServerInfo> {
         self.0.socket.commands.server_info(None).await
     }
@@ -136,7 +135,7 @@ impl Connection {
         if looks.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
     }
 
-    /// Tells when the connection has ended.
+    /// Returns a signal for the end of this connection.
     pub(crate) fn ended(&self) -> Ended {
         self.0.ended.clone()
     }
@@ -145,8 +144,8 @@ impl Connection {
         self.0.ended.has_ended()
     }
 
-    /// Gives the connection up, for example because it leads to the wrong server. The next
-    /// operation makes another.
+    /// Marks the connection as broken, for example because it leads to the wrong server. The next
+    /// operation reconnects.
     pub(crate) fn abandon(&self) {
         self.0.abandoned.store(true, Ordering::Release);
     }
@@ -168,8 +167,8 @@ impl Connection {
         Box::pin(until_known(move || self.start(op, keys, args)))
     }
 
-    /// Sends a script once. Its first poll adds the call to the socket's queue. If the server
-    /// [lacks the script](error::lacks_script), it has run nothing, and the next call brings it.
+    /// Sends a script call once, on the first poll. If the server [lacks the
+    /// script](error::lacks_script), nothing has run, and the next call uploads it.
     pub(crate) fn start(
         &self,
         op: Op,
@@ -180,8 +179,8 @@ impl Connection {
             return self.call(op, keys, args);
         };
 
-        // In a Cluster, a script declares further names of its key. A server that is migrating the
-        // slot refuses the script as a whole if one of them is missing there.
+        // In a Cluster, a script declares additional Redis keys for its lock. If one of them is
+        // missing during a slot migration, the server rejects the whole script.
         let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
         all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
         let epoch = op.reads_epoch().then(|| self.epoch().name());
@@ -202,7 +201,7 @@ impl Connection {
         until_known(|| self.call(op, &[""; 0], &names)).await
     }
 
-    /// Calls a script by its digest, or with its text if the server has lacked it.
+    /// Calls a script with `EVALSHA`, or with `EVAL` after a `NOSCRIPT` error.
     fn call(
         &self,
         op: Op,
@@ -248,13 +247,13 @@ impl Connection {
         self.0.uploads[op as usize].has_run.load(Ordering::Relaxed)
     }
 
-    /// The error of an operation that is not sent, because the connection is broken. If a refusal
-    /// has ended it, that is the error: the next connection may do no better.
+    /// The error for an operation that was not sent because the connection is broken. If an error
+    /// reply broke it, that error is returned, since the next connection may get it too.
     pub(crate) fn why_unsent(&self) -> Error {
         self.0.refusal.get().cloned().unwrap_or_else(|| error::RetryCause::Unsent.error())
     }
 
-    /// Runs a command that is no script.
+    /// Runs a command other than a script.
     pub(crate) fn command<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, Result<Value>> {
         Box::pin(async move {
             let sent = self.0.runtime.now();
@@ -278,9 +277,9 @@ impl Connection {
         self.commands().ask_unless(command, || self.is_broken())
     }
 
-    /// Takes note of a command's error.
+    /// Converts a command's error, and abandons the connection if the error requires it.
     fn failed(&self, error: RedisError) -> Error {
-        // A response that can't be parsed ends the connection, like one that is cut off.
+        // An unparsable response ends the connection, like a truncated one.
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
@@ -288,13 +287,13 @@ impl Connection {
         let is_dead = error.is_io_error();
         let error = error::command(error);
         match error.code() {
-            // The server is now a replica, or a proxy has connected to it again without our login.
+            // The server is now a replica, or a proxy has reconnected to it without authenticating.
             Some("READONLY" | "NOAUTH") => {
                 self.0.refusal.get_or_init(|| error.clone());
                 self.abandon();
             }
-            // Connecting again may help if this server was cut off while another took over. But its
-            // replicas may only be away for a moment.
+            // Reconnecting may help if this server is partitioned and another has taken over. But
+            // its replicas may also be down only briefly.
             Some("NOREPLICAS")
                 if self.0.runtime.now().since(self.0.made) >= NOREPLICAS_RECONNECT_AGE =>
             {
@@ -310,7 +309,7 @@ impl Connection {
     }
 }
 
-/// Calls a script again while the server lacks it. A caller that is gone sends nothing more.
+/// Retries a script call after each `NOSCRIPT` error. Dropping the future stops the retries.
 async fn until_known<'a>(call: impl Fn() -> BoxFuture<'a, Result<Value>> + Send) -> Result<Value> {
     loop {
         match call().await {
@@ -320,7 +319,7 @@ async fn until_known<'a>(call: impl Fn() -> BoxFuture<'a, Result<Value>> + Send)
     }
 }
 
-/// The same call with the script's text in place of its digest.
+/// Converts an `EVALSHA` command into the equivalent `EVAL`.
 fn with_text(by_digest: &Cmd, text: &str) -> Cmd {
     let mut call = redis::cmd("EVAL");
     call.arg(text);

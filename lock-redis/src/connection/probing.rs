@@ -43,7 +43,8 @@ pub(super) async fn responds_to_probe<'a>(
         is_answer(probe.commands.ask_patiently(redis::cmd("EVAL").arg("return 1").arg(0)).await)
     };
 
-    // The question for the id goes first, so that no pause holds it back.
+    // The `run_id` request is sent first, so that it is not stuck behind the script in a write
+    // pause.
     let has_answered = select(pin!(monitoring), pin!(script)).await.factor_first().0;
 
     // With TLS, the probe has taken four round trips. The silent connection gets one more.
@@ -74,7 +75,7 @@ async fn watch_for_replacement<'a>(
     false
 }
 
-/// Asks for the server's `run_id`. Empty if the server hides it, and `None` if the connection has
+/// Reads the server's `run_id`. Empty if the server hides it, and `None` if the connection has
 /// ended.
 async fn run_id(socket: &Socket) -> Option<String> {
     let answer = socket.commands.ask_patiently(redis::cmd("INFO").arg("server")).await;
@@ -83,7 +84,7 @@ async fn run_id(socket: &Socket) -> Option<String> {
     is_answer(answer).then_some(id)
 }
 
-/// Whether the server has responded. A refusal counts too, such as that of a replica or a Sentinel.
+/// Whether the server has responded. An error reply, as from a replica or a Sentinel, counts too.
 fn is_answer(result: RedisResult<Value>) -> bool {
     result.err().is_none_or(|error| error.code().is_some())
 }

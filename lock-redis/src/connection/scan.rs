@@ -7,7 +7,8 @@ use super::multiplexed::Connection;
 use crate::{error::unexpected_reply, reply};
 
 impl Connection {
-    /// One step of `SCAN`: the next cursor, which is zero at the end, and the names that match.
+    /// Runs `SCAN` once. Returns the next cursor, which is zero at the end, and the matching Redis
+    /// keys.
     pub(crate) async fn scan(
         &self,
         cursor: u64,
@@ -26,7 +27,7 @@ impl Connection {
             let Value::Array(names) = parts.get(1)? else {
                 return None;
             };
-            // Names that are not UTF-8 are not Leasehold's.
+            // Keys that are not UTF-8 are not Leasehold's.
             let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
             Some((next, names))
         };

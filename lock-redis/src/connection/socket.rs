@@ -22,7 +22,7 @@ use super::commands::{Closed, Commands};
 /// How often a task is polled in a row before it yields to the others.
 const POLLS_IN_A_ROW: usize = 8;
 
-/// Clones share the socket. It is closed with the last one, also while responses are outstanding.
+/// A shared socket. Dropping the last clone closes it, even if responses are outstanding.
 #[derive(Clone)]
 pub(crate) struct Socket {
     pub(crate) commands: Commands,
@@ -31,8 +31,8 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Starts the task. `driver` does the reading and writing for `commands`, until `death`
-    /// ends. All commands then fail at once, as if the server had closed the socket.
+    /// Spawns the socket's task. `driver` does the I/O for `commands` until `death` completes. All
+    /// commands then fail immediately, as if the server had closed the socket.
     pub(super) fn new(
         commands: Commands,
         closed: Closed,
@@ -48,7 +48,7 @@ impl Socket {
         };
 
         let (driver, stop) = abortable(driver);
-        // A guest outlives a socket that has ended.
+        // A hosted future keeps running after the socket has closed.
         let driving = async {
             let _ended_or_stopped = driver.await;
             pending::<()>().await;
@@ -60,23 +60,23 @@ impl Socket {
         };
 
         runtime.spawn(Box::pin(async {
-            // The socket first: after a pause of this thread, a response in its buffer has not
-            // timed out.
+            // The socket is polled first, so that a buffered response does not time out after a
+            // pause of this thread.
             poll_when_woken([pin!(driving), pin!(hosting), pin!(watching)]).await;
         }));
         Self { commands, closed, guests }
     }
 
-    /// Runs `guest` in the socket's task, once any earlier one has ended. Its commands and their
-    /// responses then pass no scheduler, which might wake another thread for them. It is dropped if
-    /// the task has ended with its executor.
+    /// Runs `guest` in the socket's task, after any earlier guest has finished. Its commands and
+    /// responses then bypass the scheduler, which might wake another thread. The guest is dropped
+    /// if the task's executor has shut down.
     pub(crate) fn host(&self, guest: BoxFuture<'static, ()>) {
         drop(self.guests.send(guest));
     }
 }
 
-/// Polls each of the parts when it is woken, until one has ended. If one wakes another, that is
-/// polled at once.
+/// Polls each part when it is woken, until one completes. A part that another one wakes is polled
+/// immediately.
 async fn poll_when_woken<const N: usize>(
     mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; N],
 ) {
@@ -117,7 +117,7 @@ struct Wakes {
     task: AtomicWaker,
 }
 
-/// Marks its part, and wakes the task unless that is being polled.
+/// The waker of one part. It sets that part's bit, and wakes the task unless it is being polled.
 struct Part {
     bit: u8,
     wakes: Arc<Wakes>,

@@ -9,16 +9,16 @@ use std::{
 use redis::aio::AsyncStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream whose writes never fail: the next read does.
+/// A stream that hides write errors, so that the failure surfaces on the next read.
 ///
-/// A server that turns a client away says why, and closes the connection. It may be full, or refuse
-/// the client's certificate, which TLS 1.3 does only after the handshake. The first write can then
-/// fail while the reason waits to be read, and the `redis` crate would not read any more.
+/// A server that rejects a client sends the reason and closes the connection. It may be full, or
+/// reject the client certificate, which TLS 1.3 does only after the handshake. The first write can
+/// then fail before the reason is read, and the `redis` crate would stop reading.
 pub(super) struct Stream {
     inner: Pin<Box<dyn AsyncStream + Send + Sync>>,
     is_tls: bool,
-    /// Whether a write has failed. No later one may go out, or its responses would be taken for
-    /// those to the commands that are lost.
+    /// Whether a write has failed. Later writes are discarded, or their responses would be matched
+    /// to the lost commands.
     has_failed: bool,
 }
 
@@ -64,7 +64,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// TLS must end with `close_notify`. It is sent if the socket takes it now, without any wait.
+/// Sends TLS's `close_notify`, if that is possible without blocking.
 impl Drop for Stream {
     fn drop(&mut self) {
         if self.is_tls {

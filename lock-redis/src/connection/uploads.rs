@@ -2,17 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// A script is called by its digest, since the server mostly has it. If the server lacks it, one
-/// call brings the text, however many were refused.
+/// The upload state of one script. It is normally called by its digest. After any number of
+/// concurrent `NOSCRIPT` errors, only one call uploads it.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    /// It is odd while the text is wanted, and grows with each change of that.
+    /// A generation counter, which is odd while an upload is needed.
     number: AtomicU64,
-    /// Whether the server has run the script since it last lacked any.
+    /// Whether the script has run since the last `NOSCRIPT` error for any script.
     pub(super) has_run: AtomicBool,
 }
 
-/// How one call is sent.
+/// Whether one call uploads the script, and the generation in which it was sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Upload {
     pub(super) brings_text: bool,
@@ -30,7 +30,7 @@ impl Uploads {
         }
     }
 
-    /// Called when the server has lacked the script. That is news unless the text was sent since.
+    /// Records a `NOSCRIPT` error. It is ignored if the script was uploaded after that call.
     pub(super) fn record_refusal(&self, Upload { number, .. }: Upload) {
         let _no_news = self.number.compare_exchange(number, number + 1, Relaxed, Relaxed);
     }

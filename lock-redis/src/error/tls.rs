@@ -1,11 +1,11 @@
-//! Failures of a TLS handshake that last until somebody changes a setting, each with its remedy.
+//! Maps permanent TLS handshake failures to errors with a remedy.
 
 use leasehold::{Effect, Error, ErrorKind};
 
 const UNTRUSTED: &str = "invalid peer certificate";
 const ALERT: &str = "received fatal alert";
 
-/// How rustls begins its text, a part of the rest, and what to do. The first that fits counts.
+/// The prefix of a rustls error, a substring of the rest, and our message. The first match wins.
 const CERTIFICATES: [(&str, &str, &str); 14] = [
     (
         UNTRUSTED,
@@ -54,7 +54,7 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
 const NEEDED: &str = "the server asks for a client certificate (`tls-auth-clients`): give `client_certificate` and `client_key`";
 const REFUSED: &str = "the server refused the `client_certificate`: give one for clients that an authority in its `tls-ca-cert-file` has signed";
 
-/// The same, for a server that speaks another protocol.
+/// Like [`CERTIFICATES`], for a server that uses another protocol.
 const PROTOCOLS: [(&str, &str, &str); 3] = [
     (
         "received corrupt message",
@@ -67,7 +67,7 @@ const PROTOCOLS: [(&str, &str, &str); 3] = [
 
 const OLD: &str = "the server must offer TLS 1.2 or 1.3: see its `tls-protocols`";
 
-/// The error for a text of rustls, if trying again can't help.
+/// Converts the text of a rustls error, if the failure is permanent.
 pub(super) fn read(text: &str) -> Option<Error> {
     let find = |kind, known: &[(&str, &str, &'static str)]| {
         let fits =

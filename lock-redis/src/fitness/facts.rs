@@ -13,7 +13,8 @@ pub(crate) struct Facts {
     pub(crate) unserved: Option<String>,
     pub(crate) sentinel: bool,
     pub(crate) cluster: bool,
-    /// Whether it is sharded behind one address, and the prefix does not keep all keys in one slot.
+    /// Whether the server is sharded behind one address, and the prefix does not keep all keys in
+    /// one slot.
     pub(crate) sharded: bool,
     pub(crate) replica: Option<Replica>,
     pub(crate) maxmemory: Option<u64>,
@@ -24,39 +25,39 @@ pub(crate) struct Facts {
     /// When snapshots are taken, empty for never; needs `CONFIG GET`.
     pub(crate) snapshots: Option<String>,
     pub(crate) replicas: u32,
-    /// Whether writes need a replica that keeps up.
+    /// Whether `min-replicas-to-write` is set.
     pub(crate) min_replicas: bool,
-    /// How many replicas they need; needs `CONFIG GET`.
+    /// The value of `min-replicas-to-write`; needs `CONFIG GET`.
     pub(crate) needed_replicas: Option<u32>,
     /// How many replicas its Sentinels list.
     pub(crate) listed_replicas: usize,
-    /// Whether writes of scripts need one too. Older servers let scripts write without it.
+    /// Whether `min-replicas-to-write` applies to scripts, which it does not on older servers.
     pub(crate) scripts_need_replicas: bool,
-    /// How long such a replica may be silent; needs `CONFIG GET`.
+    /// The value of `min-replicas-max-lag`; needs `CONFIG GET`.
     pub(crate) max_lag: Option<Duration>,
-    /// Whether Sentinels watch it, and clients let them confirm it before they rely on a grant.
+    /// Whether Sentinels monitor the server, and must confirm it before a client relies on a grant.
     pub(crate) watched: bool,
-    /// For how long it must be silent before its Sentinels or its Cluster replace it.
+    /// How long the server must be unresponsive before Sentinel or the Cluster replaces it.
     pub(crate) failover_timeout: Option<Duration>,
-    /// By how much the server's wall clock is ahead of ours (or behind), at the least.
+    /// A lower bound on the offset of the server's wall clock from ours.
     pub(crate) clock: Option<Offset>,
     /// How long a quarantine lasts at least. `None` without quarantine.
     pub(crate) quarantine: Option<Duration>,
     /// The shortest of several round trips.
     pub(crate) round_trip: Duration,
-    /// Whether nothing has reacted to a knock.
+    /// Whether every knock has timed out.
     pub(crate) ignores_knocks: bool,
     /// The fastest reaction to a knock, or zero if there was none.
     pub(crate) knock_reaction: Duration,
     /// The slowest reaction that the failure detector accepts.
     pub(crate) knock_limit: Duration,
-    /// What the client keeps on the server.
+    /// The kind of data that the client stores on the server.
     pub(crate) stores: Stores,
     /// Whether the epoch id is a stored value, because `INFO` does not show it.
     pub(crate) stored_epoch_id: bool,
 }
 
-/// What a replica does with writes of its own clients.
+/// How a replica handles writes from its own clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replica {
     Refuses,
@@ -108,14 +109,13 @@ impl Facts {
         }
     }
 
-    /// Whether records in use must have no time to live, since the server may evict those that
-    /// have.
+    /// Whether records in use must have no Redis TTL, because the server may evict keys with one.
     pub(crate) fn needs_pinning(&self) -> bool {
         self.stores == Stores::Records
             && self.maxmemory_policy.as_ref().is_none_or(|policy| policy.starts_with("volatile-"))
     }
 
-    /// Whether the two would evict the same names.
+    /// Whether both configurations would evict the same keys.
     pub(crate) fn evicts_like(&self, other: &Self) -> bool {
         self.maxmemory_policy == other.maxmemory_policy
             && (self.maxmemory == Some(0)) == (other.maxmemory == Some(0))

@@ -1,4 +1,4 @@
-//! What to tell the user about a server that is sharded behind one address.
+//! The error and the finding for a server that is sharded behind one address.
 
 use leasehold::Error;
 

@@ -32,7 +32,7 @@ pub(super) struct Admission {
 struct AdmittedServer {
     /// The server process that was admitted last.
     process: Option<String>,
-    /// What its trial has shown so far.
+    /// The results of that process's trial so far.
     tried: TrialResults,
     /// The findings that were logged for it.
     logged: Vec<Finding>,
@@ -59,9 +59,9 @@ impl Admission {
         }
     }
 
-    /// Returns the connection that `with` makes of the right scripts, or why the server is not fit
-    /// for locks. Only the first server is refused for its settings. On a later one the leases of
-    /// this process must go on, so only new ones are refused.
+    /// Selects the scripts that this server can run, and builds a connection by passing them to
+    /// `with`. Unsafe settings fail this only for the first server. On a later one, existing leases
+    /// must continue, so only new ones are rejected.
     pub(super) async fn admit(
         &self,
         info: &ServerInfo,
@@ -71,7 +71,7 @@ impl Admission {
         let knows_flags = check_server(&info.text)?;
         let facts = Facts { stores: self.stores, ..Facts::read(&info.text) };
 
-        // Several connections are made at the same time. The first one tries the server for all.
+        // Connections are opened concurrently. The first one runs the trial for all of them.
         let mut known = self.known.lock().await;
         let is_first = known.process.is_none();
         if known.process.as_deref() != Some(info.process()) {
@@ -116,10 +116,11 @@ impl Admission {
                 info.epoch_id().filter(|_| self.scripts.has_quarantine && !dialect.stored_epoch_id);
             match trial(&connection, keyspace, &epoch_id.unwrap_or_default(), extra_keys).await? {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
-                // The flags may not have been the reason for an earlier refusal, so they are tried
-                // again.
+                // The flags may not have been the reason for an earlier rejection, so they are
+                // tried again.
                 Trial::NotNow => known.tried.no_flags = false,
-                // A Cluster can't be tried without them, so a passing refusal would count for good.
+                // A Cluster needs the flags, so recording a transient error here would reject it
+                // permanently.
                 Trial::NoFlags if self.scripts.cluster => {}
                 Trial::NoFlags => {
                     known.tried.no_flags = true;
@@ -153,7 +154,7 @@ impl Admission {
         Ok((connection, settings))
     }
 
-    /// Refuses what a Cluster can't do without.
+    /// Rejects a dialect that lacks a feature which a Cluster requires.
     fn check(&self, dialect: Dialect) -> Result<()> {
         let lacks = match dialect {
             _ if !self.scripts.cluster => return Ok(()),

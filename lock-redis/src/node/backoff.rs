@@ -49,24 +49,23 @@ impl Outcome {
     }
 }
 
-/// Delays connection attempts that follow each other closely. Otherwise every command would try a
-/// server that is full, or one that accepts connections and is of no use, such as a replica behind
-/// its primary's address.
+/// Delays connection attempts in quick succession. Otherwise every command would reconnect to a
+/// server that is full or unusable, such as a replica behind its primary's address.
 #[derive(Debug, Default)]
 pub(super) struct ReconnectBackoff(Mutex<LastAttempt>);
 
 #[derive(Debug, Default)]
 struct LastAttempt {
-    /// Since when all attempts have failed.
+    /// The start of the current run of failed attempts.
     failing: Option<Timestamp>,
-    /// How many attempts came closely before it.
+    /// The number of earlier attempts in this series.
     attempts: u32,
     /// How many attempts of this series were rejected. They are counted separately, so that a
     /// brief `LOADING` after a long outage causes only a short delay.
     rejections: u32,
-    /// When the delay after it is over.
+    /// When the next attempt may start.
     next: Timestamp,
-    /// Its connection to a slow server that is loading, and until when to wait there.
+    /// The attempt's connection to a slow, loading server, and the deadline for waiting on it.
     loading: Option<(Link, Timestamp)>,
 }
 
@@ -82,7 +81,8 @@ impl ReconnectBackoff {
         }
     }
 
-    /// Since when every attempt has failed. `None` if the last one succeeded, or was long ago.
+    /// The start of the current run of failed attempts. `None` if the last attempt succeeded, or
+    /// was long ago.
     pub(super) fn failing_since(&self, now: Timestamp) -> Option<Timestamp> {
         let last = self.0.lock();
         last.failing.filter(|_| now.since(last.next) <= RESET_AFTER)

@@ -14,26 +14,27 @@ use crate::error::{RetryCause, is_no_answer};
 /// ended.
 const MAX_STALE_EPOCH_RETRIES: u8 = 2;
 
-/// For how long an operation without a response is retried, and its caller waits. It is retried
-/// only if its connection has ended. The first copy has at least one `response_timeout` for its
-/// response.
+/// How long an operation without a response is retried, and how long its caller waits. It is
+/// retried only if its connection has ended. The first attempt gets at least one
+/// `response_timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resend {
     /// One `response_timeout` to write the operation, and one for its response, including retries.
     UntilTimeout,
-    /// As `UntilTimeout`, but the operation is not sent again once it may have been written: a late
-    /// copy could affect another holder.
+    /// Like `UntilTimeout`, but never retried once it may have been written, because a delayed
+    /// duplicate could affect another holder.
     Never,
-    /// As `UntilTimeout`, but no caller waits, so the first copy has any time for its response.
+    /// Like `UntilTimeout`, but no caller is waiting, so the first attempt has no timeout.
     InBackground,
     /// Until this instant.
     Until(Timestamp),
-    /// Until this instant, for a waiter, which also waits for a server that has long been away.
+    /// Until this instant, for a waiter. It keeps waiting even if the server has been down for
+    /// long.
     AsWaiterUntil(Timestamp),
 }
 
 impl Resend {
-    /// Until when its caller waits. `None` for a single call.
+    /// The caller's deadline. `None` for a single call.
     pub(crate) const fn deadline(self) -> Option<Timestamp> {
         match self {
             Self::Until(until) | Self::AsWaiterUntil(until) => Some(until),
@@ -46,7 +47,7 @@ impl Resend {
 #[derive(Debug)]
 pub(crate) struct Response<T> {
     pub(crate) answer: T,
-    /// Whether an earlier copy had no response. It may have taken effect, or may still arrive.
+    /// Whether an earlier attempt got no response. It may have taken effect, or may still arrive.
     pub(crate) repeated: bool,
 }
 
@@ -54,11 +55,11 @@ pub(crate) struct Response<T> {
 pub(crate) struct RetryState {
     resend: Resend,
     is_waiter: bool,
-    /// Until when it is sent again.
+    /// The deadline for retries.
     until: Timestamp,
-    /// When its last copy was handed to a connection.
+    /// When the last attempt was handed to a connection.
     written: Timestamp,
-    /// Whether an earlier copy had no response.
+    /// Whether an earlier attempt got no response.
     pub(crate) repeated: bool,
     has_lost_login: bool,
     outdated: u8,
@@ -89,7 +90,7 @@ impl RetryState {
         }
     }
 
-    /// Waits for the connection with this number.
+    /// Waits for the connection of this lane.
     pub(crate) fn link<'a>(
         &'a mut self,
         node: &'a Node,
@@ -103,8 +104,8 @@ impl RetryState {
         }))
     }
 
-    /// Waits for as long as the caller waits for the response to the last copy. Returns the error
-    /// that the caller then gets.
+    /// Completes when the caller should stop waiting for the last attempt, and returns its timeout
+    /// error.
     pub(crate) async fn give_up(&self, node: &Node, link: &Link) -> Error {
         if self.repeated {
             link.runtime().sleep_until(self.until).await;
@@ -125,8 +126,8 @@ impl RetryState {
         link.overdue(self.until.max(self.written + node.connector.response_timeout())).await
     }
 
-    /// Records that a copy has failed. Returns `Ok` if another copy is to be sent, and otherwise
-    /// the error for the caller. A refusal counts as a response.
+    /// Records a failed attempt. Returns `Ok` if the operation should be retried, and otherwise the
+    /// caller's error. An error reply counts as a response.
     pub(crate) fn failed(&mut self, node: &Node, error: Error) -> Result<()> {
         let now = node.connector.runtime().now();
         let did_nothing =
@@ -137,12 +138,12 @@ impl RetryState {
         } else if did_nothing(RetryCause::Outdated) && self.outdated < MAX_STALE_EPOCH_RETRIES {
             self.outdated += 1;
         } else if error.code() == Some("NOAUTH") && !self.has_lost_login {
-            // The next connection logs in again, or says why it can't.
+            // The next connection authenticates again, or reports why it can't.
             self.has_lost_login = true;
         } else if !is_no_answer(&error) {
             return Err(unsure(error, self.repeated));
         } else {
-            // The connection has ended without a response, so this copy may have taken effect.
+            // The connection has ended without a response, so this attempt may have taken effect.
             if matches!(self.resend, Resend::UntilTimeout | Resend::InBackground) && !self.repeated
             {
                 self.until = self.written + node.connector.response_timeout();
@@ -157,9 +158,8 @@ impl RetryState {
     }
 }
 
-/// Marks the effect of an error as unknown if an earlier copy had no response, since that copy may
-/// have taken effect. The exception is `IdReused`, after which a release could end another
-/// acquisition.
+/// Marks an error's effect as unknown if an earlier attempt got no response. The exception is
+/// `IdReused`, after which a release could end another acquisition.
 pub(crate) fn unsure(error: Error, repeated: bool) -> Error {
     if repeated && error.kind() != ErrorKind::IdReused {
         return error.with_effect(Effect::Unknown);

@@ -1,5 +1,5 @@
-//! Finds out which epoch the server of a connection is in, and runs the rounds of recovery that
-//! belong to no operation.
+//! Determines the epoch of a connection's server, and runs the recovery rounds that belong to no
+//! operation.
 
 use futures::FutureExt as _;
 use leasehold::{Effect, Result, Timestamp};
@@ -41,13 +41,13 @@ impl Link {
         session.connect(&id, info.stem_of(&id), since).boxed().await
     }
 
-    /// Asks the server again for its epoch. `INFO` shows a restart, and the heartbeat a flush.
+    /// Reads the server's epoch again. `INFO` reveals a restart, and the heartbeat a flush.
     pub(super) async fn refresh_epoch(&self) -> Result<()> {
         let began = self.runtime().now();
         let info = self.server_info().await?;
         if info.is_replica() {
-            // This replica accepts writes, or the script would not have run. The next connection
-            // judges whether it is fit.
+            // This replica accepts writes, or the script would not have run. The next connection's
+            // admission decides whether it may be used.
             self.abandon();
             return Err(unavailable("the server has become a replica"));
         }
@@ -64,7 +64,7 @@ impl Link {
         let random = self.runtime().lease_id().expose_hex();
         let mut store = redis::cmd("SET");
         store.arg(&name).arg(&random[..NO_STORED_ID.len()]).arg("NX");
-        // A server that refuses this refuses new locks too, and says why each time.
+        // A server that rejects this write also rejects new locks, which report the error.
         let _refused = self.command(&store).await;
 
         let stored = self.command(redis::cmd("GET").arg(&name)).await?;

@@ -1,9 +1,9 @@
-//! The one place where an operation meets recovery.
+//! The single point at which operations call into recovery.
 //!
-//! A release does not come here: it is sent in any case, and no holder relies on its response. The
-//! send queue puts grants and releases into the table of leases, in the order of their responses,
-//! so that a blocked caller delays nothing. A waiter takes a grant that comes as a message only if
-//! it needs no round, and otherwise asks for it here.
+//! Releases bypass it, because they are always sent and no holder relies on their response. The
+//! send queue records grants and releases in the lease table in response order, so a blocked caller
+//! delays nothing. A waiter accepts a grant from a pub/sub message only if it needs no round, and
+//! otherwise requests it again through this module.
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ use crate::{
 };
 
 impl Link {
-    /// Has `send` make one call for an operation, once recovery admits that. `send` returns the
-    /// response and its outcome, by which recovery judges whether the caller may have the response.
+    /// Calls `send` once, after recovery has admitted the operation. `send` returns the response
+    /// and its outcome, from which recovery decides whether the caller may rely on the response.
     ///
-    /// An error from [`RetryCause`] says that the operation has done nothing, and should be
-    /// repeated.
+    /// An error with a [`RetryCause`] means that the operation had no effect, and should be
+    /// retried.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
     pub(crate) fn perform<T, F: Future<Output = Result<(T, Outcome)>>>(
         &self,
@@ -63,8 +63,8 @@ impl Link {
         }
     }
 
-    /// Records an outcome, and returns the round that must judge it. `None` if the caller may have
-    /// the response at once.
+    /// Records an outcome, and returns the round that must validate it. `None` if the response can
+    /// be returned immediately.
     fn judge(
         &self,
         epoch: &Arc<Epoch>,
@@ -86,8 +86,8 @@ impl Link {
         self.in_background(|link| async move { link.refresh_epoch().await })
     }
 
-    /// Runs a round on the backend's thread, since other rounds may wait for it, and a blocked
-    /// caller must not hold them up. All operations but acquires are there already.
+    /// Runs a round on the backend's thread, because other rounds may wait for it, and a blocked
+    /// caller must not block them. All operations except acquires are already on that thread.
     fn run_round<'a, T: Send + 'static>(
         &'a self,
         registration: &'a Arc<Registration>,

@@ -22,8 +22,8 @@ use crate::{
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
 
-/// How often a connection attempt reports that it is still running. On a slow server it may take
-/// any time.
+/// How often a connection attempt reports that it is still running. On a slow server, it can take
+/// arbitrarily long.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// An attempt that has reported no progress for this long is on a blocked executor.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,15 +35,15 @@ pub(super) struct Lane {
     backoff: Arc<ReconnectBackoff>,
     connector: Connector,
     outage_log: Arc<OutageLog>,
-    /// Its number among the connections to this server.
+    /// The index of this lane among the server's lanes.
     number: usize,
 }
 
-/// An attempt to connect, and then the connection. It runs in the background, for all operations
-/// that wait for it.
+/// A connection attempt and its result. It runs in the background, shared by all operations that
+/// wait for it.
 #[derive(Clone, Debug)]
 struct Attempt {
-    /// The sender is gone if the attempt was cut off by a panic, or with its executor.
+    /// The sender is dropped if the attempt panics, or if its executor shuts down.
     progress: watch::Receiver<Progress>,
     /// Why the previous attempt failed, or the timeout that this one has outlasted.
     last_error: Arc<Mutex<Option<Error>>>,
@@ -51,7 +51,7 @@ struct Attempt {
 
 #[derive(Clone, Debug)]
 enum Progress {
-    /// With the instant of its last pulse.
+    /// The attempt is running, and last reported progress at this instant.
     Running(Timestamp),
     Ended(Result<Link>),
 }
@@ -96,13 +96,13 @@ impl Lane {
         }
     }
 
-    /// The connection, if it need not be waited for.
+    /// Returns the connection if it is ready.
     pub(super) fn try_link(&self) -> Option<Link> {
         self.current().ok()
     }
 
-    /// Returns the connection, or waits for the next one, at most until `until`. Only waiters go on
-    /// waiting when all attempts have failed for longer than a response may take.
+    /// Returns the connection, or waits for the next one until `until`. Once attempts have been
+    /// failing for longer than the response timeout, only waiters keep waiting.
     pub(super) fn link(&self, is_waiter: bool, until: Timestamp) -> BoxFuture<'_, Result<Link>> {
         Box::pin(async move {
             let runtime = self.connector.runtime();
@@ -121,8 +121,8 @@ impl Lane {
                     Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
                     // Another server has the keys now.
                     Some(Err(cause)) if has_moved(&cause) => return Err(cause),
-                    // The attempt failed, was cut off, or may hang. An executor that shuts down
-                    // cuts each off at once: this must not spin then.
+                    // The attempt failed, was cancelled, or may be hung. An executor that is
+                    // shutting down cancels each attempt immediately, so yield to avoid spinning.
                     Some(Err(_)) | None if runtime.now() < until => yield_now().await,
                     Some(Err(cause)) => return Err(cause),
                     None => {
@@ -139,7 +139,7 @@ impl Lane {
         self.backoff.failing_since(self.connector.runtime().now())
     }
 
-    /// When an operation that `began` to wait gives up, because the attempts to connect fail.
+    /// When an operation that started to wait at `began` gives up because connecting keeps failing.
     fn futile_from(&self, began: Timestamp) -> Timestamp {
         let timeout = self.connector.response_timeout();
         match self.failing_since() {
@@ -149,13 +149,13 @@ impl Lane {
         }
     }
 
-    /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut
-    /// off or hangs, this starts another.
+    /// Returns the connection, or the running attempt. Starts a new attempt if the last one has
+    /// failed, was cancelled or is hung.
     fn current(&self) -> Result<Link, Attempt> {
         let mut attempt = self.attempt.lock();
         let (last_error, dialing) = match &*attempt.progress.borrow() {
             Progress::Ended(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
-            // More dials would only make a slow server slower.
+            // Parallel connection attempts would only make a slow server slower.
             Progress::Ended(Ok(broken))
                 if !broken.commands().detector().is_suspicious(DIAL_INTERVAL) =>
             {
@@ -178,8 +178,8 @@ impl Lane {
         Err(attempt.clone())
     }
 
-    /// Starts an attempt to connect. `last_error`: why the previous one failed. `reconnects`: this
-    /// is not the first one.
+    /// Starts a connection attempt. `last_error` is the previous attempt's error, and `reconnects`
+    /// is false only for the lane's first attempt.
     fn begin(&self, last_error: Option<Error>, reconnects: bool, dialing: Dialing) -> Attempt {
         let (sender, progress) = watch::channel(Progress::Running(self.connector.runtime().now()));
         let connector = self.connector.clone();
@@ -225,7 +225,7 @@ impl Lane {
     }
 }
 
-/// Shows that an attempt runs, until nobody waits for it.
+/// Reports an attempt's progress periodically, until all receivers are dropped.
 async fn pulse(runtime: &Runtime, sender: &watch::Sender<Progress>) {
     while timeout_at(runtime.clock(), runtime.now() + PROGRESS_INTERVAL, sender.closed())
         .await
@@ -239,7 +239,7 @@ async fn pulse(runtime: &Runtime, sender: &watch::Sender<Progress>) {
 }
 
 impl Attempt {
-    /// Waits for its result. `None` if it was cut off.
+    /// Waits for the attempt's result. `None` if it was cancelled.
     async fn end(&mut self) -> Option<Result<Link>> {
         self.progress.wait_for(|progress| matches!(progress, Progress::Ended(_))).await.ok()?;
         match &*self.progress.borrow() {
@@ -248,7 +248,7 @@ impl Attempt {
         }
     }
 
-    /// When it counts as hanging, unless another pulse comes before.
+    /// When the attempt counts as hung, unless it reports progress before then.
     fn hangs_from(&self) -> Timestamp {
         match *self.progress.borrow() {
             Progress::Running(pulse) => pulse + PROGRESS_TIMEOUT,

@@ -6,7 +6,7 @@ use leasehold::{__internal::Mutex, Error, Timestamp, observe};
 
 use super::connector::Connector;
 
-/// The most causes that are logged for one outage, since their text may differ each time.
+/// The maximum number of causes logged per outage, since their text may differ each time.
 const MAX_LOGGED_CAUSES: usize = 8;
 
 /// Logs the outages of one server. While a connection to it can't be made, each new cause is logged
@@ -16,14 +16,14 @@ pub(crate) struct OutageLog(Mutex<Outage>);
 
 #[derive(Debug, Default)]
 struct Outage {
-    /// Which connections can't be made.
+    /// The indices of the connections that fail to connect.
     failing: BTreeSet<usize>,
     since: Timestamp,
     causes: Vec<String>,
 }
 
 impl OutageLog {
-    /// Reports an attempt to make the connection with this number, with its error if it failed.
+    /// Records a connection attempt, with its error if it failed.
     pub(super) fn report_attempt(
         &self,
         connection: usize,

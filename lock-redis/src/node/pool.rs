@@ -37,8 +37,8 @@ pub(super) async fn get<'a>(
         return Ok(connection);
     }
 
-    // The pool does not say why it has no connection, so dial once more to get the error. If that
-    // succeeds, the server is only slow, and the pool takes the connection unless it is full.
+    // The pool hides the cause of its failure, so connect once more to get the error. If that
+    // succeeds, the server is only slow, and the pool adopts the connection unless it is full.
     drop(pool.add(connector.connect(Dialing::Once).await?));
     pool.get().await.map_err(|error| match error {
         RunError::User(error) => error,
@@ -50,8 +50,8 @@ impl ManageConnection for Connector {
     type Connection = Link;
     type Error = Error;
 
-    /// Tries again until the connection timeout is over. The pool would measure that time by the
-    /// system's clock, and not by the runtime's.
+    /// Retries until the connection timeout. The pool's own retries would use the system clock
+    /// instead of the runtime's.
     async fn connect(&self) -> Result<Link> {
         let runtime = self.runtime();
         let timeout = self.connection_timeout();

@@ -38,7 +38,7 @@ impl Node {
 
         match select(probing, overdue).await.factor_first().0 {
             Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
-            // If only the slot of the probe's own name is being migrated, the server is healthy.
+            // If only the slot of the probe's Redis key is migrating, the server is healthy.
             Err(error) if !is_migrating(&error) => Err(error),
             Ok(_) | Err(_) => Ok(runtime.now().since(sent)),
         }

@@ -12,18 +12,16 @@ use crate::{
     recovery::Majority,
 };
 
-/// Follows a server when another one takes its place. The defaults suit an address that never
-/// changes.
+/// Tracks a server's address through failovers. The default methods suit a fixed address.
 #[async_trait]
 pub(crate) trait Resolver: Majority {
-    /// Updates the address. Called before a connection is made, and when the server says that
-    /// another one has its keys.
+    /// Updates the address. Called before connecting, and after a redirect to another server.
     async fn resolve(&self, _address: &Address) -> Result<()> {
         Ok(())
     }
 
-    /// Refuses a new connection that has reached the wrong server. A process that `is_holder` must
-    /// also reach a doubtful one, to reclaim its leases.
+    /// Rejects a new connection that has reached the wrong server. If `is_holder` is set, a
+    /// doubtful server is accepted too, so that the process can reclaim its leases there.
     async fn verify(&self, _socket: &Commands, _info: &ServerInfo, _is_holder: bool) -> Result<()> {
         Ok(())
     }
@@ -36,7 +34,7 @@ pub(crate) trait Resolver: Majority {
         None
     }
 
-    /// What the preflight must say of those who decide a failover.
+    /// The preflight's finding about the Sentinels or nodes that decide a failover, if any.
     fn finding(&self) -> Option<Finding> {
         None
     }
@@ -46,11 +44,12 @@ pub(crate) trait Resolver: Majority {
         None
     }
 
-    /// Gives the server's registry a name in another slot of the Cluster, if it is in this one.
+    /// Moves the server's registry to a Redis key in another Cluster slot, if it is in the stuck
+    /// one.
     fn move_registry(&self, _stuck_slot: usize) {}
 }
 
-/// The address in the url.
+/// The resolver for the fixed address in the URL.
 pub(crate) struct Fixed;
 
 impl Resolver for Fixed {}

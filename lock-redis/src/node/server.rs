@@ -32,8 +32,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Makes all connections at the same time. Once one is made, the others are tried again in the
-    /// background: a new start would forget which primary is the latest.
+    /// Opens all connections concurrently. If one succeeds, the others are retried in the
+    /// background, because starting over would forget which primary is the latest.
     pub(crate) async fn connect(connector: &Connector, lanes: usize) -> Result<Arc<Self>> {
         let outage_log = Arc::<OutageLog>::default();
         let lane = |number| Lane::connect(connector.clone(), Arc::clone(&outage_log), number);
@@ -50,7 +50,7 @@ impl Node {
         Ok(Self::with(lanes, connector, outage_log))
     }
 
-    /// Starts to connect in the background. Failed attempts are repeated.
+    /// Starts connecting in the background, with retries.
     pub(crate) fn begin_to_connect(connector: &Connector, lanes: usize) -> Arc<Self> {
         let outage_log = Arc::<OutageLog>::default();
         let lane =
@@ -75,13 +75,12 @@ impl Node {
         &self.connector
     }
 
-    /// The registration at this server, which tells it which processes may hold leases. `None`
-    /// without quarantine.
+    /// This process's handle to the server's registry. `None` without quarantine.
     pub(crate) fn registration(&self) -> Option<&Arc<Registration>> {
         self.connector.registration()
     }
 
-    /// Reports an attempt to make the connection for subscriptions, with its error if it failed.
+    /// Records an attempt to open the pub/sub connection, with its error if it failed.
     pub(crate) fn subscribed(&self, failed: Option<&Error>) {
         self.outage_log.report_attempt(self.lanes.len(), &self.connector, failed);
     }
@@ -91,7 +90,7 @@ impl Node {
         self.nth(0).await
     }
 
-    /// Since when all attempts to make the first connection have failed.
+    /// When the first lane's current run of failed connection attempts began.
     pub(super) fn unreachable_since(&self) -> Option<Timestamp> {
         self.lanes[0].failing_since()
     }
@@ -122,19 +121,19 @@ impl Node {
         self.lanes.len()
     }
 
-    /// The connection with this number, if it need not be waited for.
+    /// Returns the connection of this lane if it is ready.
     pub(crate) fn try_nth(&self, lane: usize) -> Option<Link> {
         self.lanes[lane].try_link()
     }
 
-    /// A connection by its number.
+    /// Waits up to one response timeout for the connection of this lane.
     pub(crate) async fn nth(&self, lane: usize) -> Result<Link> {
         let until = self.connector.runtime().now() + self.connector.response_timeout();
         let is_waiter = false;
         self.lanes[lane].link(is_waiter, until).await
     }
 
-    /// The number of the connection that the key uses.
+    /// The index of the lane that the key uses.
     pub(crate) fn lane_of(&self, key: &LockKey) -> usize {
         if self.lanes.len() == 1 {
             return 0;

@@ -1,4 +1,4 @@
-//! Notices when a server's eviction settings change under a connection.
+//! Detects changes to a server's eviction settings while a connection is open.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -30,20 +30,20 @@ pub(super) struct Settings {
     policy: UnsafeSettings,
     /// Whether this user may run the commands of [`Op::GroupInBulk`](crate::scripts::Op).
     pub(super) allows_bulk: bool,
-    /// Why they are not fit for new locks.
+    /// The error for new locks, if the settings are unsafe.
     pub(super) refusal: Option<Error>,
-    /// Until when they count, in ns of the local clock.
+    /// When the cached settings expire, in ns of the local clock.
     fresh_until: AtomicU64,
-    /// The latest command that reads them, and when it was sent.
+    /// The latest command that reads the settings, and when it was sent.
     reading: Mutex<Option<(Reading, Timestamp)>>,
 }
 
 type Reading = WeakShared<BoxFuture<'static, Result<Value>>>;
 
-/// What reading the settings again has shown.
+/// The result of rereading the settings.
 pub(super) enum Checked {
     Same,
-    /// They have changed. If there is an error, they are not fit for new locks.
+    /// The settings have changed. The error is set if they are now unsafe for new locks.
     Changed(Option<Error>),
 }
 
@@ -54,7 +54,7 @@ impl Settings {
         allows_bulk: bool,
         now: Timestamp,
     ) -> Self {
-        // What a server does not show is not asked for again.
+        // If the server hides its policy, the settings are never reread.
         let until = if facts.maxmemory_policy.is_some() {
             (now + MAX_SETTINGS_AGE).as_nanos()
         } else {
@@ -79,8 +79,8 @@ impl Settings {
         now.as_nanos() < self.fresh_until.load(Relaxed)
     }
 
-    /// Reads the settings, unless they were fresh at `now`. Callers share a command that is under
-    /// way, if its response will be fresh enough.
+    /// Reads the settings, unless they were fresh at `now`. Callers share a command that is in
+    /// flight, if its response will be fresh enough.
     pub(super) async fn check(&self, connection: &Connection, now: Timestamp) -> Result<Checked> {
         if self.are_fresh(now) {
             return Ok(Checked::Same);

@@ -14,16 +14,16 @@ use crate::{
 pub(super) struct ServerState {
     pub(super) address: Arc<Address>,
     pub(super) process: Arc<Process>,
-    /// The names on this server.
+    /// The Redis keys on this server.
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
-    /// The registration at the server, which tells it which processes may hold leases. `None`
-    /// without quarantine.
+    /// This process's handle to the server's registry. `None` without quarantine.
     pub(super) registration: Option<Arc<Registration>>,
-    /// The server's clock, as all its responses show it.
+    /// The server's clock, as estimated from its responses.
     pub(super) clock: ServerClock,
-    /// Whether records without a time to live were written since the last sweep.
+    /// Whether records without a Redis TTL were written since the last sweep.
     pub(super) wrote_in_bulk: AtomicBool,
-    /// Whether an attempt has found it slow and loading, and no attempt has succeeded since.
+    /// Whether a connection attempt has found the server slow and loading, and none has succeeded
+    /// since.
     pub(super) is_loading: AtomicBool,
 }
 

@@ -1,5 +1,5 @@
-//! Removes what leases leave behind in records without a time to live: those of crashed holders,
-//! and of minimum holds that are over. Such records are pinned, or were written in bulk.
+//! Removes the records of crashed holders and of expired minimum holds, if they have no Redis TTL.
+//! That is the case for records that are pinned or were written in bulk.
 
 use std::{sync::Weak, time::Duration};
 
@@ -14,15 +14,15 @@ const INITIAL_DELAY: Duration = Duration::from_secs(3);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// The delay before the next sweep if this user may not scan.
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(3600);
-/// How many names the server looks at in one step.
+/// The `COUNT` of each `SCAN` call.
 const NAMES_PER_STEP: usize = 1000;
-/// After this many steps in a row that found nothing, a round ends. The next one goes on from
+/// A sweep ends after this many consecutive steps that removed nothing. The next one continues from
 /// there.
 const EMPTY_STEPS: usize = 8;
 /// How many records one script takes.
 const RECORDS_PER_SCRIPT: usize = 128;
 
-/// Sweeps now and then, for as long as the node is in use.
+/// Sweeps periodically, for as long as the node is in use.
 pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     let mut pause = INITIAL_DELAY;
@@ -33,8 +33,8 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
 
         let node = weak.upgrade()?;
         match round(&node, cursor.unwrap_or(0)).await {
-            // Go on from a random cursor. Otherwise processes that live for a short time would
-            // never reach the end of a large database.
+            // Continue from a random cursor. Otherwise short-lived processes would never reach the
+            // end of a large database.
             Ok(next) if next != 0 && cursor.is_none() => {
                 cursor = Some(runtime.entropy().unit().to_bits() & u64::from(u32::MAX));
             }
@@ -49,13 +49,14 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
     }
 }
 
-/// Sweeps from `cursor` on, for as long as that finds something. Returns the next cursor.
+/// Sweeps from `cursor` while it keeps finding stale records. Returns the next cursor.
 async fn round(node: &Node, mut cursor: u64) -> Result<u64> {
     if !(node.connector.take_wrote_in_bulk() || node.first_link().await?.dialect().pinned) {
         return Ok(cursor);
     }
 
-    // The pool would dial a stalled server. This waits for the end of a stall without a handshake.
+    // The pool would open a new connection to a stalled server. This waits out a stall without a
+    // handshake.
     node.first_link().await?.command(&redis::cmd("PING")).await?;
 
     let link = node.pooled_link().await?;

@@ -21,7 +21,7 @@ impl Node {
     }
 }
 
-/// Rings a timer and does what is due, until nothing else uses the node.
+/// Fires a timer repeatedly and runs its duties, until the node is dropped.
 pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
@@ -44,8 +44,8 @@ pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
     }
 }
 
-/// Lets the replicas confirm the primary while the Sentinels don't. The usual heartbeat would come
-/// too seldom, since it waits for the Sentinels first. Ends when nothing else uses the node.
+/// Lets the replicas confirm the primary while the Sentinels don't. The regular heartbeat would be
+/// too infrequent, since it waits for the Sentinels first. Ends when the node is dropped.
 pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {

@@ -1,24 +1,25 @@
-//! Tries whether scripts may run the commands that locks need. Managed services forbid some of
-//! them.
+//! Tests whether scripts may run the commands that locks need. Hosted services forbid some of them.
 
 use leasehold::{Error, ErrorKind, Result};
 use redis::Value;
 
 use crate::{connection::Connection, error, key::Keyspace, reply, scripts::Op};
 
-/// What a server's scripts can do.
+/// The result of testing a server's scripts.
 pub(super) enum Trial {
-    /// `bulk`: they may also read and write many records with one command, and sweep.
+    /// The scripts work. With `bulk`, they may also sweep, and read or write many records in one
+    /// command.
     Passed { bulk: bool },
-    /// The server can't be tried now.
+    /// A transient error prevented the test.
     NotNow,
-    /// Whatever its version says, it lacks the script flags that came with Redis 7.
+    /// The server lacks the script flags of Redis 7, regardless of the version that it reports.
     NoFlags,
     /// Its scripts can't read the epoch id from `INFO`.
     NoInfo,
-    /// It is sharded behind one address, and rejects scripts whose keys are in several slots.
+    /// The server is sharded behind one address, and rejects scripts whose keys are in several
+    /// slots.
     Sharded,
-    /// It rejected the call for another reason, possibly because of the extra keys: an ACL may not
+    /// The server rejected the call for another reason, possibly the extra keys: an ACL may not
     /// cover them, or a proxy may have its own error for them.
     NoExtraKeys,
 }

@@ -37,8 +37,8 @@ use crate::{
 /// within the shortest quarantine.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// How often the majority is asked while a check goes on. The server may be silent because it was
-/// replaced.
+/// How often the majority is queried while a check is pending. The server may be silent because it
+/// was replaced.
 const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 
 /// For how long the heartbeat may fail on a connection before that is replaced. If this does not
@@ -46,13 +46,13 @@ const MAJORITY_INTERVAL: Duration = EPOCH_CHECK_INTERVAL;
 const FAILURE_TOLERANCE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(60);
 
-/// For how long a sign-off is retried.
+/// How long deregistration is retried.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(1_500);
 const SIGN_OFF_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
-    /// again.
+    /// Starts the watching task unless it is running. If it ends with its executor, the next
+    /// operation restarts it.
     pub(super) fn ensure_watched(&self) {
         if self.is_watched.load(Relaxed) || self.is_watched.swap(true, Relaxed) {
             return;
@@ -94,21 +94,21 @@ impl Node {
         self.registration().is_some_and(|registration| registration.is_idle())
     }
 
-    /// Sends a last heartbeat to the present primary.
+    /// Deregisters this process with a last heartbeat to the current primary.
     pub(crate) async fn sign_off(&self) -> Result<()> {
         let now = self.connector.runtime().now();
         let until = self.unreachable_since().unwrap_or(now) + SIGN_OFF_TIMEOUT;
         self.check_until(until).await?;
 
-        // A heartbeat removes only an entry whose end it knows. If the response to an earlier one
-        // was not read, this process has learnt that end only now.
+        // A heartbeat removes an entry only if the process knows its expiry. If an earlier
+        // heartbeat's response was not read, it has learned that expiry only now.
         if self.registration().is_some_and(|registration| registration.has_needless_entry()) {
             self.check_until(until).await?;
         }
         Ok(())
     }
 
-    /// Repeats a check through the short outage of a restart or a planned failover.
+    /// Retries a check through the short outage of a restart or a planned failover.
     async fn check_until(&self, until: Timestamp) -> Result<()> {
         let runtime = self.connector.runtime();
         loop {
@@ -121,8 +121,8 @@ impl Node {
         }
     }
 
-    /// Checks the server once. `ended` is set to notice the end of the connection that was used. A
-    /// report after `due` saves the heartbeat.
+    /// Checks the server once, and sets `ended` to the end signal of the connection that it used.
+    /// The heartbeat is skipped if a report was made after `due`.
     async fn check(&self, due: Option<Timestamp>, ended: &mut Option<Ended>) -> Result<()> {
         let resolver = self.connector.resolver();
         let address = self.connector.address();
@@ -159,7 +159,7 @@ impl Node {
 
     /// Lets a holder notice a new epoch, or a dead connection.
     async fn check_epoch(&self) {
-        // Without a connection, this starts to make one, which begins with a look at the epoch.
+        // Without a connection, this starts a reconnect, which checks the epoch itself.
         let Some(link) = self.try_nth(0) else { return };
         let Some(session) = link.session() else { return };
 
@@ -180,8 +180,9 @@ impl Node {
         }
     }
 
-    /// Looks for a successor while a prompt connection is silent, until that has ended. Those to
-    /// the other nodes of a Cluster may be dead too, and this search then makes new ones.
+    /// Looks for a new primary while a normally fast connection is silent, until the connection
+    /// ends. The connections to the other Cluster nodes may be dead too, and the lookup then
+    /// replaces them.
     async fn search_while_silent(&self, link: &Link) {
         let mut pause = PROBE_DELAY;
         while !link.has_ended() {
@@ -193,8 +194,8 @@ impl Node {
         }
     }
 
-    /// Looks for a successor while the server responds to no knock, and never ends. The connections
-    /// to such a server are kept, so no dial would find its successor.
+    /// Looks for a new primary whenever the server ignores knocks, and never returns. Connections
+    /// to such a server are kept, so no reconnect would discover its successor.
     async fn search_while_hung<T>(&self) -> T {
         let has_silent_server = |link: Link| link.commands().detector().is_server_silent();
         loop {
@@ -231,11 +232,12 @@ struct Failures {
 }
 
 impl Failures {
-    /// Replaces the connections if the heartbeat keeps failing, whatever the server says. A proxy
-    /// may refuse everything on an old connection, and serve a new one.
+    /// Replaces the connections if the heartbeat keeps failing, with any error. A proxy may reject
+    /// everything on an old connection, but serve a new one.
     fn note(&mut self, node: &Node, error: &Error, ended: Option<&Ended>) {
         observe::debug!(%error, "heartbeat failed");
-        // A Cluster that is down needs its nodes for an election, and not for handshakes.
+        // The nodes of a Cluster that is down should spend their time on the election, not on
+        // handshakes.
         if ended.is_none_or(Ended::has_ended) || error.code() == Some("CLUSTERDOWN") {
             self.since = None;
             return;

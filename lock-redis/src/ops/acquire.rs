@@ -1,4 +1,4 @@
-//! One request for a lease. It runs in its caller's future, which holds nothing while it waits.
+//! A single acquire call. It runs in its caller's future, which holds no mutex while it waits.
 
 use std::{pin::pin, sync::Arc};
 
@@ -47,7 +47,7 @@ impl Core {
     }
 
     /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue,
-    /// or renews its place there.
+    /// or renews its queue entry.
     pub(crate) async fn acquire(
         &self,
         args: &Arc<AcquireArgs>,
@@ -69,7 +69,7 @@ impl Core {
             self.refusal_log
                 .answered(request.key(), answered.as_ref().map(|answer| &answer.acquired));
 
-            // Unless the effect is unknown, no copy of the request can reach the server later.
+            // Unless the effect is unknown, this attempt can't reach the server later.
             if !answered.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
                 in_flight.answered();
             }
@@ -78,7 +78,8 @@ impl Core {
 
         let called = asking.await?;
 
-        // An earlier copy may have been granted. During a quarantine that can't be known.
+        // An earlier attempt may have been granted, which the server can't confirm during a
+        // quarantine.
         if called.repeated && is_closed(&called.answer.acquired) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
@@ -86,7 +87,7 @@ impl Core {
         Ok(called)
     }
 
-    /// Sends the request once on this connection, and has recovery judge the response.
+    /// Sends the request once on this connection, and lets recovery validate the response.
     async fn acquire_on(
         &self,
         link: &Link,
@@ -98,7 +99,7 @@ impl Core {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
 
-            // This block lets the request and the response share their room in the future.
+            // This scope lets the request and the response share memory in the future.
             let AcquireResult { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
@@ -140,7 +141,7 @@ impl Core {
     }
 }
 
-/// Whether the quarantine has refused an acquire.
+/// Whether the quarantine has rejected an acquire.
 fn is_closed(reply: &AcquireReply) -> bool {
     matches!(reply, AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine)
 }

@@ -14,8 +14,8 @@ const RETRY_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(20), Dura
 /// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since
 /// it is called from `Drop`: it only queues the release, and a task does the rest.
 pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
-    // Without an executor nothing is sent. The place in the queue then ends after `ticket_ttl`, and
-    // a lease after its ttl.
+    // Without an executor, nothing is sent. The queue entry then expires after `ticket_ttl`, and a
+    // lease after its TTL.
     if core.runtime.can_spawn() {
         let own = Arc::clone(core);
         let mut leaving = Box::pin(async move { until_left(&own, &key, id, ttl).await });
@@ -25,8 +25,7 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
     }
 }
 
-/// Tries until the server has responded, or until the place in the queue and the lease have ended
-/// by themselves.
+/// Retries until the server responds, or until the queue entry and the lease must have expired.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
     let mut pauses = RETRY_BACKOFF.delays(core.runtime.entropy());
@@ -40,8 +39,8 @@ async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     }
 }
 
-/// Removes this process from each server's registry, unless it still holds something there. After a
-/// restart, nobody has to wait for it then. `None` if no registry has it.
+/// Removes this process from each server's registry, unless it still holds a lease there, so that a
+/// restarted server does not wait for it. `None` if it is not registered anywhere.
 pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
     // After a fork, the entries are the parent's.
     core.runtime.ready().ok()?;

@@ -17,21 +17,21 @@ use crate::{
     topology::Nodes,
 };
 
-/// What all parts of a backend share.
+/// The state that all parts of a backend share.
 pub(crate) struct Core {
     /// The servers, with the connections to them.
     pub(crate) nodes: Opaque<Nodes>,
     /// The leases of this process.
     pub(crate) process: Arc<Process>,
-    /// The names of keys on the server.
+    /// Maps lock keys to Redis keys.
     pub(crate) keyspace: Keyspace,
     pub(crate) sent_ids: SentIds,
     pub(crate) runtime: Runtime,
-    /// Logs refusals that a person has to fix.
+    /// Logs rejections that need an operator.
     pub(crate) refusal_log: RefusalLog,
-    /// The longest ttl that a lease can have, if there is a limit.
+    /// The longest TTL that a lease can have, if there is a limit.
     pub(crate) max_ttl: Option<Duration>,
-    /// How long a waiter keeps its place in the queue without asking again.
+    /// How long a queue entry lasts unless the waiter renews it.
     pub(crate) ticket_ttl: Duration,
     /// How long a single call waits for a response.
     pub(crate) response_timeout: Duration,
@@ -52,7 +52,8 @@ impl Core {
         let record = &[self.keyspace.record(key)];
         let kept = &permits.map(|permits| permits.to_string()).unwrap_or_default();
 
-        // Narrow the lease in the table first: once the call is sent, others may get the rest.
+        // Narrow the lease in the table first, because others may get the freed permits as soon as
+        // the call is sent.
         let undo = self.process.narrow(id, permits);
         let intent = if permits.is_none() { Intent::Share(id) } else { Intent::Change };
 
@@ -101,7 +102,7 @@ impl Core {
         let record = &[self.keyspace.record(key)];
         let channel = &self.keyspace.revocations();
 
-        // This is sent only once: a second copy would take the key from the next holder.
+        // This is never retried, since a duplicate would revoke the next holder's lease.
         let revoking = self.nodes.call(key, &record[0], Resend::Never, |link| async move {
             let link = &link;
             link.perform(Intent::Revoke, |epoch| async move {
@@ -119,7 +120,7 @@ impl Core {
         Ok(revoking.await?.answer.0)
     }
 
-    /// Refuses a ttl above `max_ttl`.
+    /// Rejects a TTL above `max_ttl`.
     pub(crate) fn check_ttl(&self, ttl: Ttl) -> Result<()> {
         match self.max_ttl {
             Some(most) if ttl.get() > most => {

@@ -23,7 +23,7 @@ pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) ->
     Ok(extension)
 }
 
-/// One call of `resume.lua`. To the registration it is a grant like any other.
+/// One call of `resume.lua`. Recovery treats its result like any other grant.
 pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resume> {
     let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
     let no_ticket = None;

@@ -1,4 +1,4 @@
-//! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once.
+//! Lists the keys in use. `SCAN` finds their records, and `summary.lua` reads them in batches.
 //! `inspect.lua` reads those that have shared leases or waiters.
 
 use std::{
@@ -18,11 +18,11 @@ use super::{
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 
-/// The most `SCAN` calls for one page. If few keys have the prefix, pages are empty instead of
-/// slow.
+/// The maximum number of `SCAN` calls per page. If few keys have the prefix, pages are empty
+/// instead of slow.
 const MAX_SCANS_PER_PAGE: usize = 32;
-/// A page begins no further step after this time. So far from the server, it still has time to read
-/// its keys within the default `op_timeout`.
+/// A page starts no further `SCAN` after this time, which leaves time to read its keys from a
+/// distant server within the default `op_timeout`.
 const SCAN_TIME: Duration = Duration::from_millis(400);
 /// The smallest `COUNT` of a `SCAN` call.
 const MIN_SCAN_COUNT: usize = 100;
@@ -31,9 +31,9 @@ const SUMMARY_BATCH_SIZE: usize = 256;
 /// How many calls of `inspect.lua` run at the same time.
 const INSPECT_CONCURRENCY: usize = 64;
 
-/// Returns one page. Its cursor consists of the server's own cursor and the id of the server's
-/// process. A restarted server has its names in another order, so the listing begins again. In a
-/// Cluster, the servers are listed one after the other, ordered by these ids.
+/// Returns one page. Its cursor consists of the `SCAN` cursor and the id of the server's process. A
+/// restarted server scans in a different order, so the listing then starts over. In a Cluster, the
+/// servers are listed one by one, ordered by these ids.
 pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
     let scan_end = core.runtime.now() + SCAN_TIME;
     let (mut cursor, of) = match request.cursor() {
@@ -102,15 +102,15 @@ async fn page(
     }
 
     if found.is_empty() {
-        // A replica serves `SCAN` too, perhaps from old data. But it refuses this script, so an
+        // A replica serves `SCAN` too, perhaps from old data. But it rejects this script, so an
         // empty page is certainly from a primary.
         link.run(Op::Inspect, &[link.keyspace().probe()], &[]).await?;
     }
     Ok((read(core, link, found).await?, cursor))
 }
 
-/// Reads a cursor: the server's own one, and the process that it belongs to. Cursors of older
-/// versions have no process.
+/// Parses a cursor into the `SCAN` cursor and the server's process id, which cursors of older
+/// versions lack.
 fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
     match cursor.as_str().split_once('-') {
         Some((place, process)) => Some((place.parse().ok()?, Some(process))),
@@ -118,8 +118,7 @@ fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
     }
 }
 
-/// The id of the server's process: the first digits of its `run_id`. After a restart it is another
-/// one.
+/// The id of the server's process: the first digits of its `run_id`, which a restart changes.
 async fn process(link: &Link) -> Result<String> {
     let answer = link.command(redis::cmd("INFO").arg("server")).await?;
     let info = reply::text(&answer).unwrap_or_default();
@@ -128,7 +127,7 @@ async fn process(link: &Link) -> Result<String> {
     Ok(id.unwrap_or("0").to_owned())
 }
 
-/// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of
+/// Reads these keys, and omits those without holders or waiters. Most keys need no call of
 /// `inspect.lua`.
 async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<ListedKey>> {
     let mut keys = keys.into_iter().peekable();
@@ -137,8 +136,8 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
         let some: Vec<_> = keys.by_ref().take(SUMMARY_BATCH_SIZE).collect();
         let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
         let looked = match look(link, &records).await {
-            // The script declares the name of a single key. The server refuses it if the key has
-            // moved.
+            // A call with a single record declares it, so the server rejects the call if its slot
+            // has moved.
             Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
             looked => looked?,
         };
@@ -169,8 +168,7 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
                     listed.push(ListedKey { key, state });
                 }
                 Ok(_unused) => {}
-                // The value of another program has a name like a lock's. It must not make the
-                // listing fail.
+                // Another program's key can look like a lock record, and must not fail the listing.
                 Err(error) if error.kind() == ErrorKind::Foreign => {
                     observe::debug!(%key, "a value at a lock's place is not Leasehold's");
                 }

@@ -1,4 +1,4 @@
-//! The operations of a backend, each as calls of scripts on the server that has its key.
+//! The backend's operations, implemented as script calls on the server that owns the key.
 
 mod acquire;
 mod batch;

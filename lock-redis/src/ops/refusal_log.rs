@@ -1,4 +1,4 @@
-//! Logs refusals that a person has to fix: each once, not for every lock. If a refusal concerned
+//! Logs rejections that need an operator, once per cause rather than per lock. If a cause affected
 //! all locks, its end is logged too.
 
 use std::{
@@ -12,8 +12,7 @@ use leasehold::{
 
 use crate::reply::AcquireReply;
 
-/// Codes of refusals that are not logged here. They end by themselves, or are logged where the
-/// connection is made again.
+/// Error codes that are not logged here, because they are transient or are logged on reconnecting.
 const PASSING: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
 
 /// The time without a rejection after which the condition counts as resolved. A server that is
@@ -27,15 +26,15 @@ const LOG_SUPPRESSION_TIME: Duration = Duration::from_secs(3600);
 /// How far a token may be ahead of the server's clock before that is logged.
 const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
 
-/// Logs the refusals of one server.
+/// Logs the rejections of one server.
 pub(crate) struct RefusalLog {
     server: String,
     runtime: Runtime,
-    /// Whether one of the `known` refusals concerns all locks, so that a grant may end it.
+    /// Whether one of the `known` rejections concerns all locks, so that a grant may end it.
     lasting: AtomicBool,
     /// Whether tokens far ahead of the clock were logged.
     tokens_ahead: AtomicBool,
-    /// The refusals that were logged and are not over.
+    /// The rejections that were logged and are not over.
     known: Mutex<Vec<Refusal>>,
 }
 
@@ -56,8 +55,8 @@ impl RefusalLog {
         }
     }
 
-    /// Logs once that a token is far ahead of the server's clock, which showed `now`. The floor
-    /// passes that on to all keys, and fenced stores refuse such tokens.
+    /// Logs once that a token is far ahead of the server's time `now`. The token floor spreads that
+    /// lead to all keys, and fenced stores reject such tokens.
     pub(crate) fn check_token(&self, token: FencingToken, now: u64) {
         let by = Duration::from_micros(token.get().saturating_sub(now));
         if by > MAX_TOKEN_LEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
@@ -78,8 +77,7 @@ impl RefusalLog {
         }
     }
 
-    /// Takes note of a refusal, and logs it if it is new. That somebody else holds the lock is no
-    /// refusal.
+    /// Records a rejection, and logs it if it is new. Contention does not count as a rejection.
     pub(crate) fn refused(&self, key: &LockKey, error: &Error) {
         let kind = error.kind();
         let code = error.code();
@@ -103,8 +101,8 @@ impl RefusalLog {
         observe::warn!(server = self.server, %key, %error, "locks are refused");
     }
 
-    /// Takes note of a grant. It may end refusals that concerned all locks. Those of single locks
-    /// stay known, since the grant may be for another key.
+    /// Records a grant, which may resolve rejections that affected all locks. Rejections of single
+    /// locks remain, since the grant may be for another key.
     fn granted(&self) {
         if !self.lasting.load(Ordering::Relaxed) {
             return;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Core {
-    /// Releases one key of a lease, and says whether the lease was still held.
+    /// Releases one key of a lease, and returns whether the lease was still held.
     pub(crate) async fn release(
         &self,
         key: &LockKey,
@@ -49,7 +49,7 @@ impl Core {
         }
         let Response { answer, repeated } = released?;
 
-        // An earlier copy of this release, which had no response, may have ended the lease.
+        // An earlier attempt of this release, which got no response, may have ended the lease.
         let sent_before =
             self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;
         Ok(match answer.reply {
@@ -65,7 +65,7 @@ impl Core {
         })
     }
 
-    /// Writes the manifest of this process at the server of a record.
+    /// Publishes this process's manifest on the server that owns `record`.
     pub(super) fn update_manifest(&self, record: &str) -> BoxFuture<'_, ()> {
         let node = self.nodes.of(record);
         Box::pin(self.runtime.run(async move {

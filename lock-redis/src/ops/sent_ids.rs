@@ -14,9 +14,9 @@ use leasehold::{__internal::Mutex, LeaseId, Runtime, Timestamp, backend::Acquire
 
 use crate::args::{AcquireArgs, ReleaseKind};
 
-/// The ids of acquires and releases that had no response, also because their caller dropped them,
-/// and of leases with a minimum hold. If an id is released whose acquire had no response, the
-/// server keeps a tombstone of the id. With that it refuses the acquire if it arrives later.
+/// The ids of acquires and releases that got no response or were cancelled, and of leases with a
+/// minimum hold. Releasing an id whose acquire got no response leaves a tombstone, with which the
+/// server rejects that acquire if it arrives later.
 #[derive(Debug)]
 pub(crate) struct SentIds {
     ids: Mutex<Ids>,
@@ -57,13 +57,13 @@ impl SentIds {
         OpenCall { sent_ids: self, args: Some(args) }
     }
 
-    /// Whether no server has ever learnt of this id, or will.
+    /// Whether this id was never sent to a server, and never will be.
     pub(crate) fn is_withdrawn(&self, id: LeaseId) -> bool {
         self.count.load(Ordering::Acquire) > 0 && self.ids.lock().withdrawals.contains_key(&id)
     }
 
-    /// Remembers a call without a response. If its id is for one acquisition, and no earlier call
-    /// has lacked its response, only this one can have reached a server.
+    /// Records a call that got no response. If its id is single-use and all earlier calls got a
+    /// response, the request is withdrawn instead, unless it was already sent.
     fn give_up(&self, args: &AcquireArgs) {
         let id = args.request.id();
         let now = self.runtime.now();
@@ -80,8 +80,8 @@ impl SentIds {
         self.update_count(&ids);
     }
 
-    /// Call this when the caller is about to receive the lease for `request`. From then on, a
-    /// release is a holder's: it keeps the minimum hold, and says whether the lease was lost.
+    /// Call this just before the caller receives the lease for `request`. From then on, a release
+    /// keeps the minimum hold, and reports whether the lease was lost.
     pub(crate) fn remember_delivery(&self, request: &AcquireRequest) {
         if request.min_hold().is_none() && self.count.load(Ordering::Acquire) == 0 {
             return;
@@ -138,7 +138,7 @@ impl SentIds {
         );
     }
 
-    /// Locks the ids. Now and then it first removes those that are outdated.
+    /// Locks the ids, and periodically removes the expired ones.
     fn ids(&self, now: Timestamp) -> MutexGuard<'_, Ids> {
         let mut ids = self.ids.lock();
         if now >= ids.next_sweep {
@@ -161,7 +161,7 @@ pub(crate) struct OpenCall<'a> {
 }
 
 impl OpenCall<'_> {
-    /// The server has responded, so no copy of this call can arrive later.
+    /// Records that the server has responded, so that this call can't arrive later.
     pub(crate) fn answered(mut self) {
         self.args = None;
     }

@@ -32,7 +32,7 @@ fn read_totals(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
     read(answer).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(answer))
 }
 
-/// What a record says of its key.
+/// The exclusive lease and the counts in a key's record.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
     exclusive: Option<LeaseInfo>,

@@ -11,7 +11,7 @@ use crate::{
     scripts::{Op, constants},
 };
 
-/// The greatest number that the scripts count exactly. As a time in µs, it is in the year 2255.
+/// The largest integer that Lua represents exactly. As a time in µs, it is in the year 2255.
 const GREATEST_TOKEN: u64 = (1 << 53) - 1;
 
 pub(crate) async fn raise(

@@ -26,7 +26,7 @@ const DENIED_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The events that free a key.
 const FREES: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"rename_from"];
 
-/// The channels of the keys that somebody waits for.
+/// The channels of the keys that have waiters.
 type Watched = HashMap<String, WatchedKey>;
 
 /// The notification for a key, and the number of its waiters.
@@ -141,7 +141,7 @@ async fn listen_once(
     };
     let (connection, mut messages, _moved) = subscribed?;
 
-    // Earlier events were missed, so the waiters try now.
+    // Events before the subscription were missed, so the waiters retry now.
     notify_waiters(watched, &first);
 
     loop {

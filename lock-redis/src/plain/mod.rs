@@ -30,7 +30,7 @@ use crate::{
 };
 use listener::{KeyspaceListener, Watch};
 
-/// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
+/// Keys on the server expire at whole milliseconds, and a TTL is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
 
 /// A backend whose locks are compatible with redis-py, redlock, redsync and rslock.
@@ -126,7 +126,7 @@ impl PlainRedis {
     }
 }
 
-/// Refuses a request that plain keys can't serve.
+/// Rejects a request that plain keys can't serve.
 fn fits(request: &AcquireRequest) -> Result<()> {
     let lacks = if request.keys().len() > 1 {
         "several keys in one request: take them one after the other, in the same order everywhere"
@@ -159,7 +159,8 @@ impl LockBackend for PlainRedis {
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         let has_tried = AtomicBool::new(false);
         let watch = OnceLock::new();
-        // A free key needs no notification, so only the second try subscribes. It follows at once.
+        // A free key needs no notification, so only the second attempt subscribes. It follows
+        // immediately.
         let freed = || {
             let subscribe = || watch.get_or_init(|| self.freed.watch(request.key(), &self.redis));
             let watch = has_tried.swap(true, Ordering::Relaxed).then(subscribe);

@@ -1,4 +1,4 @@
-//! Asks a server for the facts by which it is judged.
+//! Collects the facts about a server that the preflight checks.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
     })
 }
 
-/// How far the server's clock is from ours. Time that the network may have taken does not count.
+/// The offset of the server's clock from ours, minus what network latency could explain.
 async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<Offset> {
     let sent = runtime.now();
     let before = wall_clock();

@@ -38,14 +38,13 @@ const NEEDED: &[&[&str]] = &[
     &["unsubscribe", "c"],
 ];
 
-/// The command by which scripts pass over waiters that are gone, even while another client listens
-/// to a pattern of channels.
+/// The command with which scripts detect dead waiters, even while another client uses `PSUBSCRIBE`.
 const COUNTING: &[&[&str]] = &[&["pubsub", "numsub", "c"]];
 
 /// The commands that only administration needs.
 const ADMINISTRATION: &[&[&str]] = &[&["scan", "0"]];
 
-/// The same on a server where records in use have no time to live.
+/// Replaces [`ADMINISTRATION`] on a server whose records in use have no Redis TTL.
 const PINNED: &[&[&str]] = &[&["scan", "0"], &["persist", "k"]];
 
 /// The server's replies to the queued commands.
@@ -53,12 +52,12 @@ const PINNED: &[&[&str]] = &[&["scan", "0"], &["persist", "k"]];
 struct Replies {
     /// The commands that are not allowed, and what each of them lacks.
     lacks: Vec<(&'static str, MissingPermission)>,
-    /// Problems besides permissions, or that prevent the check.
+    /// Other findings, such as errors that prevented the check.
     others: Vec<Finding>,
 }
 
-/// Checks all commands. Nobody else may use the connection, and the caller must close it
-/// afterwards, which discards the transaction.
+/// Checks all commands. The caller must have exclusive use of the connection, and close it
+/// afterwards to discard the transaction.
 pub(super) async fn check(
     connection: &Connection,
     keyspace: &Keyspace,
@@ -106,7 +105,7 @@ fn unclear(reason: String, remedy: &str) -> Finding {
     Finding { check: Check::Permissions, severity: Severity::Warn, reason, remedy }
 }
 
-/// Queues these commands, and collects what the server refuses.
+/// Queues these commands, and collects what the server rejects.
 async fn ask(
     connection: &Connection,
     keyspace: &Keyspace,
@@ -139,8 +138,8 @@ async fn ask(
     Ok(answers)
 }
 
-/// The ACL rules that allow what is missing, and no more. With a pattern beside `~*` or `&*`, the
-/// server would refuse all rules.
+/// The minimal ACL rules that grant the missing permissions. The server would reject the whole
+/// command if it added a pattern to a user with `~*` or `&*`.
 fn rules(lacks: &[(&'static str, MissingPermission)], prefix: &str) -> Vec<String> {
     let mut rules = Vec::new();
     for (name, lack) in lacks {

@@ -5,7 +5,7 @@ use crate::fitness::{Finding, Offset};
 /// The preflight's results for one server.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerReport {
-    /// Its address.
+    /// The server's address.
     pub(super) server: String,
     /// The `run_id` of its process, if it is known.
     pub(super) process: Option<String>,

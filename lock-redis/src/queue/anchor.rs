@@ -6,9 +6,8 @@ use leasehold::{Timestamp, backend::ServerClock};
 
 use super::push::Granted;
 
-/// The same moment on two clocks, as far as is known: the server's clock showed `server` when it
-/// responded to a call that was sent at the local instant `sent`. So `sent` is certainly not after
-/// that moment.
+/// Relates the two clocks. The server's clock showed `server` when it executed a call that was sent
+/// at the local instant `sent`, so `sent` is not later than that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Anchor {
     pub(crate) sent: Timestamp,

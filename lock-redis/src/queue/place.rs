@@ -25,12 +25,12 @@ const MAX_GRANT_MESSAGE_AGE: Duration = Duration::from_millis(100);
 /// The response to one request for the key.
 pub(super) enum Response {
     Granted(Grant),
-    /// With the instant at which to ask again.
+    /// The key was not granted. The timestamp is when to poll again.
     NotYet(Standing, Timestamp),
 }
 
-/// A waiter, and its place in the queue if it has one yet. If this is dropped before its caller has
-/// the outcome, the id is released in the background.
+/// A waiter, with its queue entry if it has one. If this is dropped before the caller has the
+/// outcome, the id is released in the background.
 pub(super) struct Place {
     pub(super) queue: Arc<Queue>,
     pub(super) args: Arc<AcquireArgs>,
@@ -40,10 +40,10 @@ pub(super) struct Place {
     /// Converts the server's time of a grant to local time. `None` before the first response from
     /// the queue.
     anchor: Option<Anchor>,
-    /// Whether the waiter may join the queue: its process has been listening.
+    /// Whether the waiter may join the queue, because its process has subscribed.
     may_join: bool,
-    /// Whether the id must be released if the wait ends now: the server may have a place or a lease
-    /// for it.
+    /// Whether the id must be released if the wait ends now, because the server may have a queue
+    /// entry or a lease for it.
     needs_release: bool,
     /// Whether the server has responded to this waiter.
     answered: bool,
@@ -69,12 +69,11 @@ impl Place {
         }
     }
 
-    /// The ticket for the place in the queue, which ends no later than the deadline.
+    /// The ticket for the waiter's queue entry, which expires by the deadline.
     ///
-    /// Until the subscription is confirmed, the waiter only tries. In the queue it could be passed
-    /// over, since only a process that listens is granted a key there. A Redis user without the
-    /// permission to subscribe gets locks only in this way. A request whose deadline has passed
-    /// only tries too.
+    /// Until the subscription is confirmed, the waiter polls without queueing, because the server
+    /// skips queued waiters whose process is not subscribed. A Redis user without permission to
+    /// subscribe always polls. A request whose deadline has passed does not queue either.
     fn ticket(&mut self, line_until: Option<Timestamp>) -> Option<Ticket> {
         let core = &self.queue.core;
         let channel = &self.queue.core.process.channel;
@@ -86,7 +85,7 @@ impl Place {
         self.may_join.then(|| Ticket { ttl, until, channel: Arc::clone(channel), line_until })
     }
 
-    /// Asks once. `line_until`: see [`Ticket`].
+    /// Sends one acquire. See [`Ticket`] for `line_until`.
     pub(super) async fn ask(
         &mut self,
         class: Priority,
@@ -99,7 +98,7 @@ impl Place {
         let called = called.map_err(|error| self.failed(error))?;
 
         self.answered = true;
-        // A copy of the request that had no response may have joined the queue.
+        // An earlier attempt that got no response may have joined the queue.
         self.maybe_queued |= called.repeated;
 
         let AcquireResponse { sent, epoch, acquired } = called.answer;
@@ -115,12 +114,11 @@ impl Place {
                 self.anchor = Some(Anchor { sent, server: now, epoch_id: epoch.id().to_owned() });
                 (held, ahead, if is_new { Standing::NewPlace } else { Standing::SamePlace })
             }
-            // The call had no ticket, or came during the quarantine, when nobody can join the
-            // queue.
+            // The call had no ticket, or arrived during the quarantine, when the queue is closed.
             AcquireReply::Held { held, .. } => (held, 0, Standing::NoPlace),
         };
 
-        // If the key has moved, the waiter's place has moved too.
+        // If the key's slot has migrated, so has the waiter's queue entry.
         self.node = self.queue.core.nodes.of(self.args.record());
         let ask_again = self.queue.core.runtime.now() + self.pause(&held, ahead);
         Ok(Response::NotYet(standing(*held), ask_again))
@@ -128,19 +126,19 @@ impl Place {
 
     /// Records whether a failed call leaves an id to release, and returns the error for the caller.
     fn failed(&mut self, error: Error) -> Error {
-        // An unknown effect stays with its request, whatever later calls say.
+        // Once a call's effect is unknown, so is the request's, whatever later calls return.
         self.maybe_queued |= error.effect() == Effect::Unknown;
         let server_may_know_id = self.maybe_queued || self.answered;
         // After `IdReused`, the id may belong to another acquisition, which must not be released
         // here.
         self.needs_release = server_may_know_id && error.kind() != ErrorKind::IdReused;
-        // Even if this call did nothing, an earlier one may have joined the queue, and that place
-        // may still be granted the key.
+        // Even if this call had no effect, an earlier one may have queued the waiter, which may
+        // still be granted the key.
         if self.maybe_queued { error.with_effect(Effect::Unknown) } else { error }
     }
 
-    /// How long to wait before asking again: a third of the ticket's time, with jitter, or less if
-    /// a lease ends sooner.
+    /// The delay before the next poll: a third of the ticket's TTL with jitter, or less if a lease
+    /// expires sooner.
     fn pause(&self, held: &Held, ahead: u64) -> Duration {
         let third = self.queue.core.ticket_ttl / 3;
         let jitter = self.queue.core.runtime.entropy().unit() * 0.2;
@@ -152,9 +150,9 @@ impl Place {
         ends.map_or(longest, |end| end.min(longest))
     }
 
-    /// The lease that a message announced, with the instant from which it counts. `None` if that
-    /// instant is unknown, or less than half of the lease is left. Then the waiter asks again,
-    /// which also renews the lease.
+    /// Accepts the grant in a pub/sub message. Returns `None` if the lease's local start time is
+    /// unknown, or less than half of it is left. The waiter then polls, which also renews the
+    /// lease.
     pub(super) fn accept(&self, message: &Granted, received: Timestamp) -> Option<Grant> {
         let now = self.queue.core.runtime.now();
         let since = self.anchor.as_ref()?.since(message, received)?;
@@ -183,8 +181,8 @@ impl Place {
         }
     }
 
-    /// Ends the wait at the deadline: after this the waiter has no place and no lease. Returns the
-    /// `last` response of its line.
+    /// Ends the wait at its deadline, and removes the waiter's queue entry or lease. Returns
+    /// `last`, the latest response to its line.
     pub(super) async fn leave(&mut self, last: Result<Held>) -> Result<Held> {
         if !self.needs_release {
             return last;
@@ -213,7 +211,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let request = &self.args.request;
         let Queue { core, waiters, .. } = &*self.queue;
-        // After a fork, the place and the id belong to the parent process.
+        // After a fork, the queue entry and the id belong to the parent process.
         if core.runtime.ready().is_err() {
             return;
         }

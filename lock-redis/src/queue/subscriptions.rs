@@ -1,4 +1,4 @@
-//! What the waiters of a backend share: their subscriptions, their messages and their lines.
+//! The state that a backend's waiters share: subscriptions, mailboxes and lines.
 
 use std::sync::{Arc, Weak};
 
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{node::Node, ops::Core};
 
-/// What the waiters of a backend share.
+/// The state that a backend's waiters share.
 pub(crate) struct Queue {
     pub(crate) core: Arc<Core>,
     pub(super) waiters: Arc<Waiters>,

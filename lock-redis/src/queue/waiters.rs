@@ -12,8 +12,8 @@ use leasehold::{__internal::Mutex, LeaseId, Timestamp};
 
 use super::push::Granted;
 
-/// How long a grant is remembered after its waiter has taken it. A duplicate of its message must
-/// not count as a grant that nobody waits for.
+/// How long an accepted grant is remembered, so that a duplicate of its message is not mistaken for
+/// a grant without a waiter.
 pub(super) const GRANT_DEDUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The waiters of this process by id, and the latest grants that were taken.
@@ -36,19 +36,19 @@ struct Mailbox {
     waker: Option<Waker>,
 }
 
-/// What a waiter is woken for.
+/// The reason for waking a waiter.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// With the instant at which it was received.
+    /// A grant, with the time at which its message was received.
     Granted(Box<(Granted, Timestamp)>),
-    /// The server has called the waiter, as for an offer.
+    /// The server asks the waiter to poll, for example to accept an offer.
     Called,
     /// Messages may have been lost.
     Missed,
 }
 
 impl Mailbox {
-    /// Stores a message unless a more important one is unread, and returns whom to wake.
+    /// Stores a message unless a more important one is unread, and returns the waiter's waker.
     fn put(&mut self, message: Message) -> Option<Waker> {
         let keeps = matches!(
             (&self.message, &message),
@@ -87,7 +87,8 @@ impl Waiters {
         state.granted.insert(id, now + GRANT_DEDUP_WINDOW);
     }
 
-    /// Delivers a message. False if no waiter here wants it, and none has taken a grant of this id.
+    /// Delivers a message. Returns false if this id has neither a waiter nor a recently accepted
+    /// grant.
     pub(crate) fn deliver(&self, id: LeaseId, message: Message) -> bool {
         let mut state = self.0.lock();
         let Some(mailbox) = state.waiting.get_mut(&id) else {
@@ -100,7 +101,7 @@ impl Waiters {
         true
     }
 
-    /// Makes all waiters ask again, in the order in which they came.
+    /// Makes all waiters poll, in their order of arrival.
     pub(crate) fn ask_all_again(&self) {
         let mut state = self.0.lock();
         let all = state.waiting.values_mut();

@@ -1,4 +1,4 @@
-//! The trait for asking those who decide a failover: the Sentinels, or a Cluster's primaries.
+//! The trait for querying the voters of a failover: the Sentinels, or a Cluster's primaries.
 
 use std::fmt;
 
@@ -8,20 +8,21 @@ use redis::ConnectionAddr;
 use super::server::{Confirmation, Setup};
 use crate::connection::Address;
 
-/// The defaults suit a plain address, behind which nobody can be asked.
+/// The voters of a failover. The default methods suit a single address, which has none.
 #[async_trait]
 pub(crate) trait Majority: Send + Sync {
     fn setup(&self) -> Setup {
         Setup::Address
     }
 
-    /// Asks whether most of them still name this primary. If they name another one, `address` is
+    /// Asks whether most voters still name this primary. If they name another one, `address` is
     /// updated.
     async fn confirm(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Confirmation> {
         None
     }
 
-    /// Whether they can elect a successor that does not wait until a confirmation has run out.
+    /// Whether the voters can elect a successor that does not wait for earlier confirmations to
+    /// expire.
     fn has_short_window(&self) -> bool {
         false
     }
@@ -32,13 +33,13 @@ pub(crate) trait Majority: Send + Sync {
         true
     }
 
-    /// How many replicas they know, if they keep count. Fewer can't confirm a primary: another
-    /// one may have taken over.
+    /// The number of replicas that the voters know, if they track it. Fewer replicas can't confirm
+    /// a primary, since the missing one may have taken over.
     fn replicas(&self) -> usize {
         0
     }
 
-    /// A number that grows with each failover, if they have one.
+    /// A number that increases with each failover, if the voters have one.
     fn failover(&self) -> Option<u64> {
         None
     }

@@ -1,4 +1,4 @@
-//! The state of recovery in this process, behind its one mutex, and who is notified of a loss.
+//! This process's recovery state behind its single mutex, and the listeners for lost leases.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -32,9 +32,9 @@ use crate::{
 /// How many revocations are remembered at most, since their messages may never arrive.
 const MAX_ANNOUNCEMENTS: usize = 4096;
 
-/// What the registrations of a backend share. Without quarantine no lease is recorded here.
+/// The state that a backend's registrations share. Without quarantine, no lease is recorded here.
 pub(crate) struct Process {
-    /// The channel on which it listens, the same at each server.
+    /// The process's pub/sub channel, which is the same on every server.
     pub(crate) channel: Arc<str>,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
@@ -43,19 +43,19 @@ pub(crate) struct Process {
     /// Wakes the timers when a lease has changed.
     changed: watch::Sender<()>,
     simulator: Option<Arc<dyn Machine>>,
-    /// What [`is_watched`](Self::is_watched) says, for each operation to read without the mutex.
+    /// A copy of [`is_watched`](Self::is_watched) that operations can read without the mutex.
     has_locker: AtomicBool,
 }
 
 #[derive(Default)]
 pub(super) struct ProcessState {
     pub(super) leases: Leases,
-    /// In the order of their numbers.
+    /// Sorted by registration number.
     servers: Vec<ServerSlot>,
-    /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
+    /// Whether a timer waits for the next change of a lease. This saves most changes a wakeup.
     pub(super) awaits_change: bool,
     has_listener: bool,
-    /// Whether it has voted in a quorum, which passes on no notifications.
+    /// Whether this backend has voted in a quorum, which does not forward notifications.
     pub(super) has_voted: bool,
     /// Revoked leases whose holders were notified before the message arrived.
     announced: HashSet<LeaseId>,
@@ -89,7 +89,7 @@ impl ProcessState {
         number
     }
 
-    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    /// Whether holders are notified when their leases are given up as unconfirmed.
     pub(super) const fn notifies_holders(&self) -> bool {
         self.has_listener && !self.has_voted
     }
@@ -102,7 +102,8 @@ impl ProcessState {
     }
 }
 
-/// Until when the grants of the latest server of a shard have counted. `None` if none is known.
+/// The time up to which the grants of a shard's latest server are confirmed. `None` if it has no
+/// known server.
 fn counted(servers: &[ServerSlot], shard: usize) -> Option<Timestamp> {
     let latest = servers.iter().rfind(|known| known.server.settings.shard == shard)?;
     Some(latest.server.counted_until().unwrap_or(Timestamp::MAX))
@@ -135,7 +136,7 @@ impl Process {
         })
     }
 
-    /// The only way to the state. `work` must not wait, log or call a listener.
+    /// Runs `work` under the state's mutex. `work` must not wait, log or call a listener.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut ProcessState) -> T) -> T {
         let mut state = self.state.lock();
         let result = work(&mut state);
@@ -158,7 +159,8 @@ impl Process {
         broken.into_iter().for_each(|invariant| simulator.report_broken(invariant));
     }
 
-    /// Is notified of the next change of a lease, once [`ProcessState::awaits_change`] is set.
+    /// Returns a receiver for the next change of a lease, which fires only if
+    /// [`ProcessState::awaits_change`] is set.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
@@ -174,22 +176,22 @@ impl Process {
         self.has_locker.load(Ordering::Relaxed)
     }
 
-    /// Whether it has ever had a listener. The mutex orders this with [`watch`](Self::watch), so
-    /// that of a first connection and a first locker, at least one sees the other.
+    /// Whether a listener was ever added. The mutex orders this with [`watch`](Self::watch), so
+    /// that if the first connection races with the first locker, at least one sees the other.
     pub(crate) fn is_watched(&self) -> bool {
         self.with(|state| state.has_listener)
     }
 
-    /// Adds a waiter for a lease with this ttl. Until the returned value is dropped, this process
+    /// Adds a waiter for a lease with this TTL. Until the returned value is dropped, this process
     /// counts as a holder.
     pub(crate) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
         self.with(|state| state.leases.add_waiter(ttl));
         Waiting(self)
     }
 
-    /// Takes note that a lease will be downgraded, or keep only so many permits. From now on others
-    /// may get the rest, so the lease must not be reclaimed with more. Returns what undoes that, in
-    /// case the server refuses.
+    /// Records that a lease is about to be downgraded, or reduced to `permits`. Others may get the
+    /// rest from now on, so the lease must not be reclaimed with more. Returns a function that
+    /// undoes this if the server rejects the call.
     pub(crate) fn narrow(&self, id: LeaseId, permits: Option<u32>) -> impl FnOnce() {
         let before = self.with(|ProcessState { leases, .. }| {
             let kept = leases.narrowed(id, permits)?;
@@ -202,7 +204,7 @@ impl Process {
         }
     }
 
-    /// Called before a release is sent.
+    /// Records a release before it is sent.
     pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey, kind: ReleaseKind) -> Releasing {
         let now = self.runtime.now();
         self.with(|ProcessState { leases, .. }| {
@@ -213,7 +215,7 @@ impl Process {
         })
     }
 
-    /// Called when that release is acknowledged.
+    /// Records that a release was acknowledged.
     pub(crate) fn released(
         &self,
         id: LeaseId,
@@ -236,18 +238,19 @@ impl Process {
         self.with(|state| state.leases.forget_longest())
     }
 
-    /// Stops reclaiming a lease that is on its way to another process.
+    /// Stops reclaiming a lease that is being handed over to another process.
     pub(crate) fn detached(&self, id: LeaseId) {
         self.with(|state| state.leases.set_aside(id));
     }
 
-    /// Called when keys have moved to other servers. `owner` says which shard has a record now.
-    /// Returns the shards that must learn of a lease.
+    /// Reassigns leases after slots have migrated. `owner` returns a record's current shard.
+    /// Returns the shards on which leases must be reclaimed.
     pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.with(|ProcessState { leases, servers, .. }| {
             let counted = |shard| counted(servers, shard).unwrap_or_default();
             let moved = leases.move_to(owner, counted, self.runtime.now());
-            // No further grant of an unused server can come to count, so it can be forgotten.
+            // No further grant of an unused server can be confirmed, so the server can be
+            // forgotten.
             servers.retain(ServerSlot::is_used);
             moved
         })
@@ -269,7 +272,7 @@ impl Process {
         }
     }
 
-    /// Ends a lease if its revocation is news, and returns whether it is.
+    /// Removes a lease unless its revocation was already handled, and returns whether it is new.
     fn lose_if(&self, id: LeaseId, is_news: impl FnOnce(&mut HashSet<LeaseId>) -> bool) -> bool {
         self.with(|state| {
             let is_news = is_news(state.announced());

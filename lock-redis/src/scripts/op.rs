@@ -46,9 +46,8 @@ impl Op {
     /// How many operations there are.
     pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
 
-    /// Whether the script is called with the names of records, or with a name that it uses like
-    /// one. In a Cluster, the call must then also declare the other names that belong to the same
-    /// lock key.
+    /// Whether the script's keys are records, or are used like them. In a Cluster, the call must
+    /// then also declare the other Redis keys that belong to the same lock key.
     pub(crate) const fn takes_records(self) -> bool {
         !matches!(self, Self::Probe | Self::Fenced | Self::Heartbeat | Self::ReadPieces)
     }

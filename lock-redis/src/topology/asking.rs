@@ -26,7 +26,7 @@ use crate::{
     timing::PROMPT_ROUND_TRIP,
 };
 
-/// How long the connections that exist have for their responses before any node gets a knock.
+/// How long existing connections get to respond before any node is sent a knock.
 const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
 
 /// How long a discovery connection is kept. Its address may lead to another node by then.
@@ -75,12 +75,13 @@ impl Cluster {
     async fn ask_on_new_connection(&self, at: &ConnectionAddr) -> Result<Report> {
         self.runtime().sleep(HEAD_START).await;
 
-        // The kernel repeats a lost knock ever more seldom, so it gets no more time than a dial.
+        // The kernel retransmits a lost knock with exponential backoff, so it gets no more time
+        // than a connection attempt.
         let limit = self.dialer.connection_timeout.get();
         let reaction = timeout(self.runtime().clock(), limit, self.dialer.knock(at)).await;
         let reaction = reaction.ok_or_else(|| unavailable("the node answers no knock"))?;
         if reaction > PROMPT_REACTION + self.dialer.knock_allowance {
-            // The node is busy, so it is dialled only if no other has helped by then.
+            // The node is busy, so connect to it only if no other node has responded by then.
             self.runtime().sleep(DIAL_INTERVAL).await;
         }
 

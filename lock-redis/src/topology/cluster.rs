@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     pub(super) config: RedisConfig,
     pub(super) dialer: Arc<Dialer>,
     pub(super) process: Arc<Process>,
-    /// The hosts in the url.
+    /// The hosts in the URL.
     pub(super) seeds: Vec<ConnectionAddr>,
     pub(super) state: Mutex<State>,
     /// When the last search for the map ended. Locked while the map is read from servers.
@@ -49,7 +49,7 @@ pub(super) struct State {
     pub(super) has_spare_node: bool,
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
-    /// What a majority of the primaries has last said of each shard, by its number.
+    /// The latest view of a majority of the primaries, by shard number.
     pub(super) named: BTreeMap<usize, MajorityView>,
     /// At most one for each address.
     pub(super) discovery_connections: Vec<DiscoveryConnection>,
@@ -69,7 +69,7 @@ pub(super) struct MajorityView {
     /// How many replicas they know that have not failed.
     pub(super) replicas: usize,
     pub(super) asked: Timestamp,
-    /// When their slot maps were read for that. Later questions were only for their epochs.
+    /// When their slot maps were read. Later queries asked only for their epochs.
     pub(super) read: Timestamp,
     /// The greatest of their epochs, and when it was first read.
     pub(super) epoch: u64,
@@ -106,8 +106,8 @@ impl Cluster {
         let mut connected = Vec::new();
 
         while let Some(Some(result)) = timeout_at(runtime.clock(), until, connecting.next()).await {
-            // A silent primary gets as long again as the first has taken, and the time of a
-            // response.
+            // Once one primary is connected, the others get the same time again, plus one response
+            // timeout.
             if result.is_ok() {
                 let now = runtime.now();
                 until = until.min(now + now.since(began) + config.response_timeout.get());

@@ -35,8 +35,8 @@ const MIN_DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST_NODES: usize = 6;
 
 impl Cluster {
-    /// Reads the first map. If the server at `seed` does not know all slots, the host in the url
-    /// that knows the most counts.
+    /// Reads the first slot map. If the server at `seed` does not know all slots, the most complete
+    /// map among the URL's hosts is used.
     pub(super) async fn discover(&self, seed: &ConnectionAddr) -> Result<()> {
         let mut best = self.ask_once(seed).await?;
         if !best.is_complete() {
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Asks several servers for the map, because the one at `suspect` can't be used. A foreign map
-    /// is taken only if no known node responds, and only from a host in the url: the Cluster was
+    /// is taken only if no known node responds, and only from a host in the URL: the Cluster was
     /// then created again.
     pub(super) async fn search(&self, searched: &mut Option<Timestamp>, suspect: &ConnectionAddr) {
         if searched.is_some_and(|ended| self.runtime().now().since(ended) < MIN_DISCOVERY_INTERVAL)
@@ -128,7 +128,8 @@ impl Cluster {
 
                 reports.note_answer();
                 answers += 1;
-                // The suspect may be silent, and a holder must soon ask the others again.
+                // The suspect may be silent, and a holder must soon query the others again, so a
+                // majority is enough.
                 if answers * 2 > addresses.len() {
                     reports.note_enough();
                 }
@@ -164,8 +165,8 @@ impl Cluster {
         *searched = Some(self.runtime().now());
     }
 
-    /// Whom a search asks first, and whom next. The hosts in the url are among the first, since all
-    /// known nodes may have new addresses.
+    /// The nodes that a search queries first, and those that it falls back to. The URL's hosts are
+    /// among the first, since all known nodes may have new addresses.
     fn candidates(&self, suspect: &ConnectionAddr) -> (Vec<ConnectionAddr>, Vec<ConnectionAddr>) {
         let mut members: Vec<_> = (self.state.lock().map.members())
             .filter_map(|member| member.address(suspect))
@@ -250,8 +251,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells a server at once of the leases whose slots have moved there. If the server failed
-    /// before it knew them, its replica could grant their keys to others.
+    /// Immediately reclaims the leases whose slots have migrated to this server. If it failed
+    /// before it knew of them, its replica could grant their keys to others.
     fn reclaim_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
             if let Err(error) = node.beat().await {

@@ -1,4 +1,5 @@
-//! Which server has a key: a single one, the primary that Sentinels name, or one of a Cluster's.
+//! Finds the server that owns a key: a standalone one, the primary that Sentinels name, or a
+//! Cluster's primary.
 
 mod asking;
 mod cluster;
@@ -13,7 +14,7 @@ mod slots;
 
 pub(crate) use nodes::Nodes;
 
-/// Reads a response to `CLUSTER SLOTS` into a slot map, if it makes sense.
+/// Parses a response to `CLUSTER SLOTS` into a slot map, if it is valid.
 #[cfg(feature = "__fuzzing")]
 pub(crate) fn learn_slots(answer: &redis::Value) {
     if let Some(ranges) = slots::read(answer) {

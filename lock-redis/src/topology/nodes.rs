@@ -16,7 +16,7 @@ use crate::{
     recovery::Process,
 };
 
-/// How long a host of the url has to respond before the next one is dialled too.
+/// How long a host in the URL has to respond before the next one is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The servers of a backend. An operation goes to the one that has its key.
@@ -73,7 +73,7 @@ impl Nodes {
         }
     }
 
-    /// The server that has the record of this name, as far as is known.
+    /// The server that owns this record, according to the current slot map.
     pub(crate) fn of(&self, record: &str) -> Option<Arc<Node>> {
         match self {
             Self::One(node) => Some(Arc::clone(node)),
@@ -81,7 +81,7 @@ impl Nodes {
         }
     }
 
-    /// Whether all these names are always on the same server.
+    /// Whether all these Redis keys are always on the same server.
     pub(crate) fn same_slot(&self, names: &[String]) -> bool {
         matches!(self, Self::One(_)) || names.windows(2).all(|two| slot(&two[0]) == slot(&two[1]))
     }
@@ -114,8 +114,8 @@ impl Nodes {
     }
 }
 
-/// The place of the host that responds first. Each is dialled a moment after the one before, or as
-/// soon as that has failed. If none responds, this is the error of the first.
+/// The index of the host that responds first. Each is tried shortly after the previous one, or as
+/// soon as that has failed. If all fail, returns the first host's error.
 async fn first_to_answer(dialer: &Dialer, hosts: &[ConnectionAddr]) -> Result<usize> {
     let mut rest = hosts.iter().enumerate();
     let mut dials = FuturesUnordered::new();

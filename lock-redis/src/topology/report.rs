@@ -18,15 +18,16 @@ use crate::{
 pub(super) struct Report {
     pub(super) from: ConnectionAddr,
     pub(super) ranges: Vec<SlotRange>,
-    /// It grows with each failover and each slot that moves. Epochs of two Clusters are unrelated.
+    /// The Cluster's epoch, which increases with each failover and slot migration. Those of two
+    /// Clusters are unrelated.
     pub(super) epoch: u64,
-    /// Whether it knows a node without slots. The ranges leave out a replica that has failed.
+    /// Whether the server knows a node without slots. `ranges` omits failed replicas.
     pub(super) has_spare_node: bool,
     is_up: bool,
 }
 
 impl Report {
-    /// Asks the server at this address, to which `commands` go.
+    /// Queries the server at this address, through `commands`.
     pub(super) async fn ask(
         commands: &Commands,
         at: &ConnectionAddr,
@@ -78,7 +79,7 @@ impl Report {
         self.ranges.iter().find(|range| range.primary.id == id).map(|range| range.replicas.len())
     }
 
-    /// False for a server that is cut off from its Cluster, and names only its own slots.
+    /// False for a server that is partitioned from its Cluster, and lists only its own slots.
     pub(super) fn is_complete(&self) -> bool {
         self.served() >= SLOTS
     }

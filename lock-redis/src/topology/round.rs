@@ -8,18 +8,18 @@ use leasehold::{Runtime, Timestamp, timeout_at};
 /// How long the remaining servers get once enough have responded.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The wait for their responses. New connections wait for a round, so it must not last until a
-/// silent server counts as dead.
+/// Collects the servers' responses until a deadline. New connections wait for a round, so it must
+/// end before a silent server would count as dead.
 pub(super) struct Round<'a, S> {
     answers: S,
     runtime: &'a Runtime,
     until: Timestamp,
-    /// By then a server has responded, unless all are slow.
+    /// The deadline that applies once any server has responded.
     usual_end: Timestamp,
 }
 
 impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
-    /// A round that lasts `at_most` so long, and usually two `response_timeout`s.
+    /// Starts a round that lasts up to `at_most`, and usually up to two `response_timeout`s.
     pub(super) fn new(
         answers: S,
         runtime: &'a Runtime,
@@ -37,12 +37,12 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
         timeout_at(self.runtime.clock(), self.until, self.answers.next()).await.flatten()
     }
 
-    /// Called when a server has responded, so that not all are slow.
+    /// Shortens the deadline after a response, which shows that not all servers are slow.
     pub(super) fn note_answer(&mut self) {
         self.until = self.until.min(self.usual_end.max(self.runtime.now() + STRAGGLER_TIMEOUT));
     }
 
-    /// Called when the caller can do without further responses.
+    /// Shortens the deadline once the caller has enough responses.
     pub(super) fn note_enough(&mut self) {
         self.until = self.until.min(self.runtime.now() + STRAGGLER_TIMEOUT);
     }

@@ -28,18 +28,19 @@ struct InCluster<'a> {
     node: Arc<Node>,
     /// How often the map had been read when that server was chosen.
     reads: u64,
-    /// How often the operation has followed its key, and until when it does.
+    /// The number of redirects so far, and the deadline for following more.
     moves: u32,
     until: Option<Timestamp>,
-    /// Whether a copy that went to an earlier server may have taken effect.
+    /// Whether an attempt on an earlier server may have taken effect.
     repeated: bool,
 }
 
 impl Nodes {
-    /// Calls `send` with the key's connection, until the operation has a response or its time is
-    /// up. The key's record has the name `record`.
+    /// Calls `send` with the key's connection, until the operation gets a response or times out.
+    /// `record` is the Redis key that determines the slot.
     ///
-    /// This is compiled once for each operation, so all decisions stand in functions of their own.
+    /// This is monomorphized for each operation, so all decisions are in separate, non-generic
+    /// functions.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
     pub(crate) fn call<T, F: Future<Output = Result<T>>>(
         &self,
@@ -79,8 +80,8 @@ impl Nodes {
                     tries.failed(node, error)
                 };
 
-                // An error here means that this server gets no further copy. In a Cluster, another
-                // one may have the key.
+                // An error here ends the retries on this server. In a Cluster, another one may own
+                // the key.
                 if let Err(error) = failed {
                     let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
                     in_cluster.follow(error, resend).await?;

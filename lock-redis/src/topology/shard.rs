@@ -35,8 +35,8 @@ pub(super) struct Shard {
 }
 
 impl MajorityView {
-    /// The epoch that shows, without a slot map, that this is still so. An epoch grows with the
-    /// vote, so a map that was read just then may lack the result.
+    /// The Cluster epoch that confirms this view without a slot map. The epoch increases with the
+    /// vote, so a map that was read just then may lack the election's result.
     fn settled_epoch(&self, now: Timestamp) -> Option<u64> {
         let is_settled = self.read.since(self.epoch_since) >= ELECTION_TIME;
         (is_settled && now.since(self.read) < HEARTBEAT_INTERVAL).then_some(self.epoch)
@@ -48,7 +48,7 @@ impl State {
         self.map.shards.len() / 2 + 1
     }
 
-    /// What the majority has said of a shard, if that is about its present primary.
+    /// The majority's view of a shard, if it refers to the current primary.
     fn named(&self, number: usize) -> Option<&MajorityView> {
         let primary = &self.map.shard(number)?.primary.id;
         self.named.get(&number).filter(|named| named.primary == *primary)
@@ -179,7 +179,7 @@ impl Majority for Shard {
         self.cluster.upgrade().is_some_and(|cluster| cluster.state.lock().has_spare_node)
     }
 
-    /// No number of replicas is enough until the majority has said how many there are.
+    /// No number of replicas is enough until the majority has reported how many there are.
     fn replicas(&self) -> usize {
         let known = self.cluster.upgrade().and_then(|cluster| {
             let state = cluster.state.lock();

@@ -1,5 +1,5 @@
-//! The slot map of a Cluster. A key's name decides to which of 16384 slots it belongs, and each
-//! slot is on one server.
+//! The slot map of a Cluster. Each Redis key hashes to one of 16384 slots, and each slot is on one
+//! server.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -42,7 +42,7 @@ enum Host {
 }
 
 impl Member {
-    /// Where to reach it, if that is known. The server at `by` has named it.
+    /// The member's address, if known. `by` is the server that announced it.
     pub(super) fn address(&self, by: &ConnectionAddr) -> Option<ConnectionAddr> {
         self.named(by).map(|(host, port)| AddressMap::reached_as(by, host, port))
     }
@@ -60,8 +60,7 @@ impl Member {
     }
 }
 
-/// Gives each server in `ranges`, which the one at `by` has named, the address that `map` has for
-/// it.
+/// Translates the addresses in `ranges`, which the server at `by` has announced, through `map`.
 pub(super) async fn translate(
     ranges: &mut [SlotRange],
     by: &ConnectionAddr,
@@ -133,7 +132,7 @@ fn member(value: &Value) -> Option<Member> {
         Value::Nil => Host::Same,
         host => match reply::text(host)? {
             "" => Host::Same,
-            // The Cluster is to announce hostnames, and this node has none.
+            // The Cluster is configured to announce hostnames, but this node has none.
             "?" => parts.get(3).and_then(ip).map_or(Host::Unknown, Host::Named),
             host => Host::Named(host.to_owned()),
         },
@@ -143,7 +142,7 @@ fn member(value: &Value) -> Option<Member> {
     Some(Member { id: reply::text(parts.get(2)?)?.to_owned(), host, port })
 }
 
-/// The IP address among the further names of a node.
+/// The IP address in a node's networking metadata.
 fn ip(names: &Value) -> Option<String> {
     let mut names = redis::from_redis_value_ref::<HashMap<String, String>>(names).ok()?;
     names.remove("ip").filter(|ip| !ip.is_empty())
@@ -152,12 +151,12 @@ fn ip(names: &Value) -> Option<String> {
 /// A primary, and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shard {
-    /// It stays the same while the shard exists, whichever server is its primary.
+    /// Identifies the shard for as long as it exists, across failovers.
     pub(super) number: usize,
     pub(super) primary: Member,
     pub(super) replicas: Vec<Member>,
-    /// The least number whose slot is on this shard. Names with this number in braces are there
-    /// too, such as that of its registry.
+    /// The smallest number that hashes to one of this shard's slots. It is the hash tag of the
+    /// shard's registry.
     pub(super) tag: usize,
 }
 
@@ -202,8 +201,7 @@ impl Map {
         named.any(|member| known.contains(&member.id))
     }
 
-    /// Updates only the slots that a reply names: a node that is cut off from the Cluster may name
-    /// only its own.
+    /// Updates only the slots that a reply lists, since a partitioned node may list only its own.
     pub(super) fn learn(&mut self, ranges: &[SlotRange], now: Timestamp) {
         for range in ranges {
             let number = self.shard_of(range, ranges);
@@ -215,7 +213,8 @@ impl Map {
         let owners: BTreeSet<_> = self.owners.iter().flatten().copied().collect();
         self.shards.retain(|shard| owners.contains(&shard.number));
 
-        // Once a slot has arrived, a new process uses its number. All must use the same registry.
+        // Once a slot has migrated, a new process uses its number again, and all processes must use
+        // the same registry.
         self.passed_over.retain(|tag, (from, until)| {
             *until > now && self.owners[slot(&tag.to_string())] == Some(*from)
         });
@@ -259,7 +258,8 @@ impl Map {
         number
     }
 
-    /// Gives each shard the least number whose slot it has, and that is not passed over.
+    /// Gives each shard the smallest number that hashes to one of its slots and is not being
+    /// skipped.
     fn choose_tags(&mut self) {
         let mut missing: BTreeSet<_> = self.shards.iter().map(|shard| shard.number).collect();
         for tag in 0..MOST_TAGS {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-/// Counts the responses that are in some state.
+/// Counts the pending responses that are in a given state, such as overdue.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
     count: AtomicUsize,
@@ -12,14 +12,14 @@ pub(super) struct Gauge {
 }
 
 impl Gauge {
-    /// Counts one more, until the returned value is dropped.
+    /// Increments the count until the returned guard is dropped.
     pub(super) fn raise(&self) -> Raised<'_> {
         self.count.fetch_add(1, SeqCst);
         self.rise.notify_waiters();
         Raised(self)
     }
 
-    /// Waits until it counts any.
+    /// Waits until the count is above zero.
     pub(super) async fn raised(&self) {
         loop {
             let rise = self.rise.notified();

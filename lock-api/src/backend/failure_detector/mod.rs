@@ -40,9 +40,9 @@ const IO_POLL_DELAY: Duration = Duration::from_millis(1);
 /// probe would have replaced the connection by then.
 const SLOW_SERVER_LATENCY: Duration = Duration::from_secs(1);
 
-/// The leases of a process, for whose sake it must notice at once when its server is replaced.
+/// The leases of a process. While it holds any, it must detect a replaced server immediately.
 pub trait HeldLeases: Send + Sync {
-    /// Whether it keeps a lease that its holder has received less than `age` ago.
+    /// Whether the process holds a lease that it received less than `age` ago.
     fn has_newer_than(&self, age: Duration) -> bool;
 }
 
@@ -57,13 +57,13 @@ pub struct FailureDetector {
     knock_allowance: Duration,
     earlier_round_trip: Option<Duration>,
     state: Mutex<State>,
-    /// The responses whose callers may give up.
+    /// Counts the responses that are so late that their callers may time out.
     overdue: Gauge,
-    /// The responses that are so late that the connection is examined.
+    /// Counts the responses that are so late that the connection must be probed.
     suspects: Gauge,
 }
 
-/// What is known of a connection.
+/// The observations about one connection.
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
     /// How many responses have arrived.
@@ -78,7 +78,8 @@ struct State {
     slow_until: Timestamp,
     /// When the last command was sent whose response was [certainly slow](SLOW_SERVER_LATENCY).
     slow_at: Timestamp,
-    /// Whether connecting is over, so that the connection is worth keeping through a stall.
+    /// Whether connection setup is complete, so that the connection is worth keeping through a
+    /// stall.
     is_established: bool,
     diagnosis: Diagnosis,
 }
@@ -95,7 +96,7 @@ impl State {
 }
 
 impl FailureDetector {
-    /// A response is overdue after `timeout`.
+    /// Creates a detector for which a response is overdue after `timeout`.
     #[must_use]
     pub fn new(timeout: Timeout) -> Self {
         Self {
@@ -195,7 +196,7 @@ impl FailureDetector {
                 overdue.get_or_insert_with(|| self.overdue.raise());
             }
 
-            // However slow its server has been, a connection is examined before it is given up.
+            // However slow its server has been, a connection is probed before it is abandoned.
             let is_suspect = self.is_suspicious(silence)
                 || silence + self.step >= limit
                 || self.has_new_lease(clock.now());
@@ -216,7 +217,7 @@ impl FailureDetector {
         *self.state.lock()
     }
 
-    /// Whether this process keeps a lease that it has received since the server was last slow.
+    /// Whether this process holds a lease that it received after the server was last slow.
     fn has_new_lease(&self, now: Timestamp) -> bool {
         let age = now.since(self.state().slow_at);
         self.held_leases
@@ -255,8 +256,8 @@ impl FailureDetector {
         self.state.lock().is_established = true;
     }
 
-    /// Records that the connection has broken. Its error may have come late, but was no response:
-    /// the kernel gives up on a host that is lost, and not on a slow one.
+    /// Records that the connection has broken. A late I/O error is not a slow response: the kernel
+    /// times out on a lost host, not on a slow one.
     pub fn note_broken(&self) {
         let mut state = self.state.lock();
         state.slow_until = Timestamp::ORIGIN;
@@ -282,13 +283,13 @@ impl FailureDetector {
         matches!(self.timeout, Timeout::Default(_)) && self.is_slow(now)
     }
 
-    /// Waits until a response is overdue. That takes no timer, so every caller can afford it.
+    /// Waits until a response is overdue. This needs no timer, so it is cheap for every caller.
     pub async fn overdue(&self) {
         self.overdue.raised().await;
     }
 
-    /// A number that grows at least once in each timeout while a response is awaited, unless the
-    /// executor stands still.
+    /// A counter that increases at least once per timeout while a response is pending, unless the
+    /// executor is stalled.
     #[must_use]
     pub fn signs_of_life(&self) -> u64 {
         let state = self.state();

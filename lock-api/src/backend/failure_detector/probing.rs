@@ -1,4 +1,5 @@
-//! Tells a dead connection from a slow server. Time alone can't, so a second connection is asked.
+//! Distinguishes a dead connection from a slow server. A timeout alone can't, so the server is
+//! probed on a second connection.
 //!
 //! Such a *probe* costs the server a handshake. Where a stalled server would have to make all those
 //! handshakes afterwards, the probe begins with a *knock*, which costs next to nothing.
@@ -24,7 +25,7 @@ pub const DIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Handshakes would further delay the responses on its other connections.
 pub const PROMPT_REACTION: Duration = Duration::from_millis(100);
 
-/// How many probes of a connection are under way at most.
+/// The maximum number of concurrent probes for one connection.
 const MAX_PROBES: usize = 4;
 
 /// A silence is worth a probe if it lasts this many times the recent latency.
@@ -47,7 +48,7 @@ pub(super) enum Diagnosis {
     /// A knock got a response, and this connection has stayed silent. Its server may still be
     /// catching up with a stall.
     PassedOver { until: Timestamp },
-    /// A probe sees that the server holds this connection's command back, or works on it.
+    /// A probe has shown that the server is delaying or still executing this connection's command.
     WaitsForServer { until: Timestamp },
     /// A probe has received the response that this connection should have received first. That is
     /// final.
@@ -88,13 +89,13 @@ impl FailureDetector {
             }
             self.diagnose(Diagnosis::None);
 
-            // The other waits see only with their next step that the silence has ended.
+            // The other pending waits notice only at their next step that the silence has ended.
             sleep(clock, self.step).await;
         }
     }
 
-    /// Probes until that shows the connection to be dead, which gives `true`, or until no response
-    /// is suspiciously late any more.
+    /// Probes the server repeatedly. Returns `true` once a probe shows that the connection is dead,
+    /// or `false` once no response is suspiciously late.
     async fn examine<P>(&self, clock: &dyn Clock, probe: &(impl Fn() -> P + Sync)) -> bool
     where
         P: Future<Output = bool> + Send,
@@ -135,9 +136,9 @@ impl FailureDetector {
         }
     }
 
-    /// The first step of a probe: waits for `knock`, which takes two round trips, and for a third.
-    /// The knock says how long the server has taken to react. Returns whether that was prompt and
-    /// this connection is still silent, so that it is worth a handshake.
+    /// The first step of a probe: awaits `knock`, which takes two round trips and yields the
+    /// server's reaction time, and then waits for a third. Returns whether the reaction was prompt
+    /// and this connection is still silent, which justifies a handshake.
     pub async fn await_knock(
         &self,
         clock: &dyn Clock,
@@ -184,13 +185,15 @@ impl FailureDetector {
         self.state().diagnosis == Diagnosis::ServerIsSilent
     }
 
-    /// Records that the server has just responded to a probe, and that this connection waits for
-    /// it. For a [`DIAL_INTERVAL`], no further probe is dialled, and silence does not end the wait.
+    /// Records that the server has responded to a probe, but has not finished this connection's
+    /// command. For a [`DIAL_INTERVAL`], no further probe starts, and silence does not end the
+    /// wait.
     pub fn note_stall(&self, now: Timestamp) {
         self.diagnose(Diagnosis::WaitsForServer { until: now + DIAL_INTERVAL });
     }
 
-    /// Whether a probe has just seen that this connection waits for its server.
+    /// Whether a recent probe has shown that the server is still busy with this connection's
+    /// command.
     #[must_use]
     pub fn is_stalled(&self, now: Timestamp) -> bool {
         matches!(self.state().diagnosis, Diagnosis::WaitsForServer { until } if now < until)

@@ -21,14 +21,14 @@ const MAX_CONNECT_TIME: Duration = Duration::from_secs(60);
 /// A timeout, which the user may have set.
 #[derive(Clone, Copy, Debug)]
 pub enum Timeout {
-    /// It is longer for a server that is slow, but not silent.
+    /// The default, which is extended for a server that is slow but still responds.
     Default(Duration),
-    /// It holds for any server.
+    /// The user's value, which is never extended.
     Set(Duration),
 }
 
 impl Timeout {
-    /// Its length for a silent server.
+    /// The duration without any extension.
     #[must_use]
     pub const fn get(self) -> Duration {
         let (Self::Default(timeout) | Self::Set(timeout)) = self;
@@ -41,7 +41,7 @@ impl Timeout {
         SILENCE_TIMEOUT.max(self.get() * 2)
     }
 
-    /// Into how many equal steps it is cut, so that no probe comes late.
+    /// The number of equal steps into which the timeout is divided, so that no probe starts late.
     pub(super) fn steps(self) -> u32 {
         self.get().as_nanos().div_ceil(PROBE_DELAY.as_nanos()).max(1).try_into().unwrap_or(u32::MAX)
     }
@@ -54,7 +54,8 @@ impl Timeout {
         let began = clock.now();
         let mut connecting = pin!(connecting);
         let woken = AtomicU64::new(began.as_nanos());
-        // This set polls its future only if that was woken, and not whenever its task is.
+        // `FuturesUnordered` polls the future only if it was woken itself, not on every wakeup of
+        // the task.
         let mut when_woken = FuturesUnordered::from_iter([poll_fn(|context| {
             woken.store(clock.now().as_nanos(), SeqCst);
             connecting.as_mut().poll(context)

@@ -1,4 +1,4 @@
-//! The operations that wait to be sent, and which of them go next.
+//! Queues unsent operations, and selects the next ones to send.
 
 use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 
@@ -8,14 +8,14 @@ use tokio::runtime::Handle;
 use super::{delivery::WORTH_A_TASK, operation::Operation};
 use crate::{config::ScriptPath, error::RetryCause};
 
-/// The most operations in one script call, so that it does not block the server for long.
+/// The maximum number of operations per script call, so that it does not block the server for long.
 const MAX_GROUP_SIZE: usize = 64;
 
-/// How many operations may be in flight. It adapts, so that responses come in good time even if the
-/// server, the network or this process is slow.
+/// The bounds on the number of operations in flight. The window adapts, so that responses arrive in
+/// time even if the server, the network or this process is slow.
 const WINDOW: std::ops::RangeInclusive<usize> = 16..=512;
 
-/// With so few operations in flight, the latency shows the distance and not the load.
+/// Up to this many operations in flight, latency reflects the network rather than the load.
 pub(super) const LIGHT_LOAD: usize = *WINDOW.start();
 
 /// A server whose fastest response took longer than this counts as distant.
@@ -25,9 +25,9 @@ const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
     Renewal,
-    /// Releases, tries, reads, and waiters that are offered their key.
+    /// Releases, `try_acquire` calls, reads, and waiters that have an offer.
     Holder,
-    /// Requests that may wait, and that the server has not called.
+    /// Waiting requests that have no offer.
     Waiter,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Priority {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) operation: Operation,
-    /// Whether it goes to `group.lua`, and not to a script of its own.
+    /// Whether the operation is batched into `group.lua`, rather than sent as its own script call.
     pub(super) grouped: bool,
 }
 
@@ -44,17 +44,17 @@ pub(super) struct Backlog {
     state: Mutex<State>,
     /// How long a response may take.
     pub(super) timeout: Duration,
-    /// By how much the load may delay the responses of a near server. Those of a distant one may
-    /// take twice their time.
+    /// The queueing delay that is acceptable on a nearby server. On a distant one, the load may
+    /// double the latency.
     tolerance: Duration,
-    /// The greatest size of a group.
+    /// The maximum size of a batch.
     pub(super) group: usize,
 }
 
 #[derive(Debug)]
 struct State {
     classes: [VecDeque<Entry>; 3],
-    /// Whether an operation waits that gains nothing by waiting for others.
+    /// Whether a queued operation can't be batched, and so should be sent immediately.
     is_urgent: bool,
     in_flight: usize,
     window: usize,
@@ -62,14 +62,15 @@ struct State {
     /// How long a response takes under a [light load](LIGHT_LOAD). A smaller window would not
     /// shorten that.
     unloaded: Duration,
-    /// Whether a caller has given up before its turn, and the load has not been light since.
+    /// Whether a caller has cancelled before its operation was sent, and the load has not been
+    /// light since.
     has_lost_caller: bool,
     /// Wakes the sender, if it has found nothing to send.
     sender: Option<Waker>,
-    /// The executor of a caller that has lately been one of several.
+    /// The executor of a recent caller, recorded when several operations were pending.
     executor: Option<Handle>,
     is_closed: bool,
-    /// Whether the sender is gone, as it is with its executor.
+    /// Whether the sender's task has ended, for example because its executor has shut down.
     is_over: bool,
 }
 
@@ -78,18 +79,19 @@ impl State {
         self.classes.iter().map(VecDeque::len).sum()
     }
 
-    /// Whether callers give up, and it takes longer than `timeout` to send those of a class. In
-    /// their order, each would be sent when its time is nearly over, and none would be served.
+    /// Whether callers are cancelling, and sending this class's backlog would take longer than
+    /// `timeout`. In FIFO order, each operation would then be sent just before its deadline, and
+    /// none would succeed.
     fn is_overloaded(&self, class: Priority, timeout: Duration) -> bool {
         let waiting = self.classes[class as usize].len() as u128;
         self.has_lost_caller
             && self.unloaded.as_nanos() * waiting > timeout.as_nanos() * self.window as u128
     }
 
-    /// Whether to send. A group waits until it has as many callers as are in flight: the server
-    /// then works on one half of them while the other half prepares. Waiting for a distant server
-    /// costs more, so there a quarter is enough. No timer is needed, since a response is on its
-    /// way.
+    /// Whether to send now. A batch waits until it has as many operations as are in flight, so that
+    /// the server works on one half while the callers prepare the other. Waiting costs more with a
+    /// distant server, so there a quarter is enough. No timer is needed, since a response is
+    /// pending.
     fn is_due(&self) -> bool {
         let waiting = self.waiting();
         let share = if self.fastest > MAX_NEARBY_LATENCY { 4 } else { 1 };
@@ -141,7 +143,7 @@ impl Backlog {
         sender.into_iter().for_each(Waker::wake);
     }
 
-    /// Adds operations that their group could not decide. They go before all later ones.
+    /// Requeues operations that their batch could not execute, to be sent individually and first.
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
@@ -151,8 +153,8 @@ impl Backlog {
         }
     }
 
-    /// Takes the operations that are to be sent now, in their order. If there are none, `sender` is
-    /// woken when some are due. `None` once the backlog is closed and all have completed.
+    /// Takes the operations to send now, in order. If there are none, `sender` is woken once some
+    /// are due. Returns `None` when the backlog is closed and all operations have completed.
     pub(super) fn take(&self, sender: &Waker) -> Option<Vec<Entry>> {
         let state = &mut *self.state.lock();
         let mut taken = Vec::new();
@@ -160,7 +162,8 @@ impl Backlog {
             let room = state.window - state.in_flight;
             let [renewals, holders, waiters] = &mut state.classes;
 
-            // Waiters get a quarter in any case, and never fill more than half of the window.
+            // Waiters always get a quarter of the free capacity, but never fill more than half of
+            // the window.
             let for_waiters = waiters.len().min(room / 4);
             let urgent = renewals.len() + holders.len();
             let others = urgent.min(room - for_waiters);
@@ -183,21 +186,21 @@ impl Backlog {
         (!state.is_closed || state.in_flight > 0).then_some(taken)
     }
 
-    /// Takes all that waits.
+    /// Takes all queued operations.
     pub(super) fn take_all(&self) -> impl Iterator<Item = Entry> + use<> {
         mem::take(&mut self.state.lock().classes).into_iter().flatten()
     }
 
-    /// Takes note that so many operations were taken, and not sent.
+    /// Records that `count` operations were taken but not sent.
     pub(super) fn skipped(&self, count: usize) {
         let mut state = self.state.lock();
         state.in_flight -= count;
         state.has_lost_caller = true;
     }
 
-    /// Records that a script with so many operations has completed `now`. `was_light`: it was sent
-    /// under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose responses
-    /// would come too late.
+    /// Records that a script call with `count` operations has completed. `was_light` means that it
+    /// was sent under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose
+    /// responses would come too late.
     pub(super) fn answered(&self, count: usize, [sent, now]: [Timestamp; 2], was_light: bool) {
         let took = now.since(sent);
         let mut state = self.state.lock();
@@ -232,7 +235,7 @@ impl Backlog {
         self.state.lock().executor.take()
     }
 
-    /// Called when no caller can add anything any more.
+    /// Closes the backlog once no caller can add to it, so that the sender can finish.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
@@ -241,7 +244,7 @@ impl Backlog {
         sender.into_iter().for_each(Waker::wake);
     }
 
-    /// Called when the sender is gone.
+    /// Drops all queued and future operations, once the sender has ended.
     pub(super) fn end(&self) {
         self.state.lock().is_over = true;
         self.take_all().for_each(drop);

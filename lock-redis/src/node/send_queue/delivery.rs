@@ -1,8 +1,8 @@
 //! Passes recorded responses to their callers.
 //!
-//! A worker that is woken for one response often takes the sender's core, runs that one caller, and
-//! sleeps again. So a task on the callers' executor helps with the responses of a group: it wakes
-//! them from within. The sender never waits for that task, since its executor may be blocked.
+//! A worker thread that is woken for one response often preempts the sender, runs that one caller,
+//! and sleeps again. A helper task on the callers' executor therefore wakes the callers of a batch
+//! from there. The sender never waits for that task, since its executor may be blocked.
 
 use std::{iter, sync::Arc, vec};
 
@@ -11,17 +11,17 @@ use tokio::runtime::Handle;
 
 use super::operation::Delivery;
 
-/// How many responses it takes for the help to be worth a task.
+/// The minimum number of responses for which a helper task pays off.
 pub(super) const WORTH_A_TASK: usize = 4;
 
-/// The responses of a group that are still to be passed. Only the helping task has a clone.
+/// The undelivered responses of a batch. Only the helper task has a clone.
 #[derive(Clone, Default)]
 pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
 
 impl Outbox {
     /// Passes all responses to their callers, with the help of `executor` if there is one.
     pub(super) fn pass(&self, answers: impl Iterator<Item = Delivery>, executor: Option<Handle>) {
-        // One task at a time: they would pile up on an executor that stands still.
+        // Only one helper task runs at a time, since they would pile up on a blocked executor.
         let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {
             return answers.for_each(Delivery::pass);
         };

@@ -1,4 +1,4 @@
-//! Several acquires and releases as one call of `group.lua`, which decides each of them for itself.
+//! Batches acquires and releases into one call of `group.lua`, which executes each independently.
 
 use leasehold::{Result, Timestamp};
 use redis::Value;
@@ -22,7 +22,7 @@ pub(super) fn send<'a>(
     [head, channel]: [&str; 2],
     now: Timestamp,
 ) -> Answer<'a> {
-    // One argument of each operation is written now, in its part of this text.
+    // One argument per operation is formatted into this buffer, and `parts` has their ranges.
     let mut text = String::with_capacity(96 + operations.len() * 224);
     text.extend([head, channel]);
     let mut keys = Vec::with_capacity(operations.len());
@@ -43,8 +43,8 @@ pub(super) fn send<'a>(
                 keys.push(args.record());
                 let ttl = args.request.ttl();
 
-                // Most requests have the ttl and ticket of the one before, and share its text. All
-                // tickets have the same channel.
+                // Most requests have the same TTL and ticket as the previous one, and reuse its
+                // argument. All tickets have the same channel.
                 let terms = (ttl, ticket.as_ref().map(|ticket| ticket.left(ticket.until, now)));
                 if last_terms.replace(terms) == Some(terms) {
                     parts.extend_from_within(parts.len() - 1..);
@@ -94,8 +94,8 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The response to the operation with this number, which counts from 1. Call it for each in
-    /// turn. `None` if the script did nothing, and the operation needs one of its own.
+    /// The response to the operation with this 1-based number. Call it in ascending order. `None`
+    /// if the script skipped the operation, which must then be sent individually.
     pub(super) fn of(&mut self, number: u64) -> Option<&Value> {
         match self.others {
             [answered, answer, rest @ ..] if reply::number(answered) == Some(number) => {

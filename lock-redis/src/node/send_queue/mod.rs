@@ -1,9 +1,9 @@
-//! The operations on a connection, from their callers to the server and back.
+//! The send queue, which carries a connection's operations to the server and their responses back.
 //!
-//! A caller adds its [`operation`] and awaits the response, and holds nothing meanwhile. One task,
-//! the [`sender`], takes what the [`backlog`] lets through, sends it alone or in a [`group`], and
-//! records the responses in their order before their [`delivery`]. So a caller that is blocked or
-//! gone holds up nobody.
+//! A caller adds its [`operation`] and awaits the response, without holding any lock. One task, the
+//! [`sender`], takes operations from the [`backlog`], sends them individually or as a [`group`],
+//! and records the responses in order before their [`delivery`]. A blocked or cancelled caller
+//! therefore delays no other.
 
 mod backlog;
 mod delivery;
@@ -34,7 +34,8 @@ use crate::{
     scripts::Op,
 };
 
-/// Where callers add their operations. Its task ends when this is dropped and all have completed.
+/// The callers' handle to the queue. The sender ends once this is dropped and all operations have
+/// completed.
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     backlog: Arc<Backlog>,
@@ -77,7 +78,7 @@ impl SendQueue {
         self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
     }
 
-    /// Adds a release, which is sent in any case.
+    /// Adds a release, which is sent even if its caller is gone.
     pub(crate) fn release(&self, args: ReleaseArgs) -> impl Future<Output = Result<Released>> {
         let grouped = args.kind == ReleaseKind::Plain;
         self.add(Priority::Holder, grouped, |caller| Operation::Release(args, caller))
@@ -114,9 +115,9 @@ impl SendQueue {
         }
     }
 
-    /// Awaits a response from a sender that runs on an executor of the program, which may stand
-    /// still. A running sender shows a sign of life in each `response_timeout`, so the connection
-    /// is abandoned after two without one.
+    /// Awaits a response from a sender on the application's executor, which may be blocked. A
+    /// running sender makes progress once per `response_timeout`, so the connection is abandoned
+    /// after two without any.
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {

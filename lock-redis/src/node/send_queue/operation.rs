@@ -1,4 +1,4 @@
-//! One operation: how it is sent by itself, and what its response means for the table of leases.
+//! Sends a single operation, and records its response in the lease table.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
 /// The response to a script. Its first poll adds the script to the socket's queue.
 pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
 
-/// An operation, with the way back to its caller.
+/// An operation, with the channel for its response.
 #[derive(Debug)]
 pub(super) enum Operation {
     Acquire(Acquiring, Sender<Result<AcquireResult>>),
@@ -31,9 +31,9 @@ pub(super) enum Operation {
 #[derive(Debug)]
 pub(crate) struct Acquiring {
     pub(crate) args: Arc<AcquireArgs>,
-    /// Without a ticket it tries once.
+    /// Without a ticket, the request does not queue.
     pub(crate) ticket: Option<Ticket>,
-    /// Until when its caller waits. `None` for a single try.
+    /// The caller's deadline. `None` for `try_acquire`.
     pub(crate) deadline: Option<Timestamp>,
     /// The epoch in which this process has reclaimed its leases.
     pub(crate) epoch: Arc<Epoch>,
@@ -64,7 +64,7 @@ pub(super) struct Script {
     pub(super) args: Vec<Vec<u8>>,
 }
 
-/// A response that is recorded, with the way to its caller.
+/// A recorded response, with the channel to its caller.
 pub(super) enum Delivery {
     Acquire(Sender<Result<AcquireResult>>, Result<AcquireResult>),
     Release(Sender<Result<Released>>, Result<Released>),
@@ -178,7 +178,7 @@ impl Operation {
         }
     }
 
-    /// Sends it as a script of its own.
+    /// Sends the operation as its own script call.
     pub(super) fn send<'a>(
         &self,
         connection: &'a Connection,
@@ -199,7 +199,7 @@ impl Operation {
     /// published and reclaimed even while its caller is blocked.
     pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
-            // Nobody reads this response: its caller gives the id up.
+            // The caller has cancelled and will abandon the id, so the grant is not recorded.
             Self::Acquire(_, caller) if caller.is_canceled() => {
                 Delivery::Acquire(caller, Err(RetryCause::Unsent.error()))
             }

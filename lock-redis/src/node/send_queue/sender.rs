@@ -30,7 +30,7 @@ use crate::{
     scripts::Op,
 };
 
-/// So many operations are worth two scripts, if the server has nothing to do.
+/// From this size on, a batch for an idle server is split into two script calls.
 const WORTH_HALVING: usize = 48;
 
 pub(super) struct Sender {
@@ -41,35 +41,35 @@ pub(super) struct Sender {
     pub(super) outbox: Outbox,
 }
 
-/// One script that is in the socket's queue, or further on its way.
+/// A script call that is queued on the socket or awaits its response.
 struct InFlight<'a> {
     operations: Vec<Operation>,
     grouped: bool,
     sent: Timestamp,
     answer: MaybeDone<Answer<'a>>,
-    /// Whether it has a release, and the server may lack its script. Nothing is sent behind it,
-    /// since a script that the server has would overtake the release.
+    /// Whether the call contains a release and may fail with `NOSCRIPT`. Nothing is sent after it,
+    /// since a cached script would overtake the release.
     goes_alone: bool,
     /// Whether it was sent under a [light load](LIGHT_LOAD).
     is_light: bool,
 }
 
-/// What the task keeps between two polls.
+/// The sender's state between polls.
 #[derive(Default)]
 struct Progress<'a> {
-    /// The earliest first.
+    /// The calls in flight, oldest first.
     in_flight: VecDeque<InFlight<'a>>,
     /// Operations that were taken from the backlog, and are sent after the socket was polled.
     rest: Option<Vec<Entry>>,
-    /// What was refused because the server lacked its script. It is sent again if its caller still
-    /// waits. So no acquire can follow the release with which its caller has given it up.
+    /// Operations that failed with `NOSCRIPT`. An acquire is resent only if its caller still waits,
+    /// so it can't follow the release that abandons it.
     refused: Vec<Entry>,
 }
 
 impl Sender {
     pub(super) async fn run(self) {
         let mut progress = Progress::default();
-        // A response that has come must be seen, whatever is left of the task's budget.
+        // A response that has arrived must be read even if the task's tokio budget is exhausted.
         unconstrained(poll_fn(|context| self.poll(&mut progress, context))).await;
     }
 
@@ -106,8 +106,8 @@ impl Sender {
             return Poll::Pending;
         }
 
-        // Refused operations are sent again only when nothing is in flight. The scripts in flight
-        // may be refused too, and no new operation may overtake any of them.
+        // After `NOSCRIPT`, operations are resent only when nothing is in flight. The calls in
+        // flight may fail in the same way, and no new operation may overtake any of them.
         let taken = match (refused.is_empty(), in_flight.is_empty()) {
             (true, _) => rest.take().or_else(|| self.backlog.take(context.waker())),
             (false, true) => Some(
@@ -120,8 +120,8 @@ impl Sender {
             return Poll::Pending;
         }
 
-        // Callers that get their responses together come back together, and then either they work
-        // or the server does. Two halves that are written apart keep both at work.
+        // Callers that get their responses together also return together, so client and server
+        // would take turns being idle. Writing two halves separately keeps both busy.
         if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
@@ -142,13 +142,13 @@ impl Sender {
         Poll::Pending
     }
 
-    /// Whether this task runs on the backend's thread, and not among its callers.
+    /// Whether this task runs on the backend's thread, rather than on its callers' executor.
     fn has_own_thread(&self) -> bool {
         self.connection.runtime().is_background()
     }
 
-    /// Makes scripts of these entries: a group of those that follow each other and fit one. Returns
-    /// those that have to wait for a response.
+    /// Sends these entries, batching consecutive ones where possible. Returns the entries that must
+    /// wait for a response first.
     fn send_all<'a>(
         &'a self,
         mut entries: Vec<Entry>,
@@ -166,8 +166,8 @@ impl Sender {
             return Vec::new();
         }
 
-        // Other scripts than renewals only have to follow the earlier operations. At the end, they
-        // split no group.
+        // Scripts other than renewals only need to follow the earlier operations. Moving them to
+        // the end keeps them from splitting a batch.
         move_to_end(&mut entries, |entry| match &entry.operation {
             Operation::Script(script, _) => script.op != Op::Extend,
             Operation::Acquire(..) | Operation::Release(..) => false,
@@ -226,7 +226,7 @@ impl Sender {
         // Releases go first, so that an acquire in the same group finds a released key free.
         move_to_end(&mut operations, |operation| !operation.is_release());
 
-        // Records that stay after their release would make a script in bulk cost more, not less.
+        // Bulk writes pay off only if most records are deleted on release.
         let mostly_leaves_nothing = || {
             let deletes = self
                 .server
@@ -269,14 +269,15 @@ impl Sender {
                 Ok(answers) => return self.record_group(operations, answers, sent),
                 Err(error) => error,
             },
-            // The server refused the group. Alone, each succeeds or gets its own error.
+            // The server rejected the batch. Sent individually, each operation succeeds or gets its
+            // own error.
             Err(error) if grouped && error.effect() == Effect::None => {
                 return self.backlog.add_alone(operations);
             }
             Err(error) => error,
         };
 
-        // If the connection does not respond, those that still wait learn of it now.
+        // If the connection is unresponsive, fail the queued operations now.
         if is_no_answer(&error) {
             self.backlog
                 .take_all()
@@ -285,8 +286,7 @@ impl Sender {
         operations.into_iter().for_each(|operation| operation.fail(error.clone()));
     }
 
-    /// Records each response of a group. The operations that it has left undecided are sent again
-    /// alone.
+    /// Records each response of a batch, and requeues the operations that the script skipped.
     fn record_group(&self, operations: Vec<Operation>, mut answers: Replies<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
         let wants_help = operations.len() >= WORTH_A_TASK && self.has_own_thread();
@@ -307,16 +307,16 @@ impl Sender {
     }
 }
 
-/// Moves the late items to the end, and keeps the order otherwise. Mostly nothing moves, but a sort
-/// would allocate to find that out.
+/// Stably moves the items for which `is_late` holds to the end. They are usually there already, and
+/// checking that first avoids the sort's allocation.
 fn move_to_end<T>(all: &mut [T], is_late: impl Fn(&T) -> bool) {
     if !all.is_sorted_by_key(&is_late) {
         all.sort_by_key(is_late);
     }
 }
 
-/// Abandons the connection, also if the task ends with its executor. The next operation then makes
-/// another.
+/// Abandons the connection, even if the task is dropped with its executor. The next operation then
+/// reconnects.
 impl Drop for Sender {
     fn drop(&mut self) {
         self.connection.abandon();

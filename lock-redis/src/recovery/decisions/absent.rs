@@ -1,5 +1,5 @@
-//! Reclaims the leases of the absent processes that the server has named, so that it need not wait
-//! for them. A process whose leases can't be reclaimed is awaited further.
+//! Reclaims the leases of the absent processes that the server has assigned to this one, so that
+//! the quarantine need not wait for them. If that fails, the server keeps waiting.
 
 use std::{mem, sync::Arc};
 
@@ -21,13 +21,13 @@ use crate::recovery::{
 /// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
 /// them.
 const RECLAIM_BATCH_SIZE: usize = 4 * CLAIMS_PER_SCRIPT;
-/// After so many failed attempts in a row, that is a warning.
+/// The number of consecutive failed attempts after which a warning is logged.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
 /// One attempt to reclaim the leases of absent processes. Its methods return the next step, or
 /// `None` when it has ended.
 pub(crate) struct AbsentReclaim {
-    /// While this lives, no other round makes an attempt.
+    /// Keeps other rounds from starting an attempt until it is dropped.
     _exclusion: Arc<()>,
     /// The claims of the current slice that the server could not store.
     refusals: Vec<Claim>,
@@ -39,12 +39,12 @@ pub(crate) enum AbsentReclaimStep {
     /// Reads the manifests of the processes that the server has named.
     Manifests(Call<Vec<String>>),
     Slice(Vec<Claim>),
-    /// Tells the server of progress.
+    /// Reports the progress to the server.
     Progress(Call<Box<Heartbeat>>),
 }
 
 impl AbsentReclaim {
-    /// Begins an attempt. `None` if another round makes one.
+    /// Begins an attempt. `None` if another round has one in progress.
     pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
         Some(Self { _exclusion: cx.server.absent.begin()?, refusals: Vec::new(), failure: None })
     }
@@ -83,7 +83,8 @@ impl AbsentReclaim {
         Some(AbsentReclaimStep::Slice(slice))
     }
 
-    /// Notes the claims that the server could not store. A lease that is over is not among them.
+    /// Records the claims that the server could not store. These do not include leases that have
+    /// ended.
     pub(crate) fn record_claims(
         &mut self,
         claims: Vec<Claim>,
@@ -99,8 +100,8 @@ impl AbsentReclaim {
         Ok(())
     }
 
-    /// Records that a slice is done. If one of its scripts has failed as a whole, this attempt
-    /// ends, and the next one goes on from there.
+    /// Records that a slice is done. If one of its scripts has failed entirely, this attempt ends,
+    /// and the next one resumes from there.
     pub(crate) fn record_slice(
         &mut self,
         cx: &mut Context<'_>,

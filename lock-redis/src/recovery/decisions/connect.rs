@@ -1,5 +1,5 @@
-//! Switches to the epoch that a new connection has found, and for a while refuses an old primary
-//! that another server took over from.
+//! Switches to the epoch that a new connection has found, and temporarily rejects a replaced
+//! primary.
 
 use leasehold::{Effect, Error, Result, Timestamp};
 use redis::Value;
@@ -20,22 +20,22 @@ use crate::{
 /// The epoch that a new connection has found.
 pub(crate) enum EpochLookup {
     Joined(Joined),
-    /// An epoch that may be that of an old primary. The request asks when it began.
+    /// The epoch may be a replaced primary's. The request reads its start time.
     Undecided(Request, Timestamp),
 }
 
 /// A connection in the current epoch.
 pub(crate) struct Joined {
     pub(crate) epoch: u64,
-    /// What must be sent before anything else uses the connection.
+    /// The report to send before anything else uses the connection.
     pub(crate) report: Option<ReportPart>,
 }
 
 /// Puts a new connection into the epoch with this id, unless that is an old primary's.
 ///
-/// An epoch that began before the last one of this process is that of an old primary. With
-/// Sentinels and in a Cluster the numbers of their failovers say so, since an old primary that
-/// restarts has the later epoch. Behind one address, the server is asked when its epoch began.
+/// An epoch that began before this process's last one belongs to a replaced primary. With Sentinel
+/// and Cluster, the failover numbers are compared instead, since a replaced primary that restarts
+/// has the later epoch. Behind one address, the epoch's start time is read from the server.
 pub(crate) fn meet(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<EpochLookup> {
     if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
         return join(cx, since).map(EpochLookup::Joined);
@@ -53,7 +53,7 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<E
     switch_to(cx, id, cx.now, is_earlier).map(EpochLookup::Joined)
 }
 
-/// Decides by the response to the request of [`EpochLookup::Undecided`].
+/// Completes an [`EpochLookup::Undecided`] with the response to its request.
 pub(crate) fn decide(
     cx: &mut Context<'_>,
     id: &str,
@@ -70,7 +70,7 @@ pub(crate) fn decide(
 }
 
 /// Switches to the epoch with this id. The responses of the last one no longer count, and the new
-/// one knows no lease yet. An epoch that `is_earlier` is refused until the margin has passed.
+/// one knows no lease yet. An epoch that `is_earlier` is rejected until the margin has passed.
 fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
     let shard = cx.shard();
     let server = &mut *cx.server;
@@ -102,17 +102,17 @@ fn join(cx: &mut Context<'_>, since: Timestamp) -> Result<Joined> {
     cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
 
-    // Only a heartbeat shows a flush. A holder must not miss one, and a repeated release would take
-    // the missing lease for the work of its first copy.
+    // Only a heartbeat reveals a flush. A holder must not miss one, and a retried release would
+    // assume that its first attempt had removed the missing lease.
     let lacks_heartbeat = reliance::lacks_heartbeat_since(cx, since);
     let must_report = !cx.server.epoch.is_settled() || (cx.has_leases() && lacks_heartbeat);
     let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })
 }
 
-/// Whether a new connection is kept although its report has failed. A server that refuses the
-/// report refuses new locks too, and says why each time. But one that is merely unconfirmed would
-/// run a release before its lease is reclaimed, and report that lease as lost.
+/// Whether to keep a new connection although its report has failed. A server that rejects the
+/// report also rejects new locks, which report the error. But one that is merely unconfirmed would
+/// execute a release before its lease is reclaimed, and report that lease as lost.
 pub(crate) fn outlives(cx: &Context<'_>, error: &Error) -> bool {
     error.effect() == Effect::None
         && error.code().is_some_and(|code| code != UNCONFIRMED || !cx.has_leases())

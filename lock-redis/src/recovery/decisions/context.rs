@@ -11,7 +11,7 @@ use crate::{
     scripts::Op,
 };
 
-/// The state of one server and of all leases, under one hold of the process's mutex.
+/// The state of one server and of all leases, within one critical section.
 pub(crate) struct Context<'a> {
     pub(crate) now: Timestamp,
     pub(crate) server: &'a mut Server,
@@ -24,17 +24,17 @@ pub(crate) struct Context<'a> {
 
 /// A snapshot of what the session has just read from other parts of the backend.
 pub(crate) struct Environment<'a> {
-    /// The names on this server.
+    /// The Redis keys on this server.
     pub(crate) keyspace: &'a Keyspace,
-    /// Where the connection of the round leads, and whether it has ended.
+    /// The address of the round's connection, and whether the connection has ended.
     pub(crate) address: &'a ConnectionAddr,
     pub(crate) has_ended: bool,
-    /// What the majority knows: the number of the latest failover, and how many replicas there are.
+    /// The latest failover number and the replica count, according to the majority.
     pub(crate) failover: Option<u64>,
     pub(crate) replicas: usize,
-    /// False if the server may be the primary for a minority only.
+    /// False if possibly only a minority considers this server the primary.
     pub(crate) is_named: bool,
-    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    /// Whether holders are notified when their leases are given up as unconfirmed.
     pub(crate) notifies_holders: bool,
     pub(crate) entropy: &'a dyn Entropy,
 }
@@ -46,11 +46,11 @@ pub(crate) enum Request {
         keys: Vec<String>,
         args: Vec<String>,
     },
-    /// A command that is no script, and its arguments.
+    /// A command other than a script, with its arguments.
     Command(&'static str, Vec<String>),
 }
 
-/// A request, and what is needed to record its response.
+/// A request, with the context needed to record its response.
 pub(crate) type Call<T> = (Request, T);
 
 impl Context<'_> {
@@ -58,7 +58,7 @@ impl Context<'_> {
         self.server.settings.shard
     }
 
-    /// Whether the responses on the connection of this round count.
+    /// Whether this round's connection is in the current epoch, so that its responses count.
     pub(super) fn is_current(&self) -> bool {
         self.server.epoch.counts(self.epoch)
     }
@@ -82,7 +82,7 @@ impl Context<'_> {
     }
 }
 
-/// A request for the value under this name.
+/// A `GET` of this Redis key.
 pub(super) fn get(name: String) -> Request {
     Request::Command("GET", vec![name])
 }

@@ -9,7 +9,8 @@ use super::{
 };
 use crate::{reply, scripts::Op};
 
-/// Asks for some of what the last heartbeat has shown to be new, if there is any.
+/// Requests the next pieces and revocations that are missing according to the last heartbeat, if
+/// any.
 pub(crate) fn what_is_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
     let names = cx.server.copies.incomplete();
     (!names.is_empty() || cx.server.revoked.has_unread()).then(|| (request(cx, &names), names))

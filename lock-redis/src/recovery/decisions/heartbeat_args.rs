@@ -15,8 +15,8 @@ use crate::{
 /// The approximate limit on the manifest pieces in one heartbeat.
 pub(super) const MAX_PIECE_BYTES: usize = 512 * 1024;
 
-/// For how many round trips, and a second more, a process keeps its assignment to reclaim for the
-/// absent without a report of progress.
+/// An assignment to reclaim for absent processes expires after this many round trips, plus a
+/// second, without a progress report.
 const ASSIGNMENT_ROUND_TRIPS: u32 = 4;
 
 pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
@@ -27,8 +27,8 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         && heartbeat.failover > Some(cx.server.settled_failover);
     let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
 
-    // If the registry had a name in another slot until now, or the epoch is new, all that this
-    // process remembers is sent along.
+    // If the registry has moved to another slot, or the epoch is new, the heartbeat carries this
+    // process's whole copy of it.
     let has_moved = last.had_another_name(name);
     let brings_all = has_moved || !epoch.has_answer();
     let knows = match has_moved {
@@ -81,7 +81,8 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     args
 }
 
-/// The setup as `manifests.lua` names it: while the server shows no replica, and if it does.
+/// The setup as `manifests.lua` spells it: one value for a server that shows no replica, and one
+/// for a server that does.
 fn setups(server: &Server) -> [String; 2] {
     let settings = &server.settings;
     let [alone, with_replicas] = match settings.setup {
@@ -93,7 +94,7 @@ fn setups(server: &Server) -> [String; 2] {
     [if server.has_replicas() { with_replicas.clone() } else { alone }, with_replicas]
 }
 
-/// Three arguments for each piece that there is room for.
+/// Encodes as many pieces as fit into one heartbeat, with three arguments each.
 fn pieces(server: &Server, uploads: &[(String, u64)]) -> Vec<String> {
     let mut args = Vec::new();
     let mut bytes = 0;

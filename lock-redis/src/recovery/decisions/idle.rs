@@ -1,8 +1,8 @@
 //! A process that holds nothing sends no heartbeats to a server without replicas.
 //!
-//! It has no entry in the registry, and gets one again with its next acquire. It only reads the
-//! entries and manifests of the others, so that it can still bring them back if the server loses
-//! its data. That takes several round trips, which a first lock does not wait for.
+//! It has no registry entry until its next acquire. It only reads the other processes' entries and
+//! manifests, so that it can still restore them after a data loss. That takes several round trips,
+//! which a first lock does not wait for.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// Up to this many processes, reading their manifests takes fewer commands than a heartbeat.
 const MAX_IDLE_READS: usize = 16;
 
-/// Whether this process has nothing to tell the server.
+/// Whether this process is deregistered, and has neither leases nor waiters.
 pub(crate) fn is_idle(server: &Server, leases: &Leases, now: Timestamp) -> bool {
     server.entry.is_removed
         && server.epoch.is_settled()
@@ -40,15 +40,15 @@ pub(crate) enum IdlePart {
     Registry(Request, IdleRead),
     Epoch(Request, IdleRead),
     Manifests(Request, IdleRead),
-    /// This process is not idle, or something is not as expected. A heartbeat finds out why.
+    /// This process is not idle, or a read returned something unexpected, so a heartbeat is needed.
     Report(Result<ReportPart>),
     Done,
 }
 
-/// What an idle process has read so far in place of a heartbeat.
+/// The results of an idle process's reads so far, which replace a heartbeat.
 pub(crate) struct IdleRead {
     start: Timestamp,
-    /// The processes in the registry with their ends, if it was time to read them.
+    /// The registered processes with their expiry times, if the registry was due to be read.
     others: Option<Vec<(String, u64)>>,
 }
 
@@ -88,13 +88,14 @@ impl IdleRead {
         }
     }
 
-    /// Reads the epoch if that is due, or if something hints at a flush. Otherwise goes on to the
-    /// manifests.
+    /// Reads the epoch if that is due, or if there are signs of a flush. Otherwise continues with
+    /// the manifests.
     fn check_epoch(self, cx: &mut Context<'_>) -> IdlePart {
         let server = &*cx.server;
         let now = self.start;
 
-        // A process that is gone before its time has signed off, or the server was flushed.
+        // If an entry is gone before its expiry, its process has deregistered or the server was
+        // flushed.
         let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
         let has_news = server.last_epoch_check <= server.last_announcement;
         if one_is_gone || has_news || now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL {
@@ -133,7 +134,7 @@ impl IdleRead {
         self.others.iter().flatten().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Makes what was read the copy of the registry.
+    /// Stores the results as the new copy of the registry.
     fn keep(self, cx: &mut Context<'_>) -> IdlePart {
         if let Some(others) = self.others {
             let entries = others.into_iter().map(|(name, ends)| {

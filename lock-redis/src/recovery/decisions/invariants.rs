@@ -1,4 +1,5 @@
-//! What must hold of a process's state after each decision. Only simulated processes check it.
+//! The invariants of a process's state after each decision. They are checked only in the
+//! simulation.
 //!
 //! The numbers are those of `docs/internals/invariants.md`. The simulation checks the rest of each
 //! invariant from outside, where it sees the servers and all processes.
@@ -7,8 +8,8 @@ use leasehold::Timestamp;
 
 use crate::recovery::leases::{Lease, Leases, Storage};
 
-/// The first invariant that does not hold. No grant of a server has counted that came after its
-/// instant in `counted`.
+/// Returns the first violated invariant. `counted` gives, for each shard, the time after which its
+/// grants are unconfirmed.
 pub(crate) fn broken_invariant(
     leases: &Leases,
     counted: impl Fn(usize) -> Option<Timestamp>,

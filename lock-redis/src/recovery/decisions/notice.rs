@@ -12,16 +12,17 @@ pub(crate) enum Notice {
     Entered,
     /// A heartbeat got its response. Callers that wait for the end of a quarantine check again.
     Answered(Grants),
-    /// The next heartbeat can't wait.
+    /// The next heartbeat is due immediately.
     BeatIsDue,
     /// The holder of this lease must stop.
     Lost(LeaseId),
-    /// This lease was reclaimed on this record though nobody holds it, and is released again.
+    /// This lease was reclaimed on this record although it has no holder, and must be released
+    /// again.
     TakeBack(LeaseId, String),
     Log(Log),
 }
 
-/// What the log and the metrics say.
+/// An event for the log and the metrics.
 #[derive(Debug)]
 pub(crate) enum Log {
     /// A quarantine has begun, and lasts this long at most.
@@ -37,9 +38,9 @@ pub(crate) enum Log {
         some: Vec<Holder>,
         left: Duration,
     },
-    /// The server has refused to store a lease again on this record.
+    /// The server has rejected the reclaim of a lease on this record.
     NotReclaimed(String),
-    /// A lease came back after the server had granted locks without it.
+    /// A lease was reclaimed after the server had already granted locks without it.
     Missed,
     ReclaimedForAbsent {
         process: Holder,

@@ -31,14 +31,14 @@ pub(crate) struct Reclaims<T> {
     pub(crate) window: usize,
 }
 
-/// The scripts that reclaim the held leases of this process. In a new epoch they also bring its
+/// The scripts that reclaim this process's held leases. In a new epoch, they also include its
 /// minimum holds and unacknowledged releases.
 pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let shard = cx.shard();
     let epoch = &cx.server.epoch;
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
-        // A first replica or other settings end an epoch only for us: the server has lost nothing.
+        // A first replica or changed settings end an epoch only for this client, and lose no data.
         let lost_at = (epoch.answer.since != cx.server.settled_since).then(|| epoch.began());
         claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
     }
@@ -50,8 +50,8 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }
 
-/// Chunks of about this size, each with all keys of its leases: one response marks a lease as
-/// reclaimed, and the next script may never arrive.
+/// Splits claims into chunks of about this size, without splitting a multi-key lease. One response
+/// marks the whole lease as reclaimed, and the next script may never arrive.
 fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[OwnClaim]> {
     iter::from_fn(move || {
         let last = rest.get(size - 1).or(rest.last())?.id;
@@ -83,7 +83,7 @@ pub(crate) fn own_answered(
     Ok(())
 }
 
-/// Tells the holder of a lease if its key may have been granted to another.
+/// Notifies the holder of a reclaimed lease if its key may have been granted to another.
 fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
     let is_held = own.claimed.is_held();
     if is_held && restored == ReclaimReply::Lost {
@@ -99,14 +99,15 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
         cx.notify(Notice::Lost(own.id));
     }
 
-    // The lease may have been released while it was reclaimed, and is then released again. One that
-    // has run out ends by itself, and its id may be granted again.
+    // A lease that was released during its reclaim must be released again. An expired one needs no
+    // release, and its id may be granted again.
     if is_held && own.until > cx.now && cx.leases.decide_take_back(own.id, cx.now) {
         cx.notify(Notice::TakeBack(own.id, own.claim.key.clone()));
     }
 }
 
-/// The latest releases, once in each epoch. Each call has the number of its claims.
+/// The scripts that reclaim recent releases, once per epoch. Each call carries its number of
+/// claims.
 pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
         return None;
@@ -161,7 +162,8 @@ pub(super) fn request<'a>(
     Request::Script { op: Op::ReclaimLeases, keys, args }
 }
 
-/// The response to each of so many claims. None if another server has their key now.
+/// Parses the results of `count` claims. Returns an empty list if their key has moved to another
+/// server.
 pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
     match answer {
         Ok(answer) => reply::reclaimed(&answer, count),

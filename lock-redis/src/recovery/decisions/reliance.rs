@@ -16,23 +16,24 @@ use crate::{
     timing::MAX_PREPUBLISHED_TTL,
 };
 
-/// What an operation still needs before it is sent.
+/// A precondition that an operation must meet before it is sent.
 pub(crate) enum Need {
     Nothing,
     /// The server may not know all leases of this process.
     Settlement,
-    /// Nobody had confirmed the primary when that was last needed.
+    /// The last attempt to confirm the primary has failed.
     Confirmation(Reliance),
-    /// A manifest may name this lease as exclusive. Beside a later reader it would count as over.
+    /// A manifest may list this lease as exclusive. A reclaim would then treat it as ended if a
+    /// later reader holds the key.
     Downgrade(LeaseId),
 }
 
-/// What an operation with this intent needs first.
+/// The first unmet precondition of an operation with this intent.
 pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     if cx.server.epoch.is_settled() { need_once_settled(cx, intent) } else { Ok(Need::Settlement) }
 }
 
-/// What an operation still needs once the server knows all leases of this process.
+/// Like [`need`], once the server knows all leases of this process.
 pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
     let purpose = Purpose::Admission(intent);
     match intent {
@@ -51,14 +52,14 @@ pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<
     }
 }
 
-/// Has the next manifest name this lease in its new mode. Returns the reason for that heartbeat.
+/// Adds this lease to the next manifest in its new mode. Returns the reason for that heartbeat.
 pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
     cx.server.writer.wanted.push(id);
     Reason::Grant(Duration::ZERO)
 }
 
-/// Has the next heartbeat publish these revocations. The manifests of dead holders name revoked
-/// leases for some time, and would otherwise bring them back.
+/// Adds these revocations to the next heartbeat. The manifests of dead holders list revoked leases
+/// for some time, and would otherwise restore them.
 pub(crate) fn publish_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) -> Reason {
     let until = cx.now + left + MAX_PREPUBLISHED_TTL + cx.server.settings.margin;
     ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
@@ -75,7 +76,7 @@ pub(crate) fn lacks_heartbeat_since(cx: &Context<'_>, instant: Timestamp) -> boo
     cx.server.last.sent <= instant || !cx.is_current()
 }
 
-/// The verdict on an acquire that the quarantine has refused.
+/// The verdict on an acquire that the quarantine has rejected.
 pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
     if cx.server.epoch.is_open() {
         return Verdict::Outdated;
@@ -83,17 +84,17 @@ pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
     Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.answer.some_awaited.clone())
 }
 
-/// What must be done before a caller gets this grant. `None` if it may have it at once.
+/// The work needed before a caller gets this grant. `None` if it can be returned immediately.
 pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result<Option<Reliance>> {
     Reliance::if_needed(cx, Purpose::Grant(id), grant.since, grant.ttl.get(), vec![id])
 }
 
-/// What must be done before a waiter can take a pushed grant. `None` if nothing.
+/// The work needed before a waiter can accept a grant from a message, if any.
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
     Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
 
-/// Records a renewal. A lease that the server has missed for a time becomes a lost one.
+/// Records a renewal. A lease that the server lacked for a while counts as lost.
 pub(crate) fn renewed(
     cx: &mut Context<'_>,
     sent: Timestamp,
@@ -127,33 +128,33 @@ pub(crate) fn renewed(
     Ok((Verdict::Lost(lost), Reliance::if_needed(cx, Purpose::Renewal, sent, longest, kept)?))
 }
 
-/// For what the server must be reliable.
+/// The reason why an operation must be able to rely on the server.
 #[derive(Clone, Copy)]
 enum Purpose {
     Admission(Intent),
     Grant(LeaseId),
-    /// A place in a queue.
+    /// A queue entry.
     Place,
     Renewal,
 }
 
 impl Purpose {
-    /// The last check before the operation goes on. It fails if it is too early to extend leases,
-    /// or if the grant or the renewal has not survived a change of epoch.
+    /// The last check before the operation continues. It fails if it is too early to extend leases,
+    /// or if the grant or renewal has not survived a change of epoch.
     fn check(self, cx: &Context<'_>) -> Result<()> {
         match self {
-            // An old primary that goes on would miss the extension.
+            // A replaced primary that keeps serving would miss the extension.
             Self::Admission(Intent::Extend) if cx.now < cx.server.extends_from() => {
                 Err(RetryCause::TooEarly.error())
             }
-            // The next epoch may have refused the lease while its caller was blocked.
+            // The next epoch may have rejected the lease while its caller was blocked.
             Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_over()),
             Self::Renewal => cx.ensure_current(),
             Self::Admission(_) | Self::Grant(_) | Self::Place => Ok(()),
         }
     }
 
-    /// A lease that its caller does not get is set aside.
+    /// Sets a granted lease aside, since its caller will not receive it.
     fn fail(self, cx: &mut Context<'_>) {
         if let Self::Grant(id) = self {
             cx.leases.set_aside(id);
@@ -161,11 +162,11 @@ impl Purpose {
     }
 }
 
-/// Leases that holders are about to rely on for `ttl`. That takes one or two tries, each with a
-/// heartbeat and then a confirmation of the primary, as far as those are needed.
+/// Leases that holders are about to rely on for `ttl`. Making them reliable takes one or two
+/// attempts, each with a heartbeat and then a confirmation of the primary, where needed.
 pub(crate) struct Reliance {
     purpose: Purpose,
-    /// When the call was sent that has granted or extended them.
+    /// When the call that granted or extended the leases was sent.
     write_time: Timestamp,
     ttl: Duration,
     ids: Vec<LeaseId>,
@@ -213,7 +214,7 @@ impl Reliance {
     /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
     /// is needed.
     pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
-        // The response to a renewal may be read after the release, and must not undo a sign-off.
+        // A renewal's response may be read after the release, and must not undo a deregistration.
         let has_signed_off = matches!(self.purpose, Purpose::Renewal)
             && cx.leases.longest_ever().is_zero()
             && !cx.has_leases();
@@ -227,8 +228,7 @@ impl Reliance {
                 && cx.server.last.sent < self.start);
 
         is_needed.then(|| {
-            // Ask for the leases again, since a heartbeat that failed may have taken them off the
-            // list.
+            // Add the leases again, since a failed heartbeat may have taken them off the list.
             cx.server.writer.wanted.extend(&self.ids);
             Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl })
         })
@@ -240,8 +240,8 @@ impl Reliance {
         cx.server.is_in_window(self.start) && cx.server.try_record_contact(self.write_time, cx.now)
     }
 
-    /// Whether the primary has a confirmation, but from too long before the leases came. On slow
-    /// servers, that happens to a round that has shared the question of another.
+    /// Whether the primary is confirmed, but too long before the leases arrived. On slow servers,
+    /// that happens to a round that has shared another round's query.
     pub(crate) fn has_missed_window(&self, cx: &Context<'_>) -> bool {
         let trust = cx.server.trust.as_ref();
         trust.is_some_and(|trust| trust.is_confirmed(cx.now) && !trust.is_in_window(self.start))
@@ -251,7 +251,8 @@ impl Reliance {
         self.needs_manifest && !cx.leases.are_published(&self.ids)
     }
 
-    /// Returns whether holders may rely on the leases now. If not, it takes another try.
+    /// Ends an attempt, and returns whether holders may now rely on the leases. If not, another
+    /// attempt is needed.
     pub(crate) fn end_try(&mut self, cx: &mut Context<'_>) -> Result<bool> {
         cx.server.is_unconfirmed = !self.record_contact_if_confirmed(cx);
         if cx.server.is_unconfirmed {
@@ -259,7 +260,7 @@ impl Reliance {
             return Err(unconfirmed(cx.server.settings.setup));
         }
 
-        // A grant is published only once it has a confirmation, which this try may have brought.
+        // A grant is published only once it is confirmed, which may have happened in this attempt.
         if !self.is_last_try && self.lacks_manifest(cx) {
             self.is_last_try = true;
             cx.server.writer.wanted.extend(&self.ids);

@@ -1,4 +1,4 @@
-//! Which parts of a report a process needs, from its announcement to its heartbeat.
+//! Selects the steps of a report, from the announcement to the final heartbeat.
 
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ use crate::{
 
 /// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
 pub(crate) enum ReportPart {
-    /// Has this process awaited until it has reclaimed its leases.
+    /// Makes the server wait until this process has reclaimed its leases.
     Announcement(Call<Box<Heartbeat>>, Reason),
-    /// Learns what was revoked, since that must not be reclaimed.
+    /// Reads the revoked leases, which must not be reclaimed.
     Revocations(Request, Reason),
     Leases(Reclaims<Vec<OwnClaim>>, Reason),
     /// The heartbeat after which the server no longer awaits this process.
@@ -67,8 +67,9 @@ pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
     ReportPart::Settlement(heartbeat::prepare(cx, reason))
 }
 
-/// Records that the server knows all leases of this process. Returns what to read of the others'
-/// manifests at once, since this process may be the only witness of the next restart.
+/// Records that the server knows all leases of this process. Returns a request for missing pieces
+/// of other manifests, which is urgent since this process may be the only witness of the next
+/// restart.
 pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
     cx.server.epoch.settlement.get_or_insert(cx.now);
@@ -78,8 +79,8 @@ pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     copying::what_is_missing(cx)
 }
 
-/// Warns of a quarantine that needs an operator, once in an epoch. One that ends by the manifests
-/// of the absent needs none, and ending it early would drop their leases.
+/// Warns once per epoch of a quarantine that needs an operator. One that ends by reclaiming from
+/// the absent processes' manifests needs none, and ending it early would drop their leases.
 pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
     let margin = cx.server.settings.margin;
@@ -96,7 +97,8 @@ pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     }
 }
 
-/// Whether a quarantine that has lasted for `age` outlasts every one that ends by manifests.
+/// Whether a quarantine of this `age` will last longer than any that ends by reclaiming from
+/// manifests.
 fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
     age > TYPICAL_RECONNECT_TIME
         && left > RENEWAL_PAUSE

@@ -9,40 +9,42 @@ use crate::recovery::leases::Covered;
 /// Why a heartbeat is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Its time has come. Only this may shorten the entry, and reads the whole registry.
+    /// The periodic heartbeat. Only this one may shorten the registry entry, and reads the whole
+    /// registry.
     Beat,
-    /// For news: of this process's leases, or of the quarantine.
+    /// Publishes a change of this process's leases, or polls the quarantine.
     Update,
-    /// A caller is about to receive a lease with this ttl.
+    /// A caller is about to receive a lease with this TTL.
     Grant(Duration),
-    /// The first one in an epoch of a process that has leases to reclaim.
+    /// The first heartbeat in an epoch, from a process that has leases to reclaim.
     Announce,
 }
 
-/// What a heartbeat says of this process.
+/// The data that a heartbeat publishes about this process.
 #[derive(Debug)]
 pub(super) struct Statement {
     pub(super) reason: Reason,
-    /// Whether it only brings further pieces after the heartbeat that had this reason.
+    /// Whether this is a follow-up heartbeat, which only uploads more pieces.
     pub(super) is_sequel: bool,
-    /// For how long to register it on a server alone, and where an old primary may go on.
+    /// The TTL of the registry entry: without replicas, and where a replaced primary may keep
+    /// serving.
     pub(super) term: Duration,
     pub(super) term_beside_replicas: Duration,
-    /// The head of its manifest. Empty if it writes none.
+    /// The head of the process's manifest. Empty if it publishes none.
     pub(super) head: String,
     /// The leases that the manifest covers, and whether it names them.
     pub(super) covers: Vec<Covered>,
     pub(super) names_leases: bool,
-    /// The processes whose pieces it brings, each with the last one that the server has.
+    /// The processes whose pieces are uploaded, each with the last piece that the server has.
     pub(super) uploads: Vec<(String, u64)>,
 }
 
-/// A heartbeat on its way, with what was known when it was sent.
+/// A heartbeat in flight, with the state at the time of sending.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
     pub(super) statement: Statement,
     pub(super) sent: Timestamp,
-    /// The name under which the server records its epoch.
+    /// The Redis key that stores the epoch's state.
     pub(super) name: String,
     pub(super) failover: Option<u64>,
     /// Whether it asks for the registry or its summary.

@@ -7,7 +7,7 @@ use crate::{args::micros, scripts::constants};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) key: String,
-    /// Its id, minimum hold and holder.
+    /// The lease's id, minimum hold and holder.
     pub(crate) holder: String,
     pub(crate) token: u64,
     pub(crate) left: Duration,
@@ -15,14 +15,14 @@ pub(crate) struct Claim {
     pub(crate) mode: String,
 }
 
-/// As what a lease is reclaimed. `was_used`: its holder has relied on it in this epoch, and does
-/// not know yet whether that was right.
+/// The state in which a lease is reclaimed. `was_used` means that its holder has relied on it in
+/// this epoch, and does not know yet whether that was safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claimed {
     Held,
     /// Held, and its slot came from another server, which may have lost it.
     Moved,
-    /// Released, but its minimum hold goes on.
+    /// Released, but still within its minimum hold.
     OnHold {
         was_used: bool,
     },
@@ -53,7 +53,7 @@ impl Claim {
         self.holder.split(' ').next().unwrap_or_default()
     }
 
-    /// Its arguments of `reclaim.lua`.
+    /// The claim's arguments for `reclaim.lua`.
     pub(crate) fn args(&self, claimed: Claimed) -> [String; 3] {
         let used = match claimed {
             Claimed::Moved => constants::USED_BEFORE_MIGRATION,

@@ -12,14 +12,14 @@ use super::{
 };
 use crate::args::mode;
 
-/// How many are reclaimed at most.
+/// The maximum number of releases to reclaim.
 const MAX_RELEASES: usize = 4096;
 
-/// Releases to repeat after a loss of data. They are copies, so what a lease has allocated is freed
-/// by its holder, whose next lease gets the same memory from the allocator's cache.
+/// Releases to replay after a data loss. Their data is copied, so that the holder frees a lease's
+/// allocations, and its next lease reuses them from the allocator's cache.
 #[derive(Debug, Default)]
 pub(super) struct RecentReleases {
-    /// The latest last.
+    /// Oldest first.
     releases: Vec<KeyRelease>,
     text: String,
 }
@@ -27,7 +27,7 @@ pub(super) struct RecentReleases {
 /// The release of one key.
 #[derive(Debug)]
 struct KeyRelease {
-    /// Where the name of its record is in the text.
+    /// The range of the record's Redis key in `text`.
     record: Range<usize>,
     claim: Range<usize>,
     shard: usize,
@@ -63,7 +63,7 @@ impl RecentReleases {
         }
     }
 
-    /// What to reclaim on this server, except for minimum holds that go on.
+    /// The releases to reclaim on this server, except those still within their minimum hold.
     pub(super) fn claims(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
         self.compact(now);
         let over = self
@@ -126,7 +126,7 @@ impl RecentReleases {
     }
 }
 
-/// Returns where the part is in the text.
+/// Appends `part`, and returns its range in the text.
 fn append(text: &mut String, part: &str) -> Range<usize> {
     text.push_str(part);
     text.len() - part.len()..text.len()

@@ -21,7 +21,7 @@ pub(crate) struct OwnClaim {
 }
 
 impl Leases {
-    /// Called when this process switches to another epoch of a server, which knows no lease yet.
+    /// Marks this server's leases as unknown to it, when this process switches to another epoch.
     pub(crate) fn begin_epoch(&mut self, shard: usize) {
         self.unaware.insert(shard);
         for lease in self.all.values_mut().filter(|lease| lease.shard == shard) {
@@ -50,11 +50,12 @@ impl Leases {
         self.recent_releases.forget_since(shard, since);
     }
 
-    /// Called when keys have moved to other servers. `owner` says which server has a record now.
-    /// Returns the servers that must learn of a lease.
+    /// Reassigns leases after slots have migrated. `owner` returns a record's current shard.
+    /// Returns the shards on which leases must be reclaimed.
     ///
-    /// A grant that came after `counted` of its server stays there, with its release. It moves with
-    /// a later call if it gets a confirmation, and else is forgotten when that epoch is left.
+    /// A grant that arrived after its shard's `counted` time is unconfirmed, and stays there with
+    /// its release. A later call moves it if it gets confirmed. Otherwise it is forgotten when that
+    /// epoch ends.
     pub(crate) fn move_to(
         &mut self,
         owner: impl Fn(&str) -> Option<usize>,
@@ -83,8 +84,8 @@ impl Leases {
         moved
     }
 
-    /// Returns whether this server must still learn of a lease, and otherwise takes it off the list
-    /// of those that may. A released lease does not count, since its release is sent anyway.
+    /// Returns whether any held lease must still be reclaimed on this server, and clears the
+    /// server's flag if not. A released lease does not count, since its release is sent anyway.
     pub(crate) fn recheck_unreclaimed(&mut self, shard: usize) -> bool {
         let has_any = self.is_unaware(shard)
             && self
@@ -102,7 +103,7 @@ impl Leases {
         self.unaware.contains(&shard)
     }
 
-    /// The held leases that this server must learn of in its current epoch.
+    /// The held leases to reclaim in this server's current epoch.
     pub(crate) fn claim_held(&self, shard: usize, now: Timestamp) -> Vec<OwnClaim> {
         let mut claims = Vec::new();
         for (id, lease) in self.all.iter().filter(|(_, lease)| lease.is_live(shard, now)) {
@@ -120,8 +121,8 @@ impl Leases {
         claims
     }
 
-    /// The minimum holds and unacknowledged releases that a new epoch of this server must learn of.
-    /// `lost_at`: since when it may have granted their keys to others, if at all.
+    /// The minimum holds and unacknowledged releases to reclaim in a new epoch. `lost_at` is the
+    /// time from which the server may have granted their keys to others, if any.
     pub(crate) fn claim_releasing(
         &mut self,
         shard: usize,
@@ -139,7 +140,8 @@ impl Leases {
             let matters = lasts && (is_unanswered || hold_ends.is_some());
             let is_claimed = matters && lease.shard == shard && !release.is_stored;
 
-            // No response comes from this server if the slot has moved, be that known or not.
+            // If the slot has migrated, this server will not acknowledge the claim, whether or not
+            // this process knows of the migration.
             let has_moved = release.began_at == shard && lease.shard != shard;
             release.may_be_lost |= was_used && (is_claimed || has_moved);
 
@@ -163,8 +165,8 @@ impl Leases {
         self.recent_releases.claims(shard, now)
     }
 
-    /// Records that a server has responded to these claims, unless their leases have moved on. If
-    /// an attempt to reclaim very many leases is cut off, the next attempt leaves these out.
+    /// Records that a server has acknowledged these claims, unless their leases have migrated
+    /// since. If a large reclaim is interrupted, the next attempt skips them.
     pub(crate) fn reclaimed(&mut self, shard: usize, claims: &[OwnClaim]) {
         for OwnClaim { id, claimed, .. } in claims {
             let Some(lease) = self.all.get_mut(id) else { continue };

@@ -1,4 +1,4 @@
-//! What a release changes in the table. A server that has lost a release would keep its key taken,
+//! Records releases in the lease table. A server that has lost a release would keep its key locked,
 //! so releases are reclaimed too.
 
 use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
@@ -14,29 +14,29 @@ use crate::{
     reply::ReleaseReply,
 };
 
-/// What a release must know before it is sent.
+/// The decisions about a release that are made before it is sent.
 #[derive(Debug, Default)]
 pub(crate) struct Releasing {
-    /// Whether the manifest should be written with it: this was its last lease, and the process may
-    /// end next.
+    /// Whether to update the manifest with the release, because this was its last lease and the
+    /// process may exit next.
     pub(crate) empties_manifest: bool,
-    /// What it needs to delete the record, if it may.
+    /// The data needed to delete the record, if that is allowed.
     pub(crate) deletes: Option<AsGranted>,
 }
 
-/// What the response to a release does not show.
+/// Local knowledge that is needed to interpret the response to a release.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ending {
     /// Whether the release may have taken effect by being reclaimed.
     pub(crate) was_reclaimed: bool,
-    /// Whether the server has missed the lease for a time, so that it counts as lost.
+    /// Whether the server lacked the lease for a while, so that it counts as lost.
     pub(crate) was_missed: bool,
-    /// Whether the server has forgotten the lease before its end. Only a release does that.
+    /// Whether the lease was gone before its expiry, which only a release can cause.
     pub(crate) is_early: bool,
 }
 
 impl Leases {
-    /// Called before the release of one key is sent, also if an earlier copy had no response.
+    /// Records the release of one key before it is sent or retried.
     pub(crate) fn releasing(&mut self, id: LeaseId, key: &LockKey, now: Timestamp) -> Releasing {
         self.has_changed = true;
         let Some(lease) = self.all.get_mut(&id) else { return Releasing::default() };
@@ -61,7 +61,8 @@ impl Leases {
         Releasing { empties_manifest, deletes }
     }
 
-    /// Called when the release of one key is acknowledged. Few responses need the time `now`.
+    /// Records that the release of one key was acknowledged. `now` is lazy, since few responses
+    /// need it.
     pub(crate) fn released(
         &mut self,
         id: LeaseId,
@@ -131,12 +132,13 @@ impl Lease {
             _ => LeaseState::PartlyReleased(release),
         };
 
-        // Others could reclaim a published lease after its release, if nothing remembered that.
+        // The record of a published lease must remember its release, or other processes could
+        // reclaim it.
         self.may_delete &= !self.coverage.sent && now < self.until;
     }
 
-    /// Whether it would last without its release, both by our clock and `at` this time of the
-    /// server's. The token is taken as the time of the grant there.
+    /// Whether the lease would still be live without its release, both at the local time `now` and
+    /// at the server's time `at`. The token serves as the server's time of the grant.
     fn would_last(&self, now: Timestamp, at: u64) -> bool {
         let age = at.saturating_sub(self.token.get());
         now < self.until && age < micros(self.until.since(self.since))

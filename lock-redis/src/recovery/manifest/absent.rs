@@ -14,15 +14,15 @@ use std::{
 use super::{copies::Copies, revoked::Revoked, text::Manifest};
 use crate::{recovery::leases::Claim, reply::Registered};
 
-/// The work of one epoch, by the names of the processes.
+/// The pending reclaims of one epoch, by process name.
 #[derive(Debug, Default)]
 pub(crate) struct Absent {
     all: BTreeMap<String, Work>,
-    /// Those for which it is done, as an argument of the next heartbeat.
+    /// The completed processes, formatted as an argument of the next heartbeat.
     done: String,
     /// Whether a lease was reclaimed since the last heartbeat.
     has_progressed: bool,
-    /// Alive while an attempt goes on.
+    /// Alive while an attempt is in progress.
     attempt: Weak<()>,
     /// How many attempts in a row have failed.
     pub(crate) failures: u32,
@@ -42,9 +42,9 @@ struct Left {
     /// The number of the manifest.
     number: u64,
     claims: Vec<Claim>,
-    /// How many there were at first.
+    /// The initial number of claims.
     all: usize,
-    /// From when their times count, on the server's clock.
+    /// The server time to which the claims' durations are relative.
     at: u64,
     /// How many of the last claims are in the current slice.
     in_slice: usize,
@@ -69,8 +69,8 @@ impl Absent {
         }
     }
 
-    /// The arguments of the heartbeat script: for whom the work is done, and whether it has gone
-    /// on.
+    /// Takes the heartbeat's arguments: the completed processes, and whether there was any
+    /// progress.
     pub(crate) fn take_args(&mut self) -> (String, bool) {
         (mem::take(&mut self.done), mem::take(&mut self.has_progressed))
     }
@@ -80,8 +80,8 @@ impl Absent {
         self.has_progressed
     }
 
-    /// Begins an attempt, which also tries the leases that the last one could not store. It lasts
-    /// until the returned value is dropped. `None` if another one goes on.
+    /// Begins an attempt, which also retries the leases that the last one could not store. It lasts
+    /// until the returned value is dropped. `None` if another attempt is in progress.
     pub(crate) fn begin(&mut self) -> Option<Arc<()>> {
         let attempt = (self.attempt.strong_count() == 0).then(Arc::default)?;
         self.attempt = Arc::downgrade(&attempt);
@@ -101,8 +101,9 @@ impl Absent {
             .collect()
     }
 
-    /// The next leases to reclaim, `most` at most. `now` is a time that the server's clock has
-    /// reached, so no lease ends too soon. A process whose leases are not known is left to others.
+    /// The next leases to reclaim, up to `most`. `now` is a time that the server's clock has
+    /// already reached, so no lease expires early. A process whose leases are unknown is left to
+    /// others.
     pub(crate) fn next_slice(
         &mut self,
         most: usize,
@@ -123,8 +124,8 @@ impl Absent {
         slice
     }
 
-    /// Records the responses to a slice: `refused` are the leases that the server could not store.
-    /// Returns the processes for which nothing is left, with the numbers of their leases.
+    /// Records the responses to a slice, of which the server could not store `refused`. Returns the
+    /// completed processes, each with its number of leases.
     pub(crate) fn reclaimed(&mut self, refused: &[Claim]) -> Vec<(String, usize)> {
         let mut completed = Vec::new();
         self.all.retain(|name, work| {
@@ -141,7 +142,7 @@ impl Absent {
                 completed.push((name.clone(), left.all));
             }
 
-            // Refused leases are tried again only while the server awaits their process.
+            // Rejected leases are tried again only while the server awaits their process.
             left.claims.len() > if work.is_awaited { 0 } else { left.refused }
         });
         completed
@@ -149,7 +150,7 @@ impl Absent {
 }
 
 impl Left {
-    /// Lets the times count from `now`, and drops the leases that are over.
+    /// Makes the claims' durations relative to `now`, and drops expired and revoked leases.
     fn age_to(&mut self, now: u64, revoked: &Revoked) {
         let passed = Duration::from_micros(now.saturating_sub(self.at));
         let mut place = 0;

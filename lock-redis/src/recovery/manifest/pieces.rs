@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::RangeInclusive};
 /// Numbered pieces, without a gap. The first that was ever written has the number 1.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
-    /// How many came before the first.
+    /// The number of pieces before the first one that is kept.
     dropped: u64,
     texts: VecDeque<String>,
 }
@@ -15,7 +15,7 @@ impl Pieces {
         self.dropped + 1
     }
 
-    /// One less than the first if there is none.
+    /// The number of the last piece, or `first() - 1` if there is none.
     pub(crate) fn last(&self) -> u64 {
         self.dropped + self.texts.len() as u64
     }

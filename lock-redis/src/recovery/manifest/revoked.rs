@@ -1,4 +1,4 @@
-//! The revoked leases that manifests may still name. Nobody reclaims them.
+//! Revoked leases that manifests may still list, and that must not be reclaimed.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -11,15 +11,16 @@ use crate::args::micros;
 pub(crate) struct Revoked {
     /// Each id, and until when it is remembered.
     ids: BTreeMap<String, Timestamp>,
-    /// Those of this process that the server's registry still lacks.
+    /// This process's revocations that the server's registry still lacks.
     unsent: Vec<String>,
-    /// When the last one came that was read, and that the server has, in the server's own words.
+    /// The server's timestamps of the last revocation that was read, and of the last one that it
+    /// has.
     pub(crate) last_read: String,
     pub(crate) last_there: String,
 }
 
 impl Revoked {
-    /// Remembers what this process has revoked. The next heartbeat brings it.
+    /// Records a revocation by this process, for the next heartbeat to publish.
     pub(crate) fn add_own(&mut self, id: String, until: Timestamp) {
         self.unsent.push(id.clone());
         self.add(id, until);
@@ -42,7 +43,7 @@ impl Revoked {
         self.last_read != self.last_there
     }
 
-    /// The argument of the heartbeat script: all of them, or those that were not sent yet.
+    /// Encodes all revocations, or only the unsent ones, as an argument of the heartbeat script.
     pub(crate) fn arg(&mut self, all: bool, now: Timestamp) -> String {
         self.ids.retain(|_, until| *until > now);
         let mut arg = String::new();

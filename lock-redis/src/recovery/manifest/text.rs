@@ -1,4 +1,4 @@
-//! The text of a manifest, in which a process says what it holds.
+//! The text format of a manifest, which lists a process's leases.
 //!
 //! A manifest is a head and numbered pieces. The head is one line,
 //! `n1 <written> <setup> <number> <rest> <kind><first>x<last>`, whose first three words the server
@@ -6,9 +6,9 @@
 //! `kind` is `plain` or `records`. Times are µs.
 //!
 //! A piece never changes. It has two lines for each key of a lease: `<token> <until> <ahead>
-//! <since> <mode> <claim>`, and the name of the key. The lease ends at `until` on the writer's
-//! clock, or `ahead` after the head was written if that is later. A line `-<id>` says that a lease
-//! is over. The last piece that names an id says all about it.
+//! <since> <mode> <claim>`, and the Redis key. The lease ends at `until` on the writer's clock, or
+//! `ahead` after the head was written if that is later. A line `-<id>` marks a lease as ended. The
+//! last piece that lists an id overrides all earlier ones.
 //!
 //! Older versions write no pieces. Their leases follow the head, each as `<token> <left> <age>
 //! <mode> <claim>` and the name of its key, with times that count from `written`. There `rest` is
@@ -28,7 +28,7 @@ pub(crate) fn lines(claim: &Claim, now: Timestamp, ahead: Duration) -> String {
     format!("{token} {until} {} {since} {mode} {holder}\n{key}\n", micros(ahead))
 }
 
-/// An instant of the writer's clock, as manifests have it.
+/// Converts a local instant to µs, as stored in manifests.
 pub(crate) const fn number(instant: Timestamp) -> u64 {
     instant.as_nanos() / 1_000
 }
@@ -38,7 +38,7 @@ pub(crate) fn removal(id: LeaseId) -> String {
     format!("-{}\n", id.expose_hex())
 }
 
-/// A head from its number on.
+/// Formats the client's part of a head, which starts at `number`.
 pub(crate) fn head(
     number: u64,
     rest: Duration,
@@ -49,7 +49,7 @@ pub(crate) fn head(
     format!("{number} {} {kind}{}x{}\n", micros(rest), pieces.start(), pieces.end())
 }
 
-/// A manifest that was read.
+/// A parsed manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Manifest<'a> {
     written: u64,
@@ -79,7 +79,7 @@ impl<'a> Manifest<'a> {
         Some(Self { written, number, rest, pieces, lines })
     }
 
-    /// Whether the time that `rest` stands for is over at `now` on the server's clock.
+    /// Whether `rest` has elapsed at the server time `now`.
     pub(crate) const fn is_over(&self, now: u64) -> bool {
         now >= self.written.saturating_add(self.rest)
     }
@@ -101,7 +101,7 @@ impl<'a> Manifest<'a> {
             claims.push(claim(token, [left, age], passed, rest, lines.next()?)?);
         }
 
-        // The last piece that names an id says all about its lease.
+        // The last piece that lists an id overrides all earlier ones.
         let mut latest = BTreeMap::new();
         for piece in pieces {
             let mut lines = piece.lines();
@@ -140,7 +140,8 @@ fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     Some((numbers, line))
 }
 
-/// A lease whose manifest was written `passed` ago. `rest` has its mode and its claim.
+/// Parses a claim from a manifest that was written `passed` ago. `rest` holds the mode and the
+/// holder.
 fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) -> Option<Claim> {
     let (mode, holder) = rest.split_once(' ')?;
     Some(Claim {

@@ -41,8 +41,7 @@ impl Session<'_> {
         }
     }
 
-    /// Renews the entry in the registry. An idle process only reads, and makes way for other
-    /// rounds.
+    /// Renews the registry entry. An idle process only reads, and yields to other rounds.
     async fn renew_entry(self) -> Result<()> {
         loop {
             // Wait for the lock without interrupting: two idle reads would interrupt each other for

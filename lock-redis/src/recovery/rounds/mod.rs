@@ -1,5 +1,5 @@
-//! The conversations of recovery with one server. Each is a *round*: an async method of
-//! [`Session`], which belongs to whoever awaits it and may be dropped at any await.
+//! Recovery's exchanges with one server. Each is a *round*: an async method of [`Session`], which
+//! runs in its caller's future and may be dropped at any await.
 //!
 //! Other threads change the table of leases at any time. So a round records a response and prepares
 //! its next request in one call of [`Session::with`], and what it has checked still holds for that

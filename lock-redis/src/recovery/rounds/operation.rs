@@ -12,7 +12,7 @@ use crate::recovery::decisions::{
 };
 
 impl Session<'_> {
-    /// Does what is needed before an operation is sent.
+    /// Establishes an operation's preconditions before it is sent.
     pub(crate) async fn admit(self, intent: Intent) -> Result<()> {
         let mut need = self.with(|cx| reliance::need(cx, intent))?;
         if let Need::Settlement = need {
@@ -33,7 +33,7 @@ impl Session<'_> {
         }
     }
 
-    /// Does what is needed before the caller gets a response, and says what that response means.
+    /// Does the recovery work that a response requires, and returns the verdict on it.
     pub(crate) async fn judge(self, outcome: Outcome) -> Result<Verdict> {
         match outcome {
             Outcome::Other => {}
@@ -71,7 +71,7 @@ impl Session<'_> {
         Ok(Verdict::Counts)
     }
 
-    /// Brings about what a holder needs to rely on its leases: the registration of this process
+    /// Establishes what a holder needs to rely on its leases: this process's registration
     /// (invariant 2), and a confirmation of the primary (invariant 4).
     async fn make_reliable(self, reliance: Option<Reliance>) -> Result<()> {
         let Some(mut reliance) = reliance else { return Ok(()) };
@@ -104,7 +104,7 @@ impl Session<'_> {
         }
     }
 
-    /// Finds out whether the quarantine that has refused an acquire goes on.
+    /// Determines whether the quarantine that rejected an acquire is still in effect.
     async fn judge_refusal(self) -> Verdict {
         let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
         if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::refused(cx))) {
@@ -122,7 +122,7 @@ impl Session<'_> {
         self.with(reliance::refused)
     }
 
-    /// Records a response by which the server lacks the `missing` leases. After a flush this fails,
+    /// Records a response in which the server lacks the `missing` leases. After a flush this fails,
     /// and the operation is retried in the next epoch.
     async fn unless_flushed<T: Send>(
         self,

@@ -31,7 +31,8 @@ impl<'a> Session<'a> {
         let reporting = async {
             self.report(&guard, report).await?;
             drop(guard);
-            // Reclaim for the absent at once: this process may not live until its next heartbeat.
+            // Reclaim for absent processes immediately, since this process may exit before its next
+            // heartbeat.
             self.reclaim_for_absent().await
         };
 
@@ -55,8 +56,8 @@ impl<'a> Session<'a> {
         .await
     }
 
-    /// Reports if there is still a reason. The rounds that had the round lock before may have done
-    /// so.
+    /// Sends a report if there is still a reason, since an earlier holder of the round lock may
+    /// have sent one.
     pub(super) async fn report_if(
         self,
         guard: &RoundGuard<'_>,

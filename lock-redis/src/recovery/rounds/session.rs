@@ -1,4 +1,4 @@
-//! What a round can do: decide under the mutex, take the round lock, and send.
+//! The building blocks of a round: deciding under the mutex, taking the round lock, and sending.
 
 use std::{
     ops::ControlFlow::{Break, Continue},
@@ -27,8 +27,8 @@ use crate::{
     scripts::Op,
 };
 
-/// The delay before releasing a lease that nobody holds. A release that was in flight has usually
-/// completed by then.
+/// The delay before releasing an orphaned lease. A release that was in flight has usually completed
+/// by then.
 const ORPHAN_RELEASE_DELAY: Duration = Duration::from_secs(1);
 
 /// A registration on one connection. Its public methods are the rounds.
@@ -40,8 +40,8 @@ pub(crate) struct Session<'a> {
     pub(super) epoch: u64,
 }
 
-/// The guard of the round lock, which lets one heartbeat be on its way at a time, and keeps the
-/// epoch from changing. Work that may take long, and needs neither, leaves the lock to others.
+/// The guard of the round lock, which allows one heartbeat in flight and keeps the epoch from
+/// changing. Long work that needs neither releases the lock.
 pub(super) type RoundGuard<'a> = MutexGuard<'a, ()>;
 
 impl<'a> Session<'a> {
@@ -53,7 +53,7 @@ impl<'a> Session<'a> {
         Self { registration, connection, epoch: epoch.number() }
     }
 
-    /// Decides under one hold of the mutex, and then carries out the notices.
+    /// Runs `decide` in one critical section, and then carries out its notices.
     pub(super) fn with<T>(self, decide: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let Registration { process, majority, keyspace, number, .. } = self.registration;
         let keyspace = keyspace.lock().clone();
@@ -113,7 +113,7 @@ impl<'a> Session<'a> {
         self.lock_round_or(|registration| registration.round_lock_is_wanted.notify_one()).await
     }
 
-    /// Takes the round lock, and interrupts nobody.
+    /// Takes the round lock without interrupting its holder.
     pub(super) async fn lock_round_at_leisure(self) -> Result<RoundGuard<'a>> {
         self.lock_round_or(|_| {}).await
     }
@@ -137,7 +137,8 @@ impl<'a> Session<'a> {
         send(self.connection, request)
     }
 
-    /// Sends a heartbeat and its sequels. `then` runs in the hold that records the last response.
+    /// Sends a heartbeat and its follow-ups. `then` runs in the critical section that records the
+    /// last response.
     pub(super) async fn heartbeat<T: Send>(
         self,
         _guard: &RoundGuard<'_>,
@@ -157,8 +158,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Sends these scripts, and records their responses in order. `then` runs in the hold that
-    /// records the last one.
+    /// Sends these scripts, and records their responses in order. `then` runs in the critical
+    /// section that records the last one.
     pub(super) async fn reclaim<S: Send, T: Send>(
         self,
         reclaims: Reclaims<S>,
@@ -180,7 +181,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Lets the connections see the epoch as it is known now, and returns what they see.
+/// Publishes the current epoch state to the connections, and returns their view of it.
 fn show_epoch(ServerSlot { server, epoch: shown, .. }: &mut ServerSlot) -> Arc<Epoch> {
     let epoch = &server.epoch;
     if shown.number() != epoch.number {
@@ -209,7 +210,7 @@ fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value
     })
 }
 
-/// Releases a lease that nobody holds, in the background.
+/// Releases an orphaned lease in the background.
 fn take_back(connection: Connection, id: LeaseId, record: String) {
     connection.runtime().clone().spawn(Box::pin(async move {
         connection.runtime().sleep(ORPHAN_RELEASE_DELAY).await;

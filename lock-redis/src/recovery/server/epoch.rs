@@ -1,4 +1,4 @@
-//! The epoch of a server that this process is in, and how far its recovery has come.
+//! This process's view of a server's current epoch, and of its recovery progress.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::{
     timing::{HEARTBEAT_INTERVAL, RENEWAL_PAUSE},
 };
 
-/// How many of the awaited processes are named.
+/// How many of the awaited processes are named in errors and logs.
 const MAX_NAMES: usize = 5;
 
 /// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A
@@ -20,29 +20,29 @@ pub(crate) struct KnownEpoch {
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
-    /// When this process has sent its first acknowledged heartbeat in it, or else has first
-    /// connected.
+    /// When this process sent its first acknowledged heartbeat in the epoch. Until then, when it
+    /// first connected.
     pub(crate) met: Timestamp,
     phase: Phase,
-    /// The response to the last heartbeat in it.
+    /// The response to the epoch's last heartbeat.
     pub(crate) answer: EpochStatus,
-    /// When it has first become [settled](Phase::Settled). It has granted all later requests
-    /// itself.
+    /// When the epoch first became [settled](Phase::Settled). All later grants come from this
+    /// epoch.
     pub(crate) settlement: Option<Timestamp>,
-    /// The server's time at which its replicas have first confirmed it. Sentinels count an old
-    /// primary as one of those, so that has served nobody since.
+    /// The server time at which the replicas first confirmed this primary. Sentinel counts the old
+    /// primary as a replica, so it has served no client since.
     pub(crate) followed_from: Option<u64>,
-    /// How many leases this process has reclaimed in it.
+    /// How many leases this process has reclaimed in the epoch.
     pub(crate) reclaimed: usize,
-    /// Whether the log has last said that it is closed, and whether it has named the awaited.
+    /// Whether the epoch was last logged as closed, and whether the awaited processes were logged.
     pub(crate) is_logged_as_closed: bool,
     pub(crate) has_logged_awaited: bool,
 }
 
-/// How far this process has come in an epoch. It never goes back.
+/// This process's recovery progress in an epoch. It only advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// The server may not know all leases of this process. No lease is asked for or extended.
+    /// The server may not know all leases of this process, so none is acquired or extended.
     Reclaiming,
     /// The server knows all leases of this process, and no longer awaits it.
     Settled,
@@ -52,17 +52,17 @@ pub(crate) enum Phase {
     Over,
 }
 
-/// How a process comes to an epoch.
+/// How an epoch relates to the process's previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     New,
     /// The server is the same, and may have been flushed.
     Again,
-    /// From an epoch that began later. Other holders come back from there, too.
+    /// The previous epoch began later than this one. Other holders are returning from it too.
     Back,
 }
 
-/// What a server grants.
+/// Whether a server grants new locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Grants {
     /// All locks.
@@ -74,10 +74,10 @@ pub(crate) enum Grants {
     Awaits,
 }
 
-/// What a heartbeat has said of its epoch. Numbers are µs of the server's clock.
+/// An epoch's state according to a heartbeat. Times are in µs of the server's clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EpochStatus {
-    /// The name on the server under which the epoch is recorded.
+    /// The Redis key that stores the epoch's state.
     pub(crate) name: String,
     /// When the epoch was first recorded.
     pub(crate) since: u64,
@@ -88,10 +88,10 @@ pub(crate) struct EpochStatus {
     pub(crate) closed: u64,
     /// Its earliest end, unless an operator ends it.
     pub(crate) earliest_end: Timestamp,
-    /// How many processes may hold leases and have not come back, and who some of them are.
+    /// How many processes may hold leases and have not reconnected, and a sample of them.
     pub(crate) awaited: usize,
     pub(crate) some_awaited: Vec<Holder>,
-    /// From when no old primary serves an awaited process any more, if that is known.
+    /// The time after which no replaced primary serves an awaited process, if known.
     pub(crate) extends_from: Option<Timestamp>,
 }
 
@@ -132,13 +132,13 @@ impl EpochStatus {
         Duration::from_micros(self.at.saturating_sub(self.since))
     }
 
-    /// How much longer its quarantine could last then.
+    /// The maximum remaining quarantine when the server responded.
     pub(crate) const fn left(&self) -> Duration {
         Duration::from_micros(self.closed.saturating_sub(self.at))
     }
 }
 
-/// The process with this name in the registry.
+/// Decodes a process's registry name into a holder.
 pub(crate) fn who(name: &str) -> Holder {
     match name.split_once(' ') {
         Some((_id, holder)) => Holder::decode(holder),
@@ -206,8 +206,8 @@ impl KnownEpoch {
         }
     }
 
-    /// How long this epoch must stay closed if it is new to the server too. A flush ends no
-    /// connection, so a holder that does not listen notices it only with its next heartbeat.
+    /// How long this epoch must stay closed if it is also new to the server. A flush closes no
+    /// connection, so a holder without a subscription notices it only at its next heartbeat.
     pub(crate) fn least_quarantine(&self) -> Duration {
         if self.origin == Origin::Again {
             HEARTBEAT_INTERVAL + RENEWAL_PAUSE
@@ -216,7 +216,8 @@ impl KnownEpoch {
         }
     }
 
-    /// When it was first recorded, on our clock. That may have been a round trip later.
+    /// When the epoch was first recorded, on the local clock. This can be up to a round trip too
+    /// early.
     pub(crate) fn began(&self) -> Timestamp {
         self.answer.sent.before(self.answer.age())
     }

@@ -7,19 +7,20 @@ use leasehold::Timestamp;
 use super::epoch::Grants;
 use crate::args::micros;
 
-/// Numbers that are times are µs of the server's clock.
+/// The last successful heartbeat. Integer times are in µs of the server's clock.
 #[derive(Debug, Default)]
 pub(crate) struct LastHeartbeat {
     pub(crate) sent: Timestamp,
     pub(crate) round_trip: Duration,
     /// When the server responded. Zero if it never has.
     pub(crate) at: u64,
-    /// The time of an earlier clock, if the epoch stays closed until the server's has reached that.
+    /// The time that an earlier clock had reached, if the epoch stays closed until the server's
+    /// clock reaches it.
     pub(crate) awaited_time: u64,
     /// The id of its epoch, and when that epoch was first recorded.
     pub(crate) epoch_id: String,
     pub(crate) since: u64,
-    /// The name on the server under which that epoch is recorded.
+    /// The Redis key that stores that epoch's state.
     pub(crate) name: String,
     pub(crate) grants: Grants,
     /// The number of the latest failover at that time, if there is a majority that counts them.
@@ -39,17 +40,18 @@ impl LastHeartbeat {
         if self.at == 0 { 0 } else { self.at + micros(now.since(self.sent)) }
     }
 
-    /// The local instant of a time to come on the server's clock.
+    /// Converts a future server time to a local instant.
     pub(crate) fn local(&self, time: u64) -> Timestamp {
         self.sent + Duration::from_micros(time.saturating_sub(self.at))
     }
 
-    /// Whether the server now records its epoch, and keeps its registry, under another name.
+    /// Whether the epoch's state and the registry have moved to other Redis keys since this
+    /// heartbeat.
     pub(crate) fn had_another_name(&self, name: &str) -> bool {
         !self.name.is_empty() && self.name != name
     }
 
-    /// Whether this value under that name stands for the same epoch.
+    /// Whether this stored epoch state belongs to the same epoch as this heartbeat.
     pub(crate) fn was_in(&self, recorded: &str) -> bool {
         recorded.starts_with(&format!("{} {} ", self.epoch_id, self.since))
     }

@@ -1,4 +1,4 @@
-//! What this process knows of one server.
+//! This process's recovery state for one server.
 
 mod epoch;
 mod last_heartbeat;

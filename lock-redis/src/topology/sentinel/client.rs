@@ -42,8 +42,8 @@ impl SentinelClient {
         Arc::new(Self { dialer, at, name, address_map, connection: Mutex::default() })
     }
 
-    /// Asks in a task of its own. So the slowest Sentinel is not cut off when the others have
-    /// responded, and a silent one is noticed.
+    /// Queries the Sentinel in a separate task, so that a slow query is not cancelled when the
+    /// others have responded, and a silent Sentinel is detected.
     pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<SentinelResponse>> + use<> {
         let (sender, answer) = oneshot::channel();
         let contact = Arc::clone(self);
@@ -63,7 +63,7 @@ impl SentinelClient {
         answer.map(|answer| answer.unwrap_or_else(|_| Err(unavailable("its executor has ended"))))
     }
 
-    /// Has the next question asked on a new connection.
+    /// Makes the next query use a new connection.
     pub(super) fn disconnect(&self) {
         self.connection.lock().take_if(|connecting| connecting.peek().is_some());
     }

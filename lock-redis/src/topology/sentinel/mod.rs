@@ -33,7 +33,7 @@ pub(super) struct Sentinels {
     contacts: Vec<Arc<SentinelClient>>,
     /// Their name for the primary.
     name: String,
-    /// How long an old primary may go on after a failover.
+    /// How long a replaced primary may keep serving after a failover.
     margin: Duration,
     known: Mutex<Known>,
     /// Locked during a search.
@@ -50,9 +50,10 @@ struct Known {
     replicas: usize,
     /// The primary that a majority has named last.
     confirmed: Option<(ConnectionAddr, Confirmation)>,
-    /// Why the Sentinels of the last search can't confirm the primary as they should.
+    /// The preflight's finding if the Sentinels of the last search could not safely confirm the
+    /// primary.
     finding: Option<Finding>,
-    /// Whether the log has said that the Sentinels beyond the url may not be listed.
+    /// Whether the warning was logged that this user may not list the Sentinels that the URL omits.
     has_warned: bool,
     /// The `down-after-milliseconds` in the last response.
     down_after: Option<Duration>,
@@ -219,7 +220,8 @@ impl Sentinels {
                     tally.answers.push(answer);
                     round.note_answer();
                 }
-                // An error that lasts says what to change, whichever Sentinel is down.
+                // Prefer a permanent error, which names its remedy, to that of a Sentinel that is
+                // down.
                 Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
                     failed = Some(error);
                 }
@@ -237,7 +239,7 @@ impl Sentinels {
         (tally, failed)
     }
 
-    /// Keeps what the preflight needs, and warns once if the url is unsafe.
+    /// Keeps what the preflight needs, and warns once if the URL is unsafe.
     fn report(&self, tally: &Tally) {
         let Some(last) = tally.answers.last() else { return };
         let known = &mut *self.known.lock();
@@ -252,9 +254,10 @@ impl Sentinels {
         }
     }
 
-    /// Returns the primary after the latest failover, if these responses name it. Those that know
-    /// only an earlier one may be cut off with the old primary. They count if they are a majority,
-    /// and nobody has known the later one for the margin: the Sentinels were set up again.
+    /// Returns the primary after the latest failover, if these responses name it. Sentinels that
+    /// know only an earlier failover may be partitioned with the old primary. They are believed
+    /// only if they are a majority and none has reported the later failover for the margin, which
+    /// means that the Sentinels were set up again.
     fn learn(&self, tally: &Tally, asked: Timestamp) -> Option<ConnectionAddr> {
         let newest = tally.newest()?;
         let mut known = self.known.lock();

@@ -25,13 +25,13 @@ type Fields = HashMap<String, String>;
 
 #[derive(Clone, Debug)]
 pub(super) struct SentinelResponse {
-    /// Its run id, unless it refuses `SENTINEL MYID`.
+    /// The Sentinel's run id, unless it rejects `SENTINEL MYID`.
     pub(super) id: Option<String>,
     /// The number of the last failover, and the primary's address after it.
     pub(super) failover: u64,
     pub(super) primary: ConnectionAddr,
     pub(super) replicas: usize,
-    /// How many Sentinels it knows, with itself and with dead ones.
+    /// How many Sentinels it knows, including itself and dead ones.
     pub(super) sentinels: usize,
     /// How many must find the primary dead before they replace it.
     pub(super) quorum: usize,
@@ -42,12 +42,13 @@ pub(super) struct SentinelResponse {
 /// What a Sentinel knows of the others.
 #[derive(Clone, Debug)]
 pub(super) enum Peers {
-    /// How long ago each has sent its last hello, the latest first. A hello comes every 2 s and
-    /// names the primary. So none of them knew of a later failover then.
+    /// The age of each peer's last hello, newest first. A hello is sent every 2 s and names the
+    /// primary, so that peer knew of no later failover at the time.
     Heard(Vec<Duration>),
-    /// It refuses to list them. This is whether it reaches most of them, by `SENTINEL CKQUORUM`.
+    /// Listing the peers is denied. The value is whether most are reachable, according to `SENTINEL
+    /// CKQUORUM`.
     Reached(bool),
-    /// It refuses both questions.
+    /// Both commands are denied.
     Unknown,
 }
 
@@ -111,8 +112,8 @@ impl SentinelResponse {
 }
 
 impl Peers {
-    /// Reads the response to `SENTINEL SENTINELS`. `watched_for`: since when the Sentinel knows
-    /// this primary. Earlier hellos don't count.
+    /// Parses the response to `SENTINEL SENTINELS`. `watched_for` is how long the Sentinel has
+    /// known this primary, and older hellos don't count.
     fn heard(list: &Value, watched_for: Duration) -> Self {
         let peers: Vec<Fields> = from_redis_value_ref(list).unwrap_or_default();
         let ages = peers.iter().filter_map(last_heard);
@@ -135,8 +136,8 @@ impl Peers {
     }
 }
 
-/// How long ago a peer was certainly in contact. A hello alone does not show that: a Sentinel that
-/// has stood still reads old hellos as new ones. So the peer must also have responded to a ping.
+/// How long ago a peer was certainly in contact. A hello alone does not prove that, since a
+/// Sentinel that was paused treats old hellos as new. The peer must also have responded to a ping.
 fn last_heard(peer: &Fields) -> Option<Duration> {
     let pong = millis(peer, "last-ok-ping-reply")?;
     let open_ping = millis(peer, "last-ping-sent")?;
@@ -145,9 +146,9 @@ fn last_heard(peer: &Fields) -> Option<Duration> {
     has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
 }
 
-/// For how long a Sentinel has run since it last stood still. It has read old hellos then, and a
-/// pong that came later does not make them newer. Before Redis 7, it only says that this was within
-/// the last 30 s.
+/// How long a Sentinel has run since it was last paused (TILT mode). It read old hellos then, and a
+/// later pong does not make them newer. Before Redis 7, it reports only that this was within the
+/// last 30 s.
 fn awake_for(info: Option<&Value>) -> Duration {
     let info = info.and_then(reply::text).unwrap_or_default();
     let seconds =
@@ -158,7 +159,8 @@ fn awake_for(info: Option<&Value>) -> Duration {
     }
 }
 
-/// `None` if this user may not ask that, or the Sentinel is too old for it.
+/// Maps an error reply to `None`, since the user may lack the permission or the Sentinel may be too
+/// old.
 fn unless_refused(answer: RedisResult<Value>) -> Result<Option<Value>> {
     match answer {
         Err(error) if error.code().is_some() => Ok(None),

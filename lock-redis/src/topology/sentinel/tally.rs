@@ -1,8 +1,8 @@
-//! Whether most of the Sentinels that exist name a primary.
+//! Decides whether a majority of all Sentinels name the same primary.
 //!
-//! The url may name only some of them, or one address that leads to any of them. So they are
-//! counted by their run ids, and one that responds also speaks for those that it has just heard
-//! from.
+//! The URL may list only some of them, or one address that leads to any of them. They are therefore
+//! counted by run id, and one that responds also vouches for the peers whose hellos it has just
+//! received.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
 /// The responses of one search.
 pub(super) struct Tally {
     pub(super) answers: Vec<SentinelResponse>,
-    /// How many addresses the url has.
+    /// How many addresses the URL has.
     pub(super) asked: usize,
 }
 
@@ -27,13 +27,12 @@ impl Tally {
         self.answers.iter().max_by_key(|answer| answer.failover)
     }
 
-    /// Whether so many are most of the addresses in the url.
+    /// Whether `count` is a majority of the addresses in the URL.
     pub(super) const fn is_most_of_the_url(&self, count: usize) -> bool {
         count * 2 > self.asked
     }
 
-    /// How long ago a majority has named this primary. `None` if that is too long for a
-    /// confirmation.
+    /// How long ago a majority named this primary. `None` if that is too old for a confirmation.
     pub(super) fn age_of_majority(&self, primary: &ConnectionAddr) -> Option<Duration> {
         let naming = || self.answers.iter().filter(|answer| answer.primary == *primary);
         let needed = self.needed();
@@ -52,16 +51,16 @@ impl Tally {
         ages.min().filter(|age| *age < CONFIRMATION_TTL)
     }
 
-    /// Whether these responses are no majority, and an address of the url may also lead to
-    /// Sentinels that have not responded, as that of a Kubernetes Service does.
+    /// Whether these responses lack a majority, and an address in the URL may also lead to other
+    /// Sentinels, as a Kubernetes Service does.
     pub(super) fn others_may_know_better(&self) -> bool {
         self.asked < self.existing()
             && self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_none())
     }
 
-    /// How many Sentinels must name a primary. A Sentinel never forgets a dead one, but a later one
-    /// has never met it. So the response that needs the fewest counts. It always takes most of the
-    /// url.
+    /// How many Sentinels must name a primary. A Sentinel never forgets a dead peer, but a newer
+    /// Sentinel has never met it, so the lowest requirement applies. It is always at least a
+    /// majority of the URL's addresses.
     fn needed(&self) -> usize {
         let mut seen = BTreeSet::new();
         let ids = self.answers.iter().filter_map(|answer| answer.id.as_ref());
@@ -75,25 +74,25 @@ impl Tally {
         self.answers.iter().map(|answer| answer.sentinels).min().unwrap_or_default()
     }
 
-    /// Whether there are Sentinels beyond the url, and each response says only this of them.
+    /// Whether the URL omits some Sentinels, and `is_so` holds for the peers in every response.
     fn knows_others_only_as(&self, is_so: impl Fn(&Peers) -> bool) -> bool {
         self.asked < self.existing() && self.answers.iter().all(|answer| is_so(&answer.peers))
     }
 
-    /// Whether nothing may be asked about the Sentinels beyond the url. Then a majority of the url
-    /// has to do.
+    /// Whether all queries about the Sentinels that the URL omits are denied. A majority of the
+    /// URL's addresses must then suffice.
     fn is_blind(&self) -> bool {
         self.knows_others_only_as(|peers| matches!(peers, Peers::Unknown))
     }
 
-    /// Whether these responses confirm the primary, although the Sentinels beyond the url may not
-    /// be listed.
+    /// Whether these responses confirm the primary, although this user may not list the Sentinels
+    /// that the URL omits.
     pub(super) fn is_url_unsafe(&self) -> bool {
         self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_some())
             && self.knows_others_only_as(|peers| !matches!(peers, Peers::Heard(_)))
     }
 
-    /// What an operator must know if these Sentinels can't confirm the primary with this name.
+    /// The preflight's finding if these Sentinels can't safely confirm the primary with this name.
     pub(super) fn finding(&self, name: &str) -> Option<Finding> {
         let asked = self.asked;
         let existing = self.existing();
@@ -122,8 +121,8 @@ impl Tally {
     }
 }
 
-/// How many Sentinels have certainly given these responses. Without a run id, a response is taken
-/// for that of another Sentinel only if it lists no hellos, which are the better evidence.
+/// The number of distinct Sentinels behind these responses. A response without a run id counts as
+/// distinct only if it lists no hellos, which are the better evidence.
 fn voices<'a>(answers: impl Iterator<Item = &'a SentinelResponse>) -> usize {
     let mut seen = BTreeSet::new();
     let is_new = |answer: &&'a SentinelResponse| match (&answer.id, &answer.peers) {
