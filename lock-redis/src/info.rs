@@ -127,7 +127,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_from_redis_6_2_and_valkey_7_2_on_are_served() {
+    fn redis_6_2_and_valkey_7_2_or_newer_are_supported() {
+        // The result is whether the server supports script flags.
         assert!(!check_server("redis_version:6.2.14\r\narch_bits:64\r\n").unwrap());
         assert!(check_server("redis_version:7.0.15\r\n").unwrap());
         assert!(
@@ -137,21 +138,21 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_a_cluster_is_known_by_either_name_of_the_field() {
+    fn cluster_mode_is_read_from_redis_and_valkey_fields() {
         assert_eq!(mode("redis_version:7.0.15\r\nredis_mode:cluster\r\n"), Some("cluster"));
         assert_eq!(mode("valkey_version:9.1.0\r\nserver_mode:cluster\r\n"), Some("cluster"));
     }
 
     #[test]
-    fn an_older_or_narrower_server_is_refused_by_name() {
-        for (info, name) in [
+    fn old_or_32_bit_server_is_rejected_with_the_reason() {
+        for (info, reason) in [
             ("redis_version:6.0.16\r\n", "Redis 6.0"),
             ("redis_version:7.2.4\r\nvalkey_version:7.1.0\r\n", "Valkey 7.1"),
             ("redis_version:7.0.1\r\narch_bits:32\r\n", "32-bit"),
         ] {
             let error = check_server(info).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unsupported);
-            assert!(error.to_string().contains(name), "{error}");
+            assert!(error.to_string().contains(reason), "{error}");
         }
     }
 }

@@ -125,22 +125,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receivers_are_woken_in_their_order_by_a_change_and_by_the_end() {
-        for ends in [false, true] {
+    fn receivers_wake_in_fifo_order_on_change_and_on_close() {
+        for closes in [false, true] {
             let (sender, receiver) = channel(0);
             let wait = |number| {
                 let mut receiver = receiver.clone();
                 async move { (number, receiver.wait_for(|value| *value == 1).await.is_err()) }
             };
+
             let mut waiting: FuturesUnordered<_> = (0..20).map(wait).collect();
             assert!(waiting.next().now_or_never().is_none());
-            if ends {
+
+            if closes {
                 drop(sender);
             } else {
                 sender.send_replace(1);
             }
             let woken: Vec<_> = futures::executor::block_on(waiting.collect());
-            assert_eq!(woken, (0..20).map(|number| (number, ends)).collect::<Vec<_>>());
+            assert_eq!(woken, (0..20).map(|number| (number, closes)).collect::<Vec<_>>());
         }
     }
 }

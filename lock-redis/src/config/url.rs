@@ -227,13 +227,15 @@ mod tests {
     }
 
     #[test]
-    fn a_url_can_name_several_hosts_or_sentinels() {
+    fn url_can_list_several_hosts_or_sentinels() {
         let [one, two] = ["one:7000", "two:6379"].map(str::to_owned);
         assert_eq!(hosts("redis://one:7000"), (vec![one.clone()], None));
         assert_eq!(hosts("redis://u:p@one:7000,two"), (vec![one, two], None));
+
         let sentinels = vec!["one:26379".to_owned(), "::1:5".to_owned()];
         let expected = (sentinels, Some("my lease".to_owned()));
         assert_eq!(hosts("redis+sentinel://u:p@one,[::1]:5/my%20lease/3"), expected);
+
         let endpoints = Endpoints::read("redis+sentinel://u:p@one/lease/3").unwrap();
         assert_eq!(
             (endpoints.info.redis_settings().db(), endpoints.info.redis_settings().username()),
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_of_sentinels_without_a_name_is_refused_and_not_repeated() {
+    fn sentinel_url_without_a_name_is_rejected_and_redacted() {
         for url in
             ["redis+sentinel://u:secret@one", "redis+sentinel://one/", "http+sentinel://secret/a"]
         {

@@ -173,73 +173,85 @@ mod tests {
         let config = RedisConfig::new(url).response_timeout(Duration::from_secs(20));
         let no_leases = std::sync::Weak::<crate::recovery::Process>::new();
         let dialer = Dialer::new(&config.runtime(Runtime::tokio()), no_leases).unwrap();
+
         (dialer.open(info.addr(), Some(sender)).await.unwrap(), messages)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn commands_keep_the_order_of_their_first_polls_and_their_bytes() {
+    async fn commands_are_sent_intact_in_order_of_first_poll() {
         let server = RedisServer::start();
         let (socket, _messages) = connect(&server).await;
         let text =
             |number: usize| [b"\xff\r\n".repeat(number % 50), number.to_string().into()].concat();
         let swaps: Vec<_> =
             (0..3_000).map(|number| cmd("GETSET").arg("k").arg(text(number)).clone()).collect();
-        let mut asking = Vec::new();
+
+        let mut in_flight = Vec::new();
         for swap in &swaps {
-            let mut answer = Box::pin(futures::future::maybe_done(socket.commands.ask(swap)));
-            let _sent = poll!(&mut answer);
-            asking.push(answer);
+            let mut response = Box::pin(futures::future::maybe_done(socket.commands.ask(swap)));
+            let _sent = poll!(&mut response);
+            in_flight.push(response);
         }
-        join_all(asking.iter_mut().rev()).await;
-        for (before, mut answer) in asking.into_iter().skip(1).enumerate() {
+
+        // Each `GETSET` returns the value of the one before, even if awaited in reverse.
+        join_all(in_flight.iter_mut().rev()).await;
+        for (previous, mut response) in in_flight.into_iter().skip(1).enumerate() {
             assert_eq!(
-                answer.as_mut().take_output().unwrap().unwrap(),
-                Value::BulkString(text(before))
+                response.as_mut().take_output().unwrap().unwrap(),
+                Value::BulkString(text(previous))
             );
         }
     }
 
-    /// With one thread, `yield_now` lets the connection take what it can.
+    /// With one thread, `yield_now` lets the connection's task write as much as it can.
     #[tokio::test]
-    async fn a_command_that_is_given_up_while_the_socket_is_full_is_not_sent() {
+    async fn cancelled_command_is_not_sent_if_the_socket_was_full() {
         let server = RedisServer::start();
         let (Socket { commands, .. }, _messages) = &connect(&server).await;
+
+        // The 32 MiB value fills the socket's buffer.
         server.pause();
         let sets = [("long", vec![0; 32 << 20]), ("k", b"late".to_vec())];
         let sets = sets.map(|(key, value)| cmd("SET").arg(key).arg(value).clone());
-        let [mut long, mut given_up] = sets.each_ref().map(|set| Box::pin(commands.ask(set)));
-        assert!(poll!(&mut long).is_pending() && poll!(&mut given_up).is_pending());
+        let [mut long, mut cancelled] = sets.each_ref().map(|set| Box::pin(commands.ask(set)));
+        assert!(poll!(&mut long).is_pending() && poll!(&mut cancelled).is_pending());
         yield_now().await;
-        drop(given_up);
+
+        drop(cancelled);
         yield_now().await;
+
         server.resume();
         long.await.unwrap();
         assert_eq!(commands.ask(cmd("GET").arg("k")).await.unwrap(), Value::Nil);
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn no_confirmation_is_taken_for_the_answer_to_a_later_command() {
+    async fn subscribe_confirmations_are_matched_to_their_commands() {
         let server = RedisServer::start();
         server.command(&["ACL", "SETUSER", "default", "resetchannels", "&a", "&b"]);
         let (socket, mut messages) = connect(&server).await;
         let allowed = ["a", "b"].map(String::from);
         let denied = ["c".to_owned()];
-        let answers =
+
+        let responses =
             join_all([&allowed[..], &denied].map(|channels| socket.commands.subscribe(channels)))
                 .await;
-        assert!(answers[0].is_ok() && answers[1].is_err(), "{answers:?}");
+        assert!(responses[0].is_ok() && responses[1].is_err(), "{responses:?}");
+
         server.command(&["PUBLISH", "b", "text"]);
         assert_eq!(messages.recv().await.unwrap().get_payload_bytes(), b"text");
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_end_of_a_connection_reaches_its_callers_its_listener_and_its_watchers() {
+    async fn closed_connection_ends_commands_messages_and_watchers() {
         let server = RedisServer::start();
         let (socket, mut messages) = connect(&server).await;
+
         let last = [cmd("QUIT"), cmd("PING")];
-        let answers = join_all(last.iter().map(|command| socket.commands.ask(command))).await;
-        assert!(answers[0].is_ok(), "{answers:?}");
-        assert!(answers[1].as_ref().unwrap_err().is_connection_dropped(), "{answers:?}");
+        let responses = join_all(last.iter().map(|command| socket.commands.ask(command))).await;
+        assert!(responses[0].is_ok(), "{responses:?}");
+        assert!(responses[1].as_ref().unwrap_err().is_connection_dropped(), "{responses:?}");
+
         assert!(messages.recv().await.is_none());
         socket.closed.clone().wait().await;
         assert!(socket.commands.ask(&last[1]).await.unwrap_err().is_connection_dropped());

@@ -139,8 +139,8 @@ impl Wake for Part {
 mod tests {
     use super::*;
 
-    /// Whether a part that wakes itself so often ends in one poll of the task, whether the task is
-    /// woken, and how often the other part is polled.
+    /// Polls a task once, with an idle part and a part that wakes itself `wakes` times. Returns
+    /// whether the task completed, whether it was woken, and how often the idle part was polled.
     fn first_poll(mut wakes: usize) -> (bool, bool, usize) {
         let mut polls = 0;
         let idle = poll_fn(|_| {
@@ -153,6 +153,7 @@ mod tests {
             context.waker().wake_by_ref();
             Poll::Pending
         });
+
         let task = Arc::new(Wakes::default());
         let waker = Waker::from(Arc::new(Part { bit: PARTS[0], wakes: Arc::clone(&task) }));
         let polled = pin!(poll_when_woken([pin!(idle), pin!(waking)]))
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_during_a_poll_passes_no_scheduler_until_the_task_must_yield() {
+    fn wake_during_poll_bypasses_the_scheduler_up_to_a_limit() {
         assert_eq!(first_poll(POLLS_IN_A_ROW - 1), (true, false, 1));
         assert_eq!(first_poll(POLLS_IN_A_ROW), (false, true, 1));
     }

@@ -82,13 +82,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_server_said_before_it_closed_is_read_although_the_write_fails() {
+    async fn server_error_is_read_although_the_first_write_fails() {
         let (client, mut server) = duplex(64);
         server.write_all(b"-ERR full\r\n").await.unwrap();
         drop(server);
-        let login = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
-        let login = login.set_skip_set_lib_name();
-        let connected = MultiplexedConnection::new(&login, Stream::new(client, false)).await;
+
+        let settings = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+        let settings = settings.set_skip_set_lib_name();
+        let connected = MultiplexedConnection::new(&settings, Stream::new(client, false)).await;
         assert_eq!(connected.map(drop).unwrap_err().detail(), Some("full"));
     }
 }

@@ -41,16 +41,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_that_are_refused_together_bring_the_text_once() {
+    fn concurrent_noscript_errors_cause_one_upload() {
         let uploads = Uploads::default();
         let first = [(); 3].map(|()| uploads.next_call());
         assert_eq!(first.map(|call| call.brings_text), [false; 3]);
-        let again = first.map(|refused| {
-            uploads.record_refusal(refused);
+
+        let retries = first.map(|rejected| {
+            uploads.record_refusal(rejected);
             uploads.next_call()
         });
-        assert_eq!(again.map(|call| call.brings_text), [true, false, false]);
-        uploads.record_refusal(again[2]);
+        assert_eq!(retries.map(|call| call.brings_text), [true, false, false]);
+
+        uploads.record_refusal(retries[2]);
         assert!(uploads.next_call().brings_text, "the server has forgotten it again");
     }
 }

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tool_that_follows_the_server_is_no_replica() {
+    fn backup_tool_does_not_count_as_a_replica() {
         let info = "connected_slaves:2\r\n\
             slave0:ip=127.0.0.1,port=0,state=online,offset=0,lag=3\r\n\
             slave1:ip=127.0.0.1,port=6380,state=wait_bgsave,offset=0,lag=0\r\n";
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn scripts_obey_the_minimum_of_replicas_from_redis_6_2_7_on() {
-        for (info, obey) in [
+    fn min_replicas_applies_to_scripts_since_redis_6_2_7() {
+        for (info, applies) in [
             ("redis_version:6.2.6\r\n", false),
             ("redis_version:6.2.7\r\n", true),
             ("redis_version:7.0.0\r\n", true),
             ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.1\r\n", true),
         ] {
-            assert_eq!(Facts::read(info).scripts_need_replicas, obey, "{info}");
+            assert_eq!(Facts::read(info).scripts_need_replicas, applies, "{info}");
         }
     }
 }

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempts_that_follow_each_other_closely_come_ever_more_slowly() {
+    fn reconnect_backoff_grows_and_resets_after_a_quiet_period() {
         for (outcome, first, longest) in [
             (Outcome::Connected, MIN_DELAY, MAX_DELAY_AFTER_CONNECTION),
             (Outcome::Failed, MIN_DELAY, MAX_DELAY_AFTER_FAILURE),
@@ -143,16 +143,20 @@ mod tests {
             let (runtime, clock) = Runtime::manual(1);
             let backoff = ReconnectBackoff::default();
             assert!(backoff.wait(&runtime).now_or_never().is_some(), "the first comes at once");
-            let mut pauses = Vec::new();
+
+            let mut delays = Vec::new();
             for _ in 0..9 {
                 backoff.note_attempt(&runtime, outcome);
                 assert!(backoff.wait(&runtime).now_or_never().is_none());
-                pauses.push(backoff.0.lock().next.since(runtime.now()));
+                delays.push(backoff.0.lock().next.since(runtime.now()));
+
                 clock.jump_to(backoff.0.lock().next);
                 assert!(backoff.wait(&runtime).now_or_never().is_some());
             }
-            assert!(pauses[0] >= first / 2 && pauses[0] <= first, "{pauses:?}");
-            assert!(pauses[8] >= longest / 2 && pauses[8] <= longest, "{pauses:?}");
+
+            assert!(delays[0] >= first / 2 && delays[0] <= first, "{delays:?}");
+            assert!(delays[8] >= longest / 2 && delays[8] <= longest, "{delays:?}");
+
             clock.jump_to(runtime.now() + RESET_AFTER * 2);
             backoff.note_attempt(&runtime, outcome);
             assert!(
@@ -163,12 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_port_and_a_rejection_do_not_lengthen_the_delay_after_each_other() {
+    fn failures_and_rejections_do_not_lengthen_each_others_delay() {
         let (runtime, _clock) = Runtime::manual(1);
         let backoff = ReconnectBackoff::default();
+
         for outcome in [Outcome::Failed, Outcome::Rejected, Outcome::Failed] {
             backoff.note_attempt(&runtime, outcome);
             assert!(backoff.0.lock().next.since(runtime.now()) <= MAX_DELAY_AFTER_FAILURE);
+
+            // Reach this outcome's longest delay before switching to the other.
             for _ in 0..9 {
                 backoff.note_attempt(&runtime, outcome);
             }

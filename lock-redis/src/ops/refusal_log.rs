@@ -148,31 +148,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_that_did_not_come_for_long_is_logged_again() {
+    async fn rejection_is_forgotten_after_the_suppression_time() {
         let (log, clock, key) = refusal_log();
-        let refused = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
-        refused(ErrorKind::Denied);
+        let reject = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
+
+        reject(ErrorKind::Denied);
         clock.advance(LOG_SUPPRESSION_TIME / 2).await;
-        refused(ErrorKind::Denied);
-        refused(ErrorKind::Foreign);
+        reject(ErrorKind::Denied);
+        reject(ErrorKind::Foreign);
+
         clock.advance(LOG_SUPPRESSION_TIME).await;
-        refused(ErrorKind::Foreign);
+        reject(ErrorKind::Foreign);
         let known = log.known.lock();
         assert!(known.len() == 1 && known[0].kind == ErrorKind::Foreign);
     }
 
     #[tokio::test]
-    async fn a_refusal_that_comes_and_goes_is_over_once_it_has_stayed_away() {
+    async fn intermittent_rejection_is_resolved_after_a_quiet_period() {
         let (log, clock, key) = refusal_log();
         let known = || log.known.lock().len();
-        let full = Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
+        let out_of_memory =
+            Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
+
         for _ in 0..3 {
-            log.refused(&key, &full);
+            log.refused(&key, &out_of_memory);
             clock.advance(QUIET_PERIOD / 2).await;
             log.granted();
             assert_eq!(known(), 1, "said once, and not over yet");
         }
-        // A grant of another key does not end this refusal.
+
+        // A grant of another key does not end this rejection.
         log.refused(&key, &Error::new(ErrorKind::Foreign, Effect::None, "not ours"));
         clock.advance(QUIET_PERIOD).await;
         log.granted();

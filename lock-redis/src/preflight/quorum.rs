@@ -75,29 +75,32 @@ mod tests {
         Ok(vec![ServerReport { server, process, clock: None, findings: Vec::new() }])
     }
 
-    fn away() -> Result<Vec<ServerReport>> {
+    fn down() -> Result<Vec<ServerReport>> {
         Err(Error::new(ErrorKind::Unavailable, Effect::None, "connection refused"))
     }
 
     fn severities(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) -> Vec<Severity> {
-        let found = of_quorum(needed, nodes);
-        assert!(found.findings().iter().all(|finding| finding.check == Check::Quorum));
-        found.findings().iter().map(|finding| finding.severity).collect()
+        let report = of_quorum(needed, nodes);
+        assert!(report.findings().iter().all(|finding| finding.check == Check::Quorum));
+        report.findings().iter().map(|finding| finding.severity).collect()
     }
 
     #[test]
-    fn a_quorum_without_a_majority_is_refused_and_one_without_a_minority_is_not() {
+    fn quorum_preflight_fails_only_without_a_majority() {
         use Severity::{Refuse, Warn};
 
         assert_eq!(severities(2, vec![node("a"), node("b"), node("c")]), []);
-        assert_eq!(severities(2, vec![node("a"), away(), node("c")]), [Warn]);
-        assert_eq!(severities(2, vec![node("a"), away(), away()]), [Refuse, Refuse]);
+        assert_eq!(severities(2, vec![node("a"), down(), node("c")]), [Warn]);
+        assert_eq!(severities(2, vec![node("a"), down(), down()]), [Refuse, Refuse]);
+
+        // Nodes on the same server have only one vote.
         assert_eq!(severities(2, vec![node("a"), node("b"), node("a")]), [Warn]);
         assert_eq!(severities(2, vec![node("a"), node("a"), node("a")]), [Refuse, Refuse]);
     }
 
+    /// During a migration, one node locks plain keys and the other locks records.
     #[test]
-    fn two_kinds_of_keys_may_lie_on_one_server() {
+    fn nodes_may_share_a_server_if_all_are_required() {
         assert_eq!(severities(2, vec![node("a"), node("a")]), []);
     }
 }

@@ -51,7 +51,7 @@ mod tests {
         Timestamp::from_nanos(millis * 1_000_000)
     }
 
-    fn granted(server: u64, epoch_id: &str) -> Granted {
+    fn grant_at(server: u64, epoch_id: &str) -> Granted {
         Granted {
             token: FencingToken::new(1).unwrap(),
             ttl: Ttl::MIN,
@@ -61,20 +61,21 @@ mod tests {
     }
 
     #[test]
-    fn a_late_push_counts_from_the_grant_not_from_its_receipt() {
-        let grant = granted(50_000_000 + 100_000, "here");
+    fn delayed_grant_message_counts_from_the_time_of_the_grant() {
+        // 100 ms after the anchor, of which 1 ms is deducted for drift.
+        let grant = grant_at(50_000_000 + 100_000, "here");
         assert_eq!(anchor().since(&grant, at(60_000)), Some(at(1_099)));
     }
 
     #[test]
     fn a_fast_server_clock_never_puts_the_grant_after_its_receipt() {
-        let grant = granted(50_000_000 + 10_000_000, "here");
+        let grant = grant_at(50_000_000 + 10_000_000, "here");
         assert_eq!(anchor().since(&grant, at(1_500)), Some(at(1_500)));
     }
 
     #[test]
-    fn a_grant_from_before_the_anchor_or_of_another_epoch_says_nothing() {
-        assert_eq!(anchor().since(&granted(50_100_000, "there"), at(60_000)), None);
-        assert_eq!(anchor().since(&granted(49_999_999, "here"), at(60_000)), None);
+    fn grant_before_the_anchor_or_from_another_epoch_is_ignored() {
+        assert_eq!(anchor().since(&grant_at(50_100_000, "there"), at(60_000)), None);
+        assert_eq!(anchor().since(&grant_at(49_999_999, "here"), at(60_000)), None);
     }
 }

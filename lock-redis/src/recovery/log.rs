@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_that_ends_a_quarantine_names_its_server_and_database() {
+    fn end_quarantine_command_names_the_server_and_database() {
         let keyspace = Keyspace::new("shop").unwrap();
         let host = ConnectionAddr::Tcp("locks".to_owned(), 7000);
         let socket = ConnectionAddr::Unix("/ann's redis".into());

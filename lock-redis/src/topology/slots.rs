@@ -300,8 +300,8 @@ mod tests {
     }
 
     #[test]
-    fn the_slot_is_that_of_the_first_braces() {
-        // As `CLUSTER KEYSLOT` says.
+    fn slot_is_computed_from_the_first_hash_tag() {
+        // The expected slots are from `CLUSTER KEYSLOT`.
         for (name, expected) in
             [("foo", 12_182), ("lh:{foo}:w", 12_182), ("{}foo", 9_500), ("123456789", 12_739)]
         {
@@ -310,9 +310,10 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_takes_over_is_the_same_shard() {
+    fn promoted_replica_keeps_the_shard_number() {
         let mut map = map(&[range(0..=8_000, "a", &["b"]), range(8_001..=16_383, "c", &[])]);
         let before = map.owner(100);
+
         map.learn(
             &[range(0..=8_000, "b", &["a"]), range(8_001..=16_383, "c", &[])],
             Timestamp::ORIGIN,
@@ -323,9 +324,10 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_takes_over_and_gets_a_lower_slot_is_the_same_shard() {
+    fn promoted_replica_keeps_the_shard_number_with_a_new_slot() {
         let mut map = map(&[range(0..=8_000, "c", &[]), range(8_001..=16_383, "a", &[])]);
         let before = map.owner(9_000);
+
         let ranges =
             [range(0..=0, "b", &[]), range(1..=8_000, "c", &[]), range(8_001..=16_383, "b", &[])];
         map.learn(&ranges, Timestamp::ORIGIN);
@@ -333,17 +335,19 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_knows_of_itself_alone_speaks_for_its_own_slots() {
+    fn partial_slot_map_leaves_other_slots_unchanged() {
         let mut map = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "b", &[])]);
+
         map.learn(&[range(0..=8_000, "a", &[])], Timestamp::ORIGIN);
         assert!(map.owner(9_000).is_some());
         assert_eq!(map.shards.len(), 2);
     }
 
     #[test]
-    fn a_shard_without_slots_is_forgotten_and_the_least_number_goes_with_its_slot() {
+    fn tag_follows_its_slot_and_empty_shard_is_removed() {
         let mut map = map(&[range(0..=16_383, "a", &[])]);
         assert_eq!((map.owner(0), map.shards[0].tag), (Some(0), 0));
+
         let zero = slot("0");
         map.learn(
             &[range(0..=zero, "b", &[]), range(zero + 1..=16_383, "a", &[])],
@@ -352,24 +356,26 @@ mod tests {
         let tags: Vec<_> = map.shards.iter().map(|shard| (&*shard.primary.id, shard.tag)).collect();
         assert!(tags.contains(&("b", 0)) && !tags.contains(&("a", 0)), "{tags:?}");
         assert_eq!(map.owner(16_383), Some(0));
+
         map.learn(&[range(0..=16_383, "b", &[])], Timestamp::ORIGIN);
         assert_eq!(map.shards.len(), 1);
     }
 
     #[test]
-    fn a_number_whose_slot_stays_on_its_way_is_passed_over_for_a_minute() {
-        let whole = [range(0..=16_383, "a", &[])];
-        let mut map = map(&whole);
+    fn tag_in_stuck_slot_migration_is_skipped_for_a_minute() {
+        let slot_map = [range(0..=16_383, "a", &[])];
+        let mut map = map(&slot_map);
         assert_eq!(map.shards[0].tag, 0);
+
         map.pass_over(0, slot("0"), Timestamp::ORIGIN);
-        for (passed, tag) in [(TAG_COOLDOWN - Duration::from_secs(1), 1), (TAG_COOLDOWN, 0)] {
-            map.learn(&whole, Timestamp::ORIGIN + passed);
-            assert_eq!(map.shards[0].tag, tag, "after {passed:?}");
+        for (elapsed, tag) in [(TAG_COOLDOWN - Duration::from_secs(1), 1), (TAG_COOLDOWN, 0)] {
+            map.learn(&slot_map, Timestamp::ORIGIN + elapsed);
+            assert_eq!(map.shards[0].tag, tag, "after {elapsed:?}");
         }
     }
 
     #[test]
-    fn a_number_is_used_again_as_soon_as_its_slot_has_arrived() {
+    fn skipped_tag_is_reused_once_its_slot_has_migrated() {
         let mut old = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "b", &[])]);
         assert_eq!(old.shards[1].tag, 0);
         old.pass_over(1, slot("0"), Timestamp::ORIGIN);
@@ -380,8 +386,9 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_takes_over_all_slots_of_one_that_is_gone_is_the_same_shard() {
+    fn unknown_successor_of_a_primary_keeps_the_shard_number() {
         let mut map = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "c", &[])]);
+
         map.learn(
             &[range(0..=8_000, "b", &[]), range(8_001..=16_383, "c", &[])],
             Timestamp::ORIGIN,
@@ -399,6 +406,7 @@ mod tests {
             let by = ConnectionAddr::Tcp("asked".to_owned(), 1);
             node.unwrap().address(&by).map(|address| address.to_string())
         };
+
         assert_eq!(address(text("named"), 2, &[]).as_deref(), Some("named:2"));
         assert_eq!(address(Value::Nil, 2, &[]).as_deref(), Some("asked:2"));
         assert_eq!(address(text(""), 2, &[]).as_deref(), Some("asked:2"));
@@ -408,23 +416,25 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_makes_no_sense_is_none() {
+    fn malformed_cluster_slots_response_is_rejected() {
         let int = Value::Int;
         let text = |text: &str| Value::BulkString(text.into());
         let node = Value::Array(vec![text("127.0.0.1"), int(7_000), text("id")]);
-        let whole = |first, last, node: &Value| {
+        let slot_map = |first, last, node: &Value| {
             Value::Array(vec![Value::Array(vec![int(first), int(last), node.clone()])])
         };
-        assert!(read(&whole(0, 16_383, &node)).is_some_and(|read| read.len() == 1));
-        for wrong in [
-            whole(5, 4, &node),
-            whole(0, 16_384, &node),
-            whole(-1, 3, &node),
-            whole(0, 1, &Value::Nil),
+
+        assert!(read(&slot_map(0, 16_383, &node)).is_some_and(|ranges| ranges.len() == 1));
+
+        for malformed in [
+            slot_map(5, 4, &node),
+            slot_map(0, 16_384, &node),
+            slot_map(-1, 3, &node),
+            slot_map(0, 1, &Value::Nil),
             Value::Array(vec![Value::Array(vec![int(0)])]),
             Value::Okay,
         ] {
-            assert_eq!(read(&wrong), None, "{wrong:?}");
+            assert_eq!(read(&malformed), None, "{malformed:?}");
         }
     }
 }

@@ -17,7 +17,7 @@ async fn granted(machine: &Scripted, request: &AcquireRequest) -> bool {
 }
 
 #[tokio::test]
-async fn a_release_frees_what_was_granted_later_than_now() {
+async fn release_frees_the_key_after_a_backward_clock_step() {
     let mut machine = Scripted::start(ScriptPath::Usual).await;
     for mode in [Mode::Exclusive, Mode::READ] {
         machine.now += HOUR;
@@ -43,7 +43,7 @@ async fn a_release_frees_what_was_granted_later_than_now() {
 }
 
 #[tokio::test]
-async fn a_writer_that_ran_out_does_not_come_back_beside_readers() {
+async fn backward_clock_step_does_not_revive_a_replaced_writer() {
     let mut machine = Scripted::start(ScriptPath::Usual).await;
     let writer = request(&machine, Mode::Exclusive);
     let reader = request(&machine, Mode::READ);

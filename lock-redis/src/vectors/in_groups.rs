@@ -110,7 +110,7 @@ async fn states(machine: &Scripted) -> (Vec<KeyState>, Vec<u64>) {
 }
 
 #[test]
-fn a_group_is_answered_as_one_after_the_other() {
+fn batched_operations_match_sequential_execution() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
         [Scripted::start(ScriptPath::Usual).await, Scripted::start(ScriptPath::General).await]

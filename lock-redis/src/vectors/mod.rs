@@ -255,12 +255,12 @@ impl Machine for Scripted {
 }
 
 #[tokio::test]
-async fn the_scripts_answer_every_outcome_vector() {
+async fn fast_paths_pass_every_outcome_vector() {
     answer_every_vector(ScriptPath::Usual).await;
 }
 
 #[tokio::test]
-async fn the_general_way_answers_as_the_fast_paths_do() {
+async fn general_scripts_pass_every_outcome_vector() {
     answer_every_vector(ScriptPath::General).await;
 }
 
@@ -280,7 +280,7 @@ async fn answer_every_vector(script_path: ScriptPath) {
 
 /// Each operation is copied to the heap once, so it must be small.
 #[tokio::test]
-async fn an_operation_takes_little_room() {
+async fn operation_futures_stay_small() {
     let machine = Scripted::start(ScriptPath::Usual).await;
     let core = machine.backend.core();
     let id = LeaseId::from_bytes([1; 16]);

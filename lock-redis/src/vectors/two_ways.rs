@@ -122,7 +122,7 @@ async fn answers(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<Key
 }
 
 #[test]
-fn programs_are_answered_alike_both_ways() {
+fn fast_paths_match_general_scripts_on_random_programs() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
         Arc::new(Mutex::new([

@@ -308,59 +308,75 @@ mod tests {
 
     const STEP: Duration = Duration::from_millis(500);
 
-    /// Whether the response came, whether it was overdue, and after how many whole seconds the wait
-    /// ended.
+    /// Waits for a response with this latency. Returns whether it arrived, whether it was overdue,
+    /// and the duration of the wait in whole seconds.
     async fn wait(
         detector: &FailureDetector,
         runtime: &Runtime,
-        takes: Duration,
+        latency: Duration,
     ) -> (bool, bool, u64) {
-        let (began, mut was_overdue) = (runtime.now(), false);
+        let began = runtime.now();
+        let mut was_overdue = false;
         let watching = detector.overdue().map(|()| was_overdue = true).then(|()| pending::<()>());
-        let response = pin!(runtime.sleep(takes));
+        let response = pin!(runtime.sleep(latency));
         let waiting = detector.wait(runtime.clock(), response, || false);
-        let came =
+
+        let responded =
             tokio::select! { response = waiting => response.is_some(), () = watching => false };
-        (came, was_overdue, runtime.now().since(began).as_secs())
+        (responded, was_overdue, runtime.now().since(began).as_secs())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_comes_and_only_a_default_timeout_makes_allowance_for_it() {
+    async fn slow_response_extends_only_the_default_timeout() {
         for (timeout, overdue_again) in
             [(Timeout::Default(STEP), false), (Timeout::Set(STEP), true)]
         {
-            let (detector, runtime) = (FailureDetector::new(timeout), Runtime::tokio());
+            let detector = FailureDetector::new(timeout);
+            let runtime = Runtime::tokio();
+
             assert_eq!(wait(&detector, &runtime, STEP / 2).await, (true, false, 0));
             assert_eq!(wait(&detector, &runtime, STEP * 6).await, (true, true, 3));
+
+            // The server now counts as slow.
             assert_eq!(wait(&detector, &runtime, STEP * 6).await, (true, overdue_again, 3));
+
+            // Once it no longer does, the wait ends at the silence timeout.
             runtime.sleep(SLOW_PERIOD).await;
             assert_eq!(wait(&detector, &runtime, STEP * 100).await, (false, true, 4));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_not_silent_while_other_answers_come() {
-        let (detector, runtime) = (FailureDetector::new(Timeout::Set(STEP)), Runtime::tokio());
+    async fn other_responses_reset_the_silence_timeout() {
+        let detector = FailureDetector::new(Timeout::Set(STEP));
+        let runtime = Runtime::tokio();
+
+        // The last wait ends 4 s after the response at 9 s.
         let waits =
-            [3, 6, 9, 20].map(|takes| wait(&detector, &runtime, Duration::from_secs(takes)));
-        let came: Vec<_> =
-            join_all(waits).await.into_iter().map(|(came, _, seconds)| (came, seconds)).collect();
-        assert_eq!(came, [(true, 3), (true, 6), (true, 9), (false, 13)]);
+            [3, 6, 9, 20].map(|latency| wait(&detector, &runtime, Duration::from_secs(latency)));
+        let outcomes: Vec<_> = join_all(waits)
+            .await
+            .into_iter()
+            .map(|(responded, _, seconds)| (responded, seconds))
+            .collect();
+        assert_eq!(outcomes, [(true, 3), (true, 6), (true, 9), (false, 13)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn by_default_each_step_of_connecting_has_the_whole_timeout() {
+    async fn default_connect_timeout_applies_to_each_step() {
         let runtime = Runtime::tokio();
-        let connect = async |timeout: Timeout, steps, each| {
+        let connect = async |timeout: Timeout, steps, step_time| {
             let connecting = async {
                 for _ in 0..steps {
-                    sleep(runtime.clock(), each).await;
+                    sleep(runtime.clock(), step_time).await;
                 }
             };
             timeout.connect(runtime.clock(), connecting).await.is_some()
         };
+
         assert!(connect(Timeout::Default(STEP), 10, STEP / 2).await);
         assert!(!connect(Timeout::Default(STEP), 1, STEP * 3 / 2).await);
+        // The total time is still limited.
         assert!(!connect(Timeout::Default(STEP), 1_000, STEP / 2).await);
         assert!(!connect(Timeout::Set(STEP), 3, STEP / 2).await);
     }

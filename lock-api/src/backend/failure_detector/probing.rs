@@ -232,26 +232,27 @@ mod tests {
     const NEVER: Duration = Duration::from_secs(3_600);
     const DEFAULT: Timeout = Timeout::Default(PROBE_DELAY);
 
-    /// Whether the response came, after how many tenths of a second the wait ended, and how many
-    /// probes were dialled. Each probe gets its number.
+    /// Waits for a response with this latency. Returns whether it arrived, the duration of the wait
+    /// in tenths of a second, and the number of probes. `probe` receives the index of each.
     async fn wait<P: Future<Output = bool> + Send>(
         detector: &FailureDetector,
-        takes: Duration,
+        latency: Duration,
         probe: impl Fn(u32) -> P + Send + Sync,
     ) -> (bool, u128, u32) {
         let runtime = Runtime::tokio();
         let began = runtime.now();
-        let dials = AtomicU32::new(0);
-        let response = pin!(runtime.sleep(takes));
-        let came = tokio::select! {
+        let probes = AtomicU32::new(0);
+        let response = pin!(runtime.sleep(latency));
+
+        let responded = tokio::select! {
             response = detector.wait(runtime.clock(), response, || false) => response.is_some(),
-            () = detector.until_dead(runtime.clock(), || probe(dials.fetch_add(1, SeqCst))) => false,
+            () = detector.until_dead(runtime.clock(), || probe(probes.fetch_add(1, SeqCst))) => false,
         };
-        (came, runtime.now().since(began).as_millis() / 100, dials.into_inner())
+        (responded, runtime.now().since(began).as_millis() / 100, probes.into_inner())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dead_connection_is_left_after_half_a_second_or_a_shorter_timeout() {
+    async fn dead_connection_is_detected_within_the_probe_delay() {
         for (timeout, tenths) in
             [(DEFAULT, 5), (Timeout::Set(SECOND * 9), 5), (Timeout::Set(SECOND / 5), 2)]
         {
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_puts_off_the_next_probe_unless_a_lease_is_newer() {
+    async fn slow_response_delays_probes_unless_a_lease_is_newer() {
         struct ReceivedAgo(Duration);
 
         impl HeldLeases for ReceivedAgo {
@@ -277,18 +278,19 @@ mod tests {
             let detector =
                 FailureDetector::new(DEFAULT).with_held_leases(Arc::downgrade(&held_leases));
             wait(&detector, SECOND * 2, |_| pending()).await;
+
             assert_eq!(wait(&detector, NEVER, |_| async { true }).await, (false, tenths, 1));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hung_server_is_dialled_each_second_until_another_one_answers() {
+    async fn hung_server_is_probed_every_second_until_replaced() {
         let probe = |number| async move { number == 2 || pending().await };
         assert_eq!(wait(&FailureDetector::new(DEFAULT), NEVER, probe).await, (false, 25, 3));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_has_a_limit_if_probes_are_refused() {
+    async fn silence_timeout_applies_if_probes_are_rejected() {
         assert_eq!(
             wait(&FailureDetector::new(DEFAULT), NEVER, |_| async { false }).await,
             (false, 40, 4)
@@ -296,27 +298,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_connection_is_kept_only_while_no_knock_is_answered() {
+    async fn silent_connection_is_kept_only_while_knocks_are_ignored() {
         for latency in [Duration::ZERO, SECOND * 3] {
             for (knock, tenths) in [(NEVER, 300), (SECOND / 10, 40)] {
-                // Its clock begins now, like that of `wait`.
+                // This runtime's clock starts now, like that of `wait`.
                 let runtime = &Runtime::tokio();
                 let detector = &FailureDetector::new(DEFAULT);
                 detector.note_established();
                 detector.note_latency(latency);
-                let refused_probe = |_| async move {
+
+                let rejected_probe = |_| async move {
                     detector
                         .await_knock(runtime.clock(), runtime.sleep(knock).map(|()| knock))
                         .await;
                     false
                 };
-                assert_eq!(wait(detector, NEVER, refused_probe).await.1, tenths);
+                assert_eq!(wait(detector, NEVER, rejected_probe).await.1, tenths);
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_goes_on_after_a_long_stall_has_time_to_catch_up() {
+    async fn server_gets_time_to_catch_up_after_a_long_stall() {
         let runtime = Runtime::tokio();
         let detector = FailureDetector::new(DEFAULT);
         detector.note_established();
@@ -328,15 +331,17 @@ mod tests {
                 .await;
             pending().await
         };
+
         assert!(wait(&detector, SECOND * 17, probe).await.0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_server_gets_no_probe_and_a_far_one_does() {
+    async fn slow_knock_prevents_a_probe_unless_the_server_is_distant() {
         let runtime = Runtime::tokio();
         for (round_trip, is_probed) in [(Duration::ZERO, false), (SECOND / 4, true)] {
             let detector = FailureDetector::new(DEFAULT);
             wait(&detector, round_trip, |_| pending()).await;
+
             let knock = async { SECOND / 4 };
             assert_eq!(detector.await_knock(runtime.clock(), knock).await, is_probed);
         }
@@ -353,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_allowance_raises_the_knock_limit_and_keeps_the_latency() {
+    async fn knock_allowance_raises_the_limit_but_not_the_latency() {
         let runtime = Runtime::tokio();
         for (reaction, is_probed) in [(SECOND / 2, true), (SECOND, false)] {
             let detector = FailureDetector::new(DEFAULT).with_knock_allowance(SECOND / 2);
@@ -366,11 +371,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn callers_give_up_on_a_slow_server_that_has_fallen_silent() {
+    async fn response_becomes_overdue_if_a_slow_server_goes_silent() {
         let runtime = Runtime::tokio();
         let detector = FailureDetector::new(DEFAULT);
         let knock = |_| detector.await_knock(runtime.clock(), pending());
+
         assert_eq!(wait(&detector, NEVER, knock).await.1, 40, "as long as it is connecting");
+
+        // A late response marks the server as slow.
         detector.note_established();
         wait(&detector, SECOND, knock).await;
 
@@ -382,19 +390,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_is_probed_when_it_becomes_slow_and_not_while_it_stays_so() {
+    async fn server_is_probed_only_when_its_latency_rises() {
         let detector = FailureDetector::new(DEFAULT);
+
+        // Only the first slow response triggers probes.
         assert_eq!(wait(&detector, SECOND * 3, |_| pending()).await, (true, 30, 3));
         assert_eq!(wait(&detector, SECOND * 3, |_| pending()).await, (true, 30, 0));
+
+        // After fast responses, silence is suspicious again.
         assert_eq!(wait(&detector, Duration::ZERO, |_| pending()).await, (true, 0, 0));
         assert_eq!(wait(&detector, SECOND * 2 / 5, |_| pending()).await, (true, 4, 0));
         assert_eq!(wait(&detector, NEVER, |_| async { true }).await, (false, 5, 1));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_waits_for_its_server_is_kept_with_one_probe() {
+    async fn stalled_connection_is_kept_with_a_single_probe() {
         let runtime = &Runtime::tokio();
-        for (takes, expected) in [(SECOND * 20, (true, 200, 1)), (NEVER, (false, 300, 1))] {
+        for (latency, expected) in [(SECOND * 20, (true, 200, 1)), (NEVER, (false, 300, 1))] {
             let detector = &FailureDetector::new(DEFAULT);
             let probe = |_| async move {
                 loop {
@@ -402,7 +414,8 @@ mod tests {
                     runtime.sleep(PROBE_DELAY).await;
                 }
             };
-            assert_eq!(wait(detector, takes, probe).await, expected);
+
+            assert_eq!(wait(detector, latency, probe).await, expected);
         }
     }
 }

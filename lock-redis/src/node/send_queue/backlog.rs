@@ -280,11 +280,15 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_of_waiters_leaves_room_for_holders_and_is_not_starved_by_them() {
+    fn waiters_and_holders_do_not_starve_each_other() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+
+        // Waiters fill only half of the initial window of 128.
         add(&backlog, Priority::Waiter, Op::Acquire, 10_000);
         assert_eq!(take(&backlog), [Op::Acquire; 64]);
         assert_eq!(take(&backlog), []);
+
+        // They still get a quarter of the other half.
         add(&backlog, Priority::Holder, Op::Release, 1_000);
         add(&backlog, Priority::Renewal, Op::Extend, 1);
         let next = [&[Op::Extend][..], &[Op::Release; 47], &[Op::Acquire; 16]].concat();
@@ -292,29 +296,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_crowd_leaves_its_executor_and_that_is_taken_once() {
+    async fn executor_is_recorded_only_for_a_batch_and_taken_once() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+
         add(&backlog, Priority::Holder, Op::Release, WORTH_A_TASK - 1);
         assert!(backlog.take_executor().is_none());
+
         add(&backlog, Priority::Holder, Op::Release, 1);
         assert_eq!([(); 2].map(|()| backlog.take_executor().is_some()), [true, false]);
     }
 
     #[test]
-    fn the_window_holds_as_many_operations_as_are_answered_in_good_time() {
+    fn window_shrinks_on_a_busy_server_but_not_on_a_distant_one() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
         add(&backlog, Priority::Holder, Op::Release, 10_000);
-        let after = |takes: fn(u32) -> Duration| {
+
+        // The window after eight rounds, given the latency for each number of operations.
+        let window_with = |latency: fn(u32) -> Duration| {
             let round = || {
                 let count = take(&backlog).len();
-                let answer = Timestamp::ORIGIN + takes(u32::try_from(count).unwrap());
-                backlog.answered(count, [Timestamp::ORIGIN, answer], count <= LIGHT_LOAD);
+                let received = Timestamp::ORIGIN + latency(u32::try_from(count).unwrap());
+                backlog.answered(count, [Timestamp::ORIGIN, received], count <= LIGHT_LOAD);
                 count
             };
             std::iter::repeat_with(round).nth(8).unwrap()
         };
-        assert!(after(|count| TIMEOUT / 16 * count) <= *WINDOW.start() * 2, "a busy server");
-        assert_eq!(after(|_| TIMEOUT / 4), *WINDOW.end());
-        assert_eq!(after(|_| TIMEOUT * 6), *WINDOW.end(), "a server that is far away");
+
+        assert!(window_with(|count| TIMEOUT / 16 * count) <= *WINDOW.start() * 2, "a busy server");
+        assert_eq!(window_with(|_| TIMEOUT / 4), *WINDOW.end());
+        assert_eq!(window_with(|_| TIMEOUT * 6), *WINDOW.end(), "a server that is far away");
     }
 }

@@ -54,28 +54,34 @@ mod tests {
 
     use super::*;
 
-    fn group() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
-        let ends = iter::repeat_with(channel).take(WORTH_A_TASK);
-        ends.map(|(caller, answer)| (Delivery::Script(caller, Ok(Value::Okay)), answer)).unzip()
+    fn batch() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
+        let channels = iter::repeat_with(channel).take(WORTH_A_TASK);
+        channels
+            .map(|(caller, response)| (Delivery::Script(caller, Ok(Value::Okay)), response))
+            .unzip()
     }
 
-    fn have_arrived(answers: &mut [Receiver<Result<Value>>]) -> bool {
-        answers.iter_mut().all(|answer| matches!(answer.try_recv(), Ok(Some(Ok(Value::Okay)))))
+    fn have_arrived(responses: &mut [Receiver<Result<Value>>]) -> bool {
+        responses
+            .iter_mut()
+            .all(|response| matches!(response.try_recv(), Ok(Some(Ok(Value::Okay)))))
     }
 
     #[test]
-    fn an_executor_that_stands_still_holds_up_no_answer_and_gets_one_task() {
+    fn blocked_executor_delays_no_response_and_gets_one_task() {
         let outbox = Outbox::default();
-        let still = Builder::new_current_thread().build().unwrap();
+        let blocked = Builder::new_current_thread().build().unwrap();
+
         for _ in 0..3 {
-            let (deliveries, mut answers) = group();
-            outbox.pass(deliveries.into_iter(), Some(still.handle().clone()));
-            assert!(have_arrived(&mut answers));
+            let (deliveries, mut responses) = batch();
+            outbox.pass(deliveries.into_iter(), Some(blocked.handle().clone()));
+            assert!(have_arrived(&mut responses));
         }
-        assert_eq!(still.metrics().num_alive_tasks(), 1);
+
+        assert_eq!(blocked.metrics().num_alive_tasks(), 1);
     }
 
-    /// Takes the core of whoever wakes it, and runs its executor.
+    /// Simulates a worker that preempts the thread that wakes it, and runs its own executor.
     struct Worker(Runtime, Mutex<Vec<Receiver<Result<Value>>>>);
 
     impl Wake for Worker {
@@ -86,17 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_takes_the_senders_core_gets_all_answers_of_the_group() {
+    fn worker_that_preempts_the_sender_gets_the_whole_batch() {
         let outbox = Outbox::default();
         let executor = Builder::new_current_thread().build();
         let worker = Arc::new(Worker(executor.unwrap(), Mutex::default()));
         let waker = Waker::from(Arc::clone(&worker));
+
         for _ in 0..2 {
-            let (deliveries, mut answers) = group();
-            *worker.1.lock() = answers.split_off(1);
-            assert!(answers[0].poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+            let (deliveries, mut responses) = batch();
+            *worker.1.lock() = responses.split_off(1);
+            assert!(responses[0].poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+
             outbox.pass(deliveries.into_iter(), Some(worker.0.handle().clone()));
-            assert!(worker.1.lock().is_empty() && have_arrived(&mut answers));
+            assert!(worker.1.lock().is_empty() && have_arrived(&mut responses));
         }
     }
 }

@@ -115,6 +115,7 @@ mod tests {
             let [age, left, margin] = [age, left, 12].map(Duration::from_secs);
             is_unusual(age, left, margin)
         };
+
         assert!(!unusual(6, 2), "Sentinels");
         assert!(!unusual(6, 10), "replicas behind one address");
         assert!(!unusual(2, 3_600), "the process may still come back");

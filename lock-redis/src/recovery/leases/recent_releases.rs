@@ -142,45 +142,50 @@ mod tests {
         lease.claims(lease.keys, Timestamp::ORIGIN, Timestamp::ORIGIN)
     }
 
-    fn push(answered: &mut RecentReleases, lease: &Lease) {
-        answered.push(lease, lease.keys, Duration::ZERO);
+    fn push(recent: &mut RecentReleases, lease: &Lease) {
+        recent.push(lease, lease.keys, Duration::ZERO);
     }
 
     #[test]
-    fn a_busy_key_displaces_no_other_and_a_shared_release_covers_no_earlier_one() {
-        let mut answered = RecentReleases::default();
+    fn compaction_keeps_other_keys_and_all_shared_releases() {
+        let mut recent = RecentReleases::default();
         let both = lease(&["a", "busy"], 1);
         let read = |token| Lease { permits: Some(1), ..lease(&["read"], token) };
         let reads = [read(2), read(3)];
         let mut busy = lease(&["busy"], 4);
-        [&both, &reads[0], &reads[1]].into_iter().for_each(|lease| push(&mut answered, lease));
+
+        [&both, &reads[0], &reads[1]].into_iter().for_each(|lease| push(&mut recent, lease));
         for _ in 0..5 * MAX_RELEASES {
             busy.token = FencingToken::new(busy.token.get() + 1).unwrap();
-            push(&mut answered, &busy);
+            push(&mut recent, &busy);
         }
+
         let kept = claims(&both).take(1).chain(reads.iter().flat_map(claims)).chain(claims(&busy));
-        assert_eq!(answered.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
-        assert_eq!(answered.claims(0, busy.until), []);
+        assert_eq!(recent.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
+        assert_eq!(recent.claims(0, busy.until), []);
     }
 
     #[test]
-    fn a_release_covers_no_earlier_lease_that_would_last_longer() {
-        let mut answered = RecentReleases::default();
+    fn release_does_not_supersede_one_with_a_later_expiry() {
+        let mut recent = RecentReleases::default();
         let long = lease(&["k"], 1);
         let short = Lease { until: Timestamp::ORIGIN + long.ttl / 2, ..lease(&["k"], 2) };
-        [&long, &short].into_iter().for_each(|lease| push(&mut answered, lease));
-        assert_eq!(answered.claims(0, Timestamp::ORIGIN).len(), 2);
-        assert_eq!(answered.claims(0, short.until)[0].token, 1);
+
+        [&long, &short].into_iter().for_each(|lease| push(&mut recent, lease));
+        assert_eq!(recent.claims(0, Timestamp::ORIGIN).len(), 2);
+        assert_eq!(recent.claims(0, short.until)[0].token, 1);
     }
 
     #[test]
-    fn of_too_many_keys_the_latest_are_kept() {
+    fn only_the_latest_releases_are_kept_over_the_limit() {
         let all: Vec<_> =
             (1..3 * MAX_RELEASES).map(|number| lease(&[&number.to_string()], number)).collect();
-        let mut answered = RecentReleases::default();
-        all.iter().for_each(|lease| push(&mut answered, lease));
-        assert!(answered.releases.len() <= 2 * MAX_RELEASES);
+        let mut recent = RecentReleases::default();
+
+        all.iter().for_each(|lease| push(&mut recent, lease));
+        assert!(recent.releases.len() <= 2 * MAX_RELEASES);
+
         let latest: Vec<_> = all[all.len() - MAX_RELEASES..].iter().flat_map(claims).collect();
-        assert!(answered.claims(0, Timestamp::ORIGIN) == latest);
+        assert!(recent.claims(0, Timestamp::ORIGIN) == latest);
     }
 }

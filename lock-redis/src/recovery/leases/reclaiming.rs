@@ -201,16 +201,20 @@ mod tests {
     use super::{super::lease::tests::lease, *};
 
     #[test]
-    fn the_answer_of_a_server_that_a_lease_has_left_does_not_count_for_the_next() {
+    fn reclaim_on_old_shard_does_not_count_after_migration() {
         let mut leases = Leases::default();
         let now = Timestamp::ORIGIN;
         leases.granted(lease(&["k"], 1));
+
         leases.begin_epoch(0);
         let claims = leases.claim_held(0, now);
         assert_eq!(claims.len(), 1);
+
+        // The slot migrates while the reclaim is in flight.
         leases.move_to(|_| Some(1), |_| Timestamp::MAX, now);
         leases.reclaimed(0, &claims);
         assert!(leases.recheck_unreclaimed(1));
+
         leases.reclaimed(1, &leases.claim_held(1, now));
         assert!(!leases.recheck_unreclaimed(1));
     }

@@ -150,21 +150,24 @@ mod tests {
     use super::{super::lease::tests::lease, *};
 
     #[test]
-    fn a_lease_of_two_keys_is_held_until_both_are_released() {
+    fn multi_key_lease_is_held_until_all_keys_are_released() {
         let mut leases = Leases::default();
         let both = lease(&["a", "b"], 1);
         let now = Timestamp::ORIGIN;
         let id = both.args.request.id();
         let keys = both.args.request.keys().to_vec();
         leases.granted(both);
+
         for (key, stays_held) in keys.iter().zip([true, false]) {
             leases.releasing(id, key, now);
             assert!(leases.has_any(0, now) && leases.are_consistent());
             assert_eq!(leases.held(id).is_some(), stays_held);
+
             leases.released(id, key, ReleaseReply::Released, || now);
             assert!(leases.are_consistent());
             assert_eq!(leases.has_any(0, now), stays_held);
         }
+
         assert_eq!(leases.recent_releases.claims(0, now).len(), 2);
     }
 }

@@ -158,7 +158,7 @@ fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) 
 mod tests {
     use super::*;
 
-    /// Parts of the stored format: a manifest as `f339d2c` writes it, and the same in pieces.
+    /// Samples of the stored format: a manifest as `f339d2c` writes it, and the same in pieces.
     const WHOLE: &str = "n1 5000000 cluster 7 0 records\n\
         11 1000000 20 x 0a 0 - a label\thost\t1\nlh:{over}\n\
         12 9000000 30 s2.3 0b 0 - \t\t\na plain key\n";
@@ -170,7 +170,7 @@ mod tests {
         "12 2000000 9000000 999970 s2.3 0b 0 - \t\t\na plain key\n-0c\n",
     ];
 
-    fn lasting() -> Claim {
+    fn live_claim() -> Claim {
         Claim {
             key: "a plain key".to_owned(),
             holder: "0b 0 - \t\t".to_owned(),
@@ -181,29 +181,31 @@ mod tests {
         }
     }
 
+    /// Parses a manifest 2 s after it was written.
     fn read(text: &str, pieces: &[&str]) -> Option<Vec<Claim>> {
         Manifest::read(text)?.claims(pieces.iter().copied(), 7_000_000)
     }
 
     #[test]
-    fn a_manifest_is_read_as_of_now() {
-        assert_eq!(read(WHOLE, &[]), Some(vec![lasting()]));
-        assert_eq!(read(HEAD, &PIECES), Some(vec![lasting()]));
+    fn both_manifest_formats_yield_only_live_claims() {
+        assert_eq!(read(WHOLE, &[]), Some(vec![live_claim()]));
+        assert_eq!(read(HEAD, &PIECES), Some(vec![live_claim()]));
     }
 
     #[test]
-    fn a_manifest_is_written_as_it_is_stored() {
+    fn manifest_is_written_in_the_stored_format() {
         let rest = Duration::from_secs(9);
         let written = head(1_000_000, rest, Stores::Records, &(4..=5));
         assert_eq!(format!("n1 5000000 cluster {written}"), HEAD);
+
         let claim =
-            Claim { left: Duration::from_secs(1), age: Duration::from_micros(30), ..lasting() };
+            Claim { left: Duration::from_secs(1), age: Duration::from_micros(30), ..live_claim() };
         let lines = lines(&claim, Timestamp::from_nanos(1_000_000_000), rest);
         assert_eq!(lines + "-0c\n", PIECES[1]);
     }
 
     #[test]
-    fn a_manifest_that_is_cut_off_or_of_another_version_is_not_read() {
+    fn truncated_manifest_or_unknown_version_is_rejected() {
         assert_eq!(read(WHOLE.strip_suffix("a plain key\n").unwrap(), &[]), None);
         assert_eq!(read(&WHOLE.replace("n1", "n2"), &[]), None);
     }

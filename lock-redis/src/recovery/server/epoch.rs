@@ -236,6 +236,8 @@ mod tests {
     fn a_fast_clock_does_not_shorten_the_wait_for_an_old_primary() {
         let reply = Registered { now: 5_000_000, extends_from: 6_000_000, ..Registered::default() };
         let now = Timestamp::ORIGIN + RENEWAL_PAUSE;
+
+        // The wait of 1 s gets 1% more for drift.
         let status = EpochStatus::of(&reply, String::new(), Timestamp::ORIGIN, now);
         assert_eq!(status.extends_from, Some(now + Duration::from_millis(1_010)));
     }

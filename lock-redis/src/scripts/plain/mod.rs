@@ -49,9 +49,10 @@ mod tests {
 
     use super::super::{Dialect, Op, Scripts, Settings};
 
-    /// What is left of a lease is sent in whole µs.
+    /// A lease's remaining time is sent in whole µs, so it can be zero. That must not fail the
+    /// other claims in the call.
     #[test]
-    fn a_lease_with_less_than_a_microsecond_left_does_not_fail_the_reclaiming_of_others() {
+    fn reclaim_succeeds_with_less_than_a_microsecond_left() {
         let settings = Settings {
             retention: Duration::from_secs(60),
             keeps_idle_records: false,
@@ -65,12 +66,13 @@ mod tests {
         let dialect = Dialect { flags: false, pinned: false, stored_epoch_id: false };
         let scripts = Scripts::new(&settings, dialect);
         let server = RedisServer::start();
+
         let call = ["EVAL", scripts.get(Op::ReclaimLeases).source(), "2", "ending", "lasting"];
         let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];
         let lasting = ["0b 0 - holder", "2 60000000 5 - 1", "x"];
-        let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "epoch"]].concat());
-        let reclaimed: Vec<_> =
-            answer.list().into_iter().skip(1).map(|answer| answer.int()).collect();
+        let reply = server.command(&[&call[..], &ending, &lasting, &["3", "", "epoch"]].concat());
+
+        let reclaimed: Vec<_> = reply.list().into_iter().skip(1).map(|code| code.int()).collect();
         assert_eq!(reclaimed, [1, 1]);
         assert!(server.command(&["PTTL", "lasting"]).int() > 0);
     }

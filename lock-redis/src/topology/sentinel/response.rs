@@ -191,7 +191,8 @@ fn millis(fields: &Fields, name: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn heard(hello: u64, pong: u64, open_ping: u64) -> Option<u128> {
+    /// The age of a peer's last contact, given those of its hello, pong and pending ping in ms.
+    fn contact_age(hello: u64, pong: u64, open_ping: u64) -> Option<u128> {
         let fields = [
             ("last-hello-message", hello),
             ("last-ok-ping-reply", pong),
@@ -202,10 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_heard_by_its_hello_and_its_pong_together() {
-        assert_eq!(heard(1_500, 300, 0), Some(1_500));
-        assert_eq!(heard(200, 1_050, 20), Some(1_050));
-        assert_eq!(heard(254, 13_745, 12_700), Some(13_745), "the hello has lain in a socket");
-        assert_eq!(heard(400, 401, 400), None, "it is known only from the file");
+    fn peer_contact_needs_both_a_hello_and_a_pong() {
+        assert_eq!(contact_age(1_500, 300, 0), Some(1_500));
+        assert_eq!(contact_age(200, 1_050, 20), Some(1_050));
+        assert_eq!(
+            contact_age(254, 13_745, 12_700),
+            Some(13_745),
+            "the hello has lain in a socket"
+        );
+        assert_eq!(contact_age(400, 401, 400), None, "it is known only from the file");
     }
 }

@@ -137,18 +137,19 @@ fn voices<'a>(answers: impl Iterator<Item = &'a SentinelResponse>) -> usize {
 mod tests {
     use super::*;
 
-    fn age(asked: usize, answers: &[(&str, usize, Peers)]) -> Option<u64> {
-        age_with_quorum(1, asked, answers)
+    fn age(asked: usize, responses: &[(&str, usize, Peers)]) -> Option<u64> {
+        age_with_quorum(1, asked, responses)
     }
 
-    /// Of a url with so many addresses, with each response as run id, known Sentinels, and peers.
+    /// The age of the majority's confirmation in seconds, for a URL with `asked` addresses. Each
+    /// response consists of a run id, the number of known Sentinels, and the peers.
     fn age_with_quorum(
         quorum: usize,
         asked: usize,
-        answers: &[(&str, usize, Peers)],
+        responses: &[(&str, usize, Peers)],
     ) -> Option<u64> {
         let primary = ConnectionAddr::Tcp("primary".to_owned(), 1);
-        let answer = |(id, sentinels, peers): &(&str, usize, Peers)| SentinelResponse {
+        let response = |(id, sentinels, peers): &(&str, usize, Peers)| SentinelResponse {
             id: Some((*id).to_owned()).filter(|id| !id.is_empty()),
             quorum,
             failover: 0,
@@ -158,66 +159,70 @@ mod tests {
             peers: peers.clone(),
             down_after: None,
         };
-        let tally = Tally { answers: answers.iter().map(answer).collect(), asked };
+
+        let tally = Tally { answers: responses.iter().map(response).collect(), asked };
         tally.age_of_majority(&primary).map(|age| age.as_secs())
     }
 
-    fn heard(seconds: &[u64]) -> Peers {
+    /// Peers whose last hellos are this many seconds old.
+    fn hellos(seconds: &[u64]) -> Peers {
         Peers::Heard(seconds.iter().copied().map(Duration::from_secs).collect())
     }
 
     #[test]
-    fn one_sentinel_speaks_for_those_that_it_has_just_heard_from() {
-        assert_eq!(age(1, &[("a", 3, heard(&[1, 9]))]), Some(1));
-        assert_eq!(age(1, &[("a", 3, heard(&[3, 9]))]), None);
-        assert_eq!(age(1, &[("a", 5, heard(&[1, 2, 9, 9]))]), Some(2));
-        assert_eq!(age(1, &[("a", 1, heard(&[]))]), Some(0));
+    fn sentinel_vouches_for_peers_with_a_recent_hello() {
+        assert_eq!(age(1, &[("a", 3, hellos(&[1, 9]))]), Some(1));
+        assert_eq!(age(1, &[("a", 3, hellos(&[3, 9]))]), None);
+        assert_eq!(age(1, &[("a", 5, hellos(&[1, 2, 9, 9]))]), Some(2));
+        assert_eq!(age(1, &[("a", 1, hellos(&[]))]), Some(0));
     }
 
+    /// The other half is too few for a failover.
     #[test]
-    fn half_of_the_sentinels_are_enough_since_the_others_can_not_fail_over() {
-        assert_eq!(age(1, &[("a", 2, heard(&[9]))]), Some(0));
-        assert_eq!(age(1, &[("a", 6, heard(&[1, 2, 9, 9, 9]))]), Some(2));
-        assert_eq!(age(2, &[("a", 2, heard(&[9]))]), None, "half of the url are not");
+    fn half_of_the_sentinels_confirm_a_primary() {
+        assert_eq!(age(1, &[("a", 2, hellos(&[9]))]), Some(0));
+        assert_eq!(age(1, &[("a", 6, hellos(&[1, 2, 9, 9, 9]))]), Some(2));
+        assert_eq!(age(2, &[("a", 2, hellos(&[9]))]), None, "half of the url are not");
     }
 
     #[test]
     fn a_sentinel_that_was_reset_needs_its_quorum() {
-        assert_eq!(age_with_quorum(2, 1, &[("a", 1, heard(&[]))]), None);
-        assert_eq!(age_with_quorum(3, 1, &[("a", 2, heard(&[1]))]), None);
-        assert_eq!(age_with_quorum(3, 1, &[("a", 3, heard(&[1, 9]))]), Some(1));
+        assert_eq!(age_with_quorum(2, 1, &[("a", 1, hellos(&[]))]), None);
+        assert_eq!(age_with_quorum(3, 1, &[("a", 2, hellos(&[1]))]), None);
+        assert_eq!(age_with_quorum(3, 1, &[("a", 3, hellos(&[1, 9]))]), Some(1));
     }
 
     #[test]
     fn a_sentinel_counts_once_under_any_number_of_addresses() {
         for id in ["a", ""] {
-            assert_eq!(age(3, &[(); 3].map(|()| (id, 3, heard(&[9, 9])))), None);
+            assert_eq!(age(3, &[(); 3].map(|()| (id, 3, hellos(&[9, 9])))), None);
         }
-        assert_eq!(age(2, &[("a", 1, heard(&[])), ("a", 1, heard(&[]))]), Some(0));
+
+        assert_eq!(age(2, &[("a", 1, hellos(&[])), ("a", 1, hellos(&[]))]), Some(0));
     }
 
     #[test]
-    fn most_of_the_url_are_not_most_of_the_sentinels() {
-        let peers = || heard(&[1, 9, 9, 9]);
+    fn majority_of_the_url_is_not_a_majority_of_all_sentinels() {
+        let peers = || hellos(&[1, 9, 9, 9]);
         assert_eq!(age(3, &[("a", 5, peers()), ("b", 5, peers())]), None);
     }
 
     #[test]
-    fn dead_sentinels_count_only_if_every_answer_remembers_them() {
-        let old = ("a", 7, heard(&[1, 1, 9, 9, 9, 9]));
-        assert_eq!(age(3, &[old.clone(), ("b", 3, heard(&[1, 1]))]), Some(0));
+    fn dead_sentinels_count_only_if_every_response_lists_them() {
+        let old = ("a", 7, hellos(&[1, 1, 9, 9, 9, 9]));
+        assert_eq!(age(3, &[old.clone(), ("b", 3, hellos(&[1, 1]))]), Some(0));
         assert_eq!(age(3, &[old]), None);
     }
 
     #[test]
-    fn a_sentinel_that_does_not_list_the_others_may_still_say_that_it_reaches_them() {
+    fn ckquorum_confirms_a_primary_if_listing_peers_is_denied() {
         assert_eq!(age(1, &[("a", 3, Peers::Reached(true))]), Some(0));
         assert_eq!(age(1, &[("a", 3, Peers::Reached(false))]), None);
         assert_eq!(age(3, &[("a", 1, Peers::Reached(true))]), None, "it was reset");
     }
 
     #[test]
-    fn where_nothing_may_be_asked_most_of_the_url_decide() {
+    fn majority_of_the_url_decides_if_peer_queries_are_denied() {
         assert_eq!(age(1, &[("a", 3, Peers::Unknown)]), Some(0));
         assert_eq!(age(3, &[("a", 5, Peers::Unknown)]), None);
         assert_eq!(age(3, &[("a", 3, Peers::Unknown)]), None);
