@@ -10,7 +10,7 @@ use self::oracle::{IDS, Step, Verb};
 /// Any sequence of operations, at any instants, keeps exclusion, token order, ownership and the
 /// queue's order. Every three bytes are a step.
 pub fn memory_state(data: &[u8]) {
-    oracle::judge(data.as_chunks().0.iter().copied().map(step));
+    oracle::assert_guarantees(data.as_chunks().0.iter().copied().map(step));
 }
 
 fn step([what, who, amount]: [u8; 3]) -> Step {

@@ -196,7 +196,9 @@ fn is_cut(url: &str) -> bool {
 
 fn check_tls(url: &str) -> Result<()> {
     if !cfg!(feature = "__tls") {
-        return Err(Error::unsupported("rediss:// needs the feature `tls` of leasehold-redis, or `tls-aws-lc-rs`"));
+        return Err(Error::unsupported(
+            "rediss:// needs the feature `tls` of leasehold-redis, or `tls-aws-lc-rs`",
+        ));
     }
     if url.contains('#') {
         return Err(Error::unsupported(

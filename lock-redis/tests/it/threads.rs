@@ -29,7 +29,7 @@ async fn late_poll_receives_the_responses_of_a_quorum() {
     };
     let (first, second) = tokio::join!(connect(), connect());
 
-    cases::a_caller_that_polls_late_gets_the_answers([Arc::new(first), Arc::new(second)]).await;
+    cases::late_polls_still_receive_responses([Arc::new(first), Arc::new(second)]).await;
 }
 
 /// The process could exit together with that thread.
