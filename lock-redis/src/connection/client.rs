@@ -1,4 +1,4 @@
-//! Makes one connection, with the settings for its socket and its certificates.
+//! Opens sockets for connections and knocks, with the TCP and TLS settings.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -64,7 +64,7 @@ pub(super) struct Reaction {
     pub(super) has_data: bool,
 }
 
-/// Opens sockets. TLS whose settings come from the `redis` crate is left to that.
+/// Opens sockets. If the TLS settings come from the `redis` crate, that crate connects instead.
 pub(super) struct Transport {
     machine: Option<Arc<dyn Machine>>,
     user_timeout: Timeout,
@@ -207,7 +207,7 @@ impl Transport {
         Ok(stream)
     }
 
-    /// For how long sent data may stay unacknowledged, if `connecting` has taken so long.
+    /// How long sent data may stay unacknowledged, given the duration of the TCP handshake.
     fn unacknowledged(&self, connecting: Duration) -> Duration {
         match self.user_timeout {
             Timeout::Default(_) => DEFAULT_ACK_TIMEOUT + connecting,
@@ -221,7 +221,7 @@ fn drop_unacknowledged(socket: &SockRef<'_>, after: Duration) -> io::Result<()> 
     socket.set_tcp_user_timeout(Some(after))
 }
 
-/// Here the kernel can drop such data only when the connection is closed.
+/// On these systems, the kernel drops unacknowledged data only when the connection is closed.
 #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
 fn drop_unacknowledged(socket: &SockRef<'_>, _after: Duration) -> io::Result<()> {
     socket.set_linger(Some(Duration::ZERO))

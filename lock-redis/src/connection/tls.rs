@@ -15,7 +15,7 @@ use crate::config::Certificates;
 /// The TLS settings of a backend.
 pub(super) struct Tls {
     given: Certificates,
-    /// What the files last had that could be used, and the configuration for it.
+    /// The last valid content of the certificate files, and the configuration built from it.
     current: Mutex<(Certificates, Arc<ClientConfig>)>,
 }
 
@@ -26,7 +26,7 @@ impl Tls {
         Ok(Self { given: given.clone(), current: Mutex::new((loaded, config)) })
     }
 
-    /// Makes the handshake with `host`.
+    /// Performs the TLS handshake with `host`.
     pub(super) async fn secure(
         &self,
         host: &str,
@@ -36,8 +36,8 @@ impl Tls {
         TlsConnector::from(self.config()).connect(name, stream).await
     }
 
-    /// The configuration for the files as they are now. While a certificate and its key are being
-    /// replaced they may not fit together, and the last ones stay in use.
+    /// Reloads the certificate files. A certificate and its key may not match while they are being
+    /// replaced, so the last valid configuration then stays in use.
     fn config(&self) -> Arc<ClientConfig> {
         let mut current = self.current.lock();
         let renewed = self.given.load().and_then(|loaded| {
