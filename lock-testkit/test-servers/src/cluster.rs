@@ -159,7 +159,7 @@ impl Cluster {
             node.server.command(&["CLUSTER", "REPLICATE", &primary.id]);
         }
 
-        until("all agree on who has what", || {
+        until("all nodes agree on the slot map", || {
             cluster.nodes.iter().all(|node| {
                 let link_status = node.server.info("replication", "master_link_status");
                 cluster.is_ready(node) && link_status.is_none_or(|status| status == "up")
@@ -221,7 +221,7 @@ impl Cluster {
     pub fn owner(&self, slot: usize) -> usize {
         let owns_slot = |node: &Node| node.sees_owner([slot, slot], &node.id);
         let mut owner = None;
-        until("somebody has the slot", || {
+        until("a node owns the slot", || {
             owner = self.nodes.iter().position(owns_slot);
             owner.is_some()
         });
@@ -261,7 +261,7 @@ impl Cluster {
         let responses = client.call(&["EXEC"]).unwrap().list();
         assert!(!responses.iter().any(|reply| matches!(reply, Reply::Error(_))), "{responses:?}");
 
-        until("all know of the new owner", || {
+        until("all nodes see the new owner", || {
             self.nodes.iter().all(|node| {
                 let state = node.server.command(&["CLUSTER", "INFO"]).text();
                 state.contains("cluster_state:ok") && node.sees_owner([first, last], &to.id)
@@ -299,7 +299,7 @@ impl Cluster {
         let [new_primary, old_primary] = [replica, primary].map(|index| &self.nodes[index]);
         new_primary.server.command(&["CLUSTER", "FAILOVER"]);
 
-        until("all know that the last primary follows the new one", || {
+        until("all nodes see the old primary as a replica of the new one", || {
             let status = old_primary.server.info("replication", "master_link_status");
             status.is_some_and(|status| status == "up")
                 && self.nodes.iter().all(|node| node.sees_replication(new_primary, old_primary))
@@ -326,7 +326,7 @@ impl Cluster {
     pub fn until_replaced(&self, replica: usize, killed: usize) {
         let others = || self.nodes.iter().filter(|node| node.id != self.nodes[killed].id);
 
-        until("all know of the next primary", || {
+        until("all nodes see the new primary", || {
             others().all(|node| {
                 let state = node.server.command(&["CLUSTER", "INFO"]).text();
                 let is_primary =
@@ -401,7 +401,7 @@ impl Moving<'_> {
         // The other nodes must learn of the change by gossip first. In Redis 7.0, a node that gets
         // `SETSLOT` first can later lose one of its own slots to a stale claim, leaving that slot
         // without an owner.
-        until("all know of the move", || {
+        until("all nodes see the migration", || {
             let epoch = to.epoch_of(to);
             let is_up_to_date =
                 |node: &Node| node.epoch_of(to) == epoch && node.sees_owner([slot; 2], &to.id);

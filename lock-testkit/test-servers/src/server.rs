@@ -299,7 +299,7 @@ pub fn pause(pid: &str) {
     signal("-STOP", pid);
 
     // The process may keep running briefly on another core.
-    until("the process stands still", || {
+    until("the process is stopped", || {
         let state = Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap();
         state.stdout.starts_with(b"T")
     });

@@ -74,7 +74,7 @@ impl Entry {
 
     fn try_acquire(&mut self, request: &AcquireRequest, now: Timestamp) -> Result<TryAcquire> {
         if self.tombstones.contains_key(&request.id()) {
-            let error = Error::new(ErrorKind::IdReused, Effect::None, "the id was given up");
+            let error = Error::new(ErrorKind::IdReused, Effect::None, "the id was released");
             return Err(error.with_key(request.key()));
         }
 
@@ -94,7 +94,7 @@ impl Entry {
         let token = self.last_token.map_or(0, FencingToken::get) + 1;
         self.last_token = FencingToken::new(token);
         let token = self.last_token.ok_or_else(|| {
-            Error::new(ErrorKind::Internal, Effect::None, "the tokens are used up")
+            Error::new(ErrorKind::Internal, Effect::None, "the tokens are exhausted")
         })?;
 
         let lease = self.lease.insert(Lease {
@@ -222,11 +222,11 @@ leasehold_testkit::conformance! {
     mod on_real_time: OnRealTime,
     without = [
         queue: "waits by polling",
-        shared: "one lease a key",
-        several_keys: "one key a request",
-        min_hold: "a release frees",
-        admin: "has no administration",
-        batch: "one operation a call",
-        downgrade: "one lease a key",
+        shared: "has only exclusive leases",
+        several_keys: "locks one key per request",
+        min_hold: "a release always frees the key",
+        admin: "can't list or revoke leases",
+        batch: "extends one lease per call",
+        downgrade: "has only exclusive leases",
     ],
 }

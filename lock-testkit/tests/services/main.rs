@@ -57,7 +57,7 @@ fn check_unique(log: &[u32]) -> Result<(), String> {
 fn assert_caught<S: Subject>(harness: &Harness<S>, phrases: &[&str]) {
     for search in searches::seeds(1) {
         let result = harness.hunt(search * 1_000_000, 200);
-        let report = result.failure.expect("the mistake is found").to_string();
+        let report = result.failure.expect("the bug is found").to_string();
         let (summary, _) = report.split_once("what happened:").unwrap();
 
         println!("found with seed {} of 200: {summary}", result.plans);

@@ -206,7 +206,7 @@ fn g6_detects_a_skipped_waiter_that_times_out() {
 
     assert_eq!(violations_in(&history(true, 1_000)), [Guarantee::G6]);
     assert!(violations_in(&history(false, 1_000)).is_empty());
-    assert!(violations_in(&history(true, 5)).is_empty(), "it may have had a lease that ran out");
+    assert!(violations_in(&history(true, 5)).is_empty(), "c2's grant may have expired");
 }
 
 /// A quarantine applies to all keys, so a response for any key can reveal it.

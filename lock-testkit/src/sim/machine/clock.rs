@@ -247,7 +247,7 @@ mod tests {
 
         clock.step(-5_000_000_000);
         true_clock.jump_to(at(10));
-        assert!((&mut sleep).now_or_never().is_none(), "its clock shows 105 s");
+        assert!((&mut sleep).now_or_never().is_none(), "the local clock shows 105 s");
 
         clock.step(5_000_000_000);
         assert!(sleep.now_or_never().is_some());

@@ -191,7 +191,7 @@ impl PostgresServer {
         signal("-STOP", &[self.child.id().to_string()]);
         signal("-STOP", &self.processes());
 
-        until("the server stands still", || {
+        until("the server is paused", || {
             states(&self.processes()).iter().all(|state| "TZ".contains(*state))
         });
     }
@@ -213,7 +213,7 @@ impl PostgresServer {
         self.folder.unregister();
         self.child.wait().unwrap();
 
-        until("the server has ended", || states(&processes).iter().all(|state| *state == 'Z'));
+        until("the server has exited", || states(&processes).iter().all(|state| *state == 'Z'));
     }
 
     /// Starts the server after a [`kill`](Self::kill), and waits for its crash recovery.

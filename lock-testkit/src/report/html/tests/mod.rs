@@ -99,7 +99,7 @@ fn page_loads_no_external_resources() {
         }
 
         assert!(page.contains("content-security-policy\" content=\"default-src 'none'"), "{name}");
-        assert!(!page.contains("{{"), "{name}: something was not filled in");
+        assert!(!page.contains("{{"), "{name}: a placeholder is left");
     }
 }
 
@@ -210,7 +210,7 @@ fn a_page_of_ten_thousand_operations_is_bounded_in_size() {
     let (page, _) = page_of(&history, &Options::default(), &[]);
 
     let empty_size = page_of(&HistoryBuilder::new().finish(), &Options::default(), &[]).0.len();
-    assert!(empty_size < 64 << 10, "{empty_size} bytes of page");
+    assert!(empty_size < 64 << 10, "{empty_size} bytes in an empty page");
 
     let bytes_per_op = (page.len() - empty_size) / history.len();
     assert!(bytes_per_op < 400, "{bytes_per_op} bytes for each operation");
