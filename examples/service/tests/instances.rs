@@ -90,7 +90,9 @@ fn pay_everywhere(instances: &[Instance], first: u32) {
             scope.spawn(move || {
                 for order in first..first + 10 {
                     let request = format!("POST /orders/{order}/pay");
-                    until("it is paid", || instance.request(&request).starts_with("200 paid"));
+                    until("the order is paid", || {
+                        instance.request(&request).starts_with("200 paid")
+                    });
                 }
             });
         }
@@ -104,7 +106,9 @@ fn wait_for_shipments(database: &PostgresServer, orders: u32) {
 }
 
 fn terminate_the_leader(instances: &mut Vec<Instance>) {
-    until("one leads", || instances.iter().filter(|instance| instance.is_leader()).count() == 1);
+    until("there is one leader", || {
+        instances.iter().filter(|instance| instance.is_leader()).count() == 1
+    });
     let leader = instances.iter().position(Instance::is_leader).unwrap();
     instances.remove(leader).terminate();
 }
@@ -125,7 +129,7 @@ fn shop_on_redis_survives_restart_and_leader_change() {
     wait_for_unique_reports(&database);
 
     redis.kill();
-    until("it is not ready", || instances[0].request("GET /ready").starts_with("503 "));
+    until("the probe fails", || instances[0].request("GET /ready").starts_with("503 "));
 
     redis.start_again();
     pay_everywhere(&instances, 5);

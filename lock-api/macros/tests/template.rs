@@ -12,7 +12,7 @@ fn text(text: &str) -> Piece<'_> {
 /// Returns the byte offset and the kind of the template's error.
 fn expect_error(template: &str) -> (usize, FlawKind<'_>) {
     match parse(template) {
-        Ok(pieces) => panic!("no flaw: {pieces:?}"),
+        Ok(pieces) => panic!("unexpectedly valid: {pieces:?}"),
         Err(error) => (error.at, error.kind),
     }
 }

@@ -209,7 +209,7 @@ mod tests {
         }
 
         async fn extend(&self, _: &LockKey, _: LeaseId, _: Ttl) -> Result<Extension> {
-            assert!(self.1.swap(true, Ordering::SeqCst), "as the test wants it");
+            assert!(self.1.swap(true, Ordering::SeqCst), "injected panic");
             Ok(Extension::Lost)
         }
 

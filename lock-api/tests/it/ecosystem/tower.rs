@@ -58,5 +58,5 @@ async fn layer_holds_the_lock_during_the_inner_call() {
             }
         }));
 
-    assert!(service.oneshot("ann".to_owned()).await.expect("an answer"));
+    assert!(service.oneshot("ann".to_owned()).await.expect("a response"));
 }
