@@ -141,7 +141,7 @@ async fn invalid_input_is_rejected_before_any_request() {
     for (request, expected) in cases {
         let error = request.try_acquire().await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Invalid, Effect::None));
-        assert!(error.to_string().contains(expected), "{error}\n  should say: {expected}");
+        assert!(error.to_string().contains(expected), "{error}\n  expected: {expected}");
     }
 
     let guard = locker.acquire("k").await.unwrap();
@@ -259,7 +259,7 @@ async fn regressed_token_is_rejected_and_its_lease_released() {
 
     clock.settle().await;
     assert_free(&locker, "k").await;
-    assert!(locker.try_acquire("other").await.unwrap().is_some(), "other keys are not touched");
+    assert!(locker.try_acquire("other").await.unwrap().is_some(), "other keys are unaffected");
 }
 
 /// Permits are granted concurrently, so their responses can arrive out of order.

@@ -72,7 +72,7 @@ fn thread_sleeps_after_a_burst_of_tasks() {
 
     let deadline = runtime.now() + secs(10);
     while !std::fs::read_to_string(thread_dir.join("status")).unwrap().contains("(sleeping)") {
-        assert!(runtime.now() < deadline, "it still polls");
+        assert!(runtime.now() < deadline, "the thread is still spinning");
         thread::yield_now();
     }
 }

@@ -189,12 +189,12 @@ async fn poll_acquire_woken_retries_when_woken() {
 
     freed.notify_waiters();
     clock.settle().await;
-    assert!(!polling.is_finished(), "woken for nothing, it waits on");
+    assert!(!polling.is_finished(), "a spurious wake-up must not end the wait");
 
     backend.release(request.key(), id(1)).await.unwrap();
     freed.notify_waiters();
     clock.settle().await;
-    assert!(polling.is_finished(), "it was not woken");
+    assert!(polling.is_finished(), "the waiter was not woken");
     assert!(matches!(polling.await.unwrap(), Acquire::Granted(_)));
     assert_eq!(clock.now(), Timestamp::ORIGIN);
 
@@ -227,5 +227,5 @@ async fn polling_gives_up_after_its_attempts() {
     clock.advance(ms(100)).await;
     let (outcome, ended) = polling.await.unwrap();
     assert!(matches!(outcome, Acquire::TimedOut(_)), "{outcome:?}");
-    assert_eq!(ended, Timestamp::ORIGIN + ms(20), "three tries, 10 ms apart");
+    assert_eq!(ended, Timestamp::ORIGIN + ms(20), "three attempts, 10 ms apart");
 }

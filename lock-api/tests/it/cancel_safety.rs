@@ -22,7 +22,7 @@ async fn acquire_of_free_key_is_cancel_safe() {
         assert_free(&locker, "k").await;
     }
 
-    assert!(0 < granted && granted < MAX_POLLS, "some polls were too few, some enough");
+    assert!(0 < granted && granted < MAX_POLLS, "both cancellation and completion must occur");
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn cancelled_extend_leaves_validity_unchanged() {
         let before = guard.valid_until();
 
         let response = poll_times(guard.extend(secs(50)), polls).await;
-        assert_eq!(guard.valid_until() > before, response.is_some(), "only a confirmed one counts");
+        assert_eq!(guard.valid_until() > before, response.is_some(), "only a response extends it");
 
         guard.release().await.unwrap();
         clock.advance(secs(1)).await;

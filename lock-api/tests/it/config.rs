@@ -69,7 +69,7 @@ fn out_of_range_error_names_field_value_and_bound() {
     for (builder, expected) in cases {
         let error = builder.build().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);
-        assert!(error.to_string().starts_with(expected), "{error}\n  should say: {expected}");
+        assert!(error.to_string().starts_with(expected), "{error}\n  expected: {expected}");
     }
 }
 
@@ -186,7 +186,7 @@ fn parse_error_names_the_setting_and_hides_its_value() {
     }
 
     let error = from_variables(&[("TTL", "2m"), ("MAX_TTL", "1m")]).unwrap_err().to_string();
-    assert!(error.contains("at most max_ttl"), "variables are checked like everything: {error}");
+    assert!(error.contains("at most max_ttl"), "variables must be validated too: {error}");
 }
 
 /// The test reruns itself in a subprocess, in order to set environment variables.

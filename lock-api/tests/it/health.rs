@@ -140,7 +140,7 @@ async fn quorum_health_is_that_of_its_best_majority() {
         servers[0].set_health(minority);
         assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
     }
-    assert_eq!(locker.runtime().now(), started, "a silent node is not waited for");
+    assert_eq!(locker.runtime().now(), started, "an unresponsive node must not delay the check");
 
     servers[1].set_health(Some(Ok(secs(2))));
     assert_eq!(locker.health().await.unwrap().quarantine, secs(2));

@@ -1,6 +1,6 @@
 //! Tests tokio's paused time, as the testing guide describes it.
 
-#![expect(clippy::disallowed_methods, reason = "it is about them")]
+#![expect(clippy::disallowed_methods, reason = "these methods are under test")]
 
 use std::time::Duration;
 

@@ -42,7 +42,7 @@ async fn backoff_policy_sets_the_delays_and_attempts() {
 
     clock.advance(ms(100 + 200 + 400 + 800 - 1)).await;
     assert!(!waiting.is_finished());
-    assert!(locker.inspect("k").await.unwrap().waiters.is_empty(), "it waits in no queue");
+    assert!(locker.inspect("k").await.unwrap().waiters.is_empty(), "polling must not enqueue");
 
     clock.advance(ms(1)).await;
     assert_eq!(waiting.await.unwrap(), ErrorKind::Contended);
@@ -72,7 +72,7 @@ async fn wait_survives_a_short_outage() {
 
     let latecomer = spawn_waiter(locker.clone(), secs(20));
     clock.advance(secs(1)).await;
-    assert!(!latecomer.is_finished(), "a wait that begins in the outage goes on, too");
+    assert!(!latecomer.is_finished(), "a wait that begins during the outage must continue too");
 
     faults.drop_requests(false);
     held.release().await.unwrap();
@@ -104,5 +104,5 @@ async fn late_read_grant_is_not_a_fence_regression() {
     let other = locker.read("k").await.unwrap();
     clock.advance(secs(1)).await;
     let late = late.await.unwrap().unwrap();
-    assert!(late.token() < other.token(), "it was granted first");
+    assert!(late.token() < other.token(), "the late reader was granted first");
 }

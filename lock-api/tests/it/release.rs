@@ -137,7 +137,7 @@ async fn waiting_request_is_ordered_after_a_dropped_guard() {
 
     let once = Backoff::default().with_attempts(1).unwrap();
     for _ in 0..2 {
-        drop(poll_once(pin!(locker.lock("k").backoff(once))).expect("no pause").unwrap());
+        drop(poll_once(pin!(locker.lock("k").backoff(once))).expect("no backoff").unwrap());
     }
 }
 

@@ -37,7 +37,7 @@ async fn expiring_and_lost_fire_on_time_without_keep_alive() {
     let (locker, _, clock) = manual_locker();
     let guard = locker.lock("k").ttl(secs(10)).await.unwrap();
     let valid_until = guard.valid_until();
-    assert_eq!(valid_until, locker.runtime().now() + ms(9_898), "1 % and 2 ms off");
+    assert_eq!(valid_until, locker.runtime().now() + ms(9_898), "the TTL minus 1% and 2 ms");
 
     let completion_time = |event: &'static str, future: futures::future::BoxFuture<'static, ()>| {
         let runtime = locker.runtime().clone();
@@ -127,7 +127,11 @@ async fn with_cancels_the_body_at_local_expiry() {
     clock.advance(secs(200)).await;
     let (stopped, at) = with.await.unwrap();
     let error = stopped.unwrap_err();
-    assert_eq!((error.is_lease_lost(), error.effect()), (true, Effect::Unknown), "it was at work");
+    assert_eq!(
+        (error.is_lease_lost(), error.effect()),
+        (true, Effect::Unknown),
+        "the body had run"
+    );
     assert_eq!(at, Timestamp::ORIGIN + ms(4_948));
     assert!(!completed.load(Ordering::SeqCst));
 }
@@ -160,7 +164,7 @@ async fn at_most_one_renewal_is_in_flight() {
     faults.drop_requests(true);
     clock.advance(secs(10)).await;
     assert!(guard.loss().is_some());
-    assert_eq!(Faults::count(&faults.max_batches_in_flight), 1, "also while it is expiring");
+    assert_eq!(Faults::count(&faults.max_batches_in_flight), 1, "even while it is expiring");
 }
 
 #[tokio::test]
@@ -199,7 +203,7 @@ async fn extend_does_not_revive_a_lost_lease() {
 
     let calls = faults.calls();
     assert_eq!(guard.extend(secs(5)).await.unwrap(), Extension::Lost);
-    assert_eq!(faults.calls(), calls, "past the local deadline nobody is asked");
+    assert_eq!(faults.calls(), calls, "no request is sent after local expiry");
 }
 
 #[tokio::test]
@@ -346,7 +350,7 @@ async fn dropping_the_guard_in_the_waker_of_lost_does_not_deadlock() {
     let (sender, receiver) = mpsc::channel();
     let admin = locker.clone();
     std::thread::spawn(move || sender.send(support::poll_without_yielding(admin.revoke("k"))));
-    let revoked = receiver.recv_timeout(secs(20)).expect("it waits for itself");
+    let revoked = receiver.recv_timeout(secs(20)).expect("`revoke` has deadlocked");
     assert_eq!(revoked.unwrap().leases, 1);
 
     clock.settle().await;

@@ -63,7 +63,7 @@ async fn shutdown_dequeues_waiters_and_rejects_new_requests() {
         assert_eq!(waiter.await.unwrap(), ErrorKind::Closed);
     }
     assert_eq!(locker.acquire("other").await.unwrap_err().kind(), ErrorKind::Closed);
-    assert!(guard.is_valid(), "guards stay good");
+    assert!(guard.is_valid(), "existing guards stay valid");
 
     guard.release().await.unwrap();
     clock.settle().await;
@@ -106,7 +106,7 @@ async fn shutdown_notifies_holders_before_releasing_their_leases() {
     assert_eq!((heeded.loss(), stuck.loss()), (Some(Loss::Shutdown), Some(Loss::Shutdown)));
 
     clock.advance(ms(400)).await;
-    assert!(other.is_locked("heeded").await.unwrap(), "its holder works on what it was at");
+    assert!(other.is_locked("heeded").await.unwrap(), "the holder may still be working");
 
     drop(heeded);
     clock.settle().await;
@@ -114,7 +114,7 @@ async fn shutdown_notifies_holders_before_releasing_their_leases() {
     assert!(other.is_locked("stuck").await.unwrap());
 
     clock.advance(ms(100)).await;
-    assert!(!other.is_locked("stuck").await.unwrap(), "it had its time");
+    assert!(!other.is_locked("stuck").await.unwrap(), "the notice period is over");
     assert_eq!(shutdown.await.unwrap().taken_away, [key("heeded"), key("stuck")]);
 }
 
@@ -129,7 +129,7 @@ async fn shutdown_with_zero_timeout_still_gives_notice() {
     let shutdown = spawn(async move { closing.shutdown(Duration::ZERO).await });
     clock.advance(ms(499)).await;
     assert_eq!(stuck.loss(), Some(Loss::Shutdown));
-    assert!(other.is_locked("k").await.unwrap(), "its holder works on what it was at");
+    assert!(other.is_locked("k").await.unwrap(), "the holder may still be working");
 
     clock.advance(ms(501)).await;
     assert!(!other.is_locked("k").await.unwrap());
@@ -174,7 +174,7 @@ async fn shutdown_returns_in_time_if_the_server_is_unresponsive() {
         (report, closing.runtime().now())
     });
     clock.advance(secs(10)).await;
-    assert!(shutdown.is_finished(), "within the timeout and one operation's");
+    assert!(shutdown.is_finished(), "within the timeout plus one `op_timeout`");
 
     let (report, at) = shutdown.await.unwrap();
     assert_eq!((report.taken_away.len(), report.unconfirmed), (1, 1));
@@ -272,7 +272,7 @@ async fn shutdown_without_leases_does_not_wait_out_an_outage() {
     clock.advance(secs(20)).await;
 
     let (report, ended) = shutdown.await.unwrap();
-    assert_eq!(ended, started, "at once");
+    assert_eq!(ended, started, "the shutdown must return immediately");
     assert!(report.taken_away.is_empty());
     assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
 }

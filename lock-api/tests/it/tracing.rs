@@ -217,7 +217,7 @@ async fn only_the_loss_is_logged_above_debug() {
         .filter(|line| !line.starts_with("SPAN") && !line.starts_with("RECORD"))
         .filter(|line| line.starts_with("WARN") || line.starts_with("INFO"))
         .collect();
-    assert_eq!(lines.len(), 1, "an ordinary day says nothing aloud: {lines:?}");
+    assert_eq!(lines.len(), 1, "normal operation must not log above debug: {lines:?}");
     assert!(lines[0].starts_with("WARN lease lost"));
 }
 

@@ -235,7 +235,7 @@ async fn renewals_run_on_schedule_on_a_multi_thread_runtime() {
         clock.advance(secs(60)).await;
         assert!(guard.is_valid());
         let renewals = support::Faults::count(&faults.extends);
-        assert!((5..=7).contains(&renewals), "each third of the ttl, not {renewals} times");
+        assert!((5..=7).contains(&renewals), "expected one per third of the TTL, got {renewals}");
     }
 }
 
@@ -297,7 +297,7 @@ async fn timeout_at_prefers_a_result_that_is_ready_at_the_deadline() {
     clock.advance(secs(1)).await;
     assert_eq!(in_time.await.unwrap(), Some(()));
     assert_eq!(too_late.await.unwrap(), None);
-    assert_eq!(clock.timers(), 0, "the loser's timer is forgotten");
+    assert_eq!(clock.timers(), 0, "the cancelled timer is removed");
 }
 
 #[test]

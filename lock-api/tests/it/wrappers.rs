@@ -26,7 +26,7 @@ async fn prefixes_on_one_server_are_isolated() {
     assert!(server.inspect(&key("a:k")).await.unwrap().is_locked());
 
     assert_eq!(a.revoke("k").await.unwrap().leases, 1);
-    assert!(guard.loss().is_some(), "the loser is told through the wrapper");
+    assert!(guard.loss().is_some(), "the holder is notified through the wrapper");
     assert!(b.is_locked("k").await.unwrap());
 }
 

@@ -113,7 +113,7 @@ async fn shutdown_cancels_leaders_and_frees_their_keys() {
     // The clock is not advanced, so the shutdown can't complete by a timeout.
     let shutdown = spawn(async move { locker.shutdown(HOUR).await });
     clock.settle().await;
-    assert!(shutdown.is_finished(), "it waits for the leaders");
+    assert!(shutdown.is_finished(), "the shutdown must not wait for the leaders");
     let report = shutdown.await.unwrap();
     assert!(report.is_clean(), "{report:?}");
 

@@ -1,5 +1,5 @@
 //! Tests that a lock adds a fixed size to a future, whatever the body and the enclosing locks.
-#![expect(clippy::large_futures, reason = "they are what is measured")]
+#![expect(clippy::large_futures, reason = "their size is under test")]
 
 use leasehold::Locker;
 use leasehold_memory::MemoryBackend;

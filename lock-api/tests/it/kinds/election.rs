@@ -39,7 +39,7 @@ async fn candidates_lead_in_fifo_order() {
             let leadership = election.campaign().await.unwrap();
             order.lock().unwrap().push((number, leadership.term()));
             runtime.sleep(secs(100)).await;
-            assert!(leadership.is_leader(), "a leader is renewed for as long as it lasts");
+            assert!(leadership.is_leader(), "leadership is renewed automatically");
             leadership.resign().await.unwrap()
         }));
         clock.settle().await;
@@ -52,7 +52,7 @@ async fn candidates_lead_in_fifo_order() {
 
     let order = std::mem::take(&mut *order.lock().unwrap());
     assert_eq!(order.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-    assert!(order.is_sorted_by(|(_, earlier), (_, later)| earlier < later), "terms grow");
+    assert!(order.is_sorted_by(|(_, earlier), (_, later)| earlier < later), "terms increase");
     assert_free(&locker, "e").await;
 }
 
@@ -203,7 +203,7 @@ async fn run_leads_again_with_a_greater_term_after_a_loss() {
     faults.forget_leases(false);
     let interim = next.await.unwrap();
     clock.advance(secs(60)).await;
-    assert!(!running.is_finished(), "another leads");
+    assert!(!running.is_finished(), "the rival is the leader");
 
     let term = interim.term();
     interim.resign().await.unwrap();
@@ -291,20 +291,20 @@ async fn claim_holds_ownership_until_resign_ownership_or_drop() {
     assert!(!mine.is_owner() && mine.owner().await.unwrap().is_none());
 
     assert!(mine.claim().await.unwrap());
-    assert!(mine.claim().await.unwrap(), "it is the owner already");
+    assert!(mine.claim().await.unwrap(), "the owner can claim again");
     assert!(!theirs.claim().await.unwrap());
     assert!(mine.is_owner() && mine.clone().is_owner() && !theirs.is_owner());
     assert_eq!(theirs.owner().await.unwrap().unwrap().label(), Some("pod-1"));
 
     clock.advance(secs(600)).await;
-    assert!(mine.is_owner(), "ownership lasts");
+    assert!(mine.is_owner(), "ownership is renewed");
 
     let term = mine.owner_term().unwrap();
     assert!(!theirs.resign_ownership().await.unwrap());
     assert!(mine.is_owner());
 
     assert!(mine.resign_ownership().await.unwrap());
-    assert!(!mine.resign_ownership().await.unwrap(), "it has resigned already");
+    assert!(!mine.resign_ownership().await.unwrap(), "already resigned");
     assert!(!mine.is_owner() && mine.owner_term().is_none());
 
     assert!(theirs.claim().await.unwrap());
@@ -347,7 +347,7 @@ async fn partitioned_owner_loses_ownership_before_a_takeover() {
 
     drop(other);
     clock.settle().await;
-    assert!(one.claim().await.unwrap(), "an owner that was lost can be claimed again");
+    assert!(one.claim().await.unwrap(), "lost ownership can be claimed again");
 }
 
 #[tokio::test]
@@ -383,5 +383,5 @@ async fn claim_replaces_its_own_lease_after_lost_renewal_responses() {
     faults.drop_responses(false);
     assert!(!election.is_owner() && one.is_locked("o").await.unwrap());
 
-    assert!(election.claim().await.unwrap(), "only its own old lease is in the way");
+    assert!(election.claim().await.unwrap(), "its own old lease must not block the claim");
 }

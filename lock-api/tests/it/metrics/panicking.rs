@@ -19,7 +19,7 @@ impl Recorder for PanickingRecorder {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
-        panic!("as the test wants it")
+        panic!("injected panic")
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
@@ -41,6 +41,6 @@ async fn recorder_panic_during_release_does_not_block_requests() {
     metrics::with_local_recorder(&PanickingRecorder, || catch_unwind(query)).unwrap_err();
 
     clock.settle().await;
-    let result = poll_once(pin!(locker.try_acquire("k"))).expect("nothing is left to wait for");
+    let result = poll_once(pin!(locker.try_acquire("k"))).expect("no release may be pending");
     assert!(result.unwrap().is_some());
 }

@@ -65,7 +65,7 @@ async fn methods_of_an_async_trait_can_be_locked() {
     assert_eq!(ledger.forget(7).await.unwrap(), 1);
 }
 
-#[expect(clippy::manual_async_fn, reason = "this form is what is tried")]
+#[expect(clippy::manual_async_fn, reason = "this form is under test")]
 #[with_lock(locker = locker, key = "sum:{up_to}")]
 fn returns_a_future(locker: &Locker, up_to: u64) -> impl Future<Output = Result<u64>> + Send {
     async move {

@@ -68,7 +68,7 @@ async fn on_contention_does_not_hide_an_outage() {
     assert_eq!(error.kind(), ErrorKind::Unavailable, "an outage is not skipped");
 
     let error = drive(&clock, shop.tick_or_busy()).await.unwrap_err().expect_lock_error();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "and no handler hides it");
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "a handler does not hide an outage");
 
     assert_eq!(shop.runs(), 0);
 }

@@ -1,6 +1,6 @@
 //! Tests the runtime behaviour of `#[with_lock]`.
 #![cfg(feature = "macros")]
-#![allow(clippy::unwrap_used, clippy::future_not_send, reason = "helpers of tests too")]
+#![allow(clippy::unwrap_used, clippy::future_not_send, reason = "test helpers")]
 
 mod arguments;
 mod async_blocks;
@@ -152,7 +152,7 @@ async fn expiry_cancels_the_body_and_returns_lease_lost() {
     let started = shop.locker.runtime().now();
     let error = drive(&clock, shop.slow(secs(60))).await.unwrap_err().expect_lock_error();
     assert!(error.is_lease_lost());
-    assert_eq!(shop.locker.runtime().now().since(started), ms(9_898), "10 s less 1 % and 2 ms");
+    assert_eq!(shop.locker.runtime().now().since(started), ms(9_898), "10 s minus 1% and 2 ms");
     assert_eq!(shop.runs(), 1);
 }
 
@@ -222,6 +222,6 @@ async fn temporaries_of_options_are_dropped_before_the_body() {
     let ledger = Ledger { locker, name: tokio::sync::Mutex::new("old".to_owned()) };
 
     let renamed = support::poll_times(ledger.rename("new"), 100).await;
-    renamed.expect("it waits for itself").unwrap();
+    renamed.expect("the call has deadlocked").unwrap();
     assert_eq!(*ledger.name.lock().await, "new");
 }
