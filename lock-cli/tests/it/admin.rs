@@ -17,7 +17,7 @@ fn inspect_shows_holder_and_waiters() {
     let holder = env.spawn(&["run", "--label", "reporter", "k", "-c", "echo > held; sleep 60"]);
     env.wait_for_line("held");
     let waiter = env.spawn(&["run", "k", "--", "/bin/echo", "--password", "secret"]);
-    until("one waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the waiter is queued", || env.holders_and_waiters("k") == (1, 1));
 
     let quiet = env.run(&["inspect", "-q", "k"]);
     assert_eq!((quiet.status, &*quiet.stdout), (0, ""));

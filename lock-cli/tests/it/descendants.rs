@@ -19,7 +19,7 @@ fn scattered_job(env: &TestEnv, options: &str) -> String {
 }
 
 fn wait_for_workers(env: &TestEnv) -> Vec<String> {
-    until("all work", || env.read("pids").lines().count() == 3);
+    until("all workers have started", || env.read("pids").lines().count() == 3);
     env.read("pids").lines().map(str::to_owned).collect()
 }
 
@@ -45,7 +45,9 @@ fn lock_is_held_after_sigterm_until_all_descendants_exit() {
         let workers = wait_for_workers(&env);
 
         signal(&env.wait_for_line("wrapper"), "TERM");
-        until("it says so", || env.read("err").contains("`k` stays locked"));
+        until("the remaining processes are reported", || {
+            env.read("err").contains("`k` stays locked")
+        });
         assert!(workers.iter().all(|pid| is_running(pid) && env.read("err").contains(pid)));
         assert_eq!(env.holders_and_waiters("k"), (1, 0));
 
@@ -63,11 +65,15 @@ fn watchdog_kills_all_descendants_if_leasehold_is_killed() {
         let _shell = env.spawn_script(terminal, &scattered_job(&env, "-k 0.2"));
         let workers = wait_for_workers(&env);
         // The children are the watchdog, the job and the adopted orphan.
-        until("the guardian is there", || children(&env.wait_for_line("wrapper")).len() == 3);
+        until("the watchdog is running", || children(&env.wait_for_line("wrapper")).len() == 3);
 
         signal(&env.wait_for_line("wrapper"), "KILL");
-        until("all have ended", || !workers.iter().any(|pid| is_running(pid)));
-        assert_eq!(env.holders_and_waiters("k"), (1, 0), "before the lease is over");
+        until("all workers have exited", || !workers.iter().any(|pid| is_running(pid)));
+        assert_eq!(
+            env.holders_and_waiters("k"),
+            (1, 0),
+            "the workers must exit before the lease expires"
+        );
     }
 }
 
@@ -79,7 +85,7 @@ fn background_step_keeps_lock_with_wait_for_all_or_after_kill() {
             format!("(until [ -e go ]; do sleep 0.1; done; echo rest) & echo $$ > first; {end}");
 
         let cli = env.spawn(&[&["run"], flags, &["k", "-c", &script]].concat());
-        until("the first process has ended", || !is_running(&env.wait_for_line("first")));
+        until("the main process has exited", || !is_running(&env.wait_for_line("first")));
         assert_eq!(env.run(&["run", "-w", "0.3", "k", "true"]).status, 75);
 
         fs::write(env.file("go"), "").unwrap();
@@ -181,7 +187,7 @@ fn exited_orphans_are_reaped() {
     let _cli = env.spawn(&["run", "k", "-c", script]);
     env.wait_for_line("ready");
     let orphan = format!("/proc/{}", env.wait_for_line("orphan"));
-    until("it is gone", || !fs::exists(&orphan).unwrap());
+    until("the orphan is reaped", || !fs::exists(&orphan).unwrap());
 }
 
 #[test]
@@ -291,7 +297,7 @@ fn ctrl_c_while_waiting_aborts_calling_script() {
     let _holder = env.spawn(&["run", "k", "-c", "echo > held; sleep 60"]);
     env.wait_for_line("held");
     let mut shell = env.spawn_script(true, "$L run k true; echo > after");
-    until("it waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the waiter is queued", || env.holders_and_waiters("k") == (1, 1));
 
     shell.send_keys("\x03");
     shell.wait();

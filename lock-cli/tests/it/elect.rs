@@ -10,18 +10,18 @@ fn standby_takes_over_from_a_killed_leader() {
     let first = env.spawn(&["elect", "--ttl", "3s", "--label", "one", "jobs", "-c", SERVICE]);
     env.wait_for_line("leaders");
     let second = env.spawn(&["elect", "--ttl", "3s", "--label", "two", "jobs", "-c", SERVICE]);
-    until("the second stands", || env.holders_and_waiters("jobs") == (1, 1));
+    until("the standby is queued", || env.holders_and_waiters("jobs") == (1, 1));
 
     let listener = env.spawn(&["elect", "--listen", "jobs"]);
-    until("the first is seen", || listener.stdout().starts_with("one@"));
+    until("the first leader is printed", || listener.stdout().starts_with("one@"));
 
     first.signal("KILL");
-    until("the second leads", || env.read("leaders").lines().count() == 2);
-    until("the second is seen", || listener.stdout().contains("\ntwo@"));
+    until("the standby is elected", || env.read("leaders").lines().count() == 2);
+    until("the second leader is printed", || listener.stdout().contains("\ntwo@"));
 
     second.signal("TERM");
     assert_eq!(second.wait().status, 143);
-    until("nobody is seen", || listener.stdout().ends_with("\nnobody\n"));
+    until("the vacancy is printed", || listener.stdout().ends_with("\nnobody\n"));
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn elect_campaigns_again_after_revocation() {
     env.wait_for_line("leaders");
 
     assert_eq!(env.run(&["revoke", "jobs"]).status, 0);
-    until("it leads again", || env.read("leaders").lines().count() == 2);
+    until("the leader is re-elected", || env.read("leaders").lines().count() == 2);
 
     leader.signal("TERM");
     let output = leader.wait();

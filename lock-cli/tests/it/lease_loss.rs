@@ -13,7 +13,7 @@ fn command_is_killed_before_the_next_holder_starts() {
 
     let next = "kill -0 $(cat first) 2>/dev/null && echo both; echo second";
     let second = env.spawn(&["run", "k", "-c", next]);
-    until("the second waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the second run is queued", || env.holders_and_waiters("k") == (1, 1));
 
     env.server.pause();
     env.sleep(Duration::from_secs(6));
@@ -57,7 +57,7 @@ fn command_keeps_its_lock_across_a_restart_without_data() {
 
     env.server.restart_empty();
     let second = start(&env, "cat first");
-    until("the second waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the second run is queued", || env.holders_and_waiters("k") == (1, 1));
 
     std::fs::write(env.file("go"), "").unwrap();
     let first = first.wait();
@@ -72,7 +72,7 @@ fn server_wait_outlasts_a_restart() {
     env.server.kill();
 
     let waiter = env.spawn(&["run", "-n", "--server-wait", "20", "--verbose", "k", "true"]);
-    until("it has noticed", || waiter.stderr().contains("trying again"));
+    until("the outage is reported", || waiter.stderr().contains("trying again"));
 
     env.server.start_again();
     assert_eq!(waiter.wait().status, 0);
@@ -84,7 +84,7 @@ fn min_hold_job_is_not_skipped_during_a_restart() {
     env.server.kill();
 
     let waiter = env.spawn(&["run", "--min-hold", "1m", "--verbose", "k", "true"]);
-    until("it has noticed", || waiter.stderr().contains("trying again"));
+    until("the outage is reported", || waiter.stderr().contains("trying again"));
 
     env.server.start_again();
     assert_eq!(waiter.wait().status, 0);
@@ -123,7 +123,7 @@ fn queued_run_fails_if_outage_exceeds_server_wait() {
     let holder = env.spawn(&["run", "k", "-c", "echo > held; sleep 60"]);
     env.wait_for_line("held");
     let waiter = env.spawn(&["run", "--server-wait", "1", "k", "true"]);
-    until("it waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the waiter is queued", || env.holders_and_waiters("k") == (1, 1));
 
     env.server.kill();
     let output = waiter.wait();
@@ -242,5 +242,5 @@ fn full_stderr_blocks_neither_renewal_nor_termination() {
     assert!(is_running(&pid) && env.holders_and_waiters("k") == (1, 0));
 
     env.server.kill();
-    until("the command has ended", || !is_running(&pid));
+    until("the command has exited", || !is_running(&pid));
 }

@@ -33,7 +33,7 @@ fn run_is_exclusive_and_terminated_by_revoke() {
 
     let next = env
         .spawn_with(&["run", "-w", "60", "k", "-c", "echo $LEASEHOLD_TOKEN"], use_postgres(&url));
-    until("one waits", || run(&["inspect", "k"]).stdout.contains("waits"));
+    until("the waiter is queued", || run(&["inspect", "k"]).stdout.contains("waits"));
 
     assert_eq!(run(&["revoke", "k"]).stdout, "1\n");
     let holder = holder.wait();
@@ -130,7 +130,7 @@ fn admin_commands_do_not_install_the_schema() {
     assert_eq!(server.sql("SELECT to_regnamespace('leasehold') IS NULL"), "t");
 
     let _leader = env.spawn_with(&["elect", "k", "--", "sleep", "60"], use_postgres(&url));
-    until("the leader is seen", || env.read("leaders").contains(" term "));
+    until("the leader is printed", || env.read("leaders").contains(" term "));
     assert_eq!(env.read("leaders").lines().count(), 2);
 }
 

@@ -17,7 +17,7 @@ fn signal_terminates_all_processes_and_releases_the_lock() {
         cli.signal(name);
         let output = cli.wait();
         assert_eq!((output.status, &*output.stderr), (status, ""), "{name}");
-        assert_eq!(output.signal, Some(status - 128), "it ends by the signal, as its command did");
+        assert_eq!(output.signal, Some(status - 128), "leasehold must re-raise the signal");
         for pid in pids.split(' ') {
             assert!(!is_running(pid), "{pid} of {pids} runs after {name}");
         }
@@ -43,7 +43,7 @@ fn sigterm_cancels_the_wait_and_leaves_the_queue() {
     let holder = env.spawn(&["run", "k", "-c", "echo > held; sleep 60"]);
     env.wait_for_line("held");
     let waiter = env.spawn(&["run", "k", "true"]);
-    until("it waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the waiter is queued", || env.holders_and_waiters("k") == (1, 1));
 
     let started = env.now();
     waiter.signal("TERM");
@@ -128,7 +128,7 @@ fn watchdog_covers_the_command_from_its_start() {
     };
 
     for (pid, _cli) in &(0..20).map(start).collect::<Vec<_>>() {
-        until("the command has ended", || !is_running(pid));
+        until("the command has exited", || !is_running(pid));
     }
 }
 
@@ -146,7 +146,7 @@ fn signal_first_spares_workers_unless_the_lease_is_lost() {
     env.wait_for_line("ready");
     let worker = env.wait_for_line("workers");
     let standby = elect();
-    until("the second stands", || env.holders_and_waiters("k") == (1, 1));
+    until("the standby is queued", || env.holders_and_waiters("k") == (1, 1));
 
     for name in ["HUP", "USR1", "WINCH"] {
         standby.signal(name);
@@ -156,10 +156,10 @@ fn signal_first_spares_workers_unless_the_lease_is_lost() {
     assert!(is_running(&worker));
 
     standby.signal("TERM");
-    assert_eq!(standby.wait().signal, Some(15), "only TERM has ended its wait");
+    assert_eq!(standby.wait().signal, Some(15), "only SIGTERM may end a standby");
 
     assert_eq!(env.run(&["revoke", "k"]).status, 0);
-    until("it leads again, in spite of the HUP", || env.read("ready").len() == 2);
+    until("the leader is re-elected despite the SIGHUP", || env.read("ready").len() == 2);
     assert!(!is_running(&worker));
 
     std::fs::write(env.file("seen"), "").unwrap();
@@ -181,7 +181,7 @@ fn watchdog_kills_command_at_expiry_if_leasehold_is_frozen() {
     assert!(is_running(&pid), "each renewal moves the deadline");
 
     cli.signal("STOP");
-    until("the command has ended", || !is_running(&pid));
+    until("the command has exited", || !is_running(&pid));
 
     cli.signal("CONT");
     let output = cli.wait();

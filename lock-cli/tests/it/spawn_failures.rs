@@ -80,9 +80,9 @@ fn job_deleted_during_the_wait_leaves_no_min_hold() {
         write_file(&env, "job", 0o755, "#!/bin/sh\n");
 
         let holder = start(&["run", "k", "-c", "while [ -e job ]; do sleep 0.1; done"]);
-        until("it is held", || start(&["inspect", "-q", "k"]).wait().status == 0);
+        until("the key is held", || start(&["inspect", "-q", "k"]).wait().status == 0);
         let late = start(&["run", "--min-hold", "5m", "-w", "60", "k", "./job"]);
-        until("one waits", || start(&["inspect", "k"]).wait().stdout.contains("waits"));
+        until("the waiter is queued", || start(&["inspect", "k"]).wait().stdout.contains("waits"));
 
         fs::remove_file(env.file("job")).unwrap();
         let late = late.wait();

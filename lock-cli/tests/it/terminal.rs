@@ -44,7 +44,7 @@ fn ctrl_z_suspends_all_processes_and_fg_needs_a_valid_lease() {
             continue;
         }
 
-        until("the lease is over", || env.holders_and_waiters("k") == (0, 0));
+        until("the lease expires", || env.holders_and_waiters("k") == (0, 0));
         until("the worker is killed, before `fg` could continue it", || !is_running(&worker));
         shell.send_keys("\n");
         assert_eq!(env.wait_for_line("status"), "79", "{}", shell.stdout());
@@ -88,7 +88,7 @@ fn ctrl_z_suspends_a_former_leader_that_is_waiting() {
     let mut shell = spawn_shell(&env, "$L elect k -c 'echo $PPID > wrapper; exec sleep 60'");
     let wrapper = env.wait_for_line("wrapper");
     let _next = env.spawn(&["run", "k", "-c", "echo > next; exec sleep 60"]);
-    until("the next waits", || env.holders_and_waiters("k") == (1, 1));
+    until("the next holder is queued", || env.holders_and_waiters("k") == (1, 1));
 
     assert_eq!(env.run(&["revoke", "k"]).status, 0);
     env.wait_for_line("next");

@@ -18,7 +18,7 @@ use crate::support::*;
 fn expect_ready<F: Future>(future: F) -> F::Output {
     match poll(pin!(future)) {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("it had to be ready"),
+        Poll::Pending => panic!("the future is pending"),
     }
 }
 
@@ -166,11 +166,11 @@ fn acquire_waits_again_if_its_grant_expired_unpolled() {
 
     clock.jump_to(at(10));
     expect_granted(&expect_ready(backend.try_acquire(&exclusive_request(3))).unwrap());
-    assert!(poll(waiting.as_mut()).is_pending(), "it waits behind the newcomer");
+    assert!(poll(waiting.as_mut()).is_pending(), "the waiter must queue behind the newcomer");
 
     clock.jump_to(at(20));
     let Poll::Ready(outcome) = poll(waiting.as_mut()) else {
-        panic!("the key is free");
+        panic!("the waiter is pending although the key is free");
     };
     let grant = expect_acquired(&outcome.unwrap());
     assert!(grant.token > missed);

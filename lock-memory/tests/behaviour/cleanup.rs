@@ -32,11 +32,11 @@ async fn released_and_expired_keys_are_removed_as_new_ones_arrive() {
 
     clock.advance(secs(6)).await;
     use_keys(&backend, "new", 1000).await;
-    assert_eq!(backend.keys(), 1000, "each new key took the place of an old one");
+    assert_eq!(backend.keys(), 1000, "each new key must replace an old one");
 
     clock.advance(secs(6)).await;
     use_keys(&backend, "newer", 300).await;
-    assert!(backend.keys() <= 700, "{} keys: it shrinks while it is used", backend.keys());
+    assert!(backend.keys() <= 700, "{} keys: cleanup must outpace new keys", backend.keys());
 }
 
 #[tokio::test]

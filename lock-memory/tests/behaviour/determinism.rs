@@ -70,7 +70,7 @@ fn start_workload(
 
     async move {
         clock.advance(secs(10)).await;
-        assert_eq!(clock.timers(), 0, "everybody is done");
+        assert_eq!(clock.timers(), 0, "a worker is still waiting");
         history.lock().unwrap().clone()
     }
 }
@@ -91,10 +91,10 @@ fn on_futures(seed: u64) -> String {
 #[test]
 fn same_seed_gives_same_history_on_every_executor() {
     let first = on_tokio(7);
-    assert!(first.lines().count() > WORKERS * ROUNDS * 2, "the program did its work");
-    assert!(first.contains("TimedOut"), "some waited in vain");
+    assert!(first.lines().count() > WORKERS * ROUNDS * 2, "the history is too short");
+    assert!(first.contains("TimedOut"), "no request timed out");
 
     assert_eq!(first, on_tokio(7));
     assert_eq!(first, on_futures(7));
-    assert_ne!(first, on_tokio(8), "the seed decides");
+    assert_ne!(first, on_tokio(8), "another seed must change the history");
 }

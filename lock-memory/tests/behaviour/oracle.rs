@@ -1,6 +1,6 @@
 //! Checks the state machine's guarantees from its outcomes alone. The property test and the fuzz
 //! target `memory_state` both use this oracle.
-#![allow(clippy::unwrap_used, reason = "it fails by a panic")]
+#![allow(clippy::unwrap_used, reason = "the oracle fails by panicking")]
 
 use std::{collections::BTreeMap, time::Duration};
 

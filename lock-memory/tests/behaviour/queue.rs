@@ -10,7 +10,7 @@ fn key_is_forgettable_without_waiters_tombstones_or_leases() {
         (0, try_acquire(exclusive_request(1)), "granted 1"),
         (9, acquire(exclusive_request(2), 90), "waiting"),
     ]);
-    assert!(!state.is_forgettable(at(60)), "somebody waits");
+    assert!(!state.is_forgettable(at(60)), "a waiter is queued");
 
     state.leave(at(60), id(2));
     assert!(!state.is_forgettable(at(69)), "an id is remembered");

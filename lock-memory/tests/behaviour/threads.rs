@@ -45,7 +45,7 @@ struct CriticalSection {
 
 impl CriticalSection {
     async fn enter(&self) {
-        assert!(!self.occupied.swap(true, Ordering::SeqCst), "two at once");
+        assert!(!self.occupied.swap(true, Ordering::SeqCst), "two holders overlap");
         tokio::task::yield_now().await;
         self.entries.fetch_add(1, Ordering::SeqCst);
         self.occupied.store(false, Ordering::SeqCst);
@@ -135,7 +135,7 @@ fn concurrent_cleanup_loses_no_lease() {
 
             let outcome = block_on(backend.try_acquire(&request)).unwrap();
             if matches!(outcome, TryAcquire::Granted(_)) {
-                assert!(!section.occupied.swap(true, Ordering::SeqCst), "two at once");
+                assert!(!section.occupied.swap(true, Ordering::SeqCst), "two holders overlap");
                 section.entries.fetch_add(1, Ordering::SeqCst);
                 section.occupied.store(false, Ordering::SeqCst);
                 let released = block_on(backend.release(&key("k"), request.id())).unwrap();

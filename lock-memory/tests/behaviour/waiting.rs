@@ -24,7 +24,7 @@ async fn expect_finished(
     task: JoinHandle<Result<Acquire>>,
 ) -> Result<Acquire> {
     clock.settle().await;
-    assert!(task.is_finished(), "it still waits at {}", clock.now());
+    assert!(task.is_finished(), "the task is still waiting at {}", clock.now());
     task.await.unwrap()
 }
 
@@ -110,7 +110,10 @@ async fn rejected_acquire_does_not_affect_the_waiter_with_its_id() {
 
     drop(second);
     backend.release(&key("k"), id(1)).await.unwrap();
-    assert!(!backend.inspect(&key("k")).await.unwrap().is_locked(), "nobody waits any more");
+    assert!(
+        !backend.inspect(&key("k")).await.unwrap().is_locked(),
+        "the dropped waiter was granted"
+    );
 }
 
 #[tokio::test]

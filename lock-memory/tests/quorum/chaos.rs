@@ -193,7 +193,7 @@ async fn run(seed: u64, bugs: Bugs) -> Result<usize, String> {
 
     for actor in actors {
         let result = timeout_at(&*clock, runtime.now() + 10 * RUN_TIME, actor).await;
-        result.expect("nobody waits for ever").unwrap();
+        result.expect("an actor hangs").unwrap();
     }
 
     // Wait until the last quarantine has ended and the last lease has expired.
@@ -202,7 +202,7 @@ async fn run(seed: u64, bugs: Bugs) -> Result<usize, String> {
     let request = AcquireRequest::new(key(), runtime.lease_id(), ttl(secs(1)));
     let outcome = latecomer.try_acquire(&request).await;
     if !matches!(outcome, Ok(leasehold::backend::TryAcquire::Granted(_))) {
-        return Err(format!("G7: all are back, and the key is free: {outcome:?}"));
+        return Err(format!("G7: a free key was not granted after recovery: {outcome:?}"));
     }
 
     let oracle = std::mem::take(&mut *oracle.lock().unwrap());

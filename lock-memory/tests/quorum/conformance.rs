@@ -50,7 +50,7 @@ leasehold_testkit::conformance! {
     mod while_two_of_five_are_away: ThreeOfFive,
     mod all_of_two: AllOfTwo,
     without = [
-        queue: "nobody waits in line at a quorum",
+        queue: "a quorum has no queue",
         shared: "a quorum has exclusive leases only",
         several_keys: "a quorum takes one key at a time",
         min_hold: "a quorum has no minimum hold",

@@ -102,7 +102,10 @@ async fn lease_survives_rolling_restarts_without_data() {
 
         clock.settle().await;
         let votes = node_tokens(&nodes).await;
-        assert!(votes.iter().all(|vote| *vote >= Some(token)), "it votes again: {votes:?}");
+        assert!(
+            votes.iter().all(|vote| *vote >= Some(token)),
+            "the node must vote again: {votes:?}"
+        );
     }
 
     assert_eq!(quorum.release(&key(), request.id()).await.unwrap(), Release::Released);
@@ -140,7 +143,7 @@ async fn late_vote_counts_towards_later_extensions() {
     let token = expect_granted(quorum.try_acquire(&request).await).token;
     clock.advance(secs(2)).await;
     let late = node_tokens(&nodes).await[0];
-    assert!(late > Some(token), "it was granted later: {late:?}");
+    assert!(late > Some(token), "the late vote must have a greater token: {late:?}");
     let inspected = quorum.inspect(&key()).await.unwrap().leases[0].token;
     assert_eq!(inspected, token);
 
@@ -207,7 +210,7 @@ async fn release_succeeds_while_one_of_its_voters_is_paused() {
         tokio::spawn(async move { quorum.release(&key(), id).await })
     };
     clock.advance(ms(50)).await;
-    assert!(releasing.is_finished(), "it waits for one that stands still");
+    assert!(releasing.is_finished(), "the release waits for the paused node");
     assert_eq!(releasing.await.unwrap().unwrap(), Release::Released);
 }
 

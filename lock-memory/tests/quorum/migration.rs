@@ -35,7 +35,7 @@ async fn holder_on_either_backend_excludes_a_request_for_both() {
         assert!(both.inspect(&key()).await.unwrap().is_locked());
 
         assert_eq!(backend.release(&key(), held.id()).await.unwrap(), Release::Released);
-        assert!(!both.inspect(&key()).await.unwrap().is_locked(), "a vote stayed");
+        assert!(!both.inspect(&key()).await.unwrap().is_locked(), "a vote was not released");
 
         let token = expect_granted(both.try_acquire(&wanted).await).token;
         assert!(token > before);
@@ -74,7 +74,7 @@ async fn waiter_holds_the_first_backend_and_queues_on_the_second() {
     holder.release().await.unwrap();
     clock.settle().await;
     let guard = first.await.unwrap().unwrap();
-    assert!(!second.is_finished(), "it was passed");
+    assert!(!second.is_finished(), "the second waiter overtook the first");
 
     clock.advance(secs(60)).await;
     assert!(guard.is_valid());

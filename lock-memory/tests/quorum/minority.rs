@@ -107,7 +107,7 @@ async fn waiter_notices_that_a_slow_node_has_recovered() {
 
         nodes[2].recover();
         runtime.sleep(secs(2)).await;
-        assert!(waiting.is_finished(), "{outage:?}: it waits for the end of the single vote");
+        assert!(waiting.is_finished(), "{outage:?}: the waiter is blocked by the stale vote");
         waiting.await.unwrap().unwrap().finish().await.unwrap();
     }
 }

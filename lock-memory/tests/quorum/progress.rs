@@ -89,7 +89,7 @@ async fn contended_key_is_handed_off_promptly_and_leaves_no_votes() {
         for (from, until) in holds.into_inner().unwrap() {
             assert!(from >= free_since, "{scenario}: two holders");
             let idle_time = from.since(free_since);
-            assert!(idle_time < MAX_IDLE_TIME, "{scenario}: nobody had the key for {idle_time:?}");
+            assert!(idle_time < MAX_IDLE_TIME, "{scenario}: the key was idle for {idle_time:?}");
             free_since = until;
         }
 

@@ -41,6 +41,6 @@ async fn tokens_increase_although_one_clock_is_ahead() {
     assert_eq!(count_regressions(|_| {}).await, 0);
     assert!(
         count_regressions(Node::forget_tokens).await > 20,
-        "they would without being written back"
+        "tokens must regress without write-back"
     );
 }

@@ -41,7 +41,7 @@ fn on_each_backend(test: fn(&str)) {
 fn run_with_deadline(url: String, test: fn(&str)) {
     let test_thread = thread::Builder::new().name("program".to_owned());
     let test_thread = test_thread.spawn(move || test(&url)).unwrap();
-    until("the program ends", || test_thread.is_finished());
+    until("the test thread finishes", || test_thread.is_finished());
     test_thread.join().unwrap();
 }
 

@@ -186,7 +186,7 @@ impl CliProcess {
     /// Waits for the process to exit.
     pub(crate) fn wait(mut self) -> Output {
         let mut status: Option<ExitStatus> = None;
-        until("leasehold ends", || {
+        until("the process exits", || {
             status = self.process.try_wait().unwrap();
             status.is_some()
         });
