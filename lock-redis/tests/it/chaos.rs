@@ -41,7 +41,7 @@ impl CriticalSection {
         if !is_reader {
             let token = guard.token().get();
             let last_token = &self.last_writer_token;
-            assert!(last_token.swap(token, SeqCst) < token, "a token went back");
+            assert!(last_token.swap(token, SeqCst) < token, "the token did not increase");
         }
 
         tokio::task::yield_now().await;
@@ -102,7 +102,7 @@ fn run_process(process: &Process, workload: &Arc<Workload>, number: u64) {
 fn inject_faults(server: &RedisServer, workload: &Workload, is_done: impl Fn() -> bool) {
     for fault in 0.. {
         let before = workload.grants.load(SeqCst);
-        until("they get on", || {
+        until("more locks are granted", || {
             is_done() || workload.grants.load(SeqCst) >= before + GRANTS_PER_FAULT
         });
         if is_done() {
@@ -114,7 +114,7 @@ fn inject_faults(server: &RedisServer, workload: &Workload, is_done: impl Fn() -
             1 => drop(server.command(&["CLIENT", "KILL", "TYPE", "pubsub"])),
             _ => {
                 server.pause();
-                #[allow(clippy::disallowed_methods, reason = "for how long it stands still")]
+                #[allow(clippy::disallowed_methods, reason = "the length of the pause")]
                 std::thread::sleep(Duration::from_millis(300));
                 server.resume();
             }
@@ -140,10 +140,7 @@ fn locks_stay_exclusive_and_make_progress_under_faults() {
         });
     });
 
-    assert!(
-        workload.grants.load(SeqCst) > GRANTS_PER_FAULT * 3,
-        "a fault of each kind at the least"
-    );
+    assert!(workload.grants.load(SeqCst) > GRANTS_PER_FAULT * 3, "too few faults were injected");
     let queues: Vec<_> = server.names().into_iter().filter(|name| name.ends_with(":w")).collect();
     assert!(queues.is_empty(), "{queues:?}");
 }

@@ -54,8 +54,10 @@ async fn plain_redis_and_fenced_redis_work_once_the_server_starts() {
     let guard = waiting.await.unwrap().unwrap();
     assert_eq!(server.command(&["EXISTS", "k"]).int(), 1);
 
-    eventually("it stores", async || store.write("stock", guard.fence(), b"41").await.is_ok())
-        .await;
+    eventually("a write succeeds", async || {
+        store.write("stock", guard.fence(), b"41").await.is_ok()
+    })
+    .await;
     let stored = store.read("stock", guard.fence()).await.unwrap().or_lost().unwrap();
     assert_eq!(stored.as_deref(), Some(&b"41"[..]));
 }
@@ -70,10 +72,13 @@ async fn unsafe_server_is_rejected_until_it_is_reconfigured() {
     let locker = Locker::new(defaults(server.url()).connect_lazy().unwrap());
     let error = locker.lock("k").wait_forever().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
-    assert!(error.to_string().contains("allkeys-lru"), "{error}, and at once: {eager_error}");
+    assert!(
+        error.to_string().contains("allkeys-lru"),
+        "{error}, and from `connect`: {eager_error}"
+    );
 
     server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-    eventually("it grants", async || locker.try_acquire("k").await.is_ok()).await;
+    eventually("locks are granted", async || locker.try_acquire("k").await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

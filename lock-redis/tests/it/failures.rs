@@ -167,7 +167,7 @@ async fn with_paused_server<T>(server: &RedisServer, calls: impl Future<Output =
 /// of the remaining one.
 fn wait_for_connection_id(server: &RedisServer) -> String {
     let mut ids = Vec::new();
-    until("it has one connection", || {
+    until("one connection is left", || {
         let id = |client: String| client.split(' ').next().unwrap().to_owned();
         // Skip probes, which have no name. The backend can't close them while this thread blocks.
         let is_named = |client: &String| !client.contains(" name= ");
@@ -279,10 +279,10 @@ async fn id_of_a_timed_out_acquire_gets_a_tombstone() {
         server.pause();
         backend.try_acquire(&request).await.unwrap_err();
         server.resume();
-        until("the server answers", || server.try_command(&["PING"]).text() == "PONG");
+        until("the server responds", || server.try_command(&["PING"]).text() == "PONG");
 
         let released = backend.release(&key(&name), request.id()).await.unwrap();
-        assert_eq!(released, Release::Released, "it was granted after all");
+        assert_eq!(released, Release::Released, "the timed-out acquire was granted");
 
         // Push the id out of the record, which stores the last four.
         for _ in 0..5 {
@@ -308,11 +308,7 @@ async fn min_hold_applies_only_if_the_caller_received_the_grant() {
 
         with_paused_server(&server, backend.try_acquire(&request)).await.unwrap_err();
         let released = backend.release(&key("k"), request.id()).await.unwrap();
-        assert_eq!(
-            released,
-            Release::Released,
-            "it was granted, granted_after_recovery, heard: {received}"
-        );
+        assert_eq!(released, Release::Released, "the acquire was granted, received: {received}");
         assert_eq!(backend.inspect(&key("k")).await.unwrap().is_locked(), received);
 
         // The id stays rejected after other leases have pushed it out of the record.
@@ -323,7 +319,7 @@ async fn min_hold_applies_only_if_the_caller_received_the_grant() {
             backend.release(&key("k"), other.id()).await.unwrap();
         }
         let error = backend.try_acquire(&request).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::IdReused, "heard: {received}");
+        assert_eq!(error.kind(), ErrorKind::IdReused, "received: {received}");
     }
 }
 
@@ -341,7 +337,7 @@ async fn min_hold_does_not_apply_to_a_cancelled_acquire() {
         tokio::task::yield_now().await;
     }
     server.resume();
-    until("it is granted", || server.command(&["EXISTS", "lh:{k}"]).int() == 1);
+    until("the server grants the lease", || server.command(&["EXISTS", "lh:{k}"]).int() == 1);
 
     drop(call);
     // This release races with the backend's own cleanup, and either may win.

@@ -32,7 +32,7 @@ async fn resumed_lock_survives_sender_shutdown_and_empty_restart() {
     server.restart_empty();
     assert!(other.resume(handover).wait(WAIT).await.unwrap_err().is_lease_lost());
 
-    eventually("it is reclaimed", async || other.is_locked("k").await.unwrap()).await;
+    eventually("the lease is reclaimed", async || other.is_locked("k").await.unwrap()).await;
     assert_eq!(other.inspect("k").await.unwrap().leases[0].token, guard.token());
     guard.finish().await.unwrap();
 }

@@ -52,7 +52,7 @@ fn sources() -> BTreeMap<String, PathBuf> {
 fn modules_import_only_lower_layers() {
     let rank = |name: &str| {
         let rank = ORDER.split_whitespace().position(|module| module == name);
-        rank.unwrap_or_else(|| panic!("`{name}` is no module of the list"))
+        rank.unwrap_or_else(|| panic!("`{name}` is missing from `ORDER`"))
     };
 
     let mut checked = 0;

@@ -50,7 +50,7 @@ impl Drop for NoDenials {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             let denied = acl_denials(&self.0);
-            assert!(denied.is_empty(), "the server refused: {denied:?}");
+            assert!(denied.is_empty(), "the server denied: {denied:?}");
         }
     }
 }

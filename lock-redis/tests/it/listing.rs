@@ -95,7 +95,7 @@ async fn list_misses_no_held_key_while_the_keyspace_changes() {
         round += 1;
     }
 
-    assert!(round > 1, "one page is no walk");
+    assert!(round > 1, "the listing must span several pages");
     assert_eq!(seen, held);
 }
 

@@ -158,7 +158,7 @@ async fn acquire_of_a_free_key_is_cancel_safe() {
         );
     }
 
-    assert!(0 < granted && granted < POLLS, "some polls were too few, some enough");
+    assert!(0 < granted && granted < POLLS, "some acquires must be cancelled, but not all");
 }
 
 #[tokio::test]

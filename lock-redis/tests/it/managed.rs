@@ -77,7 +77,7 @@ async fn assert_lease_survives_restarts(server: &mut RedisServer, service: &Stub
         let outcome = other.try_acquire(&exclusive("k")).await;
         assert!(!matches!(outcome, Ok(TryAcquire::Granted(_))));
 
-        eventually("it is renewed", async || {
+        eventually("the lease is extended", async || {
             let extended = holder.extend(lease.key(), lease.id(), long_ttl()).await;
             extended.inspect(|extension| assert_eq!(*extension, Extension::Extended)).is_ok()
         })
@@ -138,12 +138,14 @@ end })";
 
         let waiter = Locker::new(config(server.url()).connect().await.unwrap());
         let (guard, ()) = futures::join!(waiter.acquire("k"), async {
-            eventually("it waits", async || !waiter.inspect("k").await.unwrap().waiters.is_empty())
-                .await;
+            eventually("the waiter is queued", async || {
+                !waiter.inspect("k").await.unwrap().waiters.is_empty()
+            })
+            .await;
             assert_eq!(holder.release(lease.key(), lease.id()).await.unwrap(), Release::Released);
             assert!(
                 holder.inspect(lease.key()).await.unwrap().is_locked(),
-                "by the release itself"
+                "the release must hand the key off"
             );
         });
         guard.unwrap().finish().await.unwrap();
@@ -221,7 +223,7 @@ async fn trial_script_runs_once_per_server() {
     assert_eq!(trials(), 1);
 
     server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-    eventually("it is connected again", async || backend.health().await.is_ok()).await;
+    eventually("the backend reconnects", async || backend.health().await.is_ok()).await;
     assert_eq!(trials(), 1);
 }
 
@@ -257,12 +259,12 @@ async fn primary_that_was_down_during_connect_is_checked_later() {
     let backend = result.unwrap();
 
     let name = cluster.keys_of(1).next().unwrap();
-    eventually("its keys are refused", async || {
+    eventually("the late primary is rejected", async || {
         let rejection = backend.try_acquire(&exclusive(&name)).await.unwrap_err();
         rejection.kind() == ErrorKind::Unsupported && rejection.to_string().contains("allkeys-lru")
     })
     .await;
 
     late.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-    eventually("it is fit", async || backend.try_acquire(&exclusive(&name)).await.is_ok()).await;
+    eventually("locks resume", async || backend.try_acquire(&exclusive(&name)).await.is_ok()).await;
 }

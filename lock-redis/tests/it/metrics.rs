@@ -4,7 +4,7 @@
 #![allow(
     clippy::unwrap_used,
     clippy::future_not_send,
-    reason = "helpers of tests too; a recorder is of one thread"
+    reason = "helpers of tests panic, and the recorder is thread-local"
 )]
 
 use std::{collections::BTreeMap, time::Duration};
@@ -79,8 +79,10 @@ async fn reconnects_total_excludes_the_first_connection() {
     drop(locker.acquire("k").await.unwrap());
     let name = |link, outcome| format!("leasehold_reconnects_total {link} {outcome}");
 
-    eventually("it listens", async || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty())
-        .await;
+    eventually("the client subscribes", async || {
+        !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty()
+    })
+    .await;
     let mut recorded = Recorded::new(&recorder);
     assert_eq!(recorded.count(&name("commands", "connected")), 0);
     assert_eq!(recorded.count(&name("subscription", "connected")), 0);
@@ -93,9 +95,11 @@ async fn reconnects_total_excludes_the_first_connection() {
     .await;
 
     server.start_again();
-    eventually("it works again", async || locker.try_acquire("k").await.is_ok()).await;
-    eventually("it listens again", async || recorded.count(&name("subscription", "connected")) > 0)
-        .await;
+    eventually("locks resume", async || locker.try_acquire("k").await.is_ok()).await;
+    eventually("the client resubscribes", async || {
+        recorded.count(&name("subscription", "connected")) > 0
+    })
+    .await;
     assert!(recorded.count(&name("commands", "connected")) >= 1, "{:?}", recorded.counters);
 }
 
@@ -116,7 +120,7 @@ async fn quarantine_is_counted_and_reports_its_remaining_time() {
     let remaining = recorded.gauges["leasehold_quarantine_seconds"];
     assert!((3.0..=6.2).contains(&remaining), "{remaining}");
 
-    eventually("it is over, though no lock is asked for", async || {
+    eventually("the gauge drops to zero without any request", async || {
         recorded.refresh().gauges["leasehold_quarantine_seconds"] == 0.0
     })
     .await;

@@ -34,7 +34,7 @@ async fn timely_response_is_accepted_even_if_read_after_the_timeout() {
 
     let deadline = backend.runtime().now() + TIMEOUT + TIMEOUT / 10;
     server.resume();
-    until("its time is over", || backend.runtime().now() > deadline);
+    until("the timeout has passed", || backend.runtime().now() > deadline);
     assert_eq!(releasing.await.unwrap(), Release::Released);
 }
 
@@ -55,12 +55,12 @@ async fn response_that_arrives_during_sigstop_is_accepted() {
     command.args(["paused_client::response_that_arrives_during_sigstop_is_accepted", "--exact"]);
     command.env("STOPPED_URL", server.url()).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().unwrap();
-    until("it has connected", || server.names().iter().any(|name| name.contains("connected")));
+    until("the client connects", || server.names().iter().any(|name| name.contains("connected")));
 
     server.command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
     // Closing stdin makes the client send its next request.
     drop(client.stdin.take());
-    until("it has asked", || server.info("clients", "blocked_clients").unwrap() == "1");
+    until("the request arrives", || server.info("clients", "blocked_clients").unwrap() == "1");
 
     pause(&client.id().to_string());
     server.command(&["CLIENT", "UNPAUSE"]);

@@ -135,7 +135,7 @@ async fn replicas_without_min_replicas_to_write_cause_a_warning() {
 
     let port = primary.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
     let _second = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
-    crate::support::server::until("it is connected", || {
+    crate::support::server::until("the second replica connects", || {
         primary.info("replication", "connected_slaves").unwrap() == "2"
     });
     let report = preflight(&primary).await;
@@ -405,7 +405,7 @@ async fn health_reports_quarantine_and_fails_without_a_primary() {
         remaining > Duration::from_secs(60) && remaining <= Duration::from_secs(74),
         "{remaining:?}"
     );
-    assert_eq!(server.names(), ["lh:life"], "it touches no key");
+    assert_eq!(server.names(), ["lh:life"], "`health` must create no record");
 
     server.command(&["REPLICAOF", "127.0.0.1", "1"]);
     let error = backend.health().await.unwrap_err();
@@ -451,7 +451,7 @@ async fn health_fails_with_the_same_error_as_try_acquire() {
         set_acl(&server, &[&format!("+{missing}")]);
     }
 
-    assert_eq!(server.names(), Vec::<String>::new(), "it leaves nothing");
+    assert_eq!(server.names(), Vec::<String>::new(), "`health` must store nothing");
 }
 
 /// RESP3 returns `INFO` as a verbatim string instead of a bulk string.

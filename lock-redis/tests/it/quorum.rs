@@ -91,7 +91,7 @@ struct Counter {
 
 impl Counter {
     async fn add(&self, token: u64) {
-        assert!(self.last_token.swap(token, SeqCst) < token, "a token went back");
+        assert!(self.last_token.swap(token, SeqCst) < token, "the token did not increase");
         let sum = self.sum.load(SeqCst);
         tokio::task::yield_now().await;
         self.sum.store(sum + 1, SeqCst);
@@ -192,7 +192,7 @@ async fn cancelled_try_acquire_does_not_block_its_retry() {
     assert!(futures::poll!(&mut trying).is_pending());
     servers.iter().for_each(RedisServer::resume);
     for server in &servers {
-        eventually("it has voted", async || !is_free(server, "k").await).await;
+        eventually("the server has voted", async || !is_free(server, "k").await).await;
     }
 
     drop(trying);
@@ -253,7 +253,7 @@ async fn contention_and_extend_work_while_servers_fail_in_turn() {
     }
 
     servers[0].start_again();
-    eventually("it grants again", async || {
+    eventually("the quarantine ends", async || {
         let first = quorum.health().await.unwrap().nodes.remove(0);
         first.is_ok_and(|health| health.quarantine.is_zero())
     })

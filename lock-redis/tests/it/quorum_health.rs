@@ -47,7 +47,7 @@ async fn health_reports_each_node_and_fails_without_a_majority() {
     assert!(text.contains("; node 2: ") && !text.contains("node 3: "), "{text}");
 
     servers.iter_mut().take(2).for_each(RedisServer::start_again);
-    eventually("all are back", async || {
+    eventually("all nodes are healthy", async || {
         quorum.health().await.is_ok_and(|health| health.nodes.iter().all(Result::is_ok))
     })
     .await;
@@ -62,14 +62,14 @@ async fn quarantine_of_one_node_does_not_quarantine_the_quorum() {
     let quorum = QuorumBackend::new(nodes).unwrap();
 
     servers[2].restart_empty();
-    eventually("it says for how long it grants nothing new", async || {
+    eventually("the node reports its quarantine", async || {
         let health = quorum.health().await.unwrap();
         assert_eq!(health.whole.quarantine, Duration::ZERO);
         health.nodes[2].as_ref().is_ok_and(|node| !node.quarantine.is_zero())
     })
     .await;
 
-    eventually("it grants again", async || {
+    eventually("the quarantine ends", async || {
         let health = quorum.health().await.unwrap();
         health.nodes[2].as_ref().is_ok_and(|node| node.quarantine.is_zero())
     })
@@ -113,7 +113,7 @@ async fn preflight_detects_duplicate_servers() {
 
     let plain = PlainRedis::connect(defaults(servers[0].url())).await.unwrap();
     let quorum = QuorumBackend::new([plain.clone(), plain.clone(), plain]).unwrap();
-    assert!(!quorum.preflight().await.is_fit(), "it has one vote of three");
+    assert!(!quorum.preflight().await.is_fit(), "one server is no majority of three");
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ async fn planned_failover_preserves_mutual_exclusion() {
 
     let before = sentinels.port();
     sentinels.fail_over();
-    until("another one is the primary", || sentinels.port() != before);
+    until("the primary changes", || sentinels.port() != before);
 
     workload.wait_for_grants(1_000).await;
     let longest = workload.stop().await;
@@ -40,7 +40,7 @@ async fn fenced_redis_and_backend_without_quarantine_follow_a_failover() {
     primary.command(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
     let before = sentinels.port();
     sentinels.fail_over();
-    until("another one is the primary", || sentinels.port() != before);
+    until("the primary changes", || sentinels.port() != before);
 
     let exists = |name: &str| replica.command(&["EXISTS", name]).int() == 1;
     eventually("the store writes to the new primary", async || {
@@ -75,7 +75,7 @@ async fn connections_share_one_lookup_while_the_primary_is_down() {
 
     let lookups = u64::try_from(relay.round_trips() - before).unwrap();
     let max = 3 * (clock.now().since(started).as_secs() + 1);
-    assert!((2..=max).contains(&lookups), "{lookups} searches, at most {max}");
+    assert!((2..=max).contains(&lookups), "{lookups} lookups, at most {max}");
 }
 
 #[tokio::test]

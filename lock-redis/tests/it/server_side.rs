@@ -58,13 +58,13 @@ async fn every_redis_key_has_a_ttl_longer_than_its_leases() {
 
         let other = exclusive(request.key().as_str());
         expect_held(&backend, &other).await;
-        assert_ttls("a try in vain").await;
+        assert_ttls("a contended acquire").await;
 
         if let Ok(shorter) = AcquireRequest::new(request.key().clone(), id(), ttl_ms(10))
             .with_mode(request.mode(), 1)
         {
             let _outcome = backend.try_acquire(&shorter).await.unwrap();
-            assert_ttls("a shorter one beside it").await;
+            assert_ttls("an acquire with a shorter TTL").await;
         }
 
         let extended = backend.extend(request.key(), request.id(), long_ttl()).await.unwrap();
@@ -78,7 +78,7 @@ async fn every_redis_key_has_a_ttl_longer_than_its_leases() {
         assert_ttls("downgrade").await;
 
         backend.release(request.key(), id()).await.unwrap();
-        assert_ttls("a release of nothing").await;
+        assert_ttls("the release of an unknown id").await;
 
         for key in request.keys() {
             backend.release(key, request.id()).await.unwrap();
@@ -266,7 +266,7 @@ async fn keys_with_special_characters_do_not_collide() {
         assert_eq!(backend.inspect(&key(name)).await.unwrap().leases.len(), 1);
     }
     // An exclusive lease takes one Redis key, and a shared lease takes three.
-    assert_eq!(server.names().len(), names.len() * 4 + 1, "and the floor");
+    assert_eq!(server.names().len(), names.len() * 4 + 1, "including the token floor");
 }
 
 #[tokio::test]

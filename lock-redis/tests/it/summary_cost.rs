@@ -56,7 +56,7 @@ fn leader_and_available_queries_have_constant_cost() {
             clients.run(expect_granted(&*clients.backend, &shared("s", 1, 10_000)));
             let _waiting = clients.spawn_acquire(&exclusive("e"), Duration::from_secs(600));
         }
-        until("all stand in the queue", || {
+        until("all waiters are queued", || {
             clients.run_for(Duration::from_millis(5));
             queue_len() == size
         });
@@ -116,8 +116,10 @@ async fn list_page_misses_no_key_across_a_restart() {
         pages += 1;
         if pages == 5 {
             server.restart_with_data();
-            eventually("it is back", async || locker.is_locked("k:0").await.unwrap_or_default())
-                .await;
+            eventually("the client reconnects", async || {
+                locker.is_locked("k:0").await.unwrap_or_default()
+            })
+            .await;
         }
 
         next = page.next;
@@ -126,6 +128,6 @@ async fn list_page_misses_no_key_across_a_restart() {
         }
     }
 
-    assert!(pages > 5, "one process gave it all");
+    assert!(pages > 5, "the listing ended before the restart");
     assert_eq!(seen, held);
 }

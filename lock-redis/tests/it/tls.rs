@@ -82,7 +82,7 @@ async fn a_connection_ends_with_close_notify() {
     expect_granted(&backend, &exclusive("k")).await;
 
     drop(backend);
-    eventually("its connections have ended", async || connections(&secured.server).is_empty())
+    eventually("all connections are closed", async || connections(&secured.server).is_empty())
         .await;
 
     let log = fs::read_to_string(secured.server.socket().with_file_name("log")).unwrap();

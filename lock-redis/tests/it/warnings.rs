@@ -73,7 +73,7 @@ async fn outage_logs_each_cause_and_its_end_once() {
     let backend = config.runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     locker.acquire("k").await.unwrap().release().await.unwrap();
-    support::eventually("it listens", async || {
+    support::eventually("the client subscribes", async || {
         !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty()
     })
     .await;

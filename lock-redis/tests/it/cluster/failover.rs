@@ -26,7 +26,7 @@ async fn wait_is_granted_after_each_of_two_failovers_of_a_shard() {
 
         cluster.nodes[killed].server.start_again();
         let rejoined = &cluster.nodes[killed].server;
-        until("it follows its successor", || {
+        until("the old primary is a replica", || {
             rejoined.info("replication", "master_link_status").is_some_and(|status| status == "up")
         });
         assert_eq!(cluster.nodes[promoted].server.info("replication", "role").unwrap(), "master");
@@ -62,7 +62,7 @@ async fn release_is_retried_while_its_slot_is_unassigned() {
     let slot = slot.to_string();
     owner.command(&["CLUSTER", "DELSLOTS", &slot]);
     let releasing = tokio::spawn(async move { backend.release(request.key(), request.id()).await });
-    until("it is refused", || owner.refusals("CLUSTERDOWN") > 0);
+    until("the release is rejected", || owner.refusals("CLUSTERDOWN") > 0);
 
     owner.command(&["CLUSTER", "ADDSLOTS", &slot]);
     assert_eq!(releasing.await.unwrap().unwrap(), Release::Released);

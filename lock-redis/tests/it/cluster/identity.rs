@@ -53,7 +53,7 @@ async fn foreign_cluster_is_not_used_while_a_known_node_responds() {
     address.redirect(&foreign.server);
     drop_connections(&seed.server);
     let lookups = foreign.server.calls("cluster|info");
-    eventually("searches have found the other Cluster", async || {
+    eventually("lookups reach the other Cluster", async || {
         // Delay the known node, or no lookup would try another address.
         own.nodes[1].server.command(&["CLIENT", "PAUSE", "500"]);
         let error = backend.try_acquire(&exclusive("b")).await.unwrap_err();
@@ -64,7 +64,7 @@ async fn foreign_cluster_is_not_used_while_a_known_node_responds() {
     assert!(other.nodes.iter().all(|node| node.server.names().is_empty()));
 
     address.redirect(&seed.server);
-    eventually("it is back on its own Cluster", async || {
+    eventually("the backend uses its own Cluster again", async || {
         matches!(backend.try_acquire(&exclusive("b")).await, Ok(TryAcquire::Held(_)))
     })
     .await;
@@ -102,7 +102,7 @@ async fn node_with_a_missing_hostname_is_reached_by_its_ip() {
 
     let url = format!("redis://localhost:{}", cluster.nodes[0].port);
     let backend = defaults(url).address_map(|host, port| {
-        assert_eq!(host, "127.0.0.1", "not the host that answered");
+        assert_eq!(host, "127.0.0.1", "must be the node's IP, not the URL's host");
         (host.to_owned(), port)
     });
     expect_granted(&backend.connect().await.unwrap(), &exclusive("a")).await;

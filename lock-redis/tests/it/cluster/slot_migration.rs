@@ -79,7 +79,7 @@ async fn release_waits_until_a_partly_migrated_lock_is_complete() {
     let releasing =
         tokio::spawn(async move { releaser.release(request.key(), request.id()).await.unwrap() });
     let is_rejected = || cluster.nodes.iter().any(|node| node.server.refusals("TRYAGAIN") > 0);
-    until("the server has refused it", is_rejected);
+    until("the release is rejected", is_rejected);
 
     migration.carry(&others);
     migration.close();
@@ -102,7 +102,7 @@ async fn handoff_is_atomic_on_the_source_of_a_migration() {
     let request = next.clone();
     let deadline = backend.runtime().now() + Duration::from_secs(30);
     let waiting = tokio::spawn(async move { waiter.acquire(&request, deadline).await.unwrap() });
-    eventually("it is queued", async || {
+    eventually("the waiter is queued", async || {
         !backend.inspect(first.key()).await.unwrap().waiters.is_empty()
     })
     .await;
@@ -121,7 +121,7 @@ async fn handoff_is_atomic_on_the_source_of_a_migration() {
     let releasing =
         tokio::spawn(async move { releaser.release(request.key(), request.id()).await });
     let from = &cluster.nodes[from].server;
-    until("it is answered", || releasing.is_finished() || from.refusals("TRYAGAIN") > 0);
+    until("the server responds", || releasing.is_finished() || from.refusals("TRYAGAIN") > 0);
 
     migration.carry(&names);
     migration.close();
@@ -155,7 +155,7 @@ async fn locks_work_while_the_registry_slot_is_migrating() {
     for migration in &migrations {
         migration.carry(&migration.keys(1));
     }
-    eventually("the list has another name", async || {
+    eventually("the registry changes its slot", async || {
         try_acquire_and_release(&later, "first").await
     })
     .await;
@@ -193,7 +193,7 @@ async fn waiter_follows_slot_migration() {
             guard.release().await.unwrap();
             (token, number)
         }));
-        eventually("it stands in the queue", async || {
+        eventually("the waiter is queued", async || {
             let state = backend.inspect(&key("moved")).await.unwrap();
             state.waiters.len() as u64 > number
         })
@@ -204,14 +204,14 @@ async fn waiter_follows_slot_migration() {
     cluster.move_slot(slot, 1 - cluster.owner(slot));
     expect_held(&backend, &exclusive("moved")).await;
     let state = backend.inspect(&key("moved")).await.unwrap();
-    assert_eq!(state.waiters.len(), 3, "they keep their places");
+    assert_eq!(state.waiters.len(), 3, "the waiters must stay queued");
 
     holder.release().await.unwrap();
     let mut grants = Vec::new();
     for waiter in waiting {
         grants.push(waiter.await.unwrap());
     }
-    assert!(grants.is_sorted(), "in the order in which they came: {grants:?}");
+    assert!(grants.is_sorted(), "not in FIFO order: {grants:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -227,7 +227,7 @@ async fn locks_keep_working_during_slot_migration() {
     }
 
     let longest = workload.stop().await;
-    assert!(longest < Duration::from_secs(2), "somebody waited {longest:?}");
+    assert!(longest < Duration::from_secs(2), "an acquire took {longest:?}");
 }
 
 /// A message reaches subscribers on every node, but a grant is only made to a subscriber on the
@@ -248,7 +248,7 @@ async fn no_grant_message_is_published_for_a_skipped_waiter() {
         let locker = Locker::new(config.connect().await.unwrap());
         locker.lock("waited-for").wait(Duration::from_secs(30)).await.map(drop)
     });
-    eventually("somebody waits", async || {
+    eventually("the waiter is queued", async || {
         !backend.inspect(request.key()).await.unwrap().waiters.is_empty()
     })
     .await;
@@ -256,7 +256,7 @@ async fn no_grant_message_is_published_for_a_skipped_waiter() {
     let channels = || owner.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list();
     let channel = channels().remove(0).text();
     executor.shutdown_background();
-    until("it is gone, and its place is not", || channels().is_empty());
+    until("the waiter's subscription is closed", || channels().is_empty());
 
     let mut listener = other.client();
     listener.call(&["SUBSCRIBE", &channel]).unwrap();
@@ -274,7 +274,7 @@ async fn address_map_translates_announced_hostnames() {
         node.server.command(&["CONFIG", "SET", "cluster-announce-hostname", "container"]);
         node.server.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
     }
-    until("all know each other's name", || {
+    until("all nodes announce the hostname", || {
         let slots = cluster.nodes.iter().map(|node| node.server.command(&["CLUSTER", "SLOTS"]));
         let mut hosts = slots.flat_map(Reply::list).map(|range| range.list().remove(2).list());
         hosts.all(|mut primary| primary.remove(0) == Reply::Text("container".to_owned()))
@@ -302,21 +302,21 @@ async fn revocation_reaches_the_holder_after_all_nodes_are_replaced() {
             cluster.nodes[node].server.command(&["PUBSUB", "CHANNELS", "lh:revoked:keys"]);
         !channels.list().is_empty()
     };
-    eventually("it listens to the first server", async || is_subscribed(0)).await;
+    eventually("the holder subscribes at the first node", async || is_subscribed(0)).await;
 
     let next = &cluster.nodes[1];
     cluster.give([8_192, 16_383], 1);
-    eventually("it knows the next one", async || !next.server.names().is_empty()).await;
+    eventually("the holder finds the next node", async || !next.server.names().is_empty()).await;
 
     cluster.give([0, 16_383], 1);
-    eventually("it listens there", async || is_subscribed(1)).await;
+    eventually("the holder subscribes at the next node", async || is_subscribed(1)).await;
 
     let other = Locker::new(RedisBackend::connect(next.url()).await.unwrap());
-    eventually("the lease has come there", async || other.is_locked("k").await.unwrap()).await;
+    eventually("the lease is on the next node", async || other.is_locked("k").await.unwrap()).await;
 
     other.revoke("k").await.unwrap();
     let clock = runtime();
     let deadline = clock.now() + Duration::from_secs(10);
     let lost = leasehold::timeout_at(clock.clock(), deadline, guard.lost()).await;
-    assert!(lost.is_some(), "nobody told it");
+    assert!(lost.is_some(), "the holder was not notified");
 }

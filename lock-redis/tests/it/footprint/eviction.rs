@@ -144,7 +144,7 @@ async fn leases_are_pinned_when_the_policy_becomes_volatile() {
 
     server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
     let are_pinned = async || server.names().iter().all(|name| pttl(&server, name) == -1);
-    eventually("all names are pinned", are_pinned).await;
+    eventually("no Redis key has a TTL", are_pinned).await;
 
     flood(&server);
     assert_none_lost(&holder, &config(server.url()).connect().await.unwrap(), &leases).await;

@@ -16,7 +16,7 @@ async fn an_idle_process_sends_at_most_15_commands_in_30_s() {
     let server = RedisServer::start();
     let locker = Locker::new(config(server.url()).connect().await.unwrap());
     locker.acquire("k").await.unwrap().finish().await.unwrap();
-    eventually("it is no longer listed", async || registered_count(&server) == 0).await;
+    eventually("the process deregisters", async || registered_count(&server) == 0).await;
 
     // Include the commands inside scripts, as services that bill per command do.
     let commands = || {
@@ -46,7 +46,7 @@ async fn idle_process_is_a_witness_after_an_empty_restart() {
 
     let reads = server.calls("zrangebyscore");
     // Wait for two reads: the second proves that the response to the first has arrived.
-    eventually("it has read the list", async || server.calls("zrangebyscore") > reads + 1).await;
+    eventually("the registry is read", async || server.calls("zrangebyscore") > reads + 1).await;
 
     server.restart_empty();
     eventually("the holder is awaited", async || match idle.try_acquire(&exclusive("k")).await {

@@ -65,7 +65,7 @@ async fn short_holds_leave_no_records_in_a_cluster() {
     }
 
     let server = &cluster.nodes[cluster.owner(cluster.slot("k"))].server;
-    eventually("a pair leaves nothing", async || {
+    eventually("a release deletes the record", async || {
         locker.acquire("k").await.unwrap().finish().await.unwrap();
         server.command(&["EXISTS", "lh:{k}"]).int() == 0
     })
@@ -182,5 +182,5 @@ async fn abandoned_records_from_bulk_writes_are_swept() {
     // A process that writes in bulk sweeps 3 s after it starts, and then every 20 s.
     let next = connect(defaults(server.url())).await;
     lock_and_count_leftovers(&next, &[]).await;
-    until("each has a time to live", || !keys.iter().any(is_pinned));
+    until("every record has a TTL", || !keys.iter().any(is_pinned));
 }

@@ -145,7 +145,7 @@ async fn a_revoked_lease_is_not_reclaimed_after_a_restart() {
     }
 
     server.restart_with_data();
-    eventually("it is back", async || {
+    eventually("the quarantine ends", async || {
         holder.health().await.is_ok_and(|health| health.quarantine.is_zero())
     })
     .await;

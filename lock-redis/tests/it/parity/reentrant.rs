@@ -12,7 +12,7 @@ async fn nested_keep_alive_starts_renewal() {
 
         let inner = scope.lock("k").ttl(ms(1_000)).keep_alive().await.unwrap();
         one.runtime().sleep(ms(2_500)).await;
-        assert!(inner.is_valid(), "lost under its work");
+        assert!(inner.is_valid(), "the lease was not renewed");
         drop((outer, inner));
     })
     .await;
@@ -28,7 +28,7 @@ async fn late_nested_keep_alive_renews_before_expiry() {
         one.runtime().sleep(ms(1_150)).await;
         let inner = scope.lock("k").ttl(ms(1_500)).keep_alive().await.unwrap();
         one.runtime().sleep(ms(1_000)).await;
-        assert!(inner.is_valid(), "lost under its work");
+        assert!(inner.is_valid(), "the lease was not renewed");
         drop((outer, inner));
     })
     .await;
@@ -76,7 +76,7 @@ async fn dropped_guard_does_not_block_its_own_locker() {
         for _ in 0..20 {
             let scope = one.reentrant();
             drop(scope.acquire("k").await.unwrap());
-            assert!(scope.try_acquire("k").await.unwrap().is_some(), "in the way of itself");
+            assert!(scope.try_acquire("k").await.unwrap().is_some(), "blocked by its own guard");
 
             drop(one.lock_all(["a", "b"]).await.unwrap());
             assert!(one.lock_all(["b", "c"]).try_acquire().await.unwrap().is_some());
@@ -91,7 +91,7 @@ async fn dropped_guard_does_not_block_its_own_locker() {
             let owner = one.election("o").label("first");
             assert!(owner.claim().await.unwrap());
             let owner = owner.label("second");
-            assert!(owner.claim().await.unwrap(), "its own earlier claim is in the way");
+            assert!(owner.claim().await.unwrap(), "blocked by its own earlier claim");
             assert_eq!(owner.owner().await.unwrap().unwrap().label(), Some("second"));
             assert!(owner.resign_ownership().await.unwrap());
         }

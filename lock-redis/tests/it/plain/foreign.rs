@@ -33,7 +33,7 @@ async fn late_release_does_not_free_another_librarys_lock() {
     let extended = plain.extend(request.key(), request.id(), long_ttl()).await.unwrap();
     assert_eq!(extended, Extension::Lost);
     assert_eq!(plain.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
-    assert!(other.unlock("order:7"), "its lock was touched");
+    assert!(other.unlock("order:7"), "the other library's lock was modified");
 }
 
 /// Only an operator can free such a key.

@@ -127,7 +127,7 @@ async fn lost_updates(versions: [Version; 2]) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_update_is_lost_beside_another_library() {
-    assert!(lost_updates([NoLock, NoLock]).await > 0, "the test would see nothing");
+    assert!(lost_updates([NoLock, NoLock]).await > 0, "the test must be able to lose updates");
     assert_eq!(lost_updates([OtherLibrary, Plain]).await, 0);
 }
 

@@ -52,7 +52,7 @@ impl ForeignClient {
         self.call(&["MULTI"]);
         self.call(&["SET", key, &value, "NX", "PX", "30000"]);
         self.call(&["TIME"]);
-        let [set, time] = &self.call(&["EXEC"]).list()[..] else { panic!("two answers") };
+        let [set, time] = &self.call(&["EXEC"]).list()[..] else { panic!("expected two replies") };
         assert_eq!(set.clone().text(), "OK");
 
         let time = time.clone().list().into_iter().map(|part| part.text().parse::<u64>().unwrap());

@@ -30,7 +30,7 @@ async fn waiter_wakes_when_another_library_releases_the_key() {
             waiter.runtime().now()
         });
 
-        eventually("it listens", async || {
+        eventually("the client subscribes", async || {
             let subscribers =
                 server.command(&["PUBSUB", "NUMSUB", "__keyspace@0__:order:7"]).list();
             subscribers[1].clone().int() == 1
@@ -48,7 +48,7 @@ async fn waiter_wakes_when_another_library_releases_the_key() {
     latencies.sort_unstable();
     assert!(latencies[latencies.len() / 2] < MAX_MEDIAN_LATENCY, "{latencies:?}");
 
-    eventually("nobody listens", async || {
+    eventually("the waiter unsubscribes", async || {
         let channels = server.command(&["PUBSUB", "CHANNELS", "__keyspace*"]).list();
         channels.is_empty()
     })

@@ -37,7 +37,7 @@ async fn keys_are_reclaimed_before_new_locks_are_granted() {
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
 
     assert_eq!(expect_held(&other, &lease("order:7")).await.reason, ContentionReason::Lease);
-    assert!(!ForeignClient::new(&server).try_lock("order:7"), "another library takes it");
+    assert!(!ForeignClient::new(&server).try_lock("order:7"), "another library acquired the key");
     let info = other.inspect(request.key()).await.unwrap().leases.remove(0);
     assert_eq!((info.token, &info.holder), (grant.token, request.holder()));
 

@@ -58,7 +58,7 @@ fn revoke_notifies_the_holders_process() {
 
     let revoked = operator.run(operator.backend.revoke(&key("k"))).unwrap();
     assert_eq!(revoked.leases, 2);
-    until("both were told", || {
+    until("both revocations arrive", || {
         holder.run_for(Duration::from_millis(5));
         revoked_ids.0.lock().unwrap().len() == 2
     });
@@ -79,7 +79,7 @@ fn revoke_ends_a_min_hold() {
 
     assert_eq!(operator.run(operator.backend.revoke(&key("k"))).unwrap().leases, 1);
     let error = holder.run(holder.backend.try_acquire(&first)).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::IdReused, "it was released before it was revoked");
+    assert_eq!(error.kind(), ErrorKind::IdReused, "the id was released before the revocation");
 
     let token: FencingToken =
         operator.run(expect_granted(&*operator.backend, &exclusive("k"))).token;

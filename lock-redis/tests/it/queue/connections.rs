@@ -60,7 +60,7 @@ fn commands_follow_the_subscription_to_a_new_server() {
     servers.old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
 
     let lease = servers.hold_on_new_server();
-    until("it sees what is held at the new server", || {
+    until("commands reach the new server", || {
         waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key())).unwrap();
         !state.leases.is_empty()
@@ -95,7 +95,7 @@ fn subscription_follows_commands_after_a_failover() {
     old.command(&["REPLICAOF", "127.0.0.1", &new.listen().to_string()]);
     servers.point_to(new);
 
-    until("it listens at the new primary", || {
+    until("the waiter subscribes at the new primary", || {
         waiter.run_for(Duration::from_millis(50));
         !new.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
     });
@@ -117,7 +117,7 @@ fn silent_subscription_is_replaced() {
 
     relay.silence_subscriptions();
     let before = relay.subscriptions();
-    until("it listens anew", || {
+    until("the client resubscribes", || {
         waiter.run_for(Duration::from_millis(5));
         relay.subscriptions() > before
     });
@@ -136,7 +136,7 @@ fn process_leaves_a_primary_that_lost_its_replicas() {
     servers.point_to(&servers.new);
 
     let lease = servers.hold_on_new_server();
-    until("it sees what is held at the new server", || {
+    until("commands reach the new server", || {
         waiter.run_for(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key()));
         state.is_ok_and(|state| !state.leases.is_empty())

@@ -24,7 +24,7 @@ fn waiter_behind_64_dead_waiters_is_granted_promptly() {
     server.command(&["CONFIG", "RESETSTAT"]);
     let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));
     assert!(took < BEFORE_POLL, "{took:?}");
-    assert!(server.calls("evalsha") < 10, "it does not ask all the time");
+    assert!(server.calls("evalsha") < 10, "the waiter polls too often");
 }
 
 #[test]

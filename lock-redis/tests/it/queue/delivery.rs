@@ -25,7 +25,7 @@ fn grant_message_that_overtakes_the_response_is_not_lost() {
         let next = exclusive("k");
         let waiting = waiter.spawn_acquire(&next, Duration::from_secs(20));
         // Run the waiter only until it has sent its request, so that the response stays unread.
-        until("it stands in the queue", || {
+        until("the waiter is queued", || {
             waiter.run(tokio::task::yield_now());
             !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
         });
@@ -84,7 +84,7 @@ fn waiter_requeues_if_its_grant_expired_unread() {
 
     let between = exclusive("k");
     let token = other.run(expect_granted(&*other.backend, &between)).token;
-    until("it stands in the queue again", || {
+    until("the waiter is queued again", || {
         waiter.run_for(Duration::from_millis(5));
         !other.run(other.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
@@ -104,7 +104,7 @@ fn grant_message_older_than_the_last_response_is_verified() {
     // Simulate the delayed message of a grant that expired before the waiter requeued.
     let calls = server.calls("evalsha");
     publish_grant(&server, &next, Duration::from_secs(60));
-    until("it asks rather than believe it", || {
+    until("the waiter checks with the server", || {
         waiter.run_for(Duration::from_millis(5));
         assert!(!waiting.is_finished());
         server.calls("evalsha") > calls
@@ -129,7 +129,7 @@ fn grant_without_a_waiter_is_released() {
 fn assert_stray_grant_is_released(server: &RedisServer, process: &Process, other: &Process) {
     let stray = hold(other, "stray");
     publish_grant(server, &stray, Duration::ZERO);
-    until("it is given back", || {
+    until("the stray grant is released", || {
         process.run_for(Duration::from_millis(5));
         !other.run(other.backend.inspect(stray.key())).unwrap().is_locked()
     });
@@ -169,7 +169,7 @@ fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
     let held = hold(&process, "k");
 
     for node in &cluster.nodes {
-        until("it listens there", || {
+        until("the process subscribes at this node", || {
             process.run_for(Duration::from_millis(5));
             !node.server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
         });
@@ -194,11 +194,11 @@ fn late_grant_message_releases_nothing_after_a_lost_response() {
 
     relay.cut_an_answer();
     let waiting = waiter.spawn_acquire(&next, Duration::from_secs(20));
-    until("it is queued", || {
+    until("the waiter is queued", || {
         waiter.run(tokio::task::yield_now());
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
-    until("its answer is lost", || relay.uncut() == 0);
+    until("the response is lost", || relay.uncut() == 0);
 
     expect_released(&holder, &first);
     waiter.wait_for_grant(waiting);
@@ -243,7 +243,7 @@ fn waiter_is_not_queued_until_its_process_has_subscribed() {
 
     let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(600));
     // By the second rejection, any request that followed the first response has long been sent.
-    until("it tried to listen twice", || {
+    until("`SUBSCRIBE` is rejected twice", || {
         waiter.run_for(Duration::from_millis(5));
         let stats = server.info("commandstats", "cmdstat_subscribe").unwrap_or_default();
         let rejected =
@@ -254,7 +254,7 @@ fn waiter_is_not_queued_until_its_process_has_subscribed() {
     assert_eq!(state.waiters.len(), 0);
 
     server.command(&["ACL", "SETUSER", "deaf", "+subscribe"]);
-    until("it stands in the queue", || {
+    until("the waiter is queued", || {
         waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });

@@ -57,7 +57,7 @@ fn cancelled_wait_leaves_the_queue_on_a_new_executor() {
     let waiting = waiter.enqueue(&exclusive("k"), 0);
 
     waiting.abort();
-    until("it has left", || {
+    until("the queue is empty", || {
         waiter.run_for(Duration::from_millis(5));
         holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
@@ -79,7 +79,7 @@ fn stuck_connecting() -> (RedisServer, Process) {
         let clock = process.backend.runtime();
         let deadline = clock.now() + Duration::from_millis(100);
         let response = leasehold::timeout_at(clock.clock(), deadline, connecting).await;
-        assert!(response.is_none(), "it hangs: {response:?}");
+        assert!(response.is_none(), "the call must hang: {response:?}");
     });
     (server, process)
 }
@@ -121,7 +121,7 @@ fn aborted_connection_attempt_is_retried_on_the_next_executor() {
 
     let process = process.on_a_new_executor();
     server.resume();
-    until("it is connected", || process.run(process.backend.inspect(&key("k"))).is_ok());
+    until("the backend reconnects", || process.run(process.backend.inspect(&key("k"))).is_ok());
 }
 
 /// Each call on the second executor is cancelled sooner than a connection attempt times out.
@@ -141,7 +141,7 @@ fn connection_attempt_on_a_paused_executor_is_retried_on_another() {
     server.resume();
 
     let other = Process::start_with(Arc::clone(&process.backend));
-    until("it is connected", || {
+    until("the backend reconnects", || {
         let clock = other.backend.runtime();
         let deadline = clock.now() + Duration::from_millis(200);
         let key = key("k");
@@ -166,7 +166,7 @@ fn connection_on_a_paused_executor_is_replaced_after_a_batch() {
     let (single, batched) = other.run(both);
     assert!(single.is_err() && batched.is_err(), "{single:?}, {batched:?}");
 
-    until("it has a second connection", || {
+    until("the backend opens a second connection", || {
         // Poll only once, because an operation that timed out would also replace the connection.
         let _pending = other.run(async { backend.inspect(a.key()).now_or_never() });
         other.run_for(Duration::from_millis(2));

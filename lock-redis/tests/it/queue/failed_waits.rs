@@ -39,7 +39,7 @@ fn timeout_on_a_paused_server_has_unknown_effect_and_is_cleaned_up() {
     let first = hold(&holder, "k");
     let next = exclusive("k");
     let waiting = waiter.spawn_acquire(&next, Duration::from_secs(50));
-    until("it stands in the queue", || {
+    until("the waiter is queued", || {
         waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
@@ -55,7 +55,7 @@ fn timeout_on_a_paused_server_has_unknown_effect_and_is_cleaned_up() {
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
 
     server.resume();
-    until("not even its ticket is left", || {
+    until("the ticket is removed", || {
         waiter.run_for(Duration::from_millis(5));
         server.command(&["HLEN", "lh:{k}:w"]).int() == 0
     });
@@ -73,7 +73,7 @@ fn waiters_need_no_connections_and_do_not_block_other_calls() {
     let waiting: Vec<_> = (0..200)
         .map(|_| process.spawn_acquire(&exclusive("k"), Duration::from_secs(120)))
         .collect();
-    until("all stand in the queue", || {
+    until("all waiters are queued", || {
         process.run(process.backend.inspect(&key("k"))).unwrap().waiters.len() == 200
     });
 
@@ -93,7 +93,7 @@ fn waiters_need_no_connections_and_do_not_block_other_calls() {
     for task in &waiting {
         task.abort();
     }
-    until("all have left", || {
+    until("the queue is empty", || {
         process.run_for(Duration::from_millis(5));
         let state = process.run(process.backend.inspect(&key("k"))).unwrap();
         state.waiters.is_empty()
@@ -127,7 +127,7 @@ fn waiter_survives_a_server_restart() {
     let waiting = waiter.enqueue(&next, 0);
 
     server.restart_with_data();
-    until("the holder reaches it again", || holder.run(holder.backend.inspect(&key("k"))).is_ok());
+    until("the holder reconnects", || holder.run(holder.backend.inspect(&key("k"))).is_ok());
 
     let released = holder.run(holder.backend.release(&key("k"), first.id())).unwrap();
     assert_eq!(released, Release::Released);

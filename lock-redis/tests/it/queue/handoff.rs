@@ -80,7 +80,7 @@ fn unsubscribed_waiter_is_skipped_but_stays_queued() {
     let (_grant, took) = timed(&holder, || holder.wait_for_grant(waiting));
     assert!(took < BEFORE_POLL, "{took:?}");
     let state = holder.run(holder.backend.inspect(&key("k"))).unwrap();
-    assert_eq!(state.waiters.len(), 1, "its ticket is good still");
+    assert_eq!(state.waiters.len(), 1, "the skipped waiter's ticket is still valid");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn waiter_with_an_expired_ticket_is_never_granted() {
     let expiring = exclusive("k");
     // A ticket expires no later than its waiter's deadline.
     let _waiting = dead.spawn_acquire(&expiring, Duration::from_secs(20));
-    until("it stands in the queue", || {
+    until("the waiter is queued", || {
         dead.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
@@ -164,7 +164,7 @@ fn waiter_with_an_expired_ticket_is_never_granted() {
 
     set_clock_offset(&server, Duration::from_secs(30));
     let state = holder.run(holder.backend.inspect(&key("k"))).unwrap();
-    assert_eq!(state.waiters.len(), 1, "the dead one no longer waits");
+    assert_eq!(state.waiters.len(), 1, "the expired ticket must not count");
 
     expect_released(&holder, &first);
     holder.wait_for_grant(waiting);
@@ -195,7 +195,7 @@ fn acquire_overtakes_an_unsubscribed_waiter() {
     let _waiting = unreachable.enqueue(&exclusive("k"), 0);
 
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    until("it listens again", || {
+    until("the client resubscribes", || {
         holder.run_for(Duration::from_millis(5));
         server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().len() == 1
     });
@@ -225,7 +225,7 @@ fn one_script_grants_at_most_64_waiters_and_the_rest_follow() {
     for _ in 0..150 {
         waiting.push(readers.spawn_acquire(&shared("k", 1, 0), Duration::from_secs(60)));
     }
-    until("all stand in the queue", || {
+    until("all waiters are queued", || {
         readers.run_for(Duration::from_millis(5));
         holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.len() == 150
     });
@@ -257,7 +257,7 @@ fn one_script_removes_at_most_2000_expired_tickets() {
         for _ in 0..667 {
             dead.spawn_acquire(&exclusive("k"), Duration::from_secs(600));
         }
-        until("they stand in the queue", || {
+        until("all waiters are queued", || {
             dead.run_for(Duration::from_millis(50));
             queue_len() == total
         });
@@ -267,7 +267,7 @@ fn one_script_removes_at_most_2000_expired_tickets() {
     let waiting = waiter.enqueue(&exclusive("k"), 0);
 
     expect_released(&holder, &first);
-    assert_eq!(queue_len(), 2, "one that is gone, and the one that waits");
+    assert_eq!(queue_len(), 2, "one expired ticket and the live waiter");
     assert!(!holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
 
     let (_grant, took) = timed(&waiter, || waiter.wait_for_grant(waiting));

@@ -37,7 +37,7 @@ async fn serve_waiters(count: usize, shared: bool) -> Vec<usize> {
     let locker = connect(&server).await;
     let kept = locker.lock("other").ttl(SECOND * 5).keep_alive().await.unwrap();
     let first = locker.lock("k").ttl(SECOND * 600).await.unwrap();
-    until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
+    until("the client subscribes", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
 
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiters = Vec::new();
@@ -60,7 +60,7 @@ async fn serve_waiters(count: usize, shared: bool) -> Vec<usize> {
             waiter.as_mut().poll(context)
         })));
     }
-    eventually("all are in the queue", async || queue_len(&server) == count).await;
+    eventually("all waiters are queued", async || queue_len(&server) == count).await;
 
     // Wait for longer than the ticket TTL before measuring.
     locker.runtime().sleep(SECOND * 4).await;
@@ -77,7 +77,7 @@ async fn serve_waiters(count: usize, shared: bool) -> Vec<usize> {
     join_all(waiters).await.into_iter().for_each(Result::unwrap);
     // A task is woken for its grant, and for the response to its release.
     assert!(polls.load(SeqCst) <= count * 4, "{polls:?} polls for {count} waiters");
-    kept.finish().await.expect("the crowd has cost a lease");
+    kept.finish().await.expect("the waiters caused the loss of a lease");
 
     let mut served = served.lock().unwrap().clone();
     served.sort_unstable();
@@ -114,7 +114,7 @@ fn g7_paused_waiters_delay_handoff_by_seconds_at_any_ttl() {
             let request = AcquireRequest::new(key("k"), id(), ttl_ms(seconds * 1_000));
             paused.spawn_acquire(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
         }
-        until("all are in the queue", || {
+        until("all waiters are queued", || {
             paused.run_for(SECOND / 2);
             queue_len(&server) == count
         });

@@ -54,7 +54,7 @@ fn timed<T>(process: &Process, work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// Runs the process until it has subscribed to revocations.
 fn wait_for_revocation_subscription(process: &Process, server: &RedisServer) {
-    until("it listens for revocations", || {
+    until("the process subscribes to revocations", || {
         process.run_for(Duration::from_millis(5));
         server.command(&["PUBSUB", "NUMSUB", "lh:revoked"]).list().pop().unwrap().int() == 1
     });

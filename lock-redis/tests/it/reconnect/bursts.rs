@@ -61,7 +61,7 @@ async fn script_is_uploaded_at_most_once_per_connection() {
     // A call that gets `NOSCRIPT` is retried with `EVALSHA` or `EVAL`, and the retry succeeds.
     let rejected = server.refusals("NOSCRIPT");
     let sent = server.calls("evalsha") + uploads;
-    assert!(rejected * 2 <= sent, "{rejected} of {sent} calls were refused");
+    assert!(rejected * 2 <= sent, "{rejected} of {sent} calls got NOSCRIPT");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,8 +90,8 @@ async fn assert_release_is_not_overtaken(configure: impl Fn(RedisConfig) -> Redi
                 for _ in 0..5 {
                     drop(locker.acquire(&key).await.unwrap());
                     let again = locker.try_acquire(&key).await.unwrap();
-                    drop(again.expect("tried before it was released"));
-                    assert!(!locker.is_locked(&key).await.unwrap(), "asked before it was released");
+                    drop(again.expect("`try_acquire` overtook the release"));
+                    assert!(!locker.is_locked(&key).await.unwrap(), "a read overtook the release");
                 }
             })
         })

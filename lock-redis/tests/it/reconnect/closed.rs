@@ -100,6 +100,6 @@ async fn connections_close_with_the_last_locker() {
     let dropped = runtime.now();
     while !connections(&server).is_empty() {
         runtime.sleep(Duration::from_millis(5)).await;
-        assert!(runtime.now().since(dropped) < Duration::from_secs(10), "they stay");
+        assert!(runtime.now().since(dropped) < Duration::from_secs(10), "connections stay open");
     }
 }

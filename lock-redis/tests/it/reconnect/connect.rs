@@ -34,8 +34,10 @@ async fn client_name_defaults_to_the_program_name() {
     let program = std::env::current_exe().unwrap();
     let program = program.file_name().unwrap().to_str().unwrap();
     // The locker has a command connection and a subscription, which is named before it subscribes.
-    eventually("it listens", async || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty())
-        .await;
+    eventually("the client subscribes", async || {
+        !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty()
+    })
+    .await;
     assert_eq!(client_names(&server), ["checkout-7", program, program]);
     drop(guard);
 

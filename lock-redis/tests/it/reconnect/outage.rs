@@ -16,7 +16,7 @@ fn after_delay(
     action: impl FnOnce(&mut RedisServer) + Send + 'static,
 ) -> thread::JoinHandle<RedisServer> {
     thread::spawn(move || {
-        #[allow(clippy::disallowed_methods, reason = "for how long the server is away")]
+        #[allow(clippy::disallowed_methods, reason = "the length of the outage")]
         thread::sleep(Duration::from_millis(700));
         action(&mut server);
         server
@@ -95,7 +95,7 @@ fn an_outage_is_never_reported_as_contention() {
     holder.run(expect_granted(&*holder.backend, &held));
 
     let waiting = waiter.spawn_acquire(&exclusive("k"), Duration::from_secs(2));
-    until("it stands in the queue", || {
+    until("the waiter is queued", || {
         waiter.run_for(Duration::from_millis(5));
         !holder.run(holder.backend.inspect(held.key())).unwrap().waiters.is_empty()
     });
@@ -148,8 +148,10 @@ async fn shutdown_without_leases_does_not_wait_for_an_unreachable_server() {
         let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
         let candidate = tokio::spawn(locker.lock("leader").wait_forever().acquire());
-        eventually("it waits", async || !other.inspect("leader").await.unwrap().waiters.is_empty())
-            .await;
+        eventually("the waiter is queued", async || {
+            !other.inspect("leader").await.unwrap().waiters.is_empty()
+        })
+        .await;
 
         if paused {
             server.pause();
@@ -181,7 +183,7 @@ async fn reconnect_to_a_silent_server_is_attempted_every_second() {
     let before = relay.connections();
     let started = backend.runtime().now();
     relay.disconnect();
-    eventually("it has dialled three times", async || relay.connections() >= before + 3).await;
+    eventually("three attempts are made", async || relay.connections() >= before + 3).await;
     let took = backend.runtime().now().since(started);
     assert!(took < Duration::from_secs(4), "{took:?}");
 }

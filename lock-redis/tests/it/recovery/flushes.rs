@@ -7,9 +7,9 @@ use crate::support::eventually;
 
 /// Asserts that the key is not granted during the quarantine, and is held by a lease afterwards.
 async fn assert_stays_held(backend: &dyn LockBackend, name: &str) {
-    eventually("the server opens", async || {
+    eventually("the quarantine ends", async || {
         let outcome = backend.try_acquire(&lease(name, 30)).await;
-        assert!(!matches!(outcome, Ok(TryAcquire::Granted(_))), "two hold `{name}`");
+        assert!(!matches!(outcome, Ok(TryAcquire::Granted(_))), "`{name}` has two holders");
         matches!(backend.try_acquire(&lease("free", 1)).await, Ok(TryAcquire::Granted(_)))
     })
     .await;

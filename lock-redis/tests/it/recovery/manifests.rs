@@ -96,7 +96,7 @@ async fn a_manifest_shrinks_with_its_leases() {
             .map(|piece| piece.text().len())
             .sum()
     };
-    until("what is over is dropped", || bytes() < 6_000);
+    until("released leases are removed", || bytes() < 6_000);
 
     oldest.finish().await.unwrap();
     assert_eq!(server.command(&["HLEN", "lh:notes"]).int(), 1, "only the head is left");
@@ -155,7 +155,7 @@ async fn extend_stays_fast_with_many_absent_processes() {
 
         register_dead_copies(&server, absent);
         server.restart_with_data();
-        until("it is back", || server.calls("zadd") > 0);
+        until("the client reconnects", || server.calls("zadd") > 0);
 
         let started = backend.runtime().now();
         backend
@@ -184,7 +184,7 @@ async fn commands_until_open(count: usize) -> u64 {
 
     // All processes send a heartbeat as the server opens, so a count after that races with them.
     let mut commands = 0;
-    until("all are back, and the server is open", || {
+    until("the quarantine ends", || {
         let so_far = stat(&server, "stats", "total_commands_processed");
         let epoch = server.command(&["MGET", "lh:life"]).list().remove(0).text();
         let is_open = epoch.starts_with(&run_id[..12]) && epoch.ends_with(" 0");

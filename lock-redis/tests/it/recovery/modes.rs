@@ -24,7 +24,9 @@ fn reclaiming_a_permit_with_a_new_limit_keeps_read_locks() {
     server.kill();
     server.start_again();
     for process in [&a, &b] {
-        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
+        process.run(eventually("the client reconnects", async || {
+            process.backend.health().await.is_ok()
+        }));
     }
     b.run(wait_out_quarantine(&b.backend));
 

@@ -129,7 +129,7 @@ async fn a_process_that_holds_nothing_is_not_registered() {
     expect_granted(&backend, &request).await;
     assert_eq!(registered_count(&server), 1);
     sleep(&backend, SECOND * 4).await;
-    assert_eq!(registered_count(&server), 1, "for as long as it does");
+    assert_eq!(registered_count(&server), 1, "the holder must stay registered");
 
     backend.release(&key("k"), request.id()).await.unwrap();
     // A process deregisters at its next heartbeat, or immediately on shutdown.

@@ -68,7 +68,7 @@ async fn wait_and_election_survive_an_exhausted_quota() {
     assert!(rejected.load(SeqCst) < 300, "{rejected:?} commands in 5 s");
 
     exhausted.store(false, SeqCst);
-    eventually("both go on", async || waiting.is_finished() && leading.is_finished()).await;
+    eventually("both tasks finish", async || waiting.is_finished() && leading.is_finished()).await;
     assert!(waiting.await.unwrap().unwrap().is_valid());
     assert_eq!(leading.await.unwrap().unwrap(), "led");
 }

@@ -39,9 +39,13 @@ async fn leases_waits_and_connections_survive_3_s_latency() {
     let ((), (), probed) = join3(waiting, starting, probing).await;
 
     assert!(guard.is_valid(), "{:?}", guard.loss());
-    assert_eq!(old.connections(), probed, "probes go on");
+    assert_eq!(old.connections(), probed, "probing must stop");
     assert!(probed <= before + 6, "{probed} after {before}");
-    assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
+    assert_eq!(
+        server.calls("client|setname") + server.calls("client"),
+        4,
+        "a connection was replaced"
+    );
 }
 
 /// Opening and checking the listing's connection takes three round trips, which is longer than the

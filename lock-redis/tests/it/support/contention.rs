@@ -75,7 +75,7 @@ impl ContentionWorkload {
         let target = self.grants() + count;
         while self.grants() < target {
             let next = target.min(self.grants() + 100);
-            eventually("it goes on", async || self.grants() >= next).await;
+            eventually("more locks are granted", async || self.grants() >= next).await;
         }
     }
 
@@ -110,9 +110,9 @@ async fn run_worker(
         let waited = u64::try_from(clock.now().since(started).as_millis()).unwrap();
         stats.max_wait_ms.fetch_max(waited, SeqCst);
 
-        assert_eq!(section.holders.fetch_add(1, SeqCst), 0, "two hold one key");
+        assert_eq!(section.holders.fetch_add(1, SeqCst), 0, "the key has two holders");
         let token = guard.token().get();
-        assert!(section.last_token.swap(token, SeqCst) < token, "a token went back");
+        assert!(section.last_token.swap(token, SeqCst) < token, "the token did not increase");
         tokio::task::yield_now().await;
         assert!(guard.is_valid(), "a lease was lost");
         section.holders.fetch_sub(1, SeqCst);

@@ -66,7 +66,7 @@ impl Process {
     /// queued behind `ahead` other waiters.
     pub fn enqueue(&self, request: &AcquireRequest, ahead: usize) -> JoinHandle<Result<Acquire>> {
         let waiting = self.spawn_acquire(request, Duration::from_secs(600));
-        until("it stands in the queue", || {
+        until("the waiter is queued", || {
             self.run_for(Duration::from_millis(2));
             self.run(self.backend.inspect(request.key())).unwrap().waiters.len() > ahead
         });

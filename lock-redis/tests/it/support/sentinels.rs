@@ -165,7 +165,7 @@ fn spawn(dir: &Path) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    until("the Sentinel answers", || Client::connect(&dir.join("s")).is_ok());
+    until("the Sentinel accepts connections", || Client::connect(&dir.join("s")).is_ok());
     child
 }
 

@@ -89,14 +89,14 @@ fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
 
     let try_once = |key: &str| -> Option<Guard> { block_on(newcomer.try_acquire(key)).unwrap() };
     for key in [&short, &long, &kept] {
-        assert!(try_once(key).is_none(), "two hold {key}");
+        assert!(try_once(key).is_none(), "{key} has two holders");
     }
     assert!(try_once(&released).is_some(), "a released lease is back");
 
     block_on(kept_guard.finish()).expect("another process has lost its lease");
     for guard in guards {
-        until("it is back", || paused.run(holder.inspect(guard.key().as_str())).is_ok());
-        paused.run(guard.finish()).expect("it has lost its lease");
+        until("the client reconnects", || paused.run(holder.inspect(guard.key().as_str())).is_ok());
+        paused.run(guard.finish()).expect("the paused holder has lost its lease");
     }
     block_on(first.finish()).unwrap();
     poller.abort();

@@ -75,7 +75,7 @@ fn start_sync(server: &RedisServer) -> TcpStream {
     server.command(&["CONFIG", "SET", "repl-diskless-sync", "no"]);
     let mut tool = TcpStream::connect(("127.0.0.1", server.listen())).unwrap();
     tool.write_all(b"SYNC\r\n").unwrap();
-    until("it follows", || {
+    until("the tool is online", || {
         server.info("replication", "slave0").is_some_and(|replica| replica.contains("online"))
     });
     tool
@@ -89,7 +89,7 @@ async fn failover_behind_one_address_pauses_locks_briefly() {
 
     let pause = measure_pause(address.url(), keys(), || {
         old.command(&["FAILOVER"]);
-        until("it has taken over", || new.info("replication", "role").unwrap() == "master");
+        until("the replica is promoted", || new.info("replication", "role").unwrap() == "master");
         address.redirect(&new);
     });
     // The primary blocks writes until its replica acknowledges them, for up to a second.
@@ -104,7 +104,7 @@ async fn sentinel_failover_pauses_locks_briefly() {
 
     let pause = measure_pause(sentinels.url(), keys(), || {
         sentinels.fail_over();
-        until("all Sentinels name it", || sentinels.all_report_primary(&port));
+        until("all Sentinels report the new primary", || sentinels.all_report_primary(&port));
     });
     assert!(pause.await < MAX_PAUSE + SECOND * 3);
 }
@@ -171,7 +171,7 @@ async fn registry_slot_migration_causes_no_quarantine() {
         if !is_atomic {
             cluster.move_slot(slot, 1);
         }
-        until("it has moved", || cluster.owner(slot) == 1);
+        until("the slot has migrated", || cluster.owner(slot) == 1);
     });
     assert!(pause.await < SECOND * 3 / 2);
 }
@@ -202,7 +202,7 @@ async fn a_backup_keeps_the_order_of_waiters() {
     for number in 0..9 {
         let request = lockers[number % 3].lock("k").wait(SECOND * 60);
         waiters.push(tokio::spawn(request.acquire().map(|guard| guard.unwrap().token())));
-        eventually("it is queued", async || {
+        eventually("the waiter is queued", async || {
             lockers[0].inspect("k").await.unwrap().waiters.len() > number
         })
         .await;
@@ -211,7 +211,7 @@ async fn a_backup_keeps_the_order_of_waiters() {
     // The first `SYNC` changes the replication id, and so the epoch id.
     drop(start_sync(&server));
     let id = server.info("replication", "master_replid").unwrap();
-    eventually("a waiter has met the new id", async || {
+    eventually("the record has the new epoch id", async || {
         server.command(&["GET", "lh:{k}"]).text().contains(&id[..12])
     })
     .await;

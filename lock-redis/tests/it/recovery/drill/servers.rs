@@ -101,7 +101,9 @@ impl Servers {
                 old.kill();
                 sentinels.detect_failures_quickly();
                 let port = next.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
-                until("all Sentinels name it", || sentinels.all_report_primary(&port));
+                until("all Sentinels report the new primary", || {
+                    sentinels.all_report_primary(&port)
+                });
             }
             Self::Address([old, next], address) => {
                 address.point_to(next);

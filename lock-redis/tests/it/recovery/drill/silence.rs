@@ -58,7 +58,7 @@ async fn try_acquire_recovers_soon_after_the_response_timeout() {
     let locker = Locker::new(config.connect().await.unwrap());
 
     relay.silence();
-    let trying = eventually("a try is answered", async || locker.try_acquire("k").await.is_ok());
+    let trying = eventually("a request succeeds", async || locker.try_acquire("k").await.is_ok());
     let ((), took) = timed(trying).await;
     assert!(took < SECOND * 3 / 2, "{took:?}");
 }
@@ -69,7 +69,7 @@ async fn write_pause_fails_no_operation_and_costs_three_connections() {
     let relay = Relay::to(&server);
     let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
-    eventually("it listens", async || relay.connections() == 2).await;
+    eventually("the client subscribes", async || relay.connections() == 2).await;
 
     server.command(&["CLIENT", "PAUSE", "7000", "WRITE"]);
     locker.lock("free").await.unwrap().finish().await.unwrap();
@@ -104,7 +104,7 @@ async fn silent_connection_is_replaced_despite_maxclients() {
     let relay = Relay::to(&server);
     let locker = connect_locker(relay.url()).await;
     let guard = locker.lock("kept").keep_alive().await.unwrap();
-    eventually("it listens", async || relay.subscriptions() > 0).await;
+    eventually("the client subscribes", async || relay.subscriptions() > 0).await;
 
     server.command(&["CONFIG", "SET", "maxclients", "2"]);
     relay.silence();
@@ -133,7 +133,7 @@ async fn connect_lazy_waits_for_a_new_server_but_not_a_slow_one() {
     );
     assert!(took < SECOND * 5 / 2, "{took:?}");
 
-    drop(on_slow.lock("k").wait(SECOND * 20).await.expect("connecting has gone on"));
+    drop(on_slow.lock("k").wait(SECOND * 20).await.expect("connecting must continue"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,7 +165,7 @@ async fn process_without_quarantine_leaves_a_replaced_hung_primary() {
 
     cluster.nodes[0].server.pause();
     runtime().sleep(SECOND * 7).await;
-    assert_eq!(replica.calls("hello"), 1, "the searches share one connection");
+    assert_eq!(replica.calls("hello"), 1, "the lookups share one connection");
     replica.command(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
 
     let pause = wait_out_quarantine(&backend).await;

@@ -167,7 +167,7 @@ async fn hold_while_loading(
     let guard = locker.lock("k").ttl(SECOND * 60).keep_alive().await.unwrap();
 
     restart_and_load(server, 45, options);
-    eventually("callers learn the reason", async || {
+    eventually("calls fail with LOADING", async || {
         locker.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
     })
     .await;

@@ -16,7 +16,7 @@ const FAULTS: [Fault; 7] = [
     ("a stall of 6 s", 30, |_, server| stall(server, 6)),
     ("a silent connection", 30, |relay, _| relay.silence()),
     ("a silent connection and a short lease", 5, |relay, _| relay.silence()),
-    ("answers of a second", 10, |relay, _| relay.delay(SECOND / 2)),
+    ("responses that take a second", 10, |relay, _| relay.delay(SECOND / 2)),
     ("broken connections", 5, |relay, _| relay.disconnect()),
     ("paused writes", 10, |_, server| drop(server.command(&["CLIENT", "PAUSE", "2500", "WRITE"]))),
 ];
@@ -47,7 +47,7 @@ fn measure_cost(variable: &str, (name, ttl, inject): Fault) -> Cost {
         .unwrap();
     let first_line = BufReader::new(holder.stdout.take().unwrap()).lines().next();
     assert_eq!(first_line.unwrap().unwrap(), "held");
-    until("it listens", || relay.subscriptions() > 0);
+    until("the client subscribes", || relay.subscriptions() > 0);
 
     let before = server.calls("hello");
     inject(&relay, &server);

@@ -26,7 +26,7 @@ async fn process_uploads_no_script_that_the_server_already_has() {
 
     let uploads = server.calls("eval");
     let misses = server.refusals("NOSCRIPT");
-    assert!(uploads <= misses, "{uploads} scripts were brought, and {misses} were lacked");
+    assert!(uploads <= misses, "{uploads} uploads for {misses} NOSCRIPT errors");
     assert!(sent[0] > 20_000 && sent.iter().any(|bytes| *bytes < 5_000), "{sent:?}");
 }
 
@@ -38,7 +38,7 @@ async fn a_process_keeps_its_connection_to_each_sentinel() {
 
     let before = sentinels.connections();
     runtime().sleep(SECOND * 10).await;
-    assert_eq!(sentinels.connections() - before, 1, "the one that counts them");
+    assert_eq!(sentinels.connections() - before, 1, "only the test's own connection is new");
 }
 
 /// Waits until a free key is granted, and returns how long that took.

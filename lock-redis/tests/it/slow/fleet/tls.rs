@@ -118,7 +118,7 @@ async fn fleet_reconnects_to_a_starved_server_with_few_handshakes() {
         println!("a stall of {seconds} s: a pause of {pause:?}, {handshakes} handshakes");
         // A knock's response can arrive just before the connection's, which causes one probe.
         assert!(pause < SECOND * 5 && handshakes <= size * 2);
-        assert!(named_connections(server) <= 20, "connections were given up");
+        assert!(named_connections(server) <= 20, "connections were replaced");
     }
 
     server.restart_empty();

@@ -54,7 +54,7 @@ impl Bus {
         set_on_all("cluster-node-timeout", "60000");
         for node in &cluster.nodes {
             let state = || node.server.command(&["CLUSTER", "INFO"]).text();
-            eventually("it serves", async || state().contains("cluster_state:ok")).await;
+            eventually("the node is ready", async || state().contains("cluster_state:ok")).await;
         }
         bus
     }
@@ -111,13 +111,13 @@ async fn a_holder_keeps_its_key_over_a_forced_failover() {
     assert_eq!(next.names(), [""; 0]);
 
     bus.cut.cancel();
-    eventually("the old primary is cut off", async || bus.links.load(SeqCst) == 0).await;
+    eventually("the old primary is partitioned", async || bus.links.load(SeqCst) == 0).await;
     next.command(&["CLUSTER", "FAILOVER", "FORCE"]);
     eventually("the replica has taken over", async || is_primary(next)).await;
 
     let newcomer = connect_locker(cluster.nodes[3].url()).await;
     let _after_the_quarantine = newcomer.lock(free).wait(SECOND * 20).await.unwrap();
-    assert!(newcomer.try_acquire(&held).await.unwrap().is_none(), "two hold the key");
+    assert!(newcomer.try_acquire(&held).await.unwrap().is_none(), "the key has two holders");
     assert!(next.names().contains(&format!("lh:{{{held}}}")), "the lease was not reclaimed");
     assert!(is_primary(old), "the old primary has learnt of the failover");
     guard.finish().await.expect("the holder has lost its lease");

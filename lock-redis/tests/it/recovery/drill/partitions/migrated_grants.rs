@@ -63,7 +63,7 @@ fn grant_confirmed_after_migration_follows_its_slot() {
 
     let request = lease("k", 60);
     let mut trying = near.try_acquire(&request);
-    until("the server has granted it, and the answer is unread", || {
+    until("the server has made the grant, and the call is still pending", || {
         assert!((&mut trying).now_or_never().is_none());
         block_on(near.inspect(request.key())).unwrap().is_locked()
     });
@@ -75,7 +75,7 @@ fn grant_confirmed_after_migration_follows_its_slot() {
     assert!(matches!(block_on(trying).unwrap(), TryAcquire::Granted(_)));
 
     let next = &cluster.nodes[TARGET].server;
-    until("the manifest at its next server names it", || {
+    until("the manifest on the target lists the lease", || {
         let manifests = next.names().into_iter().filter(|name| name.starts_with("lh:notes{"));
         let mut pieces = manifests.flat_map(|name| next.command(&["HVALS", &name]).list());
         pieces.any(|piece| piece.text().contains("lh:{k}"))

@@ -80,10 +80,10 @@ fn cluster_primary_partitioned_with_its_replica_grants_nothing() {
         let elapsed = running.runtime().now().since(started);
         assert!(!try_lock(&running, &key), "granted after {elapsed:?}");
         let new = block_on(config().connect());
-        assert!(!new.is_ok_and(|new| try_lock(&new, &key)), "a new one after {elapsed:?}");
+        assert!(!new.is_ok_and(|new| try_lock(&new, &key)), "new client, {elapsed:?}");
         block_on(sleep(&running, SECOND / 2));
     }
 
     others.iter().for_each(|server| server.resume());
-    until("locks go on", || try_lock(&running, &key));
+    until("locks resume", || try_lock(&running, &key));
 }
