@@ -63,7 +63,7 @@ async fn lease_survives_password_rotation_with_credentials_or_passfile() {
     );
 
     for backend in &backends {
-        wait_until("it is back", || async { backend.health().await.is_ok() }).await;
+        wait_until("the backend reconnects", || async { backend.health().await.is_ok() }).await;
         backend.extend(held.key(), held.id(), held.ttl()).await.unwrap().or_lost().unwrap();
     }
 

@@ -22,8 +22,8 @@ async fn drop_when_granted(request: impl Future, keys: &[&str], observer: &Locke
     let is_granted = || async { observer.is_locked(keys[0]).await.unwrap() };
     tokio::select! {
         biased;
-        () = wait_until("it is granted", is_granted) => {}
-        _ = request => panic!("the answer for {keys:?} has not been delayed"),
+        () = wait_until("the request is granted", is_granted) => {}
+        _ = request => panic!("the response for {keys:?} was not delayed"),
     }
 
     for key in keys {

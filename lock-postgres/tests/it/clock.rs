@@ -30,7 +30,7 @@ async fn waiter_accepts_offer_made_before_clock_stepped_back() {
 
         backend.release(held.key(), held.id()).await.unwrap();
         execute(&url, &shifted_clock(-60)).await;
-        let outcome = expect_in_time("its turn", waiting).await;
+        let outcome = expect_in_time("the waiter is granted the key", waiting).await;
         assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
     }
 }

@@ -181,7 +181,7 @@ async fn pair_is_cheap_and_old_snapshot_at_most_doubles_its_pages() {
     in_a_batch().await; // This call plans the statements.
     RUNTIME.sleep(Duration::from_millis(200)).await;
     let (after_sleep, _) = in_a_batch().await;
-    println!("and in a batch, after a rest: {after_sleep} pages");
+    println!("in a batch, after a sleep: {after_sleep} pages");
     assert!(after_sleep <= pages * 2);
 }
 
@@ -253,7 +253,7 @@ async fn calls_skip_dead_rows_despite_long_holder_and_old_snapshot() {
     old_snapshot.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
     measuring.batch_execute(&pairs(2_000, "acquire,release")).await.unwrap();
     let later = costs().await;
-    println!("pages of a pair and of a look: {before:?}, and after 2,000 pairs {later:?}");
+    println!("pages of a pair and of `inspect`: {before:?}, and after 2,000 pairs {later:?}");
     assert!(later[0] <= before[0] * 2 && later[1] <= before[1] * 2);
 
     // The first two sweeps of the next hour delete the released claims, and the third skips them.

@@ -96,7 +96,7 @@ async fn publication_causes_warning_and_remedy_fixes_subscriber() {
     subscriber.sql("ALTER SUBSCRIPTION s REFRESH PUBLICATION");
     publisher.sql("INSERT INTO orders VALUES (1)");
     let copied = "SELECT count(*) FROM orders, leasehold.claims, leasehold.meta";
-    wait_until("all is copied", || async { subscriber.sql(copied) == "2" }).await;
+    wait_until("all rows are replicated", || async { subscriber.sql(copied) == "2" }).await;
 
     subscriber.sql("DROP SUBSCRIPTION s");
     assert_locks_work(&subscriber.url()).await;

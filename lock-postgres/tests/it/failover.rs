@@ -33,7 +33,7 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
 
     let written = primary.sql("SELECT pg_current_wal_lsn()");
     let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
-    wait_until("the standby has them", || async { standby.sql(&replayed) == "t" }).await;
+    wait_until("the leases are replicated", || async { standby.sql(&replayed) == "t" }).await;
 
     // The standby misses this grant, and its clock is behind after the promotion.
     standby.kill();
@@ -44,7 +44,7 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
     standby.sql(&shifted_clock(-50));
     assert_eq!(standby.sql("SELECT count(*) FROM leasehold.claims WHERE key = 'lost'"), "0");
 
-    wait_until("it is found", || async { backend.health().await.is_ok() }).await;
+    wait_until("the new primary is found", || async { backend.health().await.is_ok() }).await;
     assert!(!backend.health().await.unwrap().quarantine.is_zero());
     let error = locker.try_acquire("lost").await.unwrap_err();
     assert_eq!(error.held().map(|held| held.reason), Some(ContentionReason::Quarantine), "{error}");

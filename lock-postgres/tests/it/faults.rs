@@ -184,7 +184,7 @@ async fn assert_stalled_commits_leave_no_sessions(server: &PostgresServer, url: 
     }
 
     let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-    wait_until("none is left", || async { query_i64(&watcher, stuck).await == 0 }).await;
+    wait_until("no session is stalled", || async { query_i64(&watcher, stuck).await == 0 }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,7 +248,7 @@ async fn sessions_do_not_pile_up_behind_long_stalled_commit() {
 
     tokio::spawn(async move { first.try_acquire(&request("a", LONG)).await });
     let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-    wait_until("it waits", || async { query_i64(&watcher, stuck).await == 1 }).await;
+    wait_until("the commit stalls", || async { query_i64(&watcher, stuck).await == 1 }).await;
 
     execute(&server.url(), &format!("SET synchronous_commit = local; {}", shifted_clock(60))).await;
     let error = second.try_acquire(&request("b", LONG)).await.unwrap_err();
@@ -278,7 +278,7 @@ async fn cancelled_wait_for_standby_has_unknown_effect() {
 
     for call in calls {
         let cancelling =
-            wait_until("it waits", || async { query_i64(&watcher, cancel).await == 1 });
+            wait_until("the commit stalls", || async { query_i64(&watcher, cancel).await == 1 });
         let error = tokio::join!(call, cancelling).0.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
         assert!(error.to_string().contains("no synchronous standby has confirmed"), "{error}");
@@ -293,7 +293,7 @@ async fn holder_loses_lease_when_server_clock_steps_past_expiry() {
     let guard = locker.lock("a").ttl(MINUTE).acquire().await.unwrap();
 
     execute(&url, &shifted_clock(120)).await;
-    expect_in_time("the holder is told", guard.lost()).await;
+    expect_in_time("the holder is notified", guard.lost()).await;
     assert!(matches!(backend.try_acquire(&request("a", LONG)).await, Ok(TryAcquire::Granted(_))));
 }
 

@@ -120,7 +120,7 @@ async fn max_idle_rolls_back_paused_holder() {
         INSERT INTO notes (token) VALUES (7)";
     old.batch_execute(paused).await.unwrap();
 
-    expect_in_time("the next passes", new.batch_execute("SELECT leasehold.fence('a', 8)"))
+    expect_in_time("the new holder passes", new.batch_execute("SELECT leasehold.fence('a', 8)"))
         .await
         .unwrap();
     old.batch_execute("COMMIT").await.unwrap_err();
@@ -247,7 +247,7 @@ async fn max_idle_rolls_back_holder_paused_while_receiving_result() {
     let large = "SELECT repeat('x', 10000) FROM generate_series(1, 20000)";
     let mut reading = Box::pin(old.batch_execute(large));
     assert!(futures::poll!(&mut reading).is_pending() && futures::poll!(&mut socket).is_pending());
-    expect_in_time("the next passes", new.batch_execute("SELECT leasehold.fence('a', 8)"))
+    expect_in_time("the new holder passes", new.batch_execute("SELECT leasehold.fence('a', 8)"))
         .await
         .unwrap();
 }

@@ -18,7 +18,7 @@ async fn keeps_connection_in_hang(configure: fn(PostgresConfig) -> PostgresConfi
     connect(server.url()).await;
     let locker = Locker::new(configure(PostgresConfig::new(server.url())).connect_lazy().unwrap());
     let _guard = locker.lock("kept").wait(LONG).await.unwrap();
-    wait_until("the installer has left", || async { main_sessions(&server).len() == 1 }).await;
+    wait_until("the installer disconnects", || async { main_sessions(&server).len() == 1 }).await;
     let sessions = main_sessions(&server);
 
     server.pause();

@@ -20,7 +20,7 @@ async fn idle_queue_slows_polling_except_for_first_waiter_and_readers() {
     for request in requests {
         waiters.push(tokio::spawn(async { request.wait(LONG * 2).await.unwrap().token() }));
         let waits = || async { leader.inspect("k").await.unwrap().waiters.len() == waiters.len() };
-        wait_until("it waits", waits).await;
+        wait_until("the waiter is queued", waits).await;
     }
 
     let calls_within = async |time| {
@@ -37,6 +37,6 @@ async fn idle_queue_slows_polling_except_for_first_waiter_and_readers() {
     assert!(second <= 8 && first.min(reader) > second * 2, "{first}, {second}, {reader}");
 
     drop(guard);
-    let tokens = expect_in_time("all are served", join_all(waiters)).await;
-    assert!(tokens.into_iter().map(Result::unwrap).is_sorted(), "a waiter has lost its place");
+    let tokens = expect_in_time("all waiters are served", join_all(waiters)).await;
+    assert!(tokens.into_iter().map(Result::unwrap).is_sorted(), "waiters were reordered");
 }

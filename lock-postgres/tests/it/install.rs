@@ -112,13 +112,12 @@ async fn connect_lazy_repeats_preflight_until_it_passes() {
     let watcher = session(&url).await;
     let connections = "SELECT count(*) FROM pg_stat_activity
         WHERE datname = current_database() AND application_name = 'leasehold'";
-    wait_until("one is left", || async { query_i64(&watcher, connections).await == 1 }).await;
+    wait_until("one connection is left", || async { query_i64(&watcher, connections).await == 1 })
+        .await;
 
     drop(backend);
-    wait_until("it ends with the backend", || async {
-        query_i64(&watcher, connections).await == 0
-    })
-    .await;
+    wait_until("the connection closes", || async { query_i64(&watcher, connections).await == 0 })
+        .await;
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ async fn keys_and_labels_may_contain_sql_and_json_syntax() {
         assert_eq!(listed[0].state.leases[0].holder.label(), Some(text));
 
         assert_eq!(locker.revoke(text).await.unwrap().leases, 1);
-        assert_eq!(expect_in_time("the holder is told", guard.lost()).await, Loss::Revoked);
+        assert_eq!(expect_in_time("the holder is notified", guard.lost()).await, Loss::Revoked);
     }
 
     let _guard = locker.acquire(&*greatest_key).await.unwrap();
@@ -54,7 +54,7 @@ async fn dead_waiter_delays_handoff_by_less_than_6_s() {
 
     drop(relay);
     // A poll that is still in flight would accept the offer, and hold the key for its TTL.
-    wait_until("its session has ended", || async {
+    wait_until("the dead waiter's session ends", || async {
         query_i64(&watcher, dying_sessions).await == 0
     })
     .await;
@@ -85,23 +85,29 @@ async fn listen_delivers_handoff_and_after_reconnect_revocation() {
         wait_for_waiters(&other, held.key(), 1).await;
         other.release(held.key(), held.id()).await.unwrap();
     };
-    let (outcome, ()) =
-        tokio::join!(expect_in_time("its turn", listening.acquire(&next, Timestamp::MAX)), release);
+    let (outcome, ()) = tokio::join!(
+        expect_in_time("the handoff", listening.acquire(&next, Timestamp::MAX)),
+        release
+    );
     assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
     drop(listening);
 
     let listeners =
         "FROM pg_stat_activity WHERE datname = current_database() AND query ^@ 'LISTEN'";
     let count = format!("SELECT count(*) {listeners} AND state = 'idle'");
-    wait_until("the first is gone", || async { query_i64(&watcher, &count).await == 0 }).await;
+    wait_until("the first listener disconnects", || async {
+        query_i64(&watcher, &count).await == 0
+    })
+    .await;
     let locker = Locker::new(lenient_config(&url).listen(&url).connect().await.unwrap());
     let guard = locker.lock("b").ttl(LONG * 2).acquire().await.unwrap();
 
     execute(&url, &format!("SELECT pg_terminate_backend(pid, 30000) {listeners}")).await;
-    wait_until("it listens again", || async { query_i64(&watcher, &count).await == 1 }).await;
+    wait_until("the listener reconnects", || async { query_i64(&watcher, &count).await == 1 })
+        .await;
 
     Locker::new(other).revoke("b").await.unwrap();
-    expect_in_time("the holder is told", guard.lost()).await;
+    expect_in_time("the holder is notified", guard.lost()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +133,7 @@ async fn polling_waiters_of_several_processes_are_served_fifo() {
     }
 
     backends[0].release(&key, held.id()).await.unwrap();
-    let turns = expect_in_time("all have their turn", join_all(waits)).await;
+    let turns = expect_in_time("all waiters are served", join_all(waits)).await;
     let (times, tokens): (Vec<_>, Vec<_>) = turns.into_iter().map(Result::unwrap).unzip();
     assert!(times.is_sorted() && tokens.is_sorted_by(|a, b| a < b) && first < tokens[0]);
 }

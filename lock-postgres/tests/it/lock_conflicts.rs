@@ -166,7 +166,8 @@ async fn call_holds_no_advisory_lock_while_waiting_for_table() {
         tokio::spawn(
             async move { while backend.try_acquire(&request("a", LONG)).await.is_err() {} },
         );
-    wait_until("it waits", || async { waiting_sessions(&watcher).await == 1 }).await;
+    wait_until("the call waits for the table", || async { waiting_sessions(&watcher).await == 1 })
+        .await;
     let advisory_locks = format!(
         "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid IN (SELECT pid {SESSIONS})"
     );
@@ -191,7 +192,8 @@ async fn connect_leaves_no_session_if_blocked_by_migration_or_table_lock() {
             "{error}"
         );
 
-        wait_until("none is left", || async { waiting_sessions(&watcher).await == 0 }).await;
+        wait_until("no session is waiting", || async { waiting_sessions(&watcher).await == 0 })
+            .await;
         blocker.batch_execute("COMMIT").await.unwrap();
     }
 

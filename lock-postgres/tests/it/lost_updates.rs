@@ -55,7 +55,7 @@ async fn increment(locks: &dyn LockBackend, url: &str, level: &str, fence: bool)
             let request = request("counter", TTL);
             let deadline = locks.runtime().now() + LONG;
             let Acquire::Granted(grant) = locks.acquire(&request, deadline).await.unwrap() else {
-                panic!("the key does not come free");
+                panic!("the wait for the key timed out");
             };
             let token = fence.then(|| i64::try_from(grant.token.get()).unwrap());
 
@@ -63,8 +63,10 @@ async fn increment(locks: &dyn LockBackend, url: &str, level: &str, fence: bool)
                 let n = run_transaction(&session, level, token, READ).await?;
                 if (index, round) == (0, 0) {
                     has_read.send_replace(true);
-                    wait_until("others go on", || async { query_i64(&session, READ).await > n })
-                        .await;
+                    wait_until("another worker writes", || async {
+                        query_i64(&session, READ).await > n
+                    })
+                    .await;
                 } else if (index + round).is_multiple_of(5) {
                     RUNTIME.sleep(TTL * 2).await;
                 }
@@ -94,7 +96,7 @@ async fn assert_only_fence_prevents_lost_updates(locks: &dyn LockBackend, url: &
     }
 
     let (commits, lost) = increment(locks, url, LEVELS[0], false).await;
-    assert!(lost > 0, "all of {commits} are there without the fence");
+    assert!(lost > 0, "none of {commits} updates was lost without the fence");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

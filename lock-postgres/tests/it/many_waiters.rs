@@ -83,7 +83,7 @@ async fn one_polling_waiter_keeps_two_hundred_queue_entries_alive() {
     assert_eq!(other.inspect(held.key()).await.unwrap().waiters.len(), 200);
 
     other.release(held.key(), held.id()).await.unwrap();
-    let guards = expect_in_time("all read", join_all(readers)).await;
+    let guards = expect_in_time("all readers are granted", join_all(readers)).await;
     assert!(guards.iter().all(|guard| matches!(guard, Ok(Ok(guard)) if guard.is_valid())));
 }
 

@@ -55,7 +55,7 @@ impl KeyModel {
             if age < 0 {
                 return Some("the age is negative");
             } else if is_new && (self.end.is_some() || in_quarantine || token <= self.token) {
-                return Some("it is granted too early, or with an old token");
+                return Some("the key is granted too early, or with an old token");
             }
             self.holder = Some(process);
             self.end = Some(now - age + TTL);

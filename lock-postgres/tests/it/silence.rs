@@ -58,7 +58,7 @@ async fn short_response_timeout_replaces_silent_connection_sooner() {
 
     relay.silence();
     let began = RUNTIME.now();
-    wait_until("it answers", || async { backend.health().await.is_ok() }).await;
+    wait_until("a call succeeds", || async { backend.health().await.is_ok() }).await;
     assert!(RUNTIME.now().since(began) < SECOND * 2);
 }
 
@@ -116,5 +116,5 @@ async fn listen_connection_is_replaced_if_silent_but_not_if_idle() {
     assert_eq!(relay.connections(), 1);
 
     relay.silence();
-    wait_until("it is replaced", || async { relay.connections() == 2 }).await;
+    wait_until("the listener reconnects", || async { relay.connections() == 2 }).await;
 }

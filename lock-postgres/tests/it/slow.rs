@@ -25,7 +25,7 @@ async fn leases_waits_and_connection_survive_3_s_responses() {
     let starting = async { drop(connect_locker(new.url()).await.lock("new").await.unwrap()) };
     join3(waiting, starting, RUNTIME.sleep(locker.config().ttl().get() + SECOND * 5)).await;
     assert!(guard.is_valid(), "{:?}", guard.loss());
-    assert!(old.connections() <= connections + 3, "only the first late answer is probed");
+    assert!(old.connections() <= connections + 3, "only the first late response is probed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,8 @@ use crate::{
 async fn set_and_wait(server: &PostgresServer, setting: &str, value: &str) {
     server.sql(&format!("ALTER SYSTEM SET {setting} = '{value}'"));
     server.sql("SELECT pg_reload_conf()");
-    wait_until("it is set", || async { server.sql(&format!("SHOW {setting}")) == value }).await;
+    wait_until("the setting applies", || async { server.sql(&format!("SHOW {setting}")) == value })
+        .await;
 }
 
 /// A primary whose commits wait until the standby has applied them.
@@ -29,7 +30,7 @@ async fn primary_and_standby() -> (PostgresServer, PostgresServer) {
     let standby = PostgresServer::standby_of(&primary);
     set_and_wait(&primary, "synchronous_standby_names", "*").await;
     let state = "SELECT sync_state FROM pg_stat_replication";
-    wait_until("it is synchronous", || async { primary.sql(state) == "sync" }).await;
+    wait_until("the standby is synchronous", || async { primary.sql(state) == "sync" }).await;
     (primary, standby)
 }
 
@@ -110,11 +111,14 @@ async fn stalled_lock_moves_to_promoted_standby_without_quarantine() {
 
     set_and_wait(&standby, "primary_conninfo", "").await;
     let standbys = "SELECT count(*) FROM pg_stat_replication";
-    wait_until("it is cut off", || async { primary.sql(standbys) == "0" }).await;
+    wait_until("the standby is disconnected", || async { primary.sql(standbys) == "0" }).await;
 
     set_and_wait(&primary, "log_statement", "all").await;
     let waiting = tokio::spawn(locker.lock("free").wait(SECOND * 15));
-    wait_until("a probe has asked", || async { primary.log().contains("strpos(query") }).await;
+    wait_until("a probe has queried the primary", || async {
+        primary.log().contains("strpos(query")
+    })
+    .await;
 
     standby.promote();
     assert!(waiting.await.unwrap().unwrap().token() > held.token());
@@ -131,7 +135,7 @@ async fn planned_switchover_to_asynchronous_standby_needs_no_quarantine() {
 
     primary.sql("UPDATE leasehold.meta SET failover_wait = '0'");
     let state = "SELECT state FROM pg_stat_replication";
-    wait_until("it streams", || async { primary.sql(state) == "streaming" }).await;
+    wait_until("the standby is streaming", || async { primary.sql(state) == "streaming" }).await;
     let before = expect_granted(&backend, &held).await.token;
 
     primary.run("pg_ctl", &["stop", "--pgdata=data", "--mode=fast"]);
