@@ -122,7 +122,7 @@ impl Chromium {
     /// Returns the next message, and records it if it is an event.
     fn wait_for_message(&mut self) -> Value {
         let timeout_message = format!(
-            "the browser says nothing: can {} be run?",
+            "the browser does not respond: can {} be run?",
             std::env::var(CHROMIUM_ENV).unwrap_or_else(|_| "chromium".to_owned())
         );
         let message = self.messages.recv_timeout(MESSAGE_TIMEOUT).expect(&timeout_message);

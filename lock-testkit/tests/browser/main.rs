@@ -94,7 +94,7 @@ fn in_a_browser_marks_per_frame_are_bounded_by_screen_size() {
         );
         let drawn = browser.eval_f64("drawn");
         let items = browser.eval_f64("items.length");
-        assert!(items > 2.0 * capacity, "{items} items with room for {capacity} can't show it");
+        assert!(items > 2.0 * capacity, "{items} items are too few to exceed {capacity}");
         assert!(drawn > 300.0 && drawn <= capacity, "{drawn} marks, room for {capacity}");
     });
 }
@@ -114,7 +114,7 @@ fn in_a_browser_wheel_drag_buttons_and_keys_zoom_and_pan() {
         let zoomed = view_width(browser);
         assert!(zoomed < full_width * 0.9, "the wheel zooms in: {full_width} to {zoomed}");
         let drift = (browser.eval_f64(&under_pointer) - position).abs();
-        assert!(drift < full_width / 1_000.0, "what is under the pointer moved by {drift}");
+        assert!(drift < full_width / 1_000.0, "the position under the pointer moved by {drift}");
 
         browser.pointer("mouseWheel", point, 120.0);
         assert!(view_width(browser) > zoomed, "the wheel zooms out");
@@ -172,7 +172,7 @@ fn in_a_browser_hover_and_keyboard_show_operation_details() {
         let tooltip = browser.eval_string("tip.innerText");
         assert!(tooltip.contains("#4 c3 try acquire"), "{tooltip}");
         let full_token = (pages::TOKEN + 2).to_string();
-        assert_eq!(tooltip.matches(&full_token).count(), 2, "the token is not whole: {tooltip}");
+        assert_eq!(tooltip.matches(&full_token).count(), 2, "the token is truncated: {tooltip}");
         assert!(tooltip.contains("1 of the 3 that contradict each other"), "{tooltip}");
 
         let bar = browser.eval_string("barTexts(bars[2])[0]");

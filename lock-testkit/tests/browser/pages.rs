@@ -90,7 +90,7 @@ pub(crate) fn busy_with_violation(operations: usize) -> (History, Vec<FaultBand>
             _ => {}
         }
     });
-    assert!(changed, "no answer to make wrong");
+    assert!(changed, "no timeout to turn into a grant");
 
     let end = history.operations().last().map_or(0, |op| op.invoked.at_ns);
     let faults = (0..5)

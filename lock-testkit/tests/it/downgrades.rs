@@ -47,7 +47,7 @@ fn is_allowed(calls: &[(u64, Call, Option<Outcome>)]) -> bool {
     let violations = broken(&history, &Options::default(), Bounds::default());
     assert!(
         !allowed || violations.is_empty(),
-        "the guarantees refuse what the model allows: {violations:?}"
+        "the invariants reject what the model allows: {violations:?}"
     );
     allowed
 }
@@ -85,7 +85,7 @@ fn downgraded_lease_admits_readers_but_not_writers() {
     let inspect = || Call::Inspect { key: "k".into() };
     assert!(allows_next(inspect(), state(READ, 97)));
     assert!(!allows_next(inspect(), state(Mode::Exclusive, 97)));
-    assert!(!allows_next(inspect(), state(READ, 100)), "its end moved");
+    assert!(!allows_next(inspect(), state(READ, 100)), "a downgrade must not change the expiry");
 }
 
 #[test]
@@ -96,7 +96,10 @@ fn downgrade_needs_a_live_write_or_read_lease() {
     let write = || first(Mode::Exclusive);
 
     assert!(is_allowed(&[write(), (100, downgrade("a"), downgraded.clone())]));
-    assert!(!is_allowed(&[write(), (101, downgrade("a"), downgraded.clone())]), "at its end");
+    assert!(
+        !is_allowed(&[write(), (101, downgrade("a"), downgraded.clone())]),
+        "the lease has expired"
+    );
     assert!(is_allowed(&[write(), (101, downgrade("a"), lost.clone())]));
 
     assert!(!is_allowed(&[write(), (2, downgrade("b"), downgraded.clone())]));
@@ -118,7 +121,10 @@ fn downgrade_with_unknown_outcome_may_apply_until_settled() {
 
     assert!(is_allowed(&[write.clone(), unknown.clone(), read(5)]));
     assert!(is_allowed(&[write.clone(), unknown.clone(), held(5)]));
-    assert!(!is_allowed(&[write.clone(), unknown, held(5), read(6)]), "it came too late");
+    assert!(
+        !is_allowed(&[write.clone(), unknown, held(5), read(6)]),
+        "applied after it was settled"
+    );
     assert!(!is_allowed(&[write, read(5)]));
 }
 

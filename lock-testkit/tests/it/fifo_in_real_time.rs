@@ -93,12 +93,15 @@ fn waiter_count_proves_queue_entry_only_if_unambiguous() {
     let verdict = |count, third| {
         let history = second_is_served_first(count, third).finish();
         let options = criteria().options;
-        assert!(check(&history, &options).verdict.is_ok(), "without the reading nobody knows");
+        assert!(
+            check(&history, &options).verdict.is_ok(),
+            "the order is unknown without the count"
+        );
         check(&history.with_seen_waiters(), &options).verdict
     };
 
     assert!(verdict(1, false).is_violation());
     assert!(verdict(0, false).is_ok(), "not in the queue yet");
-    assert!(verdict(1, true).is_ok(), "it may have been the third");
+    assert!(verdict(1, true).is_ok(), "the count may refer to the third waiter");
     assert!(verdict(2, true).is_violation());
 }

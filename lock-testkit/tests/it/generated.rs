@@ -94,7 +94,7 @@ fn program_round_trips_through_text_and_json() {
             let program = generate(profile, seed);
             let text = program.to_string();
             assert_eq!(text.parse::<Program>().unwrap(), program, "{text}");
-            assert!(!text.contains('\''), "a shell takes it in single quotes: {text}");
+            assert!(!text.contains('\''), "must be safe in single shell quotes: {text}");
 
             let json = serde_json::to_string(&program).unwrap();
             assert_eq!(serde_json::from_str::<Program>(&json).unwrap(), program);
@@ -133,7 +133,7 @@ fn unreproducible_failure_is_still_reported() {
         if first { run } else { CheckedRun { finding: None, ..run } }
     };
 
-    let failure = hunt(&seeds, fail_once).failure.expect("it failed once");
+    let failure = hunt(&seeds, fail_once).failure.expect("one run failed");
     assert!(!failure.repeats && failure.program == failure.first);
     assert!(!failure.history.is_empty() && failure.to_string().contains("did not fail again"));
 }
@@ -174,7 +174,7 @@ fn regression_programs_pass() {
 
     for line in lines {
         let program: Program = line.parse().unwrap();
-        assert_eq!(program.to_string(), line, "the text is in its usual form");
+        assert_eq!(program.to_string(), line, "the text must be canonical");
         assert_eq!(on_virtual_time(&program, memory).finding, None, "memory: {line}");
         assert_eq!(on_virtual_time(&program, BrokenBackend::correct).finding, None, "{line}");
     }

@@ -18,7 +18,7 @@ fn every_test_that_the_guarantees_cite_exists() {
     let known = known_tests();
     for (guarantee, names) in cited_tests(&read(GUARANTEE_TESTS)) {
         for name in names {
-            assert!(known.contains(&name), "{guarantee} cites `{name}`, which is no test");
+            assert!(known.contains(&name), "{guarantee} cites `{name}`, which is not a test");
         }
     }
 }
@@ -35,7 +35,7 @@ fn every_test_that_the_protocol_cites_exists() {
             Some(prefix) => known.iter().any(|known| known.starts_with(prefix)),
             None => known.contains(name),
         };
-        assert!(found, "the protocol cites `{name}`, which is no test");
+        assert!(found, "the protocol cites `{name}`, which is not a test");
     }
 }
 

@@ -29,7 +29,7 @@ fn every_relative_link_resolves() {
             }
         }
     }
-    assert!(broken.is_empty(), "these lead nowhere:\n{}", broken.join("\n"));
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
 /// A registry shows the README without the rest of the repository.

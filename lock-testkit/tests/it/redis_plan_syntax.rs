@@ -41,7 +41,7 @@ pub(crate) const LINES: [&str; 28] = [
 /// Expects `sim` to panic instead of running, and returns the message.
 pub(crate) fn expect_rejection(sim: &Sim) -> String {
     let run = std::panic::AssertUnwindSafe(|| sim.run(async |_| {}).replay);
-    *std::panic::catch_unwind(run).expect_err("the run is refused").downcast().unwrap()
+    *std::panic::catch_unwind(run).expect_err("the run is rejected").downcast().unwrap()
 }
 
 #[test]

@@ -79,7 +79,10 @@ fn late_grants_are_allowed_only_with_slack() {
                 op.call = Call::TryAcquire(request.clone());
             }
         });
-        assert!(verdict(&without_waits, 201).is_violation(), "{name}: only who waits hears late");
+        assert!(
+            verdict(&without_waits, 201).is_violation(),
+            "{name}: only a waiter's grant can be late"
+        );
     }
 }
 

@@ -36,14 +36,14 @@ fn panic_message<F: Future<Output = ()>>(body: impl Fn() -> F) -> Option<String>
         result.err().map(|panic| panic.downcast_ref::<String>().cloned().unwrap_or_default())
     });
 
-    assert_eq!(messages[0], messages[1], "on one thread, and on four");
+    assert_eq!(messages[0], messages[1], "the two executors disagree");
     let [message, _] = messages;
     message
 }
 
 #[track_caller]
 fn assert_fails_with(message: Option<String>, expected: &str) {
-    let Some(message) = message else { panic!("the test passes") };
+    let Some(message) = message else { panic!("the test passed unexpectedly") };
     assert!(message.contains(expected), "{message}");
 }
 

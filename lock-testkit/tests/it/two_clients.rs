@@ -154,7 +154,7 @@ async fn server_check_finds_bug_and_shrinks_program() {
         let clients = [(); 2].map(|()| Client::of(&server, Some(bug)));
         let check = ServerCheck::new(&clients).await.unwrap();
 
-        let failure = check.search(0..200).await.expect_err("it is found");
+        let failure = check.search(0..200).await.expect_err("the bug is found");
         assert!(failure.program.steps().count() <= 4, "{failure}");
         assert!(failure.to_string().ends_with(&failure.program.to_string()), "{failure}");
         assert!(check.run(&failure.program).await.finding.is_some(), "{failure}");

@@ -57,7 +57,7 @@ fn run(plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), u32> {
 #[test]
 fn in_flight_write_is_applied_after_lease_loss() {
     let failure = Harness::new(Numbers).kinds(Kinds::Survivable).hunt(0, 1_000).failure;
-    let failure = failure.expect("no lock can take a write back");
+    let failure = failure.expect("a lock can't cancel a write in flight");
     assert!(failure.sentence().starts_with("given out twice"), "{failure}");
     assert!(failure.case.plan.to_string().contains("delay request of write"), "{failure}");
 }

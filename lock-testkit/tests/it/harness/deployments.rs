@@ -83,7 +83,7 @@ fn finds_job_that_relies_on_aligned_timers() {
     };
     let harness = harness_with_startup(|service| drop(tokio::spawn(periodic_job(service))), wait);
 
-    let failure = harness.operations(1).unfenced().hunt(0, 16).failure.expect("it is found");
+    let failure = harness.operations(1).unfenced().hunt(0, 16).failure.expect("the bug is found");
     assert!(failure.sentence().starts_with("twice"), "{failure}");
     assert!(failure.case.plan.to_string().contains("start client "), "{failure}");
 }

@@ -49,7 +49,7 @@ fn expect_double_sale(
             .map_or(Ok(()), |sale| on_duplicate(sale.0))
     });
 
-    let failure = *Harness::new(scenario).faults(0).hunt(0, 50).failure.expect("it is found");
+    let failure = *Harness::new(scenario).faults(0).hunt(0, 50).failure.expect("the bug is found");
     assert!(failure.to_string().contains("` without a lease"), "{failure}");
     failure
 }

@@ -95,7 +95,7 @@ fn an_access_after_long_work_needs_a_fence() {
     // One hunt each, since long runs are slow to shrink.
     for (before, under) in [(Duration::ZERO, TTL * 4), (TTL * 4, Duration::ZERO)] {
         let failure =
-            build_harness(false, before, under).hunt(0, 200).failure.expect("it is found");
+            build_harness(false, before, under).hunt(0, 200).failure.expect("the bug is found");
         assert!(failure.sentence().starts_with("twice"), "{failure}");
     }
 

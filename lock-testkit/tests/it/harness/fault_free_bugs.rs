@@ -47,7 +47,7 @@ where
 
 #[track_caller]
 fn expect_report(harness: &Harness<LogScenario>) -> String {
-    harness.hunt(0, 200).failure.expect("the mistake is found").to_string()
+    harness.hunt(0, 200).failure.expect("the bug is found").to_string()
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn cycle_of_long_waits_is_a_deadlock() {
         Some(())
     }));
 
-    let failure = harness.faults(0).hunt(0, 50).failure.expect("it is found");
+    let failure = harness.faults(0).hunt(0, 50).failure.expect("the deadlock is found");
     let Some(Finding::Deadlock { cycle, .. }) = failure.ran.run.finding() else {
         panic!("{failure}")
     };

@@ -98,7 +98,7 @@ where
 pub(super) fn expect_report(harness: &LogHarness) -> String {
     let hunts = crate::searches::seeds(1).map(|hunt| harness.hunt(hunt * 1_000_000, 200));
     let reports = hunts.map(|result| {
-        let report = result.failure.expect("the mistake is found").to_string();
+        let report = result.failure.expect("the bug is found").to_string();
         let (summary, _) = report.split_once("what happened:").unwrap();
         println!("found with seed {} of 200: {summary}", result.plans);
         report

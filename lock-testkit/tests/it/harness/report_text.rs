@@ -90,7 +90,7 @@ fn report_describes_missing_wrong_and_reacquired_locks() {
 #[test]
 fn report_and_html_show_late_access_with_server_leases() {
     let hunt = harness(Inventory { fenced: false }).kinds(Kinds::Survivable).hunt(0, 1_000);
-    let failure = hunt.failure.expect("broken");
+    let failure = hunt.failure.expect("the bug is found");
 
     let text = failure.to_string();
     for part in [
@@ -121,6 +121,6 @@ fn report_gives_advice_for_subject_without_shows() {
         .without_cancellations()
         .hunt(0, 1_000)
         .failure
-        .expect("broken");
+        .expect("the bug is found");
     assert!(failure.to_string().contains("or use an idempotency key"), "{failure}");
 }

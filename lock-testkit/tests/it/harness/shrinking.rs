@@ -16,7 +16,7 @@ use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Dep
 type FailureOf<S> = Failure<<S as Subject>::Op, <S as Subject>::Out>;
 
 fn expect_failure<S: Subject>(harness: &Harness<S>) -> FailureOf<S> {
-    *harness.hunt(0, 5_000).failure.expect("broken")
+    *harness.hunt(0, 5_000).failure.expect("the bug is found")
 }
 
 /// Every case that is one fault or one operation smaller.
@@ -45,7 +45,7 @@ fn assert_minimal<S: Subject>(subject: S) {
 
     let failed_check = check(&failure.case);
     assert!(failed_check.is_some(), "the smallest case fails again");
-    assert_eq!(check(&failure.first), failed_check, "so does the first");
+    assert_eq!(check(&failure.first), failed_check, "the original case fails the same check");
 
     for smaller in smaller_cases(&failure.case) {
         for choices in [Some(Choices::default()), failure.case.choices.clone(), None] {
@@ -84,7 +84,7 @@ impl Subject for AlwaysFails {
     }
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        let first = end.calls.first().expect("somebody asks");
+        let first = end.calls.first().expect("at least one request");
         Err(format!("sold for nothing: to client {}", first.client))
     }
 }

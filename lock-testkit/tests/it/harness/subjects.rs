@@ -88,7 +88,7 @@ impl Subject for Counting {
 }
 
 fn expect_finding(subject: Counting) -> Finding {
-    let failure = Harness::new(subject).hunt(0, 100).failure.expect("something is wrong");
+    let failure = Harness::new(subject).hunt(0, 100).failure.expect("the hunt finds a failure");
     failure.ran.run.finding().unwrap().clone()
 }
 

@@ -137,7 +137,7 @@ fn data_loss_causes_double_grant_only_without_quarantine() {
     let sim = Sim::new(0).clients(3);
 
     let failure = hunt_double_grant(&sim.clone().quarantine(Duration::ZERO)).failure;
-    let failure = failure.expect("two hold the key after a loss");
+    let failure = failure.expect("data loss leads to two holders");
     assert_eq!(failure.finding, Finding::Failed("two holders at once".to_owned()), "{failure}");
 
     let [fault] = &failure.run.replay.plan.faults[..] else { panic!("{failure}") };

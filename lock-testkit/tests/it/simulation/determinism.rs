@@ -65,5 +65,8 @@ fn runs_are_identical_across_processes() {
 
     let stdout = String::from_utf8(output.stdout).unwrap();
     let expected = format!("digest={:016x}", digest());
-    assert!(stdout.contains(&expected), "{expected}, but the other process said: {stdout}");
+    assert!(
+        stdout.contains(&expected),
+        "expected {expected}, but the subprocess printed: {stdout}"
+    );
 }

@@ -53,7 +53,7 @@ fn locker_passes_every_facade_plan() {
 #[test]
 fn validity_by_timer_shrinks_to_one_fault_and_replays() {
     let result = hunt_facade_bug(FacadeBug::ValidityByTimer, &FACADE_PLANS);
-    let failure = result.failure.expect("one of a thousand plans finds it");
+    let failure = result.failure.expect("the bug is found within 1,000 plans");
     assert_eq!(failure.run.replay.plan.faults.len(), 1, "{failure}");
 
     let replay = Attempt {

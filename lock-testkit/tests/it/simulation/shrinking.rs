@@ -82,7 +82,7 @@ fn token_counter_reset_is_found_by_one_data_loss() {
     let sim = Sim::new(0).clients(3).backend(BrokenBackend::correct);
 
     let result = hunt_plans(&HUNT, |attempt| sim.clone().attempt(attempt).run(work));
-    let failure = result.failure.expect("it counts from 1 again");
+    let failure = result.failure.expect("the tokens restart at 1");
     let plan = &failure.run.replay.plan;
     assert!(matches!(plan.faults[..], [Fault { action: Action::Restart { data: false, .. }, .. }]));
     assert!(failure.finding.to_string().contains("token 1 is not greater than 1"), "{failure}");

@@ -28,7 +28,7 @@ where
             let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
             let request = AcquireRequest::new(key(), node.runtime().lease_id(), ttl);
             let granted = node.backend().try_acquire(&request).await.unwrap();
-            let TryAcquire::Granted(grant) = granted else { panic!("nobody else is there") };
+            let TryAcquire::Granted(grant) = granted else { panic!("the key is not free") };
 
             *valid_until.lock().unwrap() = Some(node.runtime().now() + ms(900));
             let claimed = Arc::clone(&valid_until);

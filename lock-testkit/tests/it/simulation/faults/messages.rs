@@ -133,7 +133,7 @@ fn granted_duplicate_of_rejected_try_acquire_is_not_an_orphan() {
     });
 
     let attempts = run.server.operations().iter().filter(|op| op.call.name() == "try_acquire");
-    assert_eq!(attempts.count(), 2, "the copy came");
+    assert_eq!(attempts.count(), 2, "the duplicate arrived");
     assert_eq!(run.findings, []);
 }
 
