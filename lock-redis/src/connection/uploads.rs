@@ -53,6 +53,6 @@ mod tests {
         assert_eq!(retries.map(|call| call.brings_text), [true, false, false]);
 
         uploads.record_refusal(retries[2]);
-        assert!(uploads.next_call().brings_text, "the server has forgotten it again");
+        assert!(uploads.next_call().brings_text, "a later NOSCRIPT needs another upload");
     }
 }

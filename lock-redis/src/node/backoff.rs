@@ -142,7 +142,7 @@ mod tests {
         ] {
             let (runtime, clock) = Runtime::manual(1);
             let backoff = ReconnectBackoff::default();
-            assert!(backoff.wait(&runtime).now_or_never().is_some(), "the first comes at once");
+            assert!(backoff.wait(&runtime).now_or_never().is_some(), "no initial delay");
 
             let mut delays = Vec::new();
             for _ in 0..9 {
@@ -161,7 +161,7 @@ mod tests {
             backoff.note_attempt(&runtime, outcome);
             assert!(
                 backoff.0.lock().next.since(runtime.now()) <= first,
-                "a calm time ends the series"
+                "a quiet period resets the backoff"
             );
         }
     }

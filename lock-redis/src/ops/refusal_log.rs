@@ -174,7 +174,7 @@ mod tests {
             log.refused(&key, &out_of_memory);
             clock.advance(QUIET_PERIOD / 2).await;
             log.granted();
-            assert_eq!(known(), 1, "said once, and not over yet");
+            assert_eq!(known(), 1, "logged once, and not resolved yet");
         }
 
         // A grant of another key does not end this rejection.
@@ -182,6 +182,6 @@ mod tests {
         clock.advance(QUIET_PERIOD).await;
         log.granted();
         assert_eq!(known(), 1);
-        assert!(!log.lasting.load(Ordering::Relaxed), "grants cost nothing again");
+        assert!(!log.lasting.load(Ordering::Relaxed), "grants skip the mutex again");
     }
 }

@@ -376,7 +376,7 @@ mod tests {
         let detector = FailureDetector::new(DEFAULT);
         let knock = |_| detector.await_knock(runtime.clock(), pending());
 
-        assert_eq!(wait(&detector, NEVER, knock).await.1, 40, "as long as it is connecting");
+        assert_eq!(wait(&detector, NEVER, knock).await.1, 40, "4 s during connection setup");
 
         // A late response marks the server as slow.
         detector.note_established();

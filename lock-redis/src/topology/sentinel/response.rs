@@ -206,11 +206,7 @@ mod tests {
     fn peer_contact_needs_both_a_hello_and_a_pong() {
         assert_eq!(contact_age(1_500, 300, 0), Some(1_500));
         assert_eq!(contact_age(200, 1_050, 20), Some(1_050));
-        assert_eq!(
-            contact_age(254, 13_745, 12_700),
-            Some(13_745),
-            "the hello has lain in a socket"
-        );
-        assert_eq!(contact_age(400, 401, 400), None, "it is known only from the file");
+        assert_eq!(contact_age(254, 13_745, 12_700), Some(13_745), "the hello was read late");
+        assert_eq!(contact_age(400, 401, 400), None, "the peer has never responded");
     }
 }

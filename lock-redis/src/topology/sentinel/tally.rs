@@ -182,7 +182,7 @@ mod tests {
     fn half_of_the_sentinels_confirm_a_primary() {
         assert_eq!(age(1, &[("a", 2, hellos(&[9]))]), Some(0));
         assert_eq!(age(1, &[("a", 6, hellos(&[1, 2, 9, 9, 9]))]), Some(2));
-        assert_eq!(age(2, &[("a", 2, hellos(&[9]))]), None, "half of the url are not");
+        assert_eq!(age(2, &[("a", 2, hellos(&[9]))]), None, "half of the URL is not enough");
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
     fn ckquorum_confirms_a_primary_if_listing_peers_is_denied() {
         assert_eq!(age(1, &[("a", 3, Peers::Reached(true))]), Some(0));
         assert_eq!(age(1, &[("a", 3, Peers::Reached(false))]), None);
-        assert_eq!(age(3, &[("a", 1, Peers::Reached(true))]), None, "it was reset");
+        assert_eq!(age(3, &[("a", 1, Peers::Reached(true))]), None, "the Sentinel was reset");
     }
 
     #[test]
