@@ -3,7 +3,8 @@
 use std::{
     env,
     ffi::OsStr,
-    fs, io,
+    fs,
+    io::{self, Write as _},
     os::unix::{
         fs::{MetadataExt as _, PermissionsExt as _, chown},
         process::CommandExt as _,
@@ -22,7 +23,7 @@ const PID_FILE: &str = "pid";
 /// The user and group for PostgreSQL and PgBouncer, which refuse to run as root.
 const NOBODY: u32 = 65_534;
 
-/// Waits for the end of its input, which also comes if this process is killed or has the folder in
+/// Waits for a line, or for the end of its input if this process is killed or has the folder in
 /// a `static`. Then it runs `$2` to stop the server, and removes the folder `$1`.
 const CLEAN_UP: &str = r#"
 trap '' INT TERM HUP
@@ -147,7 +148,8 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // `wait` closes the shell's input, which starts the cleanup.
+        // Closing the pipe is not enough if a forked child has inherited it.
+        let _shell_is_gone = self.clean_up.stdin.as_mut().map(|input| input.write_all(b"\n"));
         let _status = self.clean_up.wait();
     }
 }
