@@ -18,7 +18,7 @@ use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use common::{BoxError, Environment, ensure, simulate_work};
 use leasehold::{
-    Lease, Locker,
+    Locker,
     fenced::{Fence, FencedAccess, FencedStore},
 };
 use tokio::task::JoinSet;
@@ -46,17 +46,16 @@ async fn write(store: &dyn FencedStore, fence: Fence, stock: u32) -> leasehold::
 /// Returns whether an item was sold. After an error, the sale may still have been made.
 async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, BoxError> {
     let request = locker.lock(format!("stock:{ITEM}")).wait(Duration::from_secs(30));
-    let purchase = async |lease: Lease| {
-        let stock = read(&*store, lease.fence()).await?;
-        if stock == 0 {
-            return Ok(false);
-        }
+    // `with` would cancel a write in flight, although the fence already decides whether it counts.
+    let guard = request.keep_alive().await?;
+    let stock = read(&*store, guard.fence()).await?;
+    if stock == 0 {
+        return Ok(false);
+    }
 
-        simulate_work(&locker, 1).await;
-        write(&*store, lease.fence(), stock - 1).await?;
-        Ok(true)
-    };
-    request.keep_alive().with(purchase).await?
+    simulate_work(&locker, 1).await;
+    write(&*store, guard.fence(), stock - 1).await?;
+    Ok(true)
 }
 
 async fn recipe(env: &Environment) -> Result<String, BoxError> {

@@ -57,7 +57,7 @@ impl<S: Subject> Harness<S> {
     /// If the service renews leases, up to a quarter of the seeds add a plan that hands leadership
     /// back to an earlier leader. It needs one [fault](Self::faults) per client.
     ///
-    /// If the service makes accesses that can fail, such as
+    /// If a run without faults makes [targeted](Self::points) accesses that can fail, such as
     /// [`try_access`](super::SimStore::try_access), every second seed adds a plan that loses the
     /// response to one of them. This finds retries that write twice.
     pub fn hunt(&self, first: u64, seeds: u64) -> SearchResult<S::Op, S::Out> {
