@@ -72,6 +72,8 @@ struct State {
     is_server_slow: bool,
     /// The first and the last reaction in the current series. A gap or a dial ends a series.
     reactions: Option<(Timestamp, Timestamp)>,
+    /// When the last delayed dial will have connected, if its server is prompt.
+    protected_until: Option<Timestamp>,
 }
 
 impl<'a> Redial<'a> {
@@ -93,7 +95,7 @@ impl<'a> Redial<'a> {
     }
 
     pub(super) async fn run(self) -> Result<Dialed> {
-        let mut dials = FuturesUnordered::from_iter([self.dial()]);
+        let mut dials = FuturesUnordered::from_iter([self.first_dial().boxed()]);
         let mut knocks = 0;
         loop {
             let next = timeout(self.dialer.runtime.clock(), self.knock_delay(knocks), dials.next());
@@ -121,6 +123,17 @@ impl<'a> Redial<'a> {
     /// The first promise depends on the connection for commands, and not on a subscription.
     const fn is_urgent(&self) -> bool {
         self.messages.is_none()
+    }
+
+    /// Postpones a failure that would cancel a dial which has already waited for [`CATCH_UP_TIME`].
+    /// A successor's quarantine leaves no time for both delays.
+    async fn first_dial(&self) -> Result<Dialed> {
+        let dialed = self.dial().await;
+        let protected_until = self.state.lock().protected_until;
+        if let (Err(_), Some(until)) = (&dialed, protected_until) {
+            self.dialer.real_time.sleep_until(until).await;
+        }
+        dialed
     }
 
     /// Dials without waiting for a knock.
@@ -224,10 +237,14 @@ impl<'a> Redial<'a> {
             return false;
         }
 
+        let promise_may_apply = self.is_urgent() && is_prompt && !is_late;
+        if promise_may_apply {
+            self.state.lock().protected_until = Some(runtime.now() + CATCH_UP_TIME + PROBE_DELAY);
+        }
+
         // The knock may have reached the end of a backlog. Redis 7.0 continues the handshakes only
         // once no new connection is waiting, so a dial at this moment would starve them.
         runtime.sleep(CATCH_UP_TIME).await;
-        let promise_may_apply = self.is_urgent() && is_prompt && !is_late;
         promise_may_apply || self.state.lock().progress == progress
     }
 
