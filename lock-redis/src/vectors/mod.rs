@@ -18,10 +18,10 @@ use crate::{
     reply::AcquireReply,
 };
 
+mod batching;
 mod clock_steps;
-mod in_groups;
+mod fast_paths;
 mod offers;
-mod two_ways;
 
 /// Where the vectors' time begins, in µs.
 const BEGAN: u64 = 1_000_000_000;

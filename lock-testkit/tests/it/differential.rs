@@ -23,21 +23,21 @@ fn assert_checkers_agree(quarter: usize) {
 }
 
 #[test]
-fn checkers_agree_on_first_quarter() {
+fn checkers_agree_on_first_quarter_of_random_histories() {
     assert_checkers_agree(0);
 }
 
 #[test]
-fn checkers_agree_on_second_quarter() {
+fn checkers_agree_on_second_quarter_of_random_histories() {
     assert_checkers_agree(1);
 }
 
 #[test]
-fn checkers_agree_on_third_quarter() {
+fn checkers_agree_on_third_quarter_of_random_histories() {
     assert_checkers_agree(2);
 }
 
 #[test]
-fn checkers_agree_on_last_quarter() {
+fn checkers_agree_on_last_quarter_of_random_histories() {
     assert_checkers_agree(3);
 }

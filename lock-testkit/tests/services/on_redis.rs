@@ -98,7 +98,7 @@ fn requests_start_after_the_initial_quarantine() {
 }
 
 #[test]
-fn gap_quotes_the_lock_error() {
+fn coverage_gap_quotes_the_lock_error() {
     let gaps = Harness::new(permits()).faults(0).on_redis(SimRedis::quorum()).hunt(0, 1).gaps;
     assert!(
         gaps[0].contains("the error `unsupported`: ") && !gaps[0].contains("`Node`"),
