@@ -11,7 +11,6 @@ mod link;
 mod outage;
 mod pool;
 mod probe;
-mod redial;
 mod resolver;
 mod send_queue;
 mod server;

@@ -26,7 +26,7 @@ use leasehold::{
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::mpsc;
 
-use super::connector::{Connector, Dialed};
+use super::{Connector, Dialed};
 use crate::{
     connection::{Dialer, KnockSupport},
     timing::PROMPT_ROUND_TRIP,

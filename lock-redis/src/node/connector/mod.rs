@@ -1,5 +1,7 @@
 //! Connects to one server at its current address.
 
+mod redial;
+
 use std::{
     fmt,
     sync::{Arc, atomic::Ordering},
@@ -14,13 +16,9 @@ use leasehold::{
 use redis::{ConnectionAddr, Msg};
 use tokio::sync::{mpsc, oneshot};
 
+use self::redial::{OnTimeout, Redial};
 use super::{
-    admission::Admission,
-    link::Link,
-    redial::{OnTimeout, Redial},
-    resolver::Resolver,
-    send_queue::SendQueue,
-    state::ServerState,
+    admission::Admission, link::Link, resolver::Resolver, send_queue::SendQueue, state::ServerState,
 };
 use crate::{
     config::{RedisConfig, ScriptPath, Stores},
