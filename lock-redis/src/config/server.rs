@@ -79,6 +79,8 @@ impl RedisConfig {
     ///
     /// Any certificates in `info` are used for the connections. The `redis` crate does not expose
     /// them, so calling either `root_certificate` or `client_certificate` replaces all of them.
+    /// Otherwise that crate makes the connections, so a program that enables both rustls providers
+    /// must install one.
     pub fn from_connection_info(info: ConnectionInfo) -> Self {
         Self::of(ServerSource::Info(leasehold::__internal::Opaque::new(info)))
     }

@@ -317,6 +317,12 @@ async fn error_for_a_plaintext_port_suggests_the_redis_scheme() {
 async fn from_connection_info_delegates_tls_unless_certificates_are_set() {
     use redis::{ConnectionAddr, IntoConnectionInfo as _};
 
+    if crate::support::isolation::passed_in_subprocess() {
+        return;
+    }
+    // The `redis` crate can't choose between the two providers that the tests enable.
+    rustls::crypto::aws_lc_rs::default_provider().install_default().unwrap();
+
     let secured = secured();
     let host = "localhost".to_owned();
     let port = secured.port;

@@ -5,7 +5,10 @@ use std::process::Command;
 use leasehold::Guard;
 
 use super::*;
-use crate::support::secured::{Authority, Identity, Secured};
+use crate::support::{
+    isolation::passed_in_subprocess,
+    secured::{Authority, Identity, Secured},
+};
 
 /// Processes that each keep one lease. They share one thread, and 300 of them use half a core.
 struct Fleet {
@@ -60,38 +63,25 @@ fn named_connections(server: &RedisServer) -> u64 {
     server.calls("client|setname") + server.calls("client")
 }
 
-/// Reruns the current test in a new process, whose provider has rustls's own order of key
-/// exchanges. Returns whether this is that process. An installed provider would affect other tests.
-#[expect(clippy::print_stdout, reason = "it forwards the test's figures")]
-fn in_subprocess_with_provider() -> bool {
+/// Installs a provider with rustls's own order of key exchanges.
+fn install_provider() {
     #[allow(deprecated, reason = "programs still install `ring`")]
     let provider = match std::env::var("LEASEHOLD_FLEET_PROVIDER").as_deref() {
-        Ok("ring") => rustls::crypto::ring::default_provider(),
+        Ok("ring") | Err(_) => rustls::crypto::ring::default_provider(),
         Ok("aws-lc-rs") => rustls::crypto::aws_lc_rs::default_provider(),
         Ok(other) => panic!("LEASEHOLD_FLEET_PROVIDER must be `ring` or `aws-lc-rs`: {other}"),
-        Err(_) => {
-            let output = Command::new(std::env::current_exe().unwrap())
-                .args([std::thread::current().name().unwrap(), "--exact", "--nocapture"])
-                .env("LEASEHOLD_FLEET_PROVIDER", "ring")
-                .output()
-                .unwrap();
-            let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            println!("{output}");
-            assert!(output.contains("1 passed"));
-            return false;
-        }
     };
     provider.install_default().unwrap();
-    true
 }
 
 /// The server has half a core, and the key exchange is P-384. `LEASEHOLD_FLEET` sets another number
 /// of processes, and `LEASEHOLD_FLEET_PROVIDER=aws-lc-rs` another provider than `ring`.
 #[tokio::test(flavor = "multi_thread")]
 async fn fleet_reconnects_to_a_starved_server_with_few_handshakes() {
-    if !in_subprocess_with_provider() {
+    if passed_in_subprocess() {
         return;
     }
+    install_provider();
 
     let size = std::env::var("LEASEHOLD_FLEET").map_or(150, |size| size.parse().unwrap());
     let identity = rsa_identity();
