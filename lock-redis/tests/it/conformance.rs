@@ -5,23 +5,23 @@ use std::sync::LazyLock;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::suite::{Case, Erased, Fixture, Running};
 
-use crate::support::{RedisServer, defaults, shared::SharedServer, without_recovery_at};
+use crate::support::{RedisServer, defaults, without_recovery_at};
 
 /// A configuration, and a shared server for the cases that need no restart. All clients of one
 /// server must have the same quarantine setting.
 struct OnARealServer {
     config: fn(String) -> RedisConfig,
-    shared: &'static LazyLock<SharedServer>,
+    shared: &'static LazyLock<RedisServer>,
 }
 
 impl OnARealServer {
     fn with_quarantine() -> Self {
-        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        static SHARED: LazyLock<RedisServer> = LazyLock::new(RedisServer::start);
         Self { config: defaults, shared: &SHARED }
     }
 
     fn without_quarantine() -> Self {
-        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        static SHARED: LazyLock<RedisServer> = LazyLock::new(RedisServer::start);
         Self { config: without_recovery_at, shared: &SHARED }
     }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use leasehold_redis::PlainRedis;
 use leasehold_testkit::suite::{Fixture, Running};
 
-use crate::support::{defaults, shared::SharedServer};
+use crate::support::{RedisServer, defaults};
 
 struct OnPlainKeys;
 
@@ -13,7 +13,7 @@ impl Fixture for OnPlainKeys {
     type Backend = PlainRedis;
 
     async fn start(&self) -> Running<PlainRedis> {
-        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        static SHARED: LazyLock<RedisServer> = LazyLock::new(RedisServer::start);
         let connect = || PlainRedis::connect(defaults(SHARED.url()));
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
         Running::on_real_time(first).with_second_client(second)
