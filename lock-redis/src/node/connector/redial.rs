@@ -195,6 +195,10 @@ impl<'a> Redial<'a> {
         match self.dialer.knocks.get(&self.connector.address().get()) {
             KnockSupport::Unknown if self.is_urgent() => false,
             KnockSupport::Unknown | KnockSupport::Refused | KnockSupport::Closed => timeouts < 2,
+            // Total silence may come from a new proxy, and a default lease has 20 s or more left.
+            KnockSupport::Responds if self.is_urgent() && !self.state.lock().is_server_slow => {
+                timeouts < 4
+            }
             KnockSupport::Responds => true,
         }
     }

@@ -213,6 +213,17 @@ async fn closed_knock_does_not_hide_that_a_proxy_ignores_knocks() {
     guard.finish().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn holder_keeps_its_lease_if_only_the_successor_ignores_knocks() {
+    let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, Fault::Silent).await;
+
+    let successor = Proxy::start(deployment.new.port, Knocks::Ignored).await;
+    deployment.proxy.route(successor.port, Upstream::Prompt);
+    let took = deployment.wait_for_reclaim().await;
+    assert!(took < TIMEOUT * 3, "{took:?}");
+    guard.finish().await.unwrap();
+}
+
 #[test]
 fn holder_dials_slow_successor_within_two_timeouts() {
     for_each_fault(async |fault| {
