@@ -10,10 +10,12 @@ use axum::http::StatusCode;
 use leasehold::{Effect, Error, ErrorKind, Lease, Locker, VirtualClock, async_trait};
 use leasehold_memory::MemoryBackend;
 
-use crate::{books::Books, pay_with_timeout, shop::Shop};
+use crate::{PAYMENT_TIMEOUT, books::Books, pay_with_timeout, shop::Shop};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
+/// The books never respond to a query for this order.
+const HUNG_ORDER: i64 = 13;
 
 /// In-memory books that record every write, in order.
 struct FakeBooks {
@@ -38,6 +40,9 @@ impl FakeBooks {
 #[async_trait]
 impl Books for FakeBooks {
     async fn is_paid(&self, _: &Lease, order: i64) -> Result<bool> {
+        if order == HUNG_ORDER {
+            std::future::pending::<()>().await;
+        }
         Ok(self.entries().contains(&format!("payment {order}")))
     }
 
@@ -83,6 +88,20 @@ async fn permanent_lock_error_does_not_suggest_a_retry() {
 
     server.set_down(true);
     assert_eq!(pay_with_timeout(shop, 7).await.0, StatusCode::SERVICE_UNAVAILABLE);
+}
+
+#[tokio::test]
+async fn hung_payment_times_out_and_releases_its_lock() {
+    let ([shop, other], books) = two_instances(SECOND);
+    let key = format!("order:{HUNG_ORDER}");
+    let payment = tokio::spawn(pay_with_timeout(shop, HUNG_ORDER));
+
+    books.clock.advance(PAYMENT_TIMEOUT / 2).await;
+    assert!(other.locker.is_locked(&key).await.unwrap());
+
+    books.clock.advance(PAYMENT_TIMEOUT).await;
+    assert!(!other.locker.is_locked(&key).await.unwrap());
+    assert_eq!(payment.await.unwrap().0, StatusCode::SERVICE_UNAVAILABLE);
 }
 
 #[tokio::test]
