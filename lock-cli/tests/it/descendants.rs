@@ -267,16 +267,19 @@ fn ctrl_c_arrives_once_and_spares_shielded_workers() {
     assert_eq!(env.read("interrupted"), "main\n");
 }
 
-#[test]
-fn ctrl_c_with_signal_first_spares_a_worker_behind_timeout() {
+/// Starts the main process and its worker behind these commands, and presses Ctrl-C.
+fn assert_signal_first_spares_worker(main_prefix: &str, worker_prefix: &str) {
     let env = TestEnv::new();
     let work = "trap 'echo $1 >> interrupted' INT; echo > $1
         while [ -e work -a ! -e go ]; do sleep 0.1; done";
     fs::write(env.file("work"), work).unwrap();
-    let job = "timeout 60 sh work worker &
-        trap 'echo > forwarded' USR1; echo $PPID > wrapper; . ./work main; wait";
+    let job = format!(
+        "{worker_prefix} sh work worker &
+        trap 'echo > forwarded' USR1; echo $PPID > wrapper; . ./work main; wait"
+    );
     fs::write(env.file("job"), job).unwrap();
-    let mut shell = env.spawn_script(true, "$L run --signal-first k bash job; true");
+    let mut shell =
+        env.spawn_script(true, &format!("$L run --signal-first k {main_prefix} bash job; true"));
     env.wait_for_line("worker");
     env.wait_for_line("main");
 
@@ -289,6 +292,17 @@ fn ctrl_c_with_signal_first_spares_a_worker_behind_timeout() {
     fs::write(env.file("go"), "").unwrap();
     shell.wait();
     assert_eq!(env.read("interrupted"), "main\n");
+}
+
+#[test]
+fn ctrl_c_with_signal_first_spares_a_worker_behind_timeout() {
+    assert_signal_first_spares_worker("", "timeout 60");
+}
+
+#[test]
+fn ctrl_c_with_signal_first_spares_the_group_of_the_main_process() {
+    // A shell's background steps would ignore SIGINT.
+    assert_signal_first_spares_worker("setsid", "env --default-signal=INT");
 }
 
 #[test]
