@@ -32,7 +32,7 @@ use options::LockOptions;
 use supervisor::{CommandOutcome, POLL_INTERVAL, Supervisor};
 #[cfg(unix)]
 pub(crate) use system::run_watchdog;
-use system::{ProcessTree, Signals};
+use system::{ProcessTree, SIGINT, Signals};
 use waiting::{Acquisition, WaitDeadline};
 
 /// How long helpers such as `tee` may take to follow the main process before they are reported.
@@ -178,14 +178,19 @@ async fn run_under_lease(
 
     match outcome? {
         (CommandOutcome::Exited { status, left }, exit_signal) => {
+            let mut ctrl_c = None;
             if let Some(mut processes) = left {
-                report_background_processes(&mut processes, key, runtime).await;
+                tokio::select! {
+                    () = report_background_processes(&mut processes, key, runtime) => {}
+                    // Other signals must not make a finished job look as if it had failed.
+                    () = async { while signals.next().await != SIGINT {} } => ctrl_c = Some(SIGINT),
+                }
             }
             let status = status::of(status);
             let cause = exit_signal.filter(|signal| signal.has_caused(status));
 
             let interrupted_by = deregister(locker, released, valid_until, options, signals).await;
-            let result = match interrupted_by.or(cause.map(|signal| signal.number())) {
+            let result = match interrupted_by.or(ctrl_c).or(cause.map(|signal| signal.number())) {
                 Some(signal) => Err(Failure::signalled(signal)),
                 None => Ok(status),
             };

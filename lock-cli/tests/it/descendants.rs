@@ -180,6 +180,26 @@ fn watchdog_is_gone_once_a_daemon_runs_without_the_lock() {
 }
 
 #[test]
+fn ctrl_c_aborts_calling_script_after_a_job_that_leaves_a_daemon() {
+    let env = TestEnv::new();
+    let job = "sleep 60 & echo $! > daemon; echo $PPID > wrapper; read line";
+    let mut shell = env.spawn_script(true, &format!("$L run k -c '{job}'; echo > after"));
+    let wrapper = env.wait_for_line("wrapper");
+    let daemon = env.wait_for_line("daemon");
+
+    // The release waits for the server, so `leasehold` can't exit before Ctrl-C.
+    env.server.pause();
+    shell.send_keys("\n");
+    let is_daemon = |child: &String| child.contains(&format!("\nPid:\t{daemon}\n"));
+    until("only the daemon is left", || children(&wrapper).iter().all(is_daemon));
+    shell.send_keys("\x03");
+    env.server.resume();
+
+    shell.wait();
+    assert!(!env.file("after").exists());
+}
+
+#[test]
 fn exited_orphans_are_reaped() {
     let env = TestEnv::new();
     let script = "(true & echo $! > orphan); echo > ready; sleep 60";

@@ -11,3 +11,6 @@ pub(crate) use unix::run_watchdog;
 pub(super) use unix::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};
 #[cfg(windows)]
 pub(super) use windows::{ProcessTree, ReceivedSignal, Signals, check_program, check_shell_text};
+
+/// The signal number of Ctrl-C, on every system.
+pub(super) const SIGINT: i32 = 2;

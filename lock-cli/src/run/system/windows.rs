@@ -10,10 +10,8 @@ use tokio::{
     signal::windows::{CtrlBreak, CtrlC, ctrl_break, ctrl_c},
 };
 
+use super::SIGINT;
 use crate::status::Failure;
-
-/// The number of the signal that Ctrl-C sends in a shell.
-const INT: i32 = 2;
 
 /// Nothing is known before the attempt to start it.
 pub(in crate::run) const fn check_program(_name: &OsStr) -> io::Result<()> {
@@ -44,8 +42,8 @@ impl Signals {
     /// The next of these keys. It ends the wait for the lock.
     pub(in crate::run) async fn next(&mut self) -> i32 {
         tokio::select! {
-            _ = self.ctrl_c.recv() => INT,
-            _ = self.ctrl_break.recv() => INT,
+            _ = self.ctrl_c.recv() => SIGINT,
+            _ = self.ctrl_break.recv() => SIGINT,
         }
     }
 
