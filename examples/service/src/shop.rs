@@ -63,7 +63,7 @@ impl Shop {
         let shipping = async |lease: Lease| {
             while !self.stop.is_cancelled() {
                 if let Err(error) = self.books.ship_paid_orders(&lease).await {
-                    tracing::warn!("nothing was shipped: {error:#}");
+                    tracing::warn!("shipping failed, and will be retried: {error:#}");
                 }
                 let pause = self.locker.runtime().sleep(Duration::from_secs(1));
                 self.stop.run_until_cancelled(pause).await;
