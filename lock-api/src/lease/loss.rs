@@ -48,7 +48,7 @@ impl Loss {
                 format!("{self}, and was not renewed: add `keep_alive()`, or set a TTL above {ttl}")
             }
             (Self::Expired, None) => format!(
-                "{self}: no renewal succeeded in time, for example because the server was unreachable or this process was paused"
+                "{self}: the server was unreachable, this process was paused, or renewal was off or had reached `max_lifetime`"
             ),
             (Self::Refused, _) => format!(
                 "{self}: it was revoked or deleted, or the server lost data or its clock jumped"
