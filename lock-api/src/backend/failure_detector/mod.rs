@@ -74,6 +74,7 @@ struct State {
     latency: Duration,
     /// The lowest latency so far.
     round_trip: Option<Duration>,
+    max_latency: Duration,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
     /// When the last command was sent whose response was [certainly slow](SLOW_SERVER_LATENCY).
@@ -241,6 +242,7 @@ impl FailureDetector {
         state.responses += 1;
         state.latency = state.latency.min(took);
         state.round_trip = Some(state.round_trip.map_or(took, |quickest| quickest.min(took)));
+        state.max_latency = state.max_latency.max(took);
         state.diagnosis.change_to(Diagnosis::None);
     }
 
@@ -269,6 +271,12 @@ impl FailureDetector {
     pub fn round_trip(&self) -> Duration {
         let state = self.state();
         state.round_trip.unwrap_or(state.latency)
+    }
+
+    /// The highest latency that [`wait`](Self::wait) has seen, which excludes the handshake.
+    #[must_use]
+    pub fn max_latency(&self) -> Duration {
+        self.state().max_latency
     }
 
     /// Whether a recent response arrived after the timeout.

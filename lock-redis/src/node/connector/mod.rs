@@ -109,10 +109,12 @@ impl Connector {
     ) -> BoxFuture<'a, Result<Link>> {
         Box::pin(async move {
             let Inner { dialer, resolver, server, .. } = &*self.0;
+            let began = dialer.real_time.now();
             let (address, moved, socket) = match dialing {
                 Dialing::Once => self.dial(None).await?,
                 Dialing::EachSecond => Redial::new(self, None, on_timeout).run().await?,
             };
+            let dial_time = dialer.real_time.now().since(began);
 
             let info = self.verify(&socket).await?;
             let ended = Ended::new(&socket, moved);
@@ -136,8 +138,10 @@ impl Connector {
             let link = Link::new(connection, settings, queue, Arc::clone(server));
             // No operation gets the connection before this process has reported its leases on it.
             if let Err(error) = self.enter_epoch(&link, &info).boxed().await {
+                let is_slow = link.is_loading_slowly()
+                    || (error::is_loading(&error) && self.is_backlogged(&link, dial_time));
                 // Waiting only saves TLS handshakes, and a replica grants no lock afterwards.
-                if link.is_loading_slowly() && dialer.is_tls() && !info.is_replica() {
+                if is_slow && dialer.is_tls() && !info.is_replica() {
                     server.is_loading.store(true, Ordering::Relaxed);
                     keep(link);
                 }
@@ -148,6 +152,15 @@ impl Connector {
             link.commands().detector().note_established();
             Ok(link)
         })
+    }
+
+    /// Whether a fleet's handshakes seem to delay the server. While it loads, it responds in
+    /// bursts, so `LOADING` itself can be prompt. A slow dial alone may be due to a proxy, and only
+    /// a slow response shows that the first promise no longer applies.
+    fn is_backlogged(&self, link: &Link, dial_time: Duration) -> bool {
+        self.dialer().is_patient()
+            && dial_time > PROBE_DELAY
+            && link.commands().detector().max_latency() > PROMPT_ROUND_TRIP
     }
 
     /// Lets a new connection enter its server's epoch. A successor refuses that until most

@@ -145,7 +145,7 @@ impl State {
 }
 
 /// Restarts the server with a snapshot that takes this long to load. It responds every 5 ms.
-fn restart_and_load(server: &mut RedisServer, seconds: u32, options: &[&str]) {
+pub(super) fn restart_and_load(server: &mut RedisServer, seconds: u32, options: &[&str]) {
     let fill = "for n = 1, ARGV[1] do redis.call('SET', 'fill:' .. n, string.rep('x', 1024)) end";
     server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
     server.command(&["EVAL", fill, "0", &(seconds * 200).to_string()]);

@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use self::proxy::{Knocks, Proxy, Upstream};
+use super::unhealthy::restart_and_load;
 use crate::support::{
     eventually, runtime,
     secured::{Authority, Identity, Secured, SecuredSentinel},
@@ -152,6 +153,35 @@ async fn assert_fleet_recovers(downtime: Option<Duration>) -> String {
 async fn fleet_keeps_its_leases_through_8_seconds_of_handshakes() {
     let summaries = join_all([None, Some(SECOND)].map(assert_fleet_recovers)).await;
     println!("{summaries:#?}");
+}
+
+/// Counts a holder's handshakes in the 3 s after its first `LOADING`. A connection's first two
+/// responses belong to its dial, and the third to `INFO`.
+async fn handshakes_while_loading(slow_responses: usize) -> usize {
+    let mut deployment = Deployment::start(Knocks::Forwarded).await;
+    let (holder, _guard) = hold(deployment.config(), "k").await;
+
+    let upstream = Upstream::SlowAtFirst(slow_responses, SECOND * 3 / 10);
+    deployment.proxy.route(deployment.old.port, upstream);
+    restart_and_load(&mut deployment.old.server, 45, &[]);
+    eventually("calls fail with LOADING", async || {
+        holder.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
+    })
+    .await;
+
+    let before = deployment.proxy.handshakes();
+    runtime().sleep(SECOND * 3).await;
+    deployment.proxy.handshakes() - before
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holder_waits_at_a_backlogged_server_even_if_loading_is_reported_promptly() {
+    assert_eq!(handshakes_while_loading(3).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holder_keeps_redialing_a_loading_server_if_only_the_dial_is_slow() {
+    assert_ne!(handshakes_while_loading(2).await, 0);
 }
 
 async fn assert_first_promise_holds(knocks: Knocks, fault: Fault) {

@@ -38,6 +38,8 @@ pub(super) enum Upstream {
     Silent,
     /// Each response is delayed by this time.
     Slow(Duration),
+    /// This many responses of each connection are delayed by this time, and the rest are prompt.
+    SlowAtFirst(usize, Duration),
     /// The first response to a handshake is delayed by this time. Nothing else gets a response.
     SlowThenSilent(Duration),
     /// Each handshake takes this time, even if its client has left. As in Redis 7.0, new
@@ -157,9 +159,15 @@ impl Proxy {
         };
         let responses = async {
             let mut buffer = vec![0; 65_536];
+            let mut count = 0;
             while from_server.peek(&mut buffer).await? > 0 {
-                if let Upstream::Slow(delay) | Upstream::SlowThenSilent(delay) = upstream {
-                    runtime().sleep(delay).await;
+                count += 1;
+                match upstream {
+                    Upstream::SlowAtFirst(responses, _) if count > responses => {}
+                    Upstream::Slow(delay)
+                    | Upstream::SlowAtFirst(_, delay)
+                    | Upstream::SlowThenSilent(delay) => runtime().sleep(delay).await,
+                    _ => {}
                 }
                 let len = from_server.read(&mut buffer).await?;
                 to_client.write_all(&buffer[..len]).await?;
