@@ -180,11 +180,13 @@ async fn run_under_lease(
         (CommandOutcome::Exited { status, left }, exit_signal) => {
             let mut ctrl_c = None;
             if let Some(mut processes) = left {
+                // If the release is retried, any signal stays pending and ends those retries.
+                let will_retry = released.as_ref().is_err_and(Error::is_retryable);
                 tokio::select! {
-                    () = report_background_processes(&mut processes, key, runtime) => {}
-                    // Other signals must not make a finished job look as if it had failed.
-                    () = async { while signals.next().await != SIGINT {} } => ctrl_c = Some(SIGINT),
+                    () = wait_for_helpers(&mut processes, runtime) => {}
+                    () = wait_for_ctrl_c(signals), if !will_retry => ctrl_c = Some(SIGINT),
                 }
+                report_background_processes(&processes.still_running(), key);
             }
             let status = status::of(status);
             let cause = exit_signal.filter(|signal| signal.has_caused(status));
@@ -267,20 +269,21 @@ async fn deregister(
     signal
 }
 
-/// Warns of processes that outlast the grace period. The lock is already released, so neither
+/// Gives the remaining processes a grace period to exit. The lock is already released, so neither
 /// signals nor the lease affect them.
-async fn report_background_processes(
-    processes: &mut ProcessTree,
-    key: &LockKey,
-    runtime: &Runtime,
-) {
+async fn wait_for_helpers(processes: &mut ProcessTree, runtime: &Runtime) {
     let deadline = runtime.now() + HELPER_GRACE_PERIOD;
-    let mut left = processes.still_running();
-    while !left.is_empty() && runtime.now() < deadline {
+    while !processes.still_running().is_empty() && runtime.now() < deadline {
         runtime.sleep(POLL_INTERVAL).await;
-        left = processes.still_running();
     }
+}
 
+/// Discards other signals, which must not make a finished job look as if it had failed.
+async fn wait_for_ctrl_c(signals: &mut Signals) {
+    while signals.next().await != SIGINT {}
+}
+
+fn report_background_processes(left: &[String], key: &LockKey) {
     if !left.is_empty() {
         let left = left.join(", ");
         print_stderr(format_args!(
