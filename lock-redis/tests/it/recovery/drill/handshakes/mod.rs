@@ -168,6 +168,8 @@ async fn handshakes_while_loading(slow_responses: usize) -> usize {
         holder.is_locked("k").await.is_err_and(|error| error.code() == Some("LOADING"))
     })
     .await;
+    let has_subscribed = async || deployment.old.server.calls("subscribe") > 0;
+    eventually("the holder subscribes", has_subscribed).await;
 
     let before = deployment.proxy.handshakes();
     runtime().sleep(SECOND * 3).await;
