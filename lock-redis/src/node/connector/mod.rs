@@ -163,6 +163,11 @@ impl Connector {
             && link.commands().detector().max_latency() > PROMPT_ROUND_TRIP
     }
 
+    /// Whether a connection was kept at a loading server, and none has succeeded since.
+    pub(crate) fn awaits_loading(&self) -> bool {
+        self.0.server.is_loading.load(Ordering::Relaxed)
+    }
+
     /// Lets a new connection enter its server's epoch. A successor refuses that until most
     /// Sentinels name it, and is asked again on the same connection, to spare it the handshakes.
     async fn enter_epoch(&self, link: &Link, info: &ServerInfo) -> Result<()> {

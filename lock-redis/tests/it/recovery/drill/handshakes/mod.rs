@@ -155,7 +155,7 @@ async fn fleet_keeps_its_leases_through_8_seconds_of_handshakes() {
     println!("{summaries:#?}");
 }
 
-/// Counts a holder's handshakes in the 3 s after its first `LOADING`. A connection's first two
+/// Counts a holder's handshakes in the 5 s after its first `LOADING`. A connection's first two
 /// responses belong to its dial, and the third to `INFO`.
 async fn handshakes_while_loading(slow_responses: usize) -> usize {
     let mut deployment = Deployment::start(Knocks::Forwarded).await;
@@ -172,7 +172,7 @@ async fn handshakes_while_loading(slow_responses: usize) -> usize {
     eventually("the holder subscribes", has_subscribed).await;
 
     let before = deployment.proxy.handshakes();
-    runtime().sleep(SECOND * 3).await;
+    runtime().sleep(SECOND * 5).await;
     deployment.proxy.handshakes() - before
 }
 
