@@ -1,8 +1,18 @@
 //! A minimal blocking Redis client, with which a test inspects or changes its server directly.
 
-use std::{fmt, io, panic::AssertUnwindSafe, path::Path, time::Duration};
+use std::{
+    fmt,
+    io::{self, Read, Write as _},
+    os::unix::net::UnixStream,
+    panic::AssertUnwindSafe,
+    path::Path,
+    time::Duration,
+};
 
-use redis::{ConnectionAddr, IntoConnectionInfo as _, RedisConnectionInfo, RedisError, Value};
+use leasehold::{Clock as _, runtime::SystemClock};
+use redis::{Parser, RedisError, Value};
+
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A RESP2 response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +82,12 @@ impl Reply {
 }
 
 /// A blocking connection to a Redis server.
-pub struct Client(AssertUnwindSafe<redis::Connection>);
+pub struct Client {
+    stream: UnixStream,
+    parser: AssertUnwindSafe<Parser>,
+    /// How many responses have timed out. They are discarded when they arrive.
+    overdue: usize,
+}
 
 impl Client {
     /// Connects to a Unix socket.
@@ -81,16 +96,9 @@ impl Client {
     ///
     /// Fails if no server listens on the socket.
     pub fn connect(socket: &Path) -> io::Result<Self> {
-        // Skip `CLIENT SETINFO`, so that the server sees only the test's commands.
-        let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
-        let connect = || {
-            let info = ConnectionAddr::Unix(socket.to_owned()).into_connection_info()?;
-            let connection =
-                redis::Client::open(info.set_redis_settings(settings))?.get_connection()?;
-            connection.set_read_timeout(Some(Duration::from_secs(20)))?;
-            Ok(Self(AssertUnwindSafe(connection)))
-        };
-        connect().map_err(to_io_error)
+        let stream = UnixStream::connect(socket).map_err(to_io_error)?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
+        Ok(Self { stream, parser: AssertUnwindSafe(Parser::new()), overdue: 0 })
     }
 
     /// Sends a command without waiting for its response.
@@ -99,9 +107,12 @@ impl Client {
     ///
     /// Fails if the connection is closed.
     pub fn send(&mut self, args: &[&str]) -> io::Result<()> {
-        self.0
-            .send_packed_command(&redis::Cmd::new().arg(args).get_packed_command())
-            .map_err(to_io_error)
+        if args.is_empty() {
+            return Err(io::Error::other("empty command"));
+        }
+
+        let command = redis::Cmd::new().arg(args).get_packed_command();
+        self.stream.write_all(&command).map_err(to_io_error)
     }
 
     /// Sends a command and returns its response, which may be a [`Reply::Error`].
@@ -128,7 +139,16 @@ impl Client {
     ///
     /// Panics if the response has a type that only RESP3 defines.
     pub fn read(&mut self) -> io::Result<Reply> {
-        self.0.recv_response().map(Reply::from_value).map_err(to_io_error)
+        loop {
+            match self.parser.parse_value(RetryInterrupted(&self.stream)) {
+                Ok(_) if self.overdue > 0 => self.overdue -= 1,
+                Ok(value) => return Ok(Reply::from_value(value)),
+                Err(error) => {
+                    self.overdue += usize::from(error.is_timeout());
+                    return Err(to_io_error(error));
+                }
+            }
+        }
     }
 }
 
@@ -138,7 +158,28 @@ impl fmt::Debug for Client {
     }
 }
 
-fn to_io_error(error: RedisError) -> io::Error {
+/// Retries a read that a signal interrupts, where `redis::Connection` would discard the response.
+///
+/// Linux does not restart reads that have a timeout, and even the exit of another thread's child
+/// process can interrupt them.
+struct RetryInterrupted<'a>(&'a UnixStream);
+
+impl Read for RetryInterrupted<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let clock = SystemClock::new();
+        let deadline = clock.now() + READ_TIMEOUT;
+        while clock.now() < deadline {
+            match self.0.read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result,
+            }
+        }
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+}
+
+fn to_io_error(error: impl Into<RedisError>) -> io::Error {
+    let error = error.into();
     let kind = match &error {
         error if error.is_timeout() => io::ErrorKind::WouldBlock,
         error if error.is_connection_refusal() => io::ErrorKind::ConnectionRefused,

@@ -8,6 +8,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::Path,
     process::{self, Command, Stdio},
+    thread,
 };
 
 #[cfg(feature = "tls")]
@@ -118,6 +119,37 @@ fn drop_cleans_up_only_its_own_processes_and_files() {
     wait_for_exit(&pids);
     assert!(!socket.parent().unwrap().exists());
     assert_eq!(other.command(&["PING"]).text(), "PONG");
+}
+
+/// Repeats `action` while other threads start short-lived child processes.
+fn repeat_while_spawning(mut action: impl FnMut()) {
+    let spawn_children = || {
+        for _ in 0..100 {
+            let children = [(); 4].map(|()| Command::new("true").spawn().unwrap());
+            for mut child in children {
+                child.wait().unwrap();
+            }
+        }
+    };
+
+    thread::scope(|scope| {
+        let threads = [(); 4].map(|()| scope.spawn(spawn_children));
+        while threads.iter().any(|thread| !thread.is_finished()) {
+            action();
+        }
+    });
+}
+
+/// A thread blocks signals while it spawns, so SIGCHLD then interrupts another thread.
+#[test]
+fn command_succeeds_while_other_threads_spawn() {
+    let server = RedisServer::start();
+
+    let mut count = 0;
+    repeat_while_spawning(|| {
+        count += 1;
+        assert_eq!(server.command(&["INCR", "counter"]).int(), count);
+    });
 }
 
 #[test]
