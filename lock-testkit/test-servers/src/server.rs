@@ -4,7 +4,7 @@ use std::{
     env,
     ffi::OsString,
     fs,
-    net::TcpListener,
+    net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
@@ -12,6 +12,7 @@ use std::{
 };
 
 use leasehold::{Clock as _, runtime::SystemClock};
+use redis::io::tcp::socket2::{Domain, Socket, Type};
 
 use crate::{
     folder::Folder,
@@ -338,7 +339,14 @@ pub fn free_port() -> u16 {
         let next = offset.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         u16::try_from(FIRST + next % COUNT).unwrap()
     });
-    ports.find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()).unwrap()
+    ports.find(|&port| can_bind(port)).unwrap()
+}
+
+fn can_bind(port: u16) -> bool {
+    // Don't listen, or a child that another thread is spawning would hold the port until `exec`.
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).unwrap();
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).is_ok()
 }
 
 fn server_command(
