@@ -6,7 +6,7 @@
 //!
 //! A *patient* reconnection (see [`Dialer::is_patient`]) therefore reports a timeout, but keeps its
 //! handshake. It begins another one only if a knock overtakes it, if the address is known to have
-//! changed, or if knocks may be ignored.
+//! changed, if knocks may be ignored, or before a default lease would expire.
 
 use std::{
     future::{pending, poll_fn},
@@ -35,6 +35,9 @@ use crate::{
 /// After this time, the next timeout ends a patient reconnection.
 const MAX_PATIENCE: Duration = Duration::from_secs(60);
 
+/// The default TTL. A later dial saves no such lease, and only adds to a slow server's backlog.
+const RESCUE_PERIOD: Duration = Duration::from_secs(30);
+
 /// With this many dials, the next timeout ends it too. That limits the open connections behind a
 /// proxy that reacts to knocks itself.
 const MAX_DIALS: usize = 4;
@@ -46,6 +49,9 @@ const CATCH_UP_TIME: Duration = PROMPT_ROUND_TRIP.saturating_mul(5);
 /// Slow reactions that continue for this long indicate a slow successor, which is thus dialed
 /// within about two timeouts. A backlog releases its knocks in bursts.
 const STEADY_AFTER: Duration = Duration::from_millis(5_500);
+
+/// How much the reaction times of a slow successor may vary. The manual allows up to 1 s.
+const MAX_JITTER: Duration = Duration::from_secs(1);
 
 /// Receives each timeout after which a reconnection continues.
 pub(crate) type OnTimeout<'a> = &'a (dyn Fn(&Error) + Sync);
@@ -195,12 +201,15 @@ impl<'a> Redial<'a> {
         match self.dialer.knocks.get(&self.connector.address().get()) {
             KnockSupport::Unknown if self.is_urgent() => false,
             KnockSupport::Unknown | KnockSupport::Refused | KnockSupport::Closed => timeouts < 2,
-            // Total silence may come from a new proxy, and a default lease has 20 s or more left.
-            KnockSupport::Responds if self.is_urgent() && !self.state.lock().is_server_slow => {
-                timeouts < 4
-            }
+            // Knocks can miss a successor, and a default lease had 20 s or more left.
+            KnockSupport::Responds if self.is_urgent() && !self.is_long_backlog() => timeouts < 4,
             KnockSupport::Responds => true,
         }
+    }
+
+    fn is_long_backlog(&self) -> bool {
+        self.dialer.runtime.now().since(self.began) >= RESCUE_PERIOD
+            && self.state.lock().is_server_slow
     }
 
     /// Dials if a knock gets a reaction while the earlier dials hang, and otherwise never ends.
@@ -255,7 +264,7 @@ impl<'a> Redial<'a> {
     /// Records a reaction to a knock, and returns for how long reactions have come without a gap.
     fn record_reaction(&self) -> Duration {
         let now = self.dialer.real_time.now();
-        let max_gap = self.knock_interval() + PROBE_DELAY;
+        let max_gap = self.knock_interval() + MAX_JITTER;
         let reactions = &mut self.state.lock().reactions;
 
         let series = reactions.filter(|(_, last)| now.since(*last) <= max_gap);

@@ -245,33 +245,43 @@ async fn closed_knock_does_not_hide_that_a_proxy_ignores_knocks() {
     guard.finish().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn holder_keeps_its_lease_if_only_the_successor_ignores_knocks() {
-    let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, Fault::Silent).await;
+#[test]
+fn holder_keeps_its_lease_if_only_the_successor_ignores_knocks() {
+    for_each_fault(async |fault| {
+        let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, fault).await;
 
-    let successor = Proxy::start(deployment.new.port, Knocks::Ignored).await;
-    deployment.proxy.route(successor.port, Upstream::Prompt);
-    let took = deployment.wait_for_reclaim().await;
-    assert!(took < TIMEOUT * 3, "{took:?}");
+        let successor = Proxy::start(deployment.new.port, Knocks::Ignored).await;
+        deployment.proxy.route(successor.port, Upstream::Prompt);
+        let took = deployment.wait_for_reclaim().await;
+        assert!(took < fault.timeout() + TIMEOUT * 2, "{fault:?}: {took:?}");
+        guard.finish().await.unwrap();
+    });
+}
+
+async fn assert_dials_within_two_timeouts(fault: Fault, successor: Upstream) {
+    let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, fault).await;
+
+    deployment.proxy.route(deployment.new.port, successor);
+    let has_dialed = async || deployment.proxy.handshakes() > 0;
+    let ((), took) = timed(eventually("the holder dials", has_dialed)).await;
+    // A slow old server still completes the handshake, and is left only at its next silence.
+    let limit = if matches!(fault, Fault::Slow) { SLOW + TIMEOUT } else { TIMEOUT * 2 };
+    assert!(took < limit + ALLOWANCE, "{fault:?}: {took:?}");
+
+    deployment.wait_for_reclaim().await;
     guard.finish().await.unwrap();
 }
 
 #[test]
 fn holder_dials_slow_successor_within_two_timeouts() {
-    for_each_fault(async |fault| {
-        let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, fault).await;
+    let successor = Upstream::Slow(SECOND * 6 / 10);
+    for_each_fault(async |fault| assert_dials_within_two_timeouts(fault, successor).await);
+}
 
-        let latency = SECOND * 6 / 10;
-        deployment.proxy.route(deployment.new.port, Upstream::Slow(latency));
-        let has_dialed = async || deployment.proxy.handshakes() > 0;
-        let ((), took) = timed(eventually("the holder dials", has_dialed)).await;
-        // A slow old server still completes the handshake, and is left only at its next silence.
-        let limit = if matches!(fault, Fault::Slow) { SLOW + TIMEOUT } else { TIMEOUT * 2 };
-        assert!(took < limit + ALLOWANCE, "{fault:?}: {took:?}");
-
-        deployment.wait_for_reclaim().await;
-        guard.finish().await.unwrap();
-    });
+#[test]
+fn holder_dials_successor_with_uneven_latency_within_two_timeouts() {
+    let successor = Upstream::Uneven([SECOND * 8 / 10, SECOND * 2 / 10]);
+    for_each_fault(async |fault| assert_dials_within_two_timeouts(fault, successor).await);
 }
 
 /// Fails over to a replica whose proxy treats knocks as given, and asserts that the holder dials it

@@ -38,6 +38,8 @@ pub(super) enum Upstream {
     Silent,
     /// Each response is delayed by this time.
     Slow(Duration),
+    /// As `Slow`, but successive connections alternate between these delays.
+    Uneven([Duration; 2]),
     /// This many responses of each connection are delayed by this time, and the rest are prompt.
     SlowAtFirst(usize, Duration),
     /// The first response to a handshake is delayed by this time. Nothing else gets a response.
@@ -51,6 +53,7 @@ pub(super) struct Proxy {
     pub(super) port: u16,
     knocks: Knocks,
     route: Mutex<(u16, Upstream)>,
+    connections: AtomicUsize,
     handshakes: AtomicUsize,
     /// The number of new connections that are waiting for `server_thread`, or have it.
     backlog: watch::Sender<usize>,
@@ -65,6 +68,7 @@ impl Proxy {
             port: listener.local_addr().unwrap().port(),
             knocks,
             route: Mutex::new((server_port, Upstream::Prompt)),
+            connections: AtomicUsize::new(0),
             handshakes: AtomicUsize::new(0),
             backlog: watch::Sender::new(0),
             server_thread: Semaphore::new(1),
@@ -75,9 +79,10 @@ impl Proxy {
         proxy
     }
 
-    /// Routes new connections, and resets the count of handshakes. Open connections are unaffected.
+    /// Routes new connections, and resets the counts. Open connections are unaffected.
     pub(super) fn route(&self, server_port: u16, upstream: Upstream) {
         *self.route.lock().unwrap() = (server_port, upstream);
+        self.connections.store(0, SeqCst);
         self.handshakes.store(0, SeqCst);
     }
 
@@ -113,11 +118,14 @@ impl Proxy {
             _ => {}
         }
 
-        let (port, upstream) = *self.route.lock().unwrap();
+        let (port, mut upstream) = *self.route.lock().unwrap();
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
         self.handshakes.fetch_add((!is_knock).into(), SeqCst);
         match upstream {
             Upstream::Silent => return pending().await,
+            Upstream::Uneven(delays) => {
+                upstream = Upstream::Slow(delays[self.connections.fetch_add(1, SeqCst) % 2]);
+            }
             Upstream::SlowThenSilent(_) if is_knock => return pending().await,
             Upstream::CostlyHandshakes(_) if is_knock => self.occupy_server(Duration::ZERO).await,
             Upstream::CostlyHandshakes(cost) => self.occupy_server(cost).await,
