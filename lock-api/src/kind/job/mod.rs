@@ -94,7 +94,8 @@ pub enum JobOutcome<T> {
     /// completed it.
     DoneElsewhere,
     /// Another holder prevented the run. Either it held the job's key until the period ended, as a
-    /// hung run does, or it is an ordinary lock on the mark's key.
+    /// hung run does, or it is an ordinary lock on the mark's key. With [`Job::until_done`],
+    /// earlier attempts may have done part of the work.
     Blocked(Contention),
 }
 
@@ -265,7 +266,7 @@ impl<B: ?Sized> Job<B> {
     /// match billing.once("2027-01-31", async |lease| send_bills(&lease).await).await? {
     ///     JobOutcome::Ran(sent) => println!("sent {} bills", sent?),
     ///     JobOutcome::DoneElsewhere => {}
-    ///     JobOutcome::Blocked(by) => eprintln!("no bills were sent: {by}"),
+    ///     JobOutcome::Blocked(by) => eprintln!("billing did not complete: {by}"),
     /// }
     /// # async fn send_bills(_: &leasehold::Lease) -> std::io::Result<u32> { Ok(3) }
     /// # Ok(()) }
