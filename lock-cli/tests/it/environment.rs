@@ -118,7 +118,7 @@ fn complete_url_limits_libpq_warnings_to_check_and_verbose() {
 }
 
 #[test]
-fn lock_schema_variable_applies_to_run_and_schema() {
+fn lock_schema_variable_applies_to_run_and_schema_commands() {
     let env = TestEnv::new();
     let server = PostgresServer::start();
     let address = format!("host=127.0.0.1 port={} user=postgres dbname=postgres", server.port());

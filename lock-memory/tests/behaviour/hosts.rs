@@ -54,7 +54,7 @@ async fn waiter_partitioned_during_its_grant_does_not_lead_on_return() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn server_set_unreachable_and_record_calls_cover_all_hosts() {
+async fn set_unreachable_and_record_calls_on_server_affect_all_hosts() {
     let server = MemoryBackend::paused();
     let (host, locker) = new_host(&server);
     server.record_calls();

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_without_a_verdict_is_a_gap() {
+    fn undecided_check_is_reported_as_a_coverage_gap() {
         let coverage = Coverage { granted: 1, outlived: 1, ..Coverage::default() };
         let limit = Some("1000000 configurations explored".to_owned());
         let tally = Tally { undecided: 3, limit, coverage, ..Tally::default() };

@@ -34,7 +34,7 @@ impl Service {
     }
 }
 
-/// A service whose requests are the numbers from 0 to 3.
+/// Returns a harness that passes each request, a number from 0 to 3, to `call`.
 fn harness<F>(
     call: impl Fn(Arc<Service>, u8) -> F + Send + Sync + 'static,
 ) -> Harness<impl Subject<Op = u8>>

@@ -78,7 +78,7 @@ async fn done_until_is_set_by_later_hosts_only_with_until_done() {
 }
 
 #[tokio::test]
-async fn failed_or_hung_work_is_pending_but_not_working() {
+async fn failed_or_hung_job_sets_pending_gauge_but_not_working_gauge() {
     let assert_pending = async |mode, work_seconds, at_second| {
         with_recorder(async |mut recorded| {
             let (server, clock) = MemoryBackend::manual(1);

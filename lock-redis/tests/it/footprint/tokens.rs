@@ -28,7 +28,7 @@ async fn acquire_and_release(backend: &dyn LockBackend) -> FencingToken {
 }
 
 /// Asserts that all records are about to expire, and deletes them immediately.
-fn expire_records(server: &RedisServer) {
+fn assert_expiring_and_delete_records(server: &RedisServer) {
     for name in per_lock_names(server) {
         assert!((1..=15_000).contains(&pttl(server, &name)), "{name}");
         server.command(&["DEL", &name]);
@@ -43,7 +43,7 @@ async fn tokens_increase_after_the_clock_steps_back() {
             &configure(without_recovery_at(server.url())).connect().await.unwrap(),
         )
         .await;
-        expire_records(&server);
+        assert_expiring_and_delete_records(&server);
 
         let next = configure(with_clock_behind(without_recovery_at(server.url())))
             .connect()
@@ -63,7 +63,7 @@ async fn tokens_increase_without_the_del_permission() {
     let server = RedisServer::start();
     let last =
         acquire_and_release(&without_recovery_at(server.url()).connect().await.unwrap()).await;
-    expire_records(&server);
+    assert_expiring_and_delete_records(&server);
 
     let next = with_clock_behind(without_recovery_at(server.url())).connect().await.unwrap();
     server.command(&["ACL", "SETUSER", "default", "-del"]);
@@ -92,7 +92,7 @@ async fn tokens_increase_with_plain_redis() {
     let last =
         acquire_and_release(&PlainRedis::connect(without_recovery_at(server.url())).await.unwrap())
             .await;
-    expire_records(&server);
+    assert_expiring_and_delete_records(&server);
 
     let next =
         PlainRedis::connect(with_clock_behind(without_recovery_at(server.url()))).await.unwrap();
@@ -106,7 +106,7 @@ async fn tokens_increase_after_slot_migration_to_a_lagging_clock() {
     let backend = defaults(cluster.url()).connect().await.unwrap();
     let last = acquire_and_release(&backend).await;
     let from = cluster.owner(slot);
-    expire_records(&cluster.nodes[from].server);
+    assert_expiring_and_delete_records(&cluster.nodes[from].server);
 
     cluster.move_slot(slot, 1 - from);
     let next = with_clock_behind(defaults(cluster.url())).connect().await.unwrap();
@@ -184,7 +184,7 @@ async fn tokens_increase_after_an_older_lease_is_reclaimed() {
 
         second.release(request.key(), request.id()).await.unwrap();
         let last = acquire_and_release(&*second).await;
-        expire_records(&server);
+        assert_expiring_and_delete_records(&server);
 
         server.restart_with_data();
         relay.heal();

@@ -9,7 +9,8 @@ use super::*;
 use crate::support::{Relay, cluster::Cluster, sentinels};
 
 /// The holder is partitioned, and the next primary lacks its last lease. A quorum does not notify
-/// holders of unconfirmed leases, even if its backend also serves a locker directly.
+/// holders of unconfirmed leases, even if its backend also serves a locker directly. The next
+/// primary must therefore delay its grant until that lease has expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantine_waits_for_a_partitioned_quorum_voter() {
     let primary = RedisServer::start();

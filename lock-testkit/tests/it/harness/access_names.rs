@@ -1,4 +1,4 @@
-//! Faults reach accesses of any name, and the printed plan reproduces the failure.
+//! Tests fault injection into store accesses with unusual names, and replay of the printed plan.
 
 use std::panic::catch_unwind;
 

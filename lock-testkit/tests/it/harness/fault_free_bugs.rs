@@ -190,7 +190,7 @@ fn overlap_and_cancel_round_trip_through_plan_text() {
 
 /// A subject can reject any run, so the report must handle them all.
 #[test]
-fn every_run_can_be_reported() {
+fn failure_summary_matches_the_trace_of_any_run() {
     let harness = Harness::new(scenario(|service| async move {
         let keys = ring_keys(&service);
         service.log.try_access("read", |_| ()).await.ok()?;

@@ -40,7 +40,7 @@ fn outcome(sim: &Sim) -> (bool, Duration) {
 }
 
 #[test]
-fn restart_without_data_keeps_lease_and_grants_within_3_s() {
+fn lease_survives_empty_restart_and_grants_resume_in_3_s() {
     let restart = "restart server without data at 5s";
 
     let (kept, wait) = outcome(&sim(SimRedis::one_server(), restart));

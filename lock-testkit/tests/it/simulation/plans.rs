@@ -29,7 +29,7 @@ fn parser_accepts_lf_crlf_and_cr() {
 }
 
 #[test]
-fn names_are_encoded_only_in_the_text() {
+fn point_names_are_percent_encoded_in_plan_text() {
     for (text, name) in [
         ("lose reply of s3.put 1", "s3.put"),
         ("lose reply of %72elease 1", "release"),

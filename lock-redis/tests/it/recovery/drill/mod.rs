@@ -22,7 +22,7 @@ use self::servers::Servers;
 use super::*;
 use crate::support::{Relay, eventually, runtime, server::until, timed};
 
-/// By how much a pause may exceed its bound: half a second, plus a second for a busy machine.
+/// By how much the time without grants may exceed its bound. One second is for a busy machine.
 const ALLOWANCE: Duration = Duration::from_millis(1_500);
 
 /// Connects a locker with the default settings.
@@ -40,7 +40,7 @@ fn cluster_recovers_from_a_primary_crash() {
     assert_recovers(Servers::cluster(), SECOND * 2..=SECOND * 5);
 }
 
-/// The pause is longer, because an unregistered process may use the old primary until it next
+/// Grants resume later, because an unregistered process may use the old primary until it next
 /// queries the Sentinels.
 #[test]
 fn sentinel_setup_recovers_from_a_primary_crash() {
@@ -60,7 +60,7 @@ fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
     let bystander = connect(servers.config());
     let [kept, released, free, short, long] = servers.keys();
 
-    // Where the deployment allows it, the TTL is too short to delay renewals for the margin.
+    // On a single server, the lease would expire if its renewal waited for the quarantine margin.
     let ttl = SECOND * if is_single { 9 } else { 30 };
     let take = |key: &str| block_on(bystander.lock(key).ttl(ttl).keep_alive().acquire()).unwrap();
     let kept_guard = take(&kept);

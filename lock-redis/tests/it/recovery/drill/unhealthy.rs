@@ -198,7 +198,7 @@ async fn holder_leaves_a_loading_server_in_time_without_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn holder_leaves_a_responsive_loading_server_in_time() {
+async fn holder_reclaims_in_time_if_address_moves_from_loading_server() {
     let moved = MovedAddress::start(Duration::ZERO, &[]).await;
     assert_key_is_kept(&moved.new.server, moved.guard).await;
 }
@@ -219,7 +219,7 @@ async fn holder_leaves_a_slow_loading_server_within_30_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn holder_leaves_a_slow_loading_server_that_hangs() {
+async fn holder_follows_moved_address_once_loading_server_hangs() {
     let took = time_to_follow(async |old, _| old.pause()).await;
     assert!(took < SECOND * 8 + ALLOWANCE, "{took:?}");
 }

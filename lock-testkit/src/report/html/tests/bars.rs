@@ -46,7 +46,7 @@ fn expect_one_bar(rows: Vec<(u64, u64, Call, Outcome)>) -> (u64, u64, u64, End) 
 }
 
 #[test]
-fn expiry_is_bounded_by_request_response_and_slack() {
+fn expired_bar_ends_between_earliest_and_latest_expiry() {
     let rows = || vec![(10, 14, try_acquire(100), granted(100))];
     assert_eq!(expect_one_bar(rows()), (14, 110, 114, End::Expired));
 
