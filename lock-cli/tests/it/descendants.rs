@@ -183,7 +183,7 @@ fn watchdog_is_gone_once_a_daemon_runs_without_the_lock() {
 fn ctrl_c_aborts_calling_script_after_a_job_that_leaves_a_daemon() {
     let env = TestEnv::new();
     let job = "sleep 60 & echo $! > daemon; echo $PPID > wrapper; read line";
-    let mut shell = env.spawn_script(true, &format!("$L run k -c '{job}'; echo > after"));
+    let mut shell = env.spawn_script(true, &format!("$L run k -c '{job}' 2> log; echo > after"));
     let wrapper = env.wait_for_line("wrapper");
     let daemon = env.wait_for_line("daemon");
 
@@ -197,6 +197,7 @@ fn ctrl_c_aborts_calling_script_after_a_job_that_leaves_a_daemon() {
 
     shell.wait();
     assert!(!env.file("after").exists());
+    assert!(env.read("log").contains("runs on without the lock"), "{}", env.read("log"));
 }
 
 #[test]
@@ -260,6 +261,21 @@ fn ctrl_c_reaches_a_command_outside_the_foreground_group() {
         assert!(env.file("interrupted").exists(), "{command}");
         assert_eq!(env.holders_and_waiters("k"), (0, 0), "{command}");
     }
+}
+
+#[test]
+fn ctrl_backslash_reaches_a_command_behind_timeout() {
+    let env = TestEnv::new();
+    let job = "ulimit -c 0; trap 'echo > quit; exit 1' QUIT; echo > ready
+        while [ -e job ]; do sleep 0.1; done";
+    fs::write(env.file("job"), job).unwrap();
+    let mut shell = env.spawn_script(true, "$L run k timeout 60 sh job; true");
+    env.wait_for_line("ready");
+
+    shell.send_keys("\x1c");
+    shell.wait();
+    assert!(env.file("quit").exists());
+    assert_eq!(env.holders_and_waiters("k"), (0, 0));
 }
 
 #[test]

@@ -203,8 +203,9 @@ async fn pinned_certificate_needs_no_matching_name_but_must_be_valid() {
     let elsewhere = authority.issue(&["elsewhere.test"]);
     let server = Secured::start(&elsewhere, &authority, &options);
     assert_can_lock(with_root(&server.url, &elsewhere.certificate)).await;
-    assert_rejected(with_root(&server.url, &server.authority), ErrorKind::Denied, "another name")
-        .await;
+    for remedy in ["another name", "Sentinel and Cluster announce IP addresses"] {
+        assert_rejected(with_root(&server.url, &server.authority), ErrorKind::Denied, remedy).await;
+    }
 
     let expired = Identity::self_signed(2001);
     let server = Secured::start(&expired, &authority, &options);
