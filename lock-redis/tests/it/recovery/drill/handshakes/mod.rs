@@ -74,9 +74,13 @@ impl Deployment {
     /// Makes a holder reconnect to the healthy server, where it learns whether knocks get a
     /// response. Then injects the fault, and makes the holder reconnect again.
     async fn inject(&self, fault: Fault, holder: &Locker) {
+        let subscriptions = || self.old.server.calls("subscribe");
+        eventually("the holder subscribes", async || subscriptions() > 0).await;
+
+        let before = subscriptions();
         self.proxy.route(self.old.port, Upstream::Prompt);
         self.proxy.disconnect();
-        eventually("the holder dials", async || self.proxy.handshakes() >= 2).await;
+        eventually("the holder subscribes again", async || subscriptions() > before).await;
         eventually("the holder reconnects", async || holder.is_locked("k").await.is_ok()).await;
 
         match fault {
