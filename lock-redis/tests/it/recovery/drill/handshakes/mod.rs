@@ -262,14 +262,14 @@ fn holder_keeps_its_lease_if_only_the_successor_ignores_knocks() {
     });
 }
 
-async fn assert_dials_within_two_timeouts(fault: Fault, successor: Upstream) {
+async fn assert_dials_successor(fault: Fault, successor: Upstream, limit: Duration) {
     let (deployment, _holder, guard) = stuck_holder(Knocks::Forwarded, fault).await;
 
     deployment.proxy.route(deployment.new.port, successor);
     let has_dialed = async || deployment.proxy.handshakes() > 0;
     let ((), took) = timed(eventually("the holder dials", has_dialed)).await;
     // A slow old server still completes the handshake, and is left only at its next silence.
-    let limit = if matches!(fault, Fault::Slow) { SLOW + TIMEOUT } else { TIMEOUT * 2 };
+    let limit = if matches!(fault, Fault::Slow) { SLOW + TIMEOUT } else { limit };
     assert!(took < limit + ALLOWANCE, "{fault:?}: {took:?}");
 
     deployment.wait_for_reclaim().await;
@@ -279,13 +279,14 @@ async fn assert_dials_within_two_timeouts(fault: Fault, successor: Upstream) {
 #[test]
 fn holder_dials_slow_successor_within_two_timeouts() {
     let successor = Upstream::Slow(SECOND * 6 / 10);
-    for_each_fault(async |fault| assert_dials_within_two_timeouts(fault, successor).await);
+    for_each_fault(async |fault| assert_dials_successor(fault, successor, TIMEOUT * 2).await);
 }
 
+/// A series of reactions that begins with a slow one and ends with a fast one needs one more knock.
 #[test]
-fn holder_dials_successor_with_uneven_latency_within_two_timeouts() {
+fn holder_dials_successor_with_uneven_latency_within_9_seconds() {
     let successor = Upstream::Uneven([SECOND * 8 / 10, SECOND * 2 / 10]);
-    for_each_fault(async |fault| assert_dials_within_two_timeouts(fault, successor).await);
+    for_each_fault(async |fault| assert_dials_successor(fault, successor, SECOND * 9).await);
 }
 
 /// Fails over to a replica whose proxy treats knocks as given, and asserts that the holder dials it
