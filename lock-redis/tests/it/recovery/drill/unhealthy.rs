@@ -215,6 +215,7 @@ async fn holder_leaves_a_slow_loading_replica_in_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_leaves_a_slow_loading_server_within_30_seconds() {
     let took = WARM_UP + time_to_follow(async |_, _| {}).await;
+    // The wait is followed by a reconnection and the new server's quarantine.
     assert!(took < SECOND * 34 + ALLOWANCE, "{took:?}");
 }
 
