@@ -35,6 +35,15 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
+    /// The ticket of a waiter's last call, which takes its grant or leaves the queue.
+    pub(crate) const fn last(channel: Arc<str>) -> Self {
+        Self { ttl: Duration::ZERO, until: Timestamp::ORIGIN, channel, line_until: None }
+    }
+
+    pub(crate) const fn is_last(&self) -> bool {
+        self.ttl.is_zero()
+    }
+
     /// The remaining TTL at `now`, in µs, of a ticket whose deadline is `until`.
     pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
         micros(self.ttl.min(until.since(now))).max(1)
@@ -42,7 +51,7 @@ impl Ticket {
 
     /// Appends the argument for a call at `now`.
     pub(crate) fn push(&self, text: &mut String, now: Timestamp) {
-        push_number(text, self.left(self.until, now));
+        push_number(text, if self.is_last() { 0 } else { self.left(self.until, now) });
         text.push(' ');
         text.push_str(&self.channel);
     }

@@ -3,14 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    DriftAllowance, Effect, Error, ErrorKind, Held, Result, Timestamp,
-    backend::{AcquireRequest, Grant, Standing},
+    ContentionReason, DriftAllowance, Effect, Error, ErrorKind, Held, Result, Timestamp,
+    backend::{Acquire, AcquireRequest, Grant, Standing},
     observe,
 };
 
 use super::{anchor::Anchor, push::Granted, subscriptions::Queue};
 use crate::{
     args::{AcquireArgs, ReleaseKind, Ticket},
+    error::may_have_another_server,
     node::{Node, Priority, Resend},
     ops::{self, AcquireResponse},
     reply::AcquireReply,
@@ -181,29 +182,74 @@ impl Place {
         }
     }
 
-    /// Ends the wait at its deadline, and removes the waiter's queue entry or lease. Returns
-    /// `last`, the latest response to its line.
-    pub(super) async fn leave(&mut self, last: Result<Held>) -> Result<Held> {
+    /// Ends the wait at its deadline. Returns `last`, the latest response to its line, unless the
+    /// waiter was granted the key in the meantime.
+    pub(super) async fn leave(&mut self, last: Result<Held>) -> Result<Acquire> {
         if !self.needs_release {
-            return last;
+            return last.map(Acquire::TimedOut);
         }
 
+        // Only a waiter in the queue of an open epoch can have a grant to take.
+        let is_open = last.as_ref().is_ok_and(|held| held.reason != ContentionReason::Quarantine);
+        let left = if is_open && self.anchor.is_some() {
+            self.last_call().await
+        } else {
+            self.abandon().await.map(|()| None)
+        };
+
+        match left {
+            Ok(Some(grant)) => Ok(Acquire::Granted(grant)),
+            Ok(None) => {
+                self.needs_release = false;
+                last.map(Acquire::TimedOut).map_err(|error| error.with_effect(Effect::None))
+            }
+            Err(error) => {
+                let message = "the wait is over, and the server does not answer: this request may still be granted the key";
+                let cause = last.err().unwrap_or(error);
+                Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_source(cause))
+            }
+        }
+    }
+
+    /// Takes the waiter's grant if it has one, and otherwise leaves the queue.
+    ///
+    /// On an overloaded key, every waiter reaches the head just at its deadline. If each passed
+    /// its grant on to the next, which is leaving too, none would be served.
+    async fn last_call(&self) -> Result<Option<Grant>> {
+        let core = &self.queue.core;
+        let ticket = Ticket::last(Arc::clone(&core.process.channel));
+        let resend = self.no_retry();
+
+        let response = core.acquire(&self.args, Some(&ticket), Priority::Holder, resend).await;
+        match response.map(|response| (response.answer.acquired, response.answer.sent)) {
+            Ok((AcquireReply::Granted { token, ttl, .. }, since)) => {
+                observe::backend::handed_over(core.runtime.now().since(since));
+                return Ok(Some(Grant { token, ttl, since }));
+            }
+            // The script has removed the waiter and retired its id.
+            Err(error) if error.kind() == ErrorKind::IdReused => {
+                core.process.abandoned(self.args.request.id());
+            }
+            Err(error) if error.effect() == Effect::Unknown => return Err(error),
+            // The Cluster would probably reject a release too, after as many retries.
+            Err(error) if may_have_another_server(&error) => return Err(error),
+            // A server that is in quarantine or out of memory still accepts a release.
+            Ok(_) | Err(_) => self.abandon().await?,
+        }
+        Ok(None)
+    }
+
+    /// Removes the waiter's queue entry or lease.
+    async fn abandon(&self) -> Result<()> {
         let request = &self.args.request;
         let core = &self.queue.core;
-        // The deadline is over, so this waits for a response, but not for a new connection.
-        let resend = Resend::Until(core.runtime.now());
-        if let Err(error) =
-            core.release(request.key(), request.id(), ReleaseKind::Abandon, resend).await
-        {
-            let message = "the wait is over, and the server does not answer: this request may still be granted the key";
-            let cause = last.err().unwrap_or(error);
-            return Err(
-                Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_source(cause)
-            );
-        }
+        core.release(request.key(), request.id(), ReleaseKind::Abandon, self.no_retry()).await?;
+        Ok(())
+    }
 
-        self.needs_release = false;
-        last.map_err(|error| error.with_effect(Effect::None))
+    /// After the deadline, a call waits for its response, but not for a new connection.
+    fn no_retry(&self) -> Resend {
+        Resend::Until(self.queue.core.runtime.now())
     }
 }
 

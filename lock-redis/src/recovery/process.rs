@@ -215,6 +215,11 @@ impl Process {
         })
     }
 
+    /// Forgets any lease of an id that was given up without a release.
+    pub(crate) fn abandoned(&self, id: LeaseId) {
+        self.with(|state| state.leases.abandoned(id));
+    }
+
     /// Records that a release was acknowledged.
     pub(crate) fn released(
         &self,

@@ -6,7 +6,8 @@
 --   1  the claim: `<id> <minimum hold> - <holder>`
 --   2  the TTL
 --   3  the start of a new record: `lh1 - <epoch id>`
---   4  empty to try once, or `<ticket TTL> <channel>` to wait (see `queue.lua`)
+--   4  empty to try once, or `<ticket TTL> <channel>` to wait (see `queue.lua`). A ticket TTL
+--      of 0 marks a waiter's last call, which `group.lua` never gets.
 --   5  the mode: `x` for exclusive, or `s<permits>.<limit>`
 --   6  the quarantine (see `epoch.lua`)
 --   7  optional: the TTL of the ticket for all waiters of this process
@@ -136,8 +137,19 @@ if blocker then
 end
 for _, record in ipairs(records) do enter_epoch(record, request.epoch_id) end
 
--- A request that is already queued keeps its position. Only requests for one key are queued.
+-- A last call that found no lease above leaves the queue and retires its id, in one step.
 local first_record = records[1]
+if ticket_ttl == '0' then
+  local waiter = find_waiter(first_record, request.id)
+  if waiter then
+    dequeue(first_record, waiter)
+    serve(first_record, request.epoch_id, channel)
+  end
+  add_tombstones(first_record, { request.id })
+  return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
+end
+
+-- A request that is already queued keeps its position. Only requests for one key are queued.
 local position = nil
 for _, record in ipairs(records) do
   local waiter = find_waiter(record, request.id)

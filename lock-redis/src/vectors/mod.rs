@@ -60,7 +60,7 @@ impl Scripted {
 
     async fn ask(&self, request: &AcquireRequest, deadline: u64) -> Result<AcquireReply> {
         let left = Duration::from_micros(deadline.saturating_sub(self.now));
-        let ttl = left.min(Duration::from_secs(3_600));
+        let ttl = left.clamp(Duration::from_micros(1), Duration::from_secs(3_600));
         let ticket = ticket(ttl);
         self.call(request, Some(&ticket)).await
     }

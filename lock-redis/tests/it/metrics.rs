@@ -17,15 +17,15 @@ use crate::support::{
 };
 
 /// The accumulated samples of this thread's recorder.
-struct Recorded {
+pub(crate) struct Recorded {
     snapshotter: Snapshotter,
     counters: BTreeMap<String, u64>,
     gauges: BTreeMap<String, f64>,
-    histograms: BTreeMap<String, Vec<f64>>,
+    pub(crate) histograms: BTreeMap<String, Vec<f64>>,
 }
 
 impl Recorded {
-    fn new(recorder: &DebuggingRecorder) -> Self {
+    pub(crate) fn new(recorder: &DebuggingRecorder) -> Self {
         Self {
             snapshotter: recorder.snapshotter(),
             counters: BTreeMap::new(),
@@ -36,7 +36,7 @@ impl Recorded {
 
     /// Adds the new samples, and asserts that each matches its declaration. Taking a snapshot
     /// resets all metrics, including gauges.
-    fn refresh(&mut self) -> &mut Self {
+    pub(crate) fn refresh(&mut self) -> &mut Self {
         for (key, _, help, value) in self.snapshotter.snapshot().into_vec() {
             let key = key.key();
             let metric = observe::METRICS.iter().find(|metric| metric.name == key.name());

@@ -83,9 +83,10 @@ impl Delivery {
 
 impl Acquiring {
     pub(super) fn fits_group(&self) -> bool {
+        let only_joins = |ticket: &Ticket| ticket.line_until.is_none() && !ticket.is_last();
         self.args.fits_group()
             && self.quarantine.is_empty()
-            && self.ticket.as_ref().is_none_or(|ticket| ticket.line_until.is_none())
+            && self.ticket.as_ref().is_none_or(only_joins)
     }
 
     fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> Answer<'a> {

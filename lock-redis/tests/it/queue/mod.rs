@@ -7,6 +7,7 @@ mod delivery;
 mod executors;
 mod failed_waits;
 mod handoff;
+mod last_call;
 mod limits;
 mod many_waiters;
 

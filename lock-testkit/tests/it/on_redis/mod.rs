@@ -1,6 +1,7 @@
 //! Tests the real Redis backend in the simulator, through the public API.
 
 mod faults;
+mod overload;
 mod setups;
 mod stored;
 
