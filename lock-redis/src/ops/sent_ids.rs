@@ -64,7 +64,7 @@ impl SentIds {
 
     /// Records a call that got no response. If its id is single-use and all earlier calls got a
     /// response, the request is withdrawn instead, unless it was already sent.
-    fn give_up(&self, args: &AcquireArgs) {
+    pub(crate) fn give_up(&self, args: &AcquireArgs) {
         let id = args.request.id();
         let now = self.runtime.now();
         let mut ids = self.ids(now);
@@ -107,14 +107,6 @@ impl SentIds {
             (true, true) => ReleaseKind::Tombstone,
             (true, false) => ReleaseKind::Abandon,
         }
-    }
-
-    /// Remembers that an acquire of `id` had no response.
-    pub(crate) fn add_unanswered_acquire(&self, id: LeaseId) {
-        let now = self.runtime.now();
-        let mut ids = self.ids(now);
-        ids.acquires.insert(id, now + self.max_transit);
-        self.update_count(&ids);
     }
 
     /// Remembers that a release of `id` had no response.

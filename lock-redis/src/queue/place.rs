@@ -265,8 +265,8 @@ impl Drop for Place {
         waiters.leave(request.id());
         if self.needs_release {
             // The caller's own release must also end a minimum hold, since nobody has received the
-            // lease.
-            core.sent_ids.add_unanswered_acquire(request.id());
+            // lease. If the request was never sent, this withdraws it, and neither release is sent.
+            core.sent_ids.give_up(&self.args);
             ops::leave(core, request.key().clone(), request.id(), request.ttl());
         }
     }

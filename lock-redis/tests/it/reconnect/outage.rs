@@ -187,3 +187,23 @@ async fn reconnect_to_a_silent_server_is_attempted_every_second() {
     let took = backend.runtime().now().since(started);
     assert!(took < Duration::from_secs(4), "{took:?}");
 }
+
+/// A release would leave a tombstone, and a long outage would leave thousands.
+#[tokio::test]
+async fn wait_that_is_cancelled_before_it_is_sent_is_not_released() {
+    let mut server = RedisServer::start();
+    let backend = without_recovery(&server).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    server.kill();
+    locker.try_acquire("other").await.unwrap_err();
+
+    let mut wait = Box::pin(locker.lock("cancelled").acquire());
+    assert!(futures::poll!(&mut wait).is_pending());
+    drop(wait);
+
+    server.start_again();
+    wait_until_granted(&backend, &exclusive("other")).await;
+    // A shutdown waits for the releases of cancelled requests.
+    let _report = locker.shutdown(Duration::from_secs(20)).await;
+    assert_eq!(server.names().iter().find(|name| name.contains("cancelled")), None);
+}
