@@ -233,7 +233,13 @@ impl Connection {
             };
 
             if error.kind() != redis::ErrorKind::Server(ServerErrorKind::NoScript) {
-                return Err(self.failed(error));
+                let error = self.failed(error);
+                // Otherwise each release for a migrating slot would be sent alone, and block the
+                // connection for a round trip.
+                if error::may_have_another_server(&error) {
+                    uploads.has_run.store(true, Ordering::Relaxed);
+                }
+                return Err(error);
             }
             // A server that lacks one script may have forgotten all of them.
             uploads.record_refusal(upload);
@@ -242,7 +248,7 @@ impl Connection {
         })
     }
 
-    /// Whether the server is known to have this script.
+    /// Whether the server seems to have this script.
     pub(crate) fn has_script(&self, op: Op) -> bool {
         self.0.uploads[op as usize].has_run.load(Ordering::Relaxed)
     }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 pub(super) struct Uploads {
     /// A generation counter, which is odd while an upload is needed.
     number: AtomicU64,
-    /// Whether the script has run since the last `NOSCRIPT` error for any script.
+    /// Whether the script has run, or a Cluster has rejected a call of it, since the last
+    /// `NOSCRIPT` error for any script.
     pub(super) has_run: AtomicBool,
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use leasehold::{Downgrade, ErrorKind, Extension, LockBackend, Ttl, backend::AcquireRequest};
+use leasehold_redis::RedisBackend;
 
 use crate::support::{
     RedisServer, Relay, exclusive, expect_granted, expect_held, fixture, id, key, long_ttl, shared,
@@ -205,6 +206,31 @@ async fn inspect_does_not_overtake_release_after_script_flush() {
     // This reloads the script of `inspect`, but not that of `release`.
     backend.inspect(request.key()).await.unwrap();
 
+    assert_inspect_follows_release(&server, &backend, &request).await;
+}
+
+/// The server checks permissions before it looks for the script.
+#[tokio::test]
+async fn inspect_does_not_overtake_release_after_a_denied_release() {
+    let (server, backend) = fixture().await;
+    let request = exclusive("k");
+    expect_granted(&backend, &request).await;
+    server.command(&["SCRIPT", "FLUSH"]);
+    backend.inspect(request.key()).await.unwrap();
+
+    server.command(&["ACL", "SETUSER", "default", "-evalsha"]);
+    let error = backend.release(request.key(), request.id()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+    server.command(&["ACL", "SETUSER", "default", "+evalsha"]);
+
+    assert_inspect_follows_release(&server, &backend, &request).await;
+}
+
+async fn assert_inspect_follows_release(
+    server: &RedisServer,
+    backend: &RedisBackend,
+    request: &AcquireRequest,
+) {
     server.pause();
     let mut both =
         join(backend.release(request.key(), request.id()), backend.inspect(request.key()));

@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
-use leasehold::{Extension, LockBackend, Locker, Release, backend::Acquire};
+use futures::future::join_all;
+use leasehold::{Effect, ErrorKind, Extension, LockBackend, Locker, Release, backend::Acquire};
 
 use leasehold_redis::{PlainRedis, RedisBackend};
+use tokio::task::JoinHandle;
 
 use crate::support::{
+    Relay,
     cluster::Cluster,
     contention::{ContentionWorkload, KEYS},
     defaults, eventually, exclusive, expect_granted, expect_held, id, key, long_ttl,
+    process::Process,
     resp::Reply,
     runtime,
     server::until,
-    shared, without_recovery_at,
+    shared, timed, without_recovery_at,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -319,4 +323,58 @@ async fn revocation_reaches_the_holder_after_all_nodes_are_replaced() {
     let deadline = clock.now() + Duration::from_secs(10);
     let lost = leasehold::timeout_at(clock.clock(), deadline, guard.lost()).await;
     assert!(lost.is_some(), "the holder was not notified");
+}
+
+/// The release script has never run on this connection, and can't while the slot migrates. If each
+/// release took a round trip of its own, they would block all keys of the shard.
+#[test]
+fn releases_that_a_migration_rejects_are_pipelined() {
+    const WAITERS: u32 = 200;
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    let cluster = Cluster::start(2, false);
+    let source = &cluster.nodes[0];
+    let relay = Relay::to_port(source.port);
+    let [direct, relayed] = [source.port, relay.port()];
+    let config = without_recovery_at(cluster.url())
+        .address_map(move |host, port| (host.into(), if port == direct { relayed } else { port }));
+    let process = Process::start(config);
+    let keys: Vec<_> = cluster.keys_of(0).take(2).collect();
+    process.run(expect_granted(&*process.backend, &exclusive(&keys[0])));
+    let waits: Vec<_> =
+        (0..WAITERS as usize).map(|ahead| process.enqueue(&exclusive(&keys[0]), ahead)).collect();
+
+    let _migration = cluster.open(cluster.slot(&keys[0]), 1);
+    relay.delay(ROUND_TRIP / 2);
+    waits.iter().for_each(JoinHandle::abort);
+    process.run(join_all(waits));
+
+    let (_, took) = process.run(timed(expect_granted(&*process.backend, &exclusive(&keys[1]))));
+    assert!(source.server.refusals("TRYAGAIN") + source.server.refusals("ASK") >= WAITERS.into());
+    assert!(took < ROUND_TRIP * WAITERS / 4, "{took:?}");
+}
+
+/// A call is retried for one `response_timeout` while its slot migrates.
+#[test]
+fn wait_for_a_migrating_key_overruns_by_one_response_timeout() {
+    const WAIT: Duration = Duration::from_secs(3);
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    let cluster = Cluster::start(2, false);
+    // With this ticket, the waiter does not poll before its deadline.
+    let config = without_recovery_at(cluster.url()).ticket_ttl(Duration::from_secs(60));
+    let process = Process::start(config.response_timeout(TIMEOUT));
+    let slot = cluster.slot("k");
+    let target = 1 - cluster.owner(slot);
+    process.run(expect_granted(&*process.backend, &exclusive("k")));
+
+    let started = process.backend.runtime().now();
+    let waiting = process.spawn_acquire(&exclusive("k"), WAIT);
+    until("the waiter is queued", || {
+        !process.run(process.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
+    });
+    let _migration = cluster.open(slot, target);
+
+    let error = process.join(waiting).unwrap_err();
+    let took = process.backend.runtime().now().since(started);
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+    assert!(took < WAIT + TIMEOUT * 2, "{took:?}");
 }
