@@ -43,6 +43,12 @@ pub(crate) trait Majority: Send + Sync {
     fn failover(&self) -> Option<u64> {
         None
     }
+
+    /// A number that changes when this primary is replaced, but not when its address changes.
+    /// `None` if the voters know of no replacement.
+    fn elected(&self) -> Option<u64> {
+        self.failover().filter(|failover| *failover > 0)
+    }
 }
 
 impl fmt::Debug for dyn Majority {

@@ -1,8 +1,9 @@
 //! Follows the primary of one shard of a Cluster, and asks the other primaries to confirm it.
 
-use std::{sync::Weak, time::Duration};
+use std::{hash::BuildHasher as _, sync::Weak, time::Duration};
 
 use async_trait::async_trait;
+use foldhash::fast::FixedState;
 use futures::{FutureExt as _, stream::FuturesUnordered};
 use leasehold::{Result, Timestamp};
 use redis::ConnectionAddr;
@@ -193,6 +194,14 @@ impl Majority for Shard {
         let cluster = self.cluster.upgrade()?;
         let state = cluster.state.lock();
         Some(state.earlier_epochs + state.epoch)
+    }
+
+    /// Uses the node id, since the Cluster epoch also changes with the other shards.
+    fn elected(&self) -> Option<u64> {
+        let cluster = self.cluster.upgrade()?;
+        let state = cluster.state.lock();
+        let id = state.map.shard(self.number).map(|shard| &shard.primary.id);
+        Some(FixedState::default().hash_one(id))
     }
 }
 

@@ -93,6 +93,7 @@ fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -
     }
     cx.leases.begin_epoch(shard);
     server.epoch = KnownEpoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
+    server.epoch.elected = cx.environment.elected;
     join(cx, Timestamp::MAX)
 }
 
@@ -101,6 +102,13 @@ fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -
 fn join(cx: &mut Context<'_>, since: Timestamp) -> Result<Joined> {
     cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
+
+    if let Some(trust) = &mut cx.server.trust
+        && trust.epoch_id == cx.server.epoch.id
+        && !cx.environment.has_ended
+    {
+        trust.follow_address(cx.environment.address, cx.environment.elected);
+    }
 
     // Only a heartbeat reveals a flush. A holder must not miss one, and a retried release would
     // assume that its first attempt had removed the missing lease.

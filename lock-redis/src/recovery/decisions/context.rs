@@ -32,6 +32,8 @@ pub(crate) struct Environment<'a> {
     /// The latest failover number and the replica count, according to the majority.
     pub(crate) failover: Option<u64>,
     pub(crate) replicas: usize,
+    /// Identifies the primary that the majority has elected, whatever its address.
+    pub(crate) elected: Option<u64>,
     /// False if possibly only a minority considers this server the primary.
     pub(crate) is_named: bool,
     /// Whether holders are notified when their leases are given up as unconfirmed.

@@ -57,6 +57,9 @@ impl<'a> Session<'a> {
     pub(super) fn with<T>(self, decide: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let Registration { process, majority, keyspace, number, .. } = self.registration;
         let keyspace = keyspace.lock().clone();
+        // A failover ends the connection, so in this order an open one is not paired with the
+        // successor's election.
+        let elected = majority.elected();
         let has_ended = self.connection.has_ended();
         let failover = majority.failover();
         let replicas = majority.replicas();
@@ -70,6 +73,7 @@ impl<'a> Session<'a> {
                 has_ended,
                 failover,
                 replicas,
+                elected,
                 is_named,
                 notifies_holders: state.notifies_holders(),
                 entropy: process.runtime.entropy(),

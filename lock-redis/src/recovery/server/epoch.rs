@@ -20,6 +20,9 @@ pub(crate) struct KnownEpoch {
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
+    /// Which primary the majority had elected when this process first connected. A successor may be
+    /// elected before the first heartbeat is acknowledged.
+    pub(crate) elected: Option<u64>,
     /// When this process sent its first acknowledged heartbeat in the epoch. Until then, when it
     /// first connected.
     pub(crate) met: Timestamp,
@@ -153,6 +156,7 @@ impl KnownEpoch {
             number,
             id,
             origin,
+            elected: None,
             met,
             phase: Phase::Reclaiming,
             answer: EpochStatus::default(),

@@ -4,6 +4,7 @@
 #[cfg(feature = "tls-aws-lc-rs")]
 mod handshakes;
 mod load;
+mod new_address;
 mod partitions;
 mod planned;
 mod servers;

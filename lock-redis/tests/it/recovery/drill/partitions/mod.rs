@@ -3,9 +3,11 @@
 //! Each side authenticates as its own user, so a test can deny commands to one side or close its
 //! connections.
 
+mod bus;
 mod forced_failover;
 mod migrated_grants;
 mod silent_sentinels;
+mod stale_address;
 
 use leasehold_redis::Credentials;
 
