@@ -25,8 +25,11 @@ impl RedisBackend {
     ///
     /// # Errors
     /// Returns the error that an acquire would get if the server is unreachable, unresponsive, a
-    /// replica, out of memory or short of replicas, or if it denies access. A quarantine is not an
-    /// error; see [`Health::quarantine`].
+    /// replica, out of memory or short of replicas, or if it denies access. Most missing
+    /// permissions are not detected. A quarantine is not an error; see [`Health::quarantine`].
+    ///
+    /// This method also fails while this process's locks fail because the Sentinels or the Cluster
+    /// don't confirm the primary. Each call then retries the confirmation, which can take seconds.
     ///
     /// # Cancellation safety
     /// This method is cancel safe.
@@ -53,6 +56,7 @@ fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
         for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await)
         {
             health.round_trip = health.round_trip.max(took?);
+            node.reconfirm().await?;
             let left = node.registration().map(|registration| registration.remaining_quarantine());
             health.quarantine = health.quarantine.max(left.unwrap_or_default());
         }

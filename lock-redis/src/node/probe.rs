@@ -11,6 +11,7 @@ use leasehold::Result;
 use super::server::Node;
 use crate::{
     error::{is_migrating, unexpected_reply},
+    recovery::{Intent, Outcome},
     reply,
     scripts::Op,
 };
@@ -24,6 +25,20 @@ impl Node {
         // response that its server is now a replica.
         let each = join_all((0..self.count()).map(|lane| self.probe_lane(lane).boxed())).await;
         each.into_iter().try_fold(Duration::ZERO, |slowest, took| Ok(slowest.max(took?)))
+    }
+
+    /// Retries a failed confirmation of the primary, as an acquire would. A process that is
+    /// reported as unhealthy may get no requests, so it must recover without an acquire.
+    pub(crate) async fn reconfirm(&self) -> Result<()> {
+        if !self.registration().is_some_and(|registration| registration.is_unconfirmed()) {
+            return Ok(());
+        }
+
+        let link = self.first_link().await?;
+        let deadline = link.runtime().now() + self.connector.response_timeout();
+        let admitted = pin!(link.perform(Intent::Acquire, |_| async { Ok(((), Outcome::Other)) }));
+        let overdue = pin!(link.overdue(deadline).map(Err));
+        select(admitted, overdue).await.factor_first().0.map(drop)
     }
 
     async fn probe_lane(&self, lane: usize) -> Result<Duration> {

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "tls-aws-lc-rs")]
 mod handshakes;
+mod health;
 mod load;
 mod new_address;
 mod partitions;
