@@ -210,7 +210,8 @@ impl Transport {
     /// How long sent data may stay unacknowledged, given the duration of the TCP handshake.
     fn unacknowledged(&self, connecting: Duration) -> Duration {
         match self.user_timeout {
-            Timeout::Default(_) => DEFAULT_ACK_TIMEOUT + connecting,
+            // Connecting may have spanned an outage, and no request may outlive its tombstone.
+            Timeout::Default(limit) => (DEFAULT_ACK_TIMEOUT + connecting).min(limit),
             Timeout::Set(timeout) => timeout,
         }
     }
@@ -225,4 +226,27 @@ fn drop_unacknowledged(socket: &SockRef<'_>, after: Duration) -> io::Result<()> 
 #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
 fn drop_unacknowledged(socket: &SockRef<'_>, _after: Duration) -> io::Result<()> {
     socket.set_linger(Some(Duration::ZERO))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the ACK timeouts in ms after TCP handshakes of 0, 2 and 35 s.
+    fn ack_timeouts(config: &RedisConfig) -> [u128; 3] {
+        let transport = Transport::new(config).unwrap();
+        [0, 2, 35].map(|seconds| transport.unacknowledged(Duration::from_secs(seconds)).as_millis())
+    }
+
+    #[test]
+    fn default_ack_timeout_is_capped_after_a_long_dial() {
+        let config = RedisConfig::new("redis://127.0.0.1");
+        assert_eq!(ack_timeouts(&config), [2_500, 4_500, 5_000]);
+    }
+
+    #[test]
+    fn explicit_user_timeout_is_the_ack_timeout() {
+        let config = RedisConfig::new("redis://127.0.0.1").user_timeout(Duration::from_secs(20));
+        assert_eq!(ack_timeouts(&config), [20_000; 3]);
+    }
 }
