@@ -137,6 +137,9 @@ impl Case {
             if let Some(timeout) = deployment.response_timeout {
                 config = config.response_timeout(timeout);
             }
+            if let Some(timeout) = deployment.connection_timeout {
+                config = config.connection_timeout(timeout);
+            }
             if let Some(retention) = deployment.retention {
                 config = config.retention(retention);
             }

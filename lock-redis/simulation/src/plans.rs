@@ -157,6 +157,7 @@ fn parse_deployment(text: &str, clients: u32) -> Result<Deployment> {
             "no replicas" => deployment.replicas = 0,
             "two replicas" => deployment.replicas = 2,
             "costly handshakes" => deployment.handshake = Duration::from_millis(66),
+            "a connection timeout" => deployment.connection_timeout = Some(Duration::from_secs(4)),
             "a long timeout" => deployment.response_timeout = Some(Duration::from_secs(3)),
             "three lanes" => deployment.lanes = 3,
             "a slow failover" => deployment.failover_timeout = 10_000,
