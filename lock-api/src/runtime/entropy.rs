@@ -4,8 +4,6 @@ use std::fmt::Debug;
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::OsEntropy;
-
 use crate::mutex::Mutex;
 
 /// A source of random bytes.
@@ -36,41 +34,18 @@ impl SeededEntropy {
     }
 
     /// Creates a source seeded from `other`, which is equally random but faster.
+    ///
+    /// A fork or a memory snapshot copies its state, so the copies generate the same lease IDs.
     #[must_use]
     pub fn drawn_from(other: &dyn Entropy) -> Self {
-        Self(Mutex::new(seeded_from(other)))
+        let mut seed = [0; 32];
+        other.fill(&mut seed);
+        Self(Mutex::new(StdRng::from_seed(seed)))
     }
-}
-
-fn seeded_from(other: &dyn Entropy) -> StdRng {
-    let mut seed = [0; 32];
-    other.fill(&mut seed);
-    StdRng::from_seed(seed)
 }
 
 impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         self.0.lock().fill_bytes(bytes);
-    }
-}
-
-/// Random bytes with a seed from the operating system, and a new one after a fork. Otherwise both
-/// processes would draw the same lease ids, and a backend would take them for one holder.
-#[derive(Debug)]
-pub(super) struct ProcessEntropy(Mutex<(StdRng, forkguard::Guard)>);
-
-impl ProcessEntropy {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new((seeded_from(&OsEntropy), forkguard::new())))
-    }
-}
-
-impl Entropy for ProcessEntropy {
-    fn fill(&self, bytes: &mut [u8]) {
-        let (numbers, process) = &mut *self.0.lock();
-        if process.detected_fork() {
-            *numbers = seeded_from(&OsEntropy);
-        }
-        numbers.fill_bytes(bytes);
     }
 }

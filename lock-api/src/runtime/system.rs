@@ -307,6 +307,8 @@ fn boot_ahead_of_monotonic() -> Duration {
 }
 
 /// An entropy source that reads from the operating system on every call.
+///
+/// It panics if that fails, for example because a seccomp filter forbids `getrandom`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEntropy;
 
