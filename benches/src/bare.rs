@@ -1,8 +1,11 @@
 //! A lock without a library: `SET NX PX`, then compare and delete. It has no token and no queue.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use leasehold::Runtime;
+use leasehold::{
+    Runtime,
+    runtime::{OsEntropy, SeededEntropy},
+};
 use redis::{Script, aio::MultiplexedConnection};
 
 use crate::{Outcome, lock::Kind, measure};
@@ -46,7 +49,10 @@ impl Bare {
         let mut connection = measure::connect(url).await?;
         let take_permit = Script::new(TAKE_PERMIT).load_async(&mut connection).await?;
         let release = Script::new(&release).load_async(&mut connection).await?;
-        Ok(Self { connection, kind, take_permit, release, runtime: Runtime::tokio() })
+        // A system call for each id would slow the baseline down, and flatter Leasehold.
+        let runtime =
+            Runtime::tokio().with_entropy(Arc::new(SeededEntropy::drawn_from(&OsEntropy)));
+        Ok(Self { connection, kind, take_permit, release, runtime })
     }
 
     /// Connects with the socket on a thread of its own, which lasts as long as the process.

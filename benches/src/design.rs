@@ -6,6 +6,7 @@ use futures::future::try_join_all;
 use leasehold::{Config, LockBackend, Locker, async_trait};
 use leasehold_redis::RedisBackend;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::{
     Outcome,
@@ -18,6 +19,8 @@ use crate::{
 const SHORT_TTL: Duration = Duration::from_secs(3);
 const LONG_TTL: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// At [`POLL_INTERVAL`], the retries of an overloaded key's many waiters would delay each release.
+pub(crate) const OVERLOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Design {
@@ -126,6 +129,14 @@ impl Lock for Ours {
         Ok(())
     }
 
+    async fn hold_within(&self, key: &str, wait: Duration, work: Work<'_>) -> Outcome<bool> {
+        match self.locker.lock(key).wait(wait).keep_alive().with(|_lease| work).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.is_contended() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     async fn turn(&self, key: &str) -> Outcome<()> {
         Ok(self.locker.acquire(key).await?.finish().await?)
     }
@@ -140,6 +151,21 @@ impl Lock for Bare {
                 return self.release(key, &id).await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn hold_within(&self, key: &str, wait: Duration, work: Work<'_>) -> Outcome<bool> {
+        let deadline = Instant::now() + wait;
+        loop {
+            if let Some(id) = self.take(key).await? {
+                work.await;
+                self.release(key, &id).await?;
+                return Ok(true);
+            }
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            tokio::time::sleep_until(deadline.min(Instant::now() + OVERLOAD_POLL_INTERVAL)).await;
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The interfaces that the compared locks implement.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use leasehold::async_trait;
 use serde::{Deserialize, Serialize};
@@ -14,6 +16,12 @@ pub(crate) type Work<'a> = BoxFuture<'a, ()>;
 pub(crate) trait Lock: Send + Sync {
     /// Waits for a key, does the work, and releases the key.
     async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()>;
+
+    /// Like [`hold`](Self::hold) for an exclusive key, but returns `false` if `wait` elapses first.
+    /// An attempt in flight is never cancelled, since that could leave the key locked for its TTL.
+    async fn hold_within(&self, _key: &str, _wait: Duration, _work: Work<'_>) -> Outcome<bool> {
+        Err("this design does not support timeouts".into())
+    }
 
     /// Waits for a key, and releases it at once.
     async fn turn(&self, key: &str) -> Outcome<()> {

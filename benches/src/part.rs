@@ -12,7 +12,8 @@ use crate::{
     handoff, keepalive, measure,
     report::{Machine, Table},
     scenario::Scenario,
-    service, waits,
+    service,
+    waits::{self, overload},
 };
 
 /// A part of the default size that takes longer than this hangs.
@@ -26,6 +27,8 @@ pub(crate) enum Part {
     Service,
     Acquire,
     Keepalive,
+    Overload,
+    OverloadDistant,
 }
 
 impl Part {
@@ -37,7 +40,15 @@ impl Part {
             scenarios.retain(|scenario| !Design::built_in(scenario.load().designs).is_empty());
         }
 
-        let others = [Self::Work, Self::Handoff, Self::Service, Self::Acquire, Self::Keepalive];
+        let others = [
+            Self::Work,
+            Self::Handoff,
+            Self::Service,
+            Self::Acquire,
+            Self::Keepalive,
+            Self::Overload,
+            Self::OverloadDistant,
+        ];
         let all = scenarios.into_iter().map(Self::Waits).chain(others);
         all.filter(|part| arguments.what.has(part.what())).collect()
     }
@@ -50,6 +61,8 @@ impl Part {
             Self::Service => What::Service,
             Self::Acquire => What::Acquire,
             Self::Keepalive => What::Keepalive,
+            Self::Overload => What::Overload,
+            Self::OverloadDistant => What::OverloadDistant,
         }
     }
 
@@ -78,6 +91,8 @@ impl Part {
             Self::Service => service::bench(machine, effort).await,
             Self::Acquire => acquire::bench(machine, effort).await,
             Self::Keepalive => keepalive::bench(machine, effort, arguments.leases),
+            Self::Overload => overload::bench(&overload::NEARBY, machine, arguments).await,
+            Self::OverloadDistant => overload::bench(&overload::DISTANT, machine, arguments).await,
         }
     }
 }

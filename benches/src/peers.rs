@@ -1,11 +1,11 @@
 //! Other lock crates, with their defaults but for the ttl.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockProvider as _};
 use distributed_lock_redis::RedisLockProvider;
 use leasehold::async_trait;
-use rslock::LockManager;
+use rslock::{LockError, LockManager};
 
 use crate::{
     Outcome,
@@ -32,6 +32,23 @@ impl Lock for LockManager {
         work.await;
         guard.release().await;
         Ok(())
+    }
+
+    /// The retry loop of `acquire`, with a deadline.
+    async fn hold_within(&self, key: &str, wait: Duration, work: Work<'_>) -> Outcome<bool> {
+        let deadline = Instant::now() + wait;
+        while Instant::now() < deadline {
+            match self.lock(key, TTL).await {
+                Ok(lock) => {
+                    work.await;
+                    lock.release().await;
+                    return Ok(true);
+                }
+                Err(LockError::Unavailable) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use futures::StreamExt as _;
 use leasehold::async_trait;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Outcome,
@@ -76,5 +76,23 @@ impl Lock for PubSub {
         let id = self.take(key).await?;
         work.await;
         self.bare.release(key, &id).await
+    }
+
+    async fn hold_within(&self, key: &str, wait: Duration, work: Work<'_>) -> Outcome<bool> {
+        let deadline = Instant::now() + wait;
+        let freed = self.waiters.of(key);
+        loop {
+            if let Some(id) = self.bare.take(key).await? {
+                drop(freed);
+                work.await;
+                self.bare.release(key, &id).await?;
+                return Ok(true);
+            }
+            // Checked only after an attempt, so that a waiter never discards a notification.
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            let _elapsed = tokio::time::timeout_at(deadline, freed.notified()).await;
+        }
     }
 }

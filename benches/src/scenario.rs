@@ -20,6 +20,10 @@ pub(crate) enum Scenario {
     PostgresBusy,
     PostgresSaturated,
     PostgresMostlyFree,
+    #[value(skip)]
+    Overload,
+    #[value(skip)]
+    OverloadDistant,
 }
 
 pub(crate) struct Load {
@@ -28,10 +32,10 @@ pub(crate) struct Load {
     /// What the network adds to each round trip.
     pub(crate) round_trip: Duration,
     /// The mean time of the work.
-    hold: Duration,
+    pub(crate) hold: Duration,
     pub(crate) processes: usize,
     /// The share of its time that work fills on the most wanted key.
-    busy: f64,
+    pub(crate) busy: f64,
     /// The n-th is wanted 1/n as often as the first.
     keys: u32,
     pub(crate) kind: Kind,
@@ -113,6 +117,19 @@ impl Scenario {
                 title: "Lightly contended key on PostgreSQL",
                 designs: ON_POSTGRES,
                 ..MOSTLY_FREE
+            },
+            Self::Overload => Load {
+                title: "Overloaded key",
+                designs: &[Design::Leasehold, Design::PubSub, Design::Poller, Design::Rslock],
+                processes: 3,
+                ..BUSY
+            },
+            Self::OverloadDistant => Load {
+                title: "Overloaded key on a distant server",
+                designs: &[Design::Leasehold, Design::PubSub],
+                round_trip: Duration::from_millis(300),
+                hold: Duration::from_millis(100),
+                ..Self::Overload.load()
             },
         }
     }

@@ -21,12 +21,13 @@ const BENCHMARK_PAGE: &str = "benches/README.md";
 const PLOT: &str = "docs/performance.svg";
 
 /// The tables behind the figures in the project's README. All others go to [`BENCHMARK_PAGE`].
-const USER_TABLES: [&str; 6] = [
+const USER_TABLES: [&str; 7] = [
     "Contended key",
     "Contended key on PostgreSQL",
     "Contended key on PostgreSQL, maximum throughput",
     "Contended key without work, maximum throughput",
     "Overhead per lock, with work",
+    "Overloaded key",
     "Uncontended throughput, Redis 7",
 ];
 

@@ -1,5 +1,6 @@
 //! How long requests wait for a key that others want too, with a network and with work.
 
+pub(crate) mod overload;
 mod server;
 mod worker;
 
@@ -10,7 +11,7 @@ use futures::future::try_join_all;
 pub(crate) use self::worker::work;
 use self::{
     server::Server,
-    worker::{Order, Served},
+    worker::{Order, Results, Served},
 };
 use crate::{
     Outcome,
@@ -69,6 +70,8 @@ pub(crate) async fn bench(
             let orders = (0..load.processes).map(|process| Order {
                 scenario,
                 requests: load.requests,
+                busy: load.busy,
+                wait: None,
                 seed: arguments.seed,
                 design,
                 process,
@@ -95,13 +98,12 @@ pub(crate) async fn bench(
 async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> Outcome<Waits> {
     let commands_before = server.commands();
     let ticks_before = Ticks::now();
-    let served: Vec<_> = workers.run::<Vec<Served>>().await?.into_iter().flatten().collect();
+    let results = workers.run::<Results>().await?;
     let machine_busy = ticks_before.and_then(Ticks::busy_since);
     let commands = server.commands().zip(commands_before).map(|(after, before)| after - before);
 
-    if most_holders(&served) > i64::from(kind.holders()) {
-        return Err("a key had too many holders".into());
-    }
+    let served: Vec<_> = results.into_iter().flat_map(|worker| worker.served).collect();
+    check_exclusion(&served, kind)?;
 
     let count = served.len() as f64;
     let first = served.iter().map(|request| request.arrived).min().unwrap_or_default();
@@ -168,6 +170,13 @@ fn idle_ns_per_handoff(served: &[Served]) -> f64 {
         }
     }
     gaps.iter().sum::<u64>() as f64 / gaps.len().max(1) as f64
+}
+
+fn check_exclusion(served: &[Served], kind: Kind) -> Outcome<()> {
+    if most_holders(served) > i64::from(kind.holders()) {
+        return Err("a key had too many holders".into());
+    }
+    Ok(())
 }
 
 /// The greatest number of requests that worked on one key at once.

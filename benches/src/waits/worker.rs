@@ -1,6 +1,6 @@
 //! One process, which makes its share of a scenario's requests.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,10 @@ pub(super) struct Order {
     pub(super) scenario: Scenario,
     /// Of all processes together.
     pub(super) requests: u32,
+    /// Overrides the scenario's share of time that work fills, and thus its request rate.
+    pub(super) busy: f64,
+    /// If set, a request times out after this long, which does not fail the run.
+    pub(super) wait: Option<Duration>,
     pub(super) seed: u64,
     pub(super) design: Design,
     pub(super) process: usize,
@@ -32,11 +36,26 @@ pub(super) struct Served {
     pub(super) ended: u64,
 }
 
+/// What one process reports. Times are from [`measure::now_ns`].
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Results {
+    pub(super) served: Vec<Served>,
+    pub(super) timeouts: Vec<u64>,
+    pub(super) last_arrival: u64,
+}
+
+enum Response {
+    Served(Served),
+    TimedOutAt(u64),
+}
+
 /// Makes each request at its time, however many still wait, and reports when they were served.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, Order { scenario, requests, seed, design, process }) = workers::order(arguments)?;
+    let (url, Order { scenario, requests, busy, wait, seed, design, process }) =
+        workers::order(arguments)?;
     let mut load = scenario.load();
     load.requests = requests;
+    load.busy = busy;
     let requests = load.draw(seed)?.into_iter().filter(|request| request.process == process);
     let executor = measure::runtime()?;
     let lock = executor.block_on(design.connect(url, load.kind))?;
@@ -45,14 +64,25 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let mut tasks = Vec::new();
     for request in requests {
         measure::block_until(start + measure::ns(request.arrival));
-        tasks.push(executor.spawn(serve(Arc::clone(&lock), request, measure::now_ns())));
+        tasks.push(executor.spawn(serve(Arc::clone(&lock), request, wait, measure::now_ns())));
     }
 
-    let served = tasks.into_iter().map(|task| executor.block_on(task)?);
-    workers::report(&served.collect::<Outcome<Vec<_>>>()?)
+    let mut results = Results { last_arrival: measure::now_ns(), ..Results::default() };
+    for task in tasks {
+        match executor.block_on(task)?? {
+            Response::Served(served) => results.served.push(served),
+            Response::TimedOutAt(instant) => results.timeouts.push(instant),
+        }
+    }
+    workers::report(&results)
 }
 
-async fn serve(lock: Arc<dyn Lock>, request: Request, arrived: u64) -> Outcome<Served> {
+async fn serve(
+    lock: Arc<dyn Lock>,
+    request: Request,
+    wait: Option<Duration>,
+    arrived: u64,
+) -> Outcome<Response> {
     let Request { key, hold, .. } = request;
     let mut served = None;
     let work = async {
@@ -63,6 +93,13 @@ async fn serve(lock: Arc<dyn Lock>, request: Request, arrived: u64) -> Outcome<S
         }
     };
 
-    lock.hold(&format!("order:{key}"), Box::pin(work)).await?;
-    Ok(served.ok_or("the work was not done")?)
+    let name = format!("order:{key}");
+    if let Some(wait) = wait {
+        if !lock.hold_within(&name, wait, Box::pin(work)).await? {
+            return Ok(Response::TimedOutAt(measure::now_ns()));
+        }
+    } else {
+        lock.hold(&name, Box::pin(work)).await?;
+    }
+    Ok(Response::Served(served.ok_or("the work was not done")?))
 }
