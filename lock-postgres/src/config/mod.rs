@@ -45,6 +45,7 @@ pub struct PostgresConfig {
     client_certificate: Option<Pem>,
     client_key: Option<Pem>,
     credentials: Option<CredentialsProvider>,
+    has_fixed_user: bool,
     libpq: Libpq,
     response_timeout: Timeout,
     connection_timeout: Timeout,
@@ -100,6 +101,7 @@ impl PostgresConfig {
             client_certificate: None,
             client_key: None,
             credentials: None,
+            has_fixed_user: true,
             libpq: Libpq::default(),
             response_timeout: Timeout::Default(Duration::from_secs(2)),
             connection_timeout: Timeout::Default(Duration::from_secs(5)),
@@ -206,7 +208,8 @@ impl PostgresConfig {
     /// let config = PostgresConfig::new("postgres://db.example.com/shop").login(login);
     /// ```
     pub fn login(self, login: Credentials) -> Self {
-        self.credentials(move || std::future::ready(Result::<_>::Ok(login.clone())))
+        let provide = move || std::future::ready(Result::<_>::Ok(login.clone()));
+        Self { has_fixed_user: true, ..self.credentials(provide) }
     }
 
     /// Sets a function that provides the user and password for each new connection.
@@ -232,6 +235,7 @@ impl PostgresConfig {
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
         self.credentials = Some(CredentialsProvider::new(provide));
+        self.has_fixed_user = false;
         self
     }
 

@@ -59,7 +59,11 @@ impl PostgresConfig {
             config: url.driver(servers.len())?,
             servers,
             tls: Tls::new(tls)?,
-            login: Login { provider: self.credentials.clone(), passfile },
+            login: Login {
+                provider: self.credentials.clone(),
+                has_fixed_user: self.has_fixed_user,
+                passfile,
+            },
             env_hints,
             timeout: timeout("connection_timeout", self.connection_timeout)?,
             was_accepted: Default::default(),

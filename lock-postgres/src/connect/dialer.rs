@@ -63,7 +63,8 @@ pub(crate) struct Dialer {
     pub(crate) server: String,
     pub(crate) timeout: Timeout,
     pub(crate) runtime: Runtime,
-    /// Whether this dialer or a clone has ever made a connection.
+    /// Whether this dialer or a clone has made a connection, so that jobs and elections retry a
+    /// rejected login. It is reset when a fixed user loses its privileges.
     pub(crate) was_accepted: Arc<AtomicBool>,
 }
 

@@ -12,6 +12,7 @@ use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, types::Ty
 
 use super::{
     cancel::Peer,
+    login::user_name,
     tls::{Connector, Encryption},
 };
 use crate::{
@@ -42,6 +43,8 @@ pub(crate) struct Link {
     client: Client,
     socket: Socket,
     peer: Option<Peer>,
+    /// The name that the client logged in with. A pooler may map it to another role.
+    pub(super) user: String,
     pub(crate) encryption: Encryption,
     /// Why the connection is in clear text, if the server has offered TLS.
     pub(crate) tls_failure: Option<Error>,
@@ -74,6 +77,7 @@ impl Link {
             client,
             socket,
             peer,
+            user: user_name(config),
             encryption: Encryption::None,
             tls_failure: None,
             version: None,

@@ -68,6 +68,8 @@ impl CredentialsProvider {
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) provider: Option<CredentialsProvider>,
+    /// Whether every connection logs in as the same user.
+    pub(crate) has_fixed_user: bool,
     /// A file in the format of `.pgpass`.
     pub(crate) passfile: Option<PathBuf>,
 }
@@ -91,9 +93,7 @@ impl Login {
             return;
         };
 
-        let own =
-            || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|name| env::var(name).ok());
-        let user = config.get_user().map(str::to_owned).or_else(own).unwrap_or_default();
+        let user = user_name(config);
         let port = server.port.to_string();
         let database = config.get_dbname().unwrap_or(&user);
 
@@ -105,6 +105,12 @@ impl Login {
             config.password(password);
         }
     }
+}
+
+/// The user that `config` logs in as, by default that of the operating system. Empty if unknown.
+pub(super) fn user_name(config: &Config) -> String {
+    let own = || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|name| env::var(name).ok());
+    config.get_user().map(str::to_owned).or_else(own).unwrap_or_default()
 }
 
 /// Whether only its owner can use a file. libpq reads no other password file.

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use leasehold::{Config, Effect, ErrorKind, LockBackend as _, LockKey, Locker, Result};
-use leasehold_postgres::{BACKEND_SQL, Credentials};
+use leasehold_postgres::{BACKEND_SQL, Credentials, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, postgres::Pooler};
 use tokio::task::JoinHandle;
 
@@ -35,18 +35,33 @@ impl TestEnv {
         Self { url: server.url(), server, user: Arc::new(Mutex::new("v1")) }
     }
 
+    /// Requires the password `first` from `v1`.
+    fn with_password() -> Self {
+        let mut env = Self::new();
+        let rules = "host all postgres 127.0.0.1/32 trust\nhost all v1 127.0.0.1/32 scram-sha-256";
+        env.server.write("data/pg_hba.conf", rules);
+        env.server.restart();
+        env.server.sql("ALTER ROLE v1 PASSWORD 'first'");
+        env
+    }
+
     /// Routes the lockers through a PgBouncer that has a pool for each user.
     fn with_pooler() -> (Self, Pooler) {
-        let env = Self::new();
-        let users = env.server.write("users", "\"v1\" \"\"\n\"v2\" \"\"\n\"v3\" \"\"\n");
-        let settings = format!(
-            "auth_type = trust\nauth_file = {}\n[databases]\npostgres = host=127.0.0.1 port={}",
-            users.display(),
-            env.server.port(),
-        );
-        let pooler = Pooler::with(&env.server, &settings);
+        Self::new().behind_pooler("\"v1\" \"\"\n\"v2\" \"\"\n\"v3\" \"\"\n", "")
+    }
 
-        (Self { url: pooler.url(), ..env }, pooler)
+    /// `users` is PgBouncer's password file, and `extra` is one more line of its settings.
+    fn behind_pooler(self, users: &str, extra: &str) -> (Self, Pooler) {
+        let users = self.server.write("users", users);
+        let settings = format!(
+            "{extra}\nauth_type = trust\n\
+             auth_file = {}\n[databases]\npostgres = host=127.0.0.1 port={}",
+            users.display(),
+            self.server.port(),
+        );
+        let pooler = Pooler::with(&self.server, &settings);
+
+        (Self { url: pooler.url(), ..self }, pooler)
     }
 
     fn provide(&self, user: &'static str) {
@@ -55,16 +70,26 @@ impl TestEnv {
 
     async fn connect_locker(&self) -> Locker {
         let user = Arc::clone(&self.user);
-        let config = lenient_config(&self.url).credentials(move || {
+        // The provider must override the fixed user of `login`.
+        let config = lenient_config(&self.url).login(Credentials::new("v1", "unused"));
+        let config = config.credentials(move || {
             let credentials = Credentials::new(*user.lock().unwrap(), "unused");
             async { Result::<_>::Ok(credentials) }
         });
-        // PgBouncer keeps a dropped user waiting once its pool is empty.
-        let config = config.connection_timeout(LONG / 2);
-        let timeouts = Config::builder().op_timeout(LONG).ttl(LONG * 4).build().unwrap();
-
-        Locker::with_config(config.connect().await.unwrap(), timeouts)
+        connect_locker_with(config).await
     }
+
+    fn url_of_v1(&self) -> String {
+        self.url.replace("postgres@", "v1@")
+    }
+}
+
+async fn connect_locker_with(config: PostgresConfig) -> Locker {
+    // PgBouncer keeps a dropped user waiting once its pool is empty.
+    let config = config.connection_timeout(LONG / 2);
+    let timeouts = Config::builder().op_timeout(LONG).ttl(LONG * 4).build().unwrap();
+
+    Locker::with_config(config.connect().await.unwrap(), timeouts)
 }
 
 /// A job that counts its runs.
@@ -145,7 +170,7 @@ async fn job_waits_for_late_credentials_behind_pgbouncer() {
     // Fill the pool, because each failed connection can take one of its sessions with it.
     let mut clients = Vec::new();
     for _ in 0..4 {
-        let client = session(&env.url.replace("postgres@", "v1@")).await;
+        let client = session(&env.url_of_v1()).await;
         client.batch_execute("BEGIN").await.unwrap();
         clients.push(client);
     }
@@ -229,4 +254,154 @@ async fn missing_privilege_ends_job_and_election() {
 async fn missing_privilege_ends_job_and_election_behind_pgbouncer() {
     let (env, _pooler) = TestEnv::with_pooler();
     assert_missing_privilege_ends_job_and_election(&env).await;
+}
+
+async fn assert_job_is_denied(locker: &Locker) {
+    let job = CountingJob::spawn(locker);
+    let error = expect_in_time("the job ends", job.task).await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+}
+
+async fn assert_election_is_denied(locker: &Locker) {
+    let election = locker.election("relay").lead(async |_| ());
+    let error = expect_in_time("the election ends", election).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+}
+
+/// The job fails on the old connection, and the election while connecting.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropped_fixed_user_ends_job_and_election() {
+    let env = TestEnv::new();
+    let login = || Credentials::new("v1", "unused");
+    let without_user = || lenient_config(env.url.replace("postgres@", ""));
+
+    for config in [
+        lenient_config(env.url_of_v1()),
+        lenient_config(env.url_of_v1()).listen(env.url_of_v1()),
+        without_user().login(login()),
+        without_user().credentials(move || async move { Result::<_>::Ok(login()) }).login(login()),
+        without_user().libpq_variables(|name| (name == "PGUSER").then(|| "v1".to_owned())),
+    ] {
+        let locker = connect_locker_with(config).await;
+
+        env.server.sql("DROP ROLE v1");
+        assert_job_is_denied(&locker).await;
+        assert_election_is_denied(&locker).await;
+
+        env.server.sql("CREATE ROLE v1 LOGIN IN ROLE shop");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn dropped_fixed_user_ends_job_and_election_behind_pgbouncer() {
+    // Each has its own pool, because a failed connection can take the last session with it.
+    let setups = [TestEnv::with_pooler(), TestEnv::with_pooler()];
+    let connect_and_drop_user = async |(env, _): &(TestEnv, Pooler)| {
+        let locker = connect_locker_with(lenient_config(env.url_of_v1())).await;
+        env.server.sql("DROP ROLE v1");
+        locker
+    };
+
+    assert_job_is_denied(&connect_and_drop_user(&setups[0]).await).await;
+    assert_election_is_denied(&connect_and_drop_user(&setups[1]).await).await;
+}
+
+/// The client's login is fixed, but PgBouncer chooses the role. In session mode, a reload leaves
+/// the old role's sessions open.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn job_survives_when_pgbouncer_rotates_its_own_user() {
+    let server = TestEnv::new().server;
+    let connect_as = |user| {
+        let port = server.port();
+        let entry = format!("[databases]\npostgres = host=127.0.0.1 port={port} user={user}\n");
+        server.write("databases.ini", &entry)
+    };
+    let databases = connect_as("v1");
+    let settings =
+        format!("pool_mode = session\nadmin_users = postgres\n%include {}", databases.display());
+    let pooler = Pooler::with(&server, &settings);
+    let named = connect_locker_with(lenient_config(pooler.url())).await;
+    let unnamed = connect_locker_with(lenient_config(pooler.url().replace("postgres@", ""))).await;
+
+    connect_as("v2");
+    let console = session(&format!("{}?dbname=pgbouncer", pooler.url())).await;
+    console.batch_execute("RELOAD").await.unwrap();
+    server.sql("DROP ROLE v1");
+
+    let denials = || server.log().matches("permission denied").count();
+    for locker in [named, unnamed] {
+        let before = denials();
+        let job = CountingJob::spawn(&locker);
+        job.wait_for_new_run().await;
+        job.task.abort();
+        assert!(denials() > before, "the old session was not used");
+    }
+}
+
+/// Starts a job and a candidate, and calls `restore` after the server has logged `rejection`
+/// repeatedly.
+async fn assert_job_and_election_outlast(
+    env: &TestEnv,
+    [worker, candidate]: &[Locker; 2],
+    rejection: &str,
+    restore: impl FnOnce() + Send,
+) {
+    let rejections = || env.server.log().matches(rejection).count();
+    let election = tokio::spawn(candidate.election("relay").lead(async |_| ()));
+    wait_until("the candidate retries", || async { rejections() >= 2 }).await;
+
+    let job = CountingJob::spawn(worker);
+    let target = rejections() + 6;
+    wait_until("the retries continue", || async { rejections() >= target }).await;
+
+    restore();
+    job.wait_for_new_run().await;
+    expect_in_time("the candidate is elected", election).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_and_election_wait_for_late_credentials() {
+    let env = TestEnv::new();
+    let lockers = [env.connect_locker().await, env.connect_locker().await];
+
+    env.server.sql("DROP ROLE v1");
+    let rejection = r#"role "v1" does not exist"#;
+    assert_job_and_election_outlast(&env, &lockers, rejection, || env.provide("v2")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fixed_user_survives_recreation_and_restored_password() {
+    let env = TestEnv::with_password();
+    let config = || lenient_config(&env.url).login(Credentials::new("v1", "first"));
+    let lockers = [connect_locker_with(config()).await, connect_locker_with(config()).await];
+
+    env.server.sql("DROP ROLE v1; CREATE ROLE v1 LOGIN PASSWORD 'first' IN ROLE shop");
+    for locker in &lockers {
+        let election = locker.election("startup").lead(async |_| ());
+        expect_in_time("the candidate is elected", election).await.unwrap();
+    }
+
+    assert_job_and_election_outlast_a_wrong_password(&env, &lockers).await;
+}
+
+async fn assert_job_and_election_outlast_a_wrong_password(env: &TestEnv, lockers: &[Locker; 2]) {
+    env.server.sql("ALTER ROLE v1 PASSWORD 'second'");
+    env.server
+        .sql("SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = 'v1'");
+
+    let restore = || drop(env.server.sql("ALTER ROLE v1 PASSWORD 'first'"));
+    assert_job_and_election_outlast(env, lockers, "authentication failed", restore).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn fixed_user_survives_restored_password_behind_pgbouncer() {
+    let env = TestEnv::with_password();
+    let (env, _pooler) = env.behind_pooler("\"v1\" \"first\"\n", "server_login_retry = 0");
+    let config = || lenient_config(env.url_of_v1());
+    let lockers = [connect_locker_with(config()).await, connect_locker_with(config()).await];
+
+    assert_job_and_election_outlast_a_wrong_password(&env, &lockers).await;
 }

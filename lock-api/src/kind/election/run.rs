@@ -45,7 +45,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// except the shutdown are also logged as errors.
     ///
     /// Once the server has accepted this process, later authentication failures are logged as
-    /// warnings and retried.
+    /// warnings and retried. Without a `credentials` provider, a dropped PostgreSQL user can still
+    /// end the election.
     ///
     /// # Cancellation safety
     ///
