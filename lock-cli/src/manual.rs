@@ -6,10 +6,11 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 use clap_mangen::Man;
 use leasehold::setting;
-use leasehold_postgres::{backend_sql, fence_sql};
+use leasehold_postgres::{PostgresConfig, backend_sql, fence_sql};
 
 use crate::{
     args::Cli,
+    log,
     server::{Kind, misplaced},
     status::{Failure, USAGE, print_stderr},
 };
@@ -46,6 +47,9 @@ pub(crate) fn schema(only_the_fence: bool) -> Result<u8, Failure> {
 
     let prefix = Kind::Postgres.prefix();
     let name: Option<String> = setting::read("lock_schema", &setting::environment(prefix))?;
+    // The backend warns about a suspicious name while it reads the variable.
+    let lookup = |variable: &str| name.clone().filter(|_| variable == "LOCK_SCHEMA");
+    log::with_warnings(|| PostgresConfig::new("").variables(lookup).map(drop))?;
     let name = name.as_deref().unwrap_or("leasehold");
 
     let sql = if only_the_fence { fence_sql(name) } else { backend_sql(name) };

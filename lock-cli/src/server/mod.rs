@@ -16,6 +16,7 @@ use leasehold_redis::RedisConfig;
 
 use crate::{
     backend::Settings,
+    log,
     status::{CONFIG, Failure, USAGE, print_stderr},
 };
 pub(crate) use address::{Kind, has_password};
@@ -84,7 +85,8 @@ impl Server {
     ) -> Result<PostgresConfig, Failure> {
         let reject =
             |error| self.reject(error, Kind::Postgres, PostgresConfig::new(url).validate());
-        let config = PostgresConfig::new("").variables(lookup).map_err(reject)?;
+        let config =
+            log::with_warnings(|| PostgresConfig::new("").variables(lookup)).map_err(reject)?;
         let config = config.libpq_variables(setting::environment(""));
         config.validate().map_err(reject)?;
 

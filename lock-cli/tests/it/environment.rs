@@ -142,6 +142,39 @@ fn lock_schema_variable_applies_to_run_and_schema_commands() {
 }
 
 #[test]
+fn lock_schema_with_comment_or_variable_warns_and_works() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let suspicious =
+        ["Shop #2", "# unset", "$SCHEMA", "shop_$ENV", "shop-$env", "shop$ENV", "a${b}", "a$b$(c)"];
+    let ordinary = ["app$locks", "APP$LOCKS", "App$Locks", "app$1", "app$", "shop#2"];
+
+    for (names, expected) in [(&suspicious[..], 1), (&ordinary, 0)] {
+        for name in names {
+            let variables = [("LEASEHOLD_POSTGRES_LOCK_SCHEMA", *name)];
+            let args = "run k printenv LEASEHOLD_FENCE_NAME";
+            let output = run(&env, Some(&server.url()), &variables, args);
+
+            let warnings = output.stderr.matches("is read as part of the schema name").count();
+            assert_eq!((output.status, warnings), (0, expected), "{name}: {}", output.stderr);
+            assert_eq!(output.stdout, format!("\"{name}\".k\n"));
+        }
+    }
+}
+
+#[test]
+fn lock_schema_warning_is_printed_once_by_other_commands() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let variables = [("LEASEHOLD_POSTGRES_LOCK_SCHEMA", "shop # shared")];
+
+    for args in ["schema", "run --verbose k true", "check", "list"] {
+        let stderr = run(&env, Some(&server.url()), &variables, args).stderr;
+        assert_eq!(stderr.matches("part of the schema name").count(), 1, "{args}: {stderr}");
+    }
+}
+
+#[test]
 fn invalid_url_error_names_the_intended_backend() {
     let env = TestEnv::new();
     let jdbc = "jdbc:postgresql://db/shop";

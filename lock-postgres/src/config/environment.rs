@@ -3,7 +3,7 @@
 use leasehold::{
     __internal::Timeout,
     Result,
-    setting::{self, read},
+    setting::{self, Setting, read},
 };
 
 use super::{
@@ -13,6 +13,38 @@ use super::{
 };
 use crate::connect::Pem;
 
+/// Cron and environment files keep trailing comments and unexpanded variables in a value. The
+/// result is still a valid schema name, with locks of its own.
+struct SchemaName(String);
+
+impl Setting for SchemaName {
+    fn from_text(text: &str) -> Result<Self, &'static str> {
+        Ok(Self(text.to_owned()))
+    }
+
+    fn warning(&self, text: &str) -> Option<String> {
+        let (_, symbol) = text.match_indices(['#', '$']).find(|&(index, symbol)| {
+            let before = &text[..index];
+            match symbol {
+                "#" => before.is_empty() || before.ends_with(char::is_whitespace),
+                _ => is_variable(before, &text[index + 1..]),
+            }
+        })?;
+        Some(format!("`{symbol}` is read as part of the schema name, not as a comment or variable"))
+    }
+}
+
+/// Whether a `$` between these texts looks like a variable, as in `shop_$env` or `shop$ENV`, rather
+/// than like part of an identifier, as in `app$locks`.
+fn is_variable(before: &str, after: &str) -> bool {
+    let starts_word = !before.ends_with(char::is_alphanumeric);
+    let changes_case = before.contains(char::is_lowercase)
+        && after.starts_with(char::is_uppercase)
+        && !after.contains(char::is_lowercase);
+
+    starts_word || changes_case || after.starts_with(['{', '('])
+}
+
 impl PostgresConfig {
     /// Overrides settings from environment variables that start with `prefix`.
     ///
@@ -20,6 +52,9 @@ impl PostgresConfig {
     /// `CLIENT_CERTIFICATE`, `CLIENT_KEY`, `RESPONSE_TIMEOUT`, `CONNECTION_TIMEOUT`, `INSTALL` and
     /// `ALLOW_FSYNC_OFF`. Unset variables leave their settings unchanged. Certificates and keys are
     /// PEM data or file paths. See [`setting`] for the syntax of other values.
+    ///
+    /// A schema name that seems to contain a comment or an unexpanded variable is used as it is,
+    /// but logs a warning.
     ///
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
@@ -49,7 +84,8 @@ impl PostgresConfig {
         Ok(Self {
             url: read("url", lookup)?.unwrap_or(old.url),
             listen_url: read("listen_url", lookup)?.or(old.listen_url),
-            lock_schema: read("lock_schema", lookup)?.unwrap_or(old.lock_schema),
+            lock_schema: read("lock_schema", lookup)?
+                .map_or(old.lock_schema, |SchemaName(name)| name),
             root_certificate: pem("root_certificate")?.or(old.root_certificate),
             client_certificate: pem("client_certificate")?.or(old.client_certificate),
             client_key: pem("client_key")?.or(old.client_key),
