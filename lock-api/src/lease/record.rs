@@ -255,10 +255,13 @@ impl Record {
     }
 
     /// Ends the lease because the backend says that the lease is over on `key`, which is one of the
-    /// lease's keys.
+    /// lease's keys. In a revocation, `key` also has the prefixes of any wrappers.
     pub(crate) fn lose_on(&self, key: &LockKey, loss: Loss, now: Timestamp) {
-        if self.keys().len() > 1 && self.ended().is_none() && self.keys().contains(key) {
-            let _first = self.lost_on.set(key.clone());
+        let matching = self.keys().iter().filter(|own| key.ends_with(own.as_str()));
+        if let Some(own) = matching.max_by_key(|own| own.len())
+            && self.ended().is_none()
+        {
+            let _first = self.lost_on.set(own.clone());
         }
         self.end(End::Lost(loss), now);
     }
