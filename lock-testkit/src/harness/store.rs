@@ -77,7 +77,8 @@ impl<T> SimStore<T> {
 impl<T: Send + 'static> SimStore<T> {
     /// Stops at `point`, then atomically applies `touch` to the data and returns its result.
     ///
-    /// Reports show the source line that called this method.
+    /// Reports show the source line that called this method. A panic in `touch`, such as a failed
+    /// assertion, fails the run even if the service catches it.
     ///
     /// # Names
     /// `point` can be any text, such as `write`, `s3.put` or `PUT /object`. Use a few fixed names

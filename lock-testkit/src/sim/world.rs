@@ -83,6 +83,8 @@ pub(super) struct State {
     pub(super) trace: Trace,
     pub(super) fault_notes: Vec<FaultNote>,
     pub(super) findings: Vec<Finding>,
+    /// The first panic of a store access. It fails the run even if the service catches it.
+    pub(super) store_panic: Option<Finding>,
 }
 
 /// Future events, ordered by due time and then by insertion.

@@ -3,19 +3,27 @@
 //! The store executes every request that reaches it, even if the client has crashed or lost its
 //! lease since sending it.
 
-use std::{future, sync::Arc, time::Duration};
+use std::{
+    future,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::channel::oneshot;
 
-use crate::sim::{
-    Node,
-    faults::{
-        messages::Delivery,
-        triggers::{Sends, TriggerEvent},
+use crate::{
+    execute::panic_words,
+    sim::{
+        Finding, Node,
+        faults::{
+            messages::Delivery,
+            triggers::{Sends, TriggerEvent},
+        },
+        outcome::trace::{CallSite, Content, Origin, Step},
+        plan::{Change, Leg, LineAction, Point},
+        world::{DelayedAccess, Event, UnsentAccess},
     },
-    outcome::trace::{CallSite, Content, Origin, Step},
-    plan::{Change, Leg, LineAction, Point},
-    world::{DelayedAccess, Event, UnsentAccess},
 };
 
 /// How faults change the request or the reply of an access.
@@ -178,7 +186,12 @@ impl Node {
         };
 
         if delay.is_zero() && !has_send_fault {
-            traced_work()
+            // This runs in the service's task, so record a panic before the service can catch it.
+            catch_unwind(AssertUnwindSafe(traced_work)).unwrap_or_else(|panic| {
+                let message = panic_words(&*panic);
+                self.world.state().store_panic.get_or_insert(Finding::Panicked { client, message });
+                resume_unwind(panic)
+            })
         } else {
             self.send(name, delay, has_send_fault, traced_work).await
         }

@@ -140,6 +140,8 @@ impl Sim {
         let mut state = world.state();
         let server_host = std::mem::take(&mut state.server);
         let mut findings = std::mem::take(&mut state.findings);
+        // If the service did not catch the panic, it is already a finding.
+        findings.extend(state.store_panic.take().filter(|panic| !findings.contains(panic)));
 
         // The checker must allow for what faults did to the server's clock.
         let slack =

@@ -92,6 +92,7 @@ impl Sim {
             trace: Trace::default(),
             fault_notes: Vec::new(),
             findings: Vec::new(),
+            store_panic: None,
         };
 
         let settings = self.settings.clone();

@@ -1,6 +1,7 @@
 //! Tests that `Harness` finds and explains the bugs of a service, and passes a correct one.
 
 mod access_names;
+mod caught_panics;
 mod causes;
 mod common_bugs;
 mod delayed_writes;
