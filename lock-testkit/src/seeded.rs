@@ -11,7 +11,17 @@ pub(crate) fn tree<S: Strategy>(strategy: &S, seed: u64) -> Option<S::Tree> {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
-    let config = Config { failure_persistence: None, ..Config::default() };
+
+    // These limits affect how a flat map shrinks, so use proptest's defaults instead of the
+    // `PROPTEST_*` variables. Only a filter may need a higher limit to generate anything.
+    let from_env = Config::default();
+    let config = Config {
+        cases: 256,
+        max_flat_map_regens: 1_000_000,
+        max_local_rejects: from_env.max_local_rejects.max(65_536),
+        failure_persistence: None,
+        ..from_env
+    };
     strategy.new_tree(&mut TestRunner::new_with_rng(config, rng)).ok()
 }
 
