@@ -111,14 +111,14 @@ pub(crate) async fn g5_a_dropped_wait_does_not_stop_the_one_behind_it(trial: &Tr
             waiting
         };
 
+        // Another client's call could overtake the dropped wait's last attempt, which would then
+        // take the key unnoticed.
+        let leases = trial.inspect_after(&dropped).await.leases;
         if !woken {
             assert_eq!(trial.release(&holder).await, Release::Released);
-        } else {
-            // The dropped wait may have completed on another thread, and then owns the key.
-            let leases = trial.inspect(&holder.key).await.leases;
-            if leases.iter().any(|lease| lease.holder == *dropped.holder()) {
-                trial.release_id(&holder.key, dropped.id()).await;
-            }
+        } else if leases.iter().any(|lease| lease.holder == *dropped.holder()) {
+            // The dropped wait has completed on another thread, and owns the key.
+            trial.release_id(&holder.key, dropped.id()).await;
         }
 
         trial.expect_wait_granted(waiting, &second).await;

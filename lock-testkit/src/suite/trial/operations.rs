@@ -97,6 +97,13 @@ impl Trial {
         expect_ok(self.backend.inspect(key).await)
     }
 
+    /// Inspects the key of `request` on the client that sent it, so that the call is ordered after
+    /// any attempt that is still in flight.
+    pub(crate) async fn inspect_after(&self, request: &AcquireRequest) -> KeyState {
+        let owner = self.router.as_ref().and_then(|router| router.owner(request.id()));
+        expect_ok(self.clients[owner.unwrap_or(0)].inspect(request.key()).await)
+    }
+
     /// Asserts that `summary` agrees with a full `inspect`, and returns the summary.
     pub(crate) async fn assert_summary_matches(&self, key: &LockKey) -> KeySummary {
         let expected = KeySummary::from(&self.inspect(key).await);
