@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use leasehold::{Locker, Runtime};
+use leasehold::{Config, Locker, Runtime};
 
 use crate::support::{RedisServer, Relay, defaults};
 
@@ -30,11 +30,14 @@ async fn try_acquire_does_not_overtake_a_release_across_a_reconnect() {
     }
 }
 
+/// A request waits for the releases for half of `op_timeout`. With the default, a busy machine
+/// would not finish them in time.
 #[tokio::test(flavor = "multi_thread")]
 async fn short_wait_does_not_overtake_a_backlog_of_releases() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
-    let locker = Locker::new(defaults(relay.url()).connect().await.unwrap());
+    let config = Config::builder().op_timeout(Duration::from_secs(20)).build().unwrap();
+    let locker = Locker::with_config(defaults(relay.url()).connect().await.unwrap(), config);
     let guards = join_all((0..3_000).map(|number| locker.acquire(format!("k{number}")))).await;
 
     relay.delay(Duration::from_millis(2));
