@@ -163,6 +163,15 @@ fn completions_and_man_pages_name_the_commands() {
     assert_eq!(env.run(&["man", "nothing"]).status, 64);
 }
 
+/// Fish also lists hidden flags, with their doc comments.
+#[test]
+fn completions_contain_no_rustdoc_links() {
+    let completions = TestEnv::new().run(&["completions", "fish"]).stdout;
+
+    assert!(completions.contains("no-fork"));
+    assert_eq!(completions.lines().find(|line| line.contains("[`")), None);
+}
+
 /// Each job exits before its first heartbeat.
 #[test]
 fn quarantine_for_dead_holder_is_reported_and_ended_by_short_jobs() {
