@@ -14,8 +14,8 @@ use crate::{
 
 /// What `locker = …` accepts, also behind a type that derefs to it.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` takes no locks",
-    label = "expected a `Locker`, a `ReentrantScope`, or something like an `Arc` of one"
+    message = "`{Self}` is not a locker",
+    label = "expected a `Locker` or a `ReentrantScope`, or a pointer to one"
 )]
 pub trait Locks {
     /// The type that takes the locks.
@@ -158,9 +158,9 @@ pub fn failed<R: Fallible>(error: Error) -> R {
 
 /// The return type of a function without `on_error`: an error of the lock can be turned into it.
 #[diagnostic::on_unimplemented(
-    message = "a function that returns `{Self}` can't report an error of its lock",
-    label = "this is no `Result` whose error can be made of a `leasehold::Error`",
-    note = "say what it returns then: `on_error = |error| …`; or implement `From<leasehold::Error>` for its error"
+    message = "a function that returns `{Self}` can't return a lock error",
+    label = "expected a `Result<_, E>` where `E: From<leasehold::Error>`",
+    note = "implement `From<leasehold::Error>` for the error type, or add `on_error = |error| …`"
 )]
 pub trait Fallible {
     /// The error, as the function returns it.
@@ -178,7 +178,7 @@ impl<T, E: From<Error>> Fallible for Result<T, E> {
 #[diagnostic::on_unimplemented(
     message = "`on_contention = skip` does not know what to return for `{Self}`",
     label = "a function that is skipped returns `Option<…>` or `()`",
-    note = "say what to return instead: `on_contention = skip(value)`"
+    note = "specify the return value with `on_contention = skip(value)`"
 )]
 pub trait Skipped {
     /// The value that a skipped call returns.

@@ -25,7 +25,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ("CaUsedAsEndEntity", TRUST),
     (
         "UnsupportedCertVersion",
-        "give the server a certificate of version 3, or use `sslmode=no-verify`",
+        "give the server an X.509 version 3 certificate, or use `sslmode=no-verify`",
     ),
     ("HandshakeFailure", TLS_ALGORITHM_REMEDY),
     ("ProtocolVersion", TLS_ALGORITHM_REMEDY),
@@ -34,7 +34,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ("valid client certificate", "add `sslcert=FILE&sslkey=FILE` to the url"),
     (
         "password missing",
-        "put it into the url, or add `passfile=FILE`; the command also reads PGPASSWORD",
+        "put it in the URL, or add `passfile=FILE`; the CLI also reads PGPASSWORD",
     ),
 ];
 
@@ -44,8 +44,8 @@ const ENCRYPT: &str = if cfg!(feature = "__tls") {
     "TLS needs the feature `tls` or `tls-aws-lc-rs`"
 };
 
-const TRUST: &str = "give the server's authority as `sslrootcert=FILE` in the url, or encrypt \
-                     without verifying by `sslmode=no-verify`";
+const TRUST: &str = "set `sslrootcert=FILE` in the URL to the server's CA certificate, or \
+                     encrypt without verification with `sslmode=no-verify`";
 
 /// The remedy for a server that has no TLS algorithm in common with rustls.
 pub(crate) const TLS_ALGORITHM_REMEDY: &str = "give the server a key of the type RSA, P-256, \

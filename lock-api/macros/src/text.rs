@@ -30,7 +30,7 @@ pub(crate) fn text(option: &str, given: &Expr, names: &Names) -> Result<TokenStr
 
     let touching = |pair: &[Piece<'_>]| matches!(pair, [Piece::Place(_), Piece::Place(_)]);
     if option == "key" && pieces.windows(2).any(touching) {
-        let message = "invalid key: two places touch, so that different calls can mean the same key: put something between them";
+        let message = "invalid key: adjacent placeholders can give different calls the same key: add a separator";
         return Err(Error::new(literal.span(), message));
     }
 

@@ -71,7 +71,7 @@ impl ResumeRequest {
     pub fn new(from: LeaseId, to: AcquireRequest) -> Result<Self> {
         check_movable(&to)?;
         if to.id() == from {
-            return Err(Error::invalid("id", from, "another one than that of the old lease"));
+            return Err(Error::invalid("id", from, "different from the old lease's ID"));
         }
         Ok(Self { from, to })
     }

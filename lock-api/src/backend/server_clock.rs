@@ -77,7 +77,7 @@ impl ServerClock {
             Step::Forward(by) => {
                 observe::warn!(
                     ?by,
-                    "the server's clock stepped forward: leases expire early, so two processes may hold one key. Check its time synchronization"
+                    "the server's clock stepped forward: leases expire early, so two processes may hold one key. Check its time synchronization, unless this machine was paused or restored"
                 );
                 holders.notify_clock_stepped(by, sent);
             }

@@ -11,7 +11,7 @@ use std::fmt;
 pub enum ErrorKind {
     /// The former name of [`Contended`](Self::Contended), which is the same value.
     #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
+    #[deprecated(note = "renamed to `ErrorKind::Contended`")]
     Timeout,
     /// The lease ended before the work finished.
     ///

@@ -35,7 +35,7 @@ impl Fence {
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the fence is [`shared`](Self::shared).
     pub fn for_writing(self) -> Result<Self> {
         if self.shared {
-            let bound = "that of an exclusive lease to write: others may hold the key beside a read lock or a permit";
+            let bound = "from an exclusive lease to write: a read lock or a permit does not exclude other holders";
             return Err(Error::invalid("fence", self.token, bound));
         }
         Ok(self)

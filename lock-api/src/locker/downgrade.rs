@@ -20,7 +20,7 @@ impl Lease {
                     limit.get().map_or(Ok(limit), |limit| Limit::new(limit / per_permit))?;
                 let value = format!("{held} of {limit} permits");
                 let bound =
-                    "exclusive, or a read lock already: a permit of a semaphore can't become one";
+                    "exclusive, or a read lock already: a semaphore permit can't be downgraded";
                 return Err(self.refused(Error::invalid("mode", value, bound)));
             }
 

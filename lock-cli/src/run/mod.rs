@@ -255,7 +255,7 @@ async fn deregister(
     match released {
         Ok(Release::Released) => {}
         Ok(Release::NotHeld) => print_stderr(format_args!(
-            "the lock on `{key}` was lost before the command ended: another may have run at the same time"
+            "the lock on `{key}` was lost before the command ended: another holder may have run at the same time"
         )),
         Err(error) if error.is_retryable() && confirmed => {}
         Err(error) => {

@@ -189,11 +189,11 @@ impl Server {
             }
             // No default: with a Redis on each host, each host would run the job.
             (None, None) => {
-                "no server: say --url redis://host:port, or set LEASEHOLD_REDIS_URL or \
+                "no server: pass --url redis://host:port, or set LEASEHOLD_REDIS_URL or \
                  LEASEHOLD_POSTGRES_URL"
             }
             (Some(_), Some(_)) => {
-                "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL are set: unset one, or say --url"
+                "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL are set: unset one, or pass --url"
             }
         };
         Err(Failure::new(CONFIG, line))

@@ -81,7 +81,7 @@ fn certificate_flags_apply_and_errors_name_the_missing_one() {
 
     for (flags, status, expected) in [
         ("--cacert ca --cert crt --key key", 0, ""),
-        ("--cert crt --key key", 77, "as --cacert"),
+        ("--cert crt --key key", 77, "set --cacert"),
         ("--cacert ca", 77, "give --cert and --key"),
         ("--cacert ca --cert crt", 78, "invalid --key"),
         ("--cacert key", 78, "invalid --cacert"),

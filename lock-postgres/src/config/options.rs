@@ -203,7 +203,7 @@ impl Address<'_> {
                  `sslrootcert=FILE`)"
             )
         } else if self.after_password == Some(option) {
-            "an address for PostgreSQL (unknown option behind the password, not shown since it may \
+            "an address for PostgreSQL (unknown option after the password, not shown since it may \
              be a part of that: write `%26` for a `&` in a url, and quote a password with spaces)"
                 .to_owned()
         } else {

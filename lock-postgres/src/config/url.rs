@@ -23,7 +23,7 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
         return Err(address.refuse("one line, without control characters"));
     }
     let Some((login, place, query)) = split(text) else {
-        let bound = "a url with no `@` but the one before the host: write `%40` for the others";
+        let bound = "a URL whose only `@` precedes the host: write `%40` for the others";
         return Err(address.refuse(bound));
     };
 

@@ -72,8 +72,11 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         }
     };
 
-    let mut remedy =
-        if runs_script { format!("connecting {verb} it") } else { run_it(facts, name) };
+    let mut remedy = if runs_script {
+        format!("connecting {verb} it, but reconnecting does not")
+    } else {
+        run_it(facts, name)
+    };
     if facts.repair_makes_wait() {
         let wait = facts.status.as_ref().map(|status| format!(" ({})", status.failover_wait));
         reason = format!(

@@ -188,7 +188,7 @@ mod enabled {
         let other_ca = Authority::default().certificate;
         for (config, expected) in [
             (lenient_config(format!("{valid}?sslmode=disable")), "no encryption -> for TLS, put"),
-            (lenient_config(format!("{valid}?sslmode=require")), "UnknownIssuer -> give"),
+            (lenient_config(format!("{valid}?sslmode=require")), "UnknownIssuer -> set"),
             (lenient_config(format!("{valid}?sslmode=verify-ca")), "`sslmode=no-verify`"),
             (
                 lenient_config(format!("{valid}?sslmode=verify-ca")).root_certificate(&*other_ca),

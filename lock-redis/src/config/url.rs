@@ -14,7 +14,7 @@ const ENCODE: &str =
     "a url with user and password percent-encoded (`#` as %23, `/` as %2F, `?` as %3F, `%` as %25)";
 
 /// The requirement shown in the error for options in the style of StackExchange.Redis.
-const BEHIND_HOSTS: &str = "a url without `,name=value` behind its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
+const BEHIND_HOSTS: &str = "a URL without `,name=value` after its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
 
 /// A parsed URL.
 #[derive(Debug)]
@@ -115,8 +115,7 @@ impl Endpoints {
 
         let is_socket = scheme.ends_with("unix");
         if is_socket && !login.is_empty() {
-            let bound =
-                "a socket with its login behind it, as unix:///PATH?user=USER&pass=PASSWORD";
+            let bound = "a socket URL with credentials in its query, as in unix:///PATH?user=USER&pass=PASSWORD";
             return Err(Error::invalid("url", shown(scheme), bound));
         }
         if hosts.contains('=') || login.to_ascii_lowercase().contains(",password=") {

@@ -10,7 +10,7 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
     (
         UNTRUSTED,
         "not valid for name",
-        "the server's certificate is for another name: connect by a name that it has, or give that very certificate as `root_certificate`. Sentinel and Cluster announce IP addresses by default; see \"TLS and authentication\" in docs/redis.md",
+        "the server's certificate is for another name: connect with a host name that it lists, or set `root_certificate` to that certificate. Sentinel and Cluster announce IP addresses by default; see \"TLS and authentication\" in docs/redis.md",
     ),
     (
         UNTRUSTED,
@@ -30,7 +30,7 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
     (
         UNTRUSTED,
         "",
-        "the server's certificate is not trusted: give its authority's certificate as `root_certificate`, or the certificate itself if it is self-signed",
+        "the server's certificate is not trusted: set `root_certificate` to its CA certificate, or to the certificate itself if it is self-signed",
     ),
     (ALERT, "CertificateRequired", NEEDED),
     (
@@ -52,7 +52,7 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
 ];
 
 const NEEDED: &str = "the server asks for a client certificate (`tls-auth-clients`): give `client_certificate` and `client_key`";
-const REFUSED: &str = "the server refused the `client_certificate`: give one for clients that an authority in its `tls-ca-cert-file` has signed";
+const REFUSED: &str = "the server refused the `client_certificate`: use a client certificate that is signed by a CA in its `tls-ca-cert-file`";
 
 /// Like [`CERTIFICATES`], for a server that uses another protocol.
 const PROTOCOLS: [(&str, &str, &str); 3] = [

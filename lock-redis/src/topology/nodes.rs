@@ -153,7 +153,6 @@ async fn connect(
 }
 
 fn no_cluster(hosts: &[ConnectionAddr]) -> Error {
-    let bound =
-        "one host, or several nodes of one Cluster; for a primary with replicas redis+sentinel://…";
+    let bound = "one host, or several nodes of one Cluster; for a primary with replicas, use redis+sentinel://…";
     Error::invalid("url", format_args!("{} hosts", hosts.len()), bound)
 }

@@ -114,7 +114,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// See [`claim`](Self::claim).
     #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "it takes no owner: use `claim`")]
+    #[deprecated(note = "renamed to `claim`")]
     pub async fn set_owner(&self) -> Result<bool> {
         self.claim().await
     }
@@ -150,7 +150,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// See [`resign_ownership`](Self::resign_ownership).
     #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "it removes no other owner: use `resign_ownership`")]
+    #[deprecated(note = "renamed to `resign_ownership`")]
     pub async fn remove_owner(&self) -> Result<bool> {
         self.resign_ownership().await
     }

@@ -42,7 +42,8 @@ impl Hold {
         let ttl = request.effective_ttl();
         if request.minimum_hold() > hold {
             let value = format_args!("{:?}", request.minimum_hold()).to_string();
-            let bound = format!("at most {hold:?}, as this scope took the key: say it there");
+            let bound =
+                format!("at most {hold:?}: set it on the scope's first request for the key");
             return Err(self.for_key(Error::invalid("min_hold", value, bound)));
         }
 
