@@ -40,7 +40,7 @@ pub enum Acquire {
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
-    /// The minimum time until the key can become free without a release, if the backend knows it.
+    /// The time left on the conflicting lease or the quarantine, if known. Either can end sooner.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub retry_after: Option<Duration>,
     /// Up to a handful of the current holders, for diagnostics.
@@ -87,8 +87,8 @@ pub enum ContentionReason {
     Queue,
     /// The server may have lost data, or has taken over from one that did.
     ///
-    /// It grants no new locks until all potential holders have reconnected or their leases have
-    /// expired. [`holders`](Contention::holders) lists the processes that are still missing.
+    /// It pauses new locks. By default, the pause can end while a lost lease is still valid.
+    /// [`holders`](Contention::holders) lists the processes that are still missing.
     Quarantine,
 }
 

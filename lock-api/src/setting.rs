@@ -6,7 +6,7 @@
 //! | Type | Accepted syntax |
 //! |---|---|
 //! | Any | Surrounding whitespace, line endings and quotes are ignored. |
-//! | Duration | Seconds (`30`, `1.5`), or a value with case-insensitive units (`250ms`, `1m 30s`, `2H`) |
+//! | Duration | Seconds (`30`, `1.5`), or a value with units (`250ms`, `1m 30s`, `2H`) |
 //! | Boolean | `true`, `yes`, `on` or `1`; `false`, `no`, `off` or `0` (case-insensitive) |
 //!
 //! A duration of 10,000 or more without a unit is parsed as seconds, but logs a warning because

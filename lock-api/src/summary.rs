@@ -1,11 +1,10 @@
-//! A summary of a key's state that a backend can read at constant cost.
+//! A summary of a key's state.
 
 use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 
 /// An atomic summary of a key's state.
 ///
-/// Reading it costs the same regardless of the number of holders and waiters. [`KeyState`] lists
-/// them individually.
+/// [`KeyState`] lists the holders and waiters individually.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct KeySummary {

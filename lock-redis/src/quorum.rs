@@ -24,7 +24,8 @@ use crate::{
 pub trait RedisQuorum {
     /// Checks whether enough servers for a quorum pass [`RedisBackend::health`].
     ///
-    /// Call this before each step of a rolling restart of the servers.
+    /// Restart a server only if the other [`QuorumHealth::nodes`] are all healthy and out of
+    /// quarantine.
     ///
     /// # Errors
     /// [`Unavailable`](ErrorKind::Unavailable) if too few servers are healthy. The error names each

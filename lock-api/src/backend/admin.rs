@@ -29,8 +29,8 @@ pub trait AdminBackend: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor belongs to another backend, or
-    /// another error if the backend fails.
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor is malformed, or another error
+    /// if the backend fails.
     ///
     /// # Cancellation safety
     ///

@@ -93,7 +93,7 @@ impl ListRequest {
 
 /// An opaque position in a listing, valid only for the same prefix and backend.
 ///
-/// A cursor can be passed in a URL or on a command line.
+/// A cursor needs escaping in a URL or shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Cursor(String);

@@ -26,7 +26,7 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 /// | `drift` | 1% + 2 ms | The allowance for clock drift, subtracted from the TTL |
 /// | `keep_alive` | off | Whether leases are renewed while their guard exists |
 /// | `renew_interval` | TTL / 3 | The time from a grant or renewal to the next renewal |
-/// | `renew_timeout` | none on Redis and PostgreSQL; otherwise TTL / 6, at most `op_timeout` | The timeout for a single renewal |
+/// | `renew_timeout` | none on Redis and PostgreSQL; otherwise the cap | The timeout for a single renewal, capped at TTL / 6 and `op_timeout` |
 /// | `expiring_before` | TTL / 4 | How long before expiry a lease counts as expiring |
 /// | `max_lifetime` | none | The age at which renewals stop |
 /// | `backoff` | none | A polling policy to use instead of the backend's queue |

@@ -46,7 +46,7 @@ pub enum ErrorKind {
     ///
     /// The locker rejects and releases that lease. The server has lost data, so investigate why.
     FenceRegressed,
-    /// An argument or setting is out of bounds. Nothing was sent to the server.
+    /// An argument or setting is out of bounds.
     ///
     /// Fix the value that the error names.
     Invalid,

@@ -53,7 +53,7 @@ impl<T> FencedAccess<T> {
 pub struct StaleFence {
     /// The token that was presented.
     pub shown: crate::FencingToken,
-    /// The newest token that the resource has seen.
+    /// The token that superseded it.
     pub newest: crate::FencingToken,
 }
 

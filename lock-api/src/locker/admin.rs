@@ -14,7 +14,8 @@ use crate::{
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Checks whether locks can currently be acquired.
     ///
-    /// The check takes one round trip, so you can call it every second.
+    /// The check normally takes one round trip, so you can call it every second. It detects few
+    /// missing Redis permissions.
     ///
     /// Use it as a readiness probe only if nearly all of your requests need a lock. During an
     /// outage it fails on all instances at once, which takes the whole service offline. Never use
@@ -42,7 +43,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// # Cancellation safety
     ///
-    /// This method is cancel safe, because it only reads.
+    /// This method is cancel safe.
     pub async fn health(&self) -> Result<HealthReport> {
         self.erased().health_boxed().await
     }
@@ -69,8 +70,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 
     /// Returns the exclusive holder of `key`, or the number of permits in use.
     ///
-    /// The cost does not depend on the number of holders and waiters, so this is suitable for
-    /// frequent calls.
+    /// On Redis, the cost does not depend on the number of holders and waiters.
     ///
     /// For a [resizable](crate::Semaphore::resizable) semaphore, permits and limits are in the
     /// backend's units.
@@ -165,7 +165,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// # Errors
     ///
-    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor belongs to another backend. See
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the backend rejects the cursor. See
     /// [`list`](Self::list) for other errors.
     ///
     /// # Cancellation safety

@@ -44,9 +44,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// is, their holders get half of `op_timeout` to stop before the leases are released. Finally,
     /// the process is deregistered, so that Redis does not wait for it after a restart.
     ///
-    /// The shutdown completes within `timeout` plus `op_timeout`. If nothing is held, it does not
-    /// wait for an unreachable server. Afterwards, neither dropping the locker nor returning from
-    /// `main` waits for a release.
+    /// The shutdown completes within `timeout` plus `op_timeout`. Afterwards, neither dropping the
+    /// locker nor returning from `main` waits for a release.
     ///
     /// With a manual test clock, the waits for guards and retried releases time out only when the
     /// test advances the clock.

@@ -105,7 +105,7 @@ metrics! {
     REAPED: Counter Count "leasehold_reaped_total" ["outcome" &["released", "not_held", "unconfirmed"]]
         "Dropped guards and acquisitions, by the result of their background release.",
     QUARANTINES: Counter Count "leasehold_quarantines_total" []
-        "Quarantines (pauses of new locks) seen after a server's first use, restart, flush or failover.",
+        "Quarantines (pauses of new locks) seen.",
     QUARANTINE: Gauge Seconds "leasehold_quarantine_seconds" []
         "Time left in the server's quarantine at the last check, or 0 if it grants locks.",
     CONNECTS: Counter Count "leasehold_reconnects_total" ["link" &["commands", "subscription"], "outcome" &["connected", "failed"]]

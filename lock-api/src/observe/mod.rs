@@ -12,8 +12,7 @@
 //! # Traces
 //!
 //! Each acquisition has a `DEBUG` span that records the key and, on completion, the outcome, token
-//! and elapsed time. Events include the key and, once it is known, the fencing token. They never
-//! include a lease ID.
+//! and elapsed time. Events never include a lease ID.
 //!
 //! | Level | Message | Meaning |
 //! |---|---|---|

@@ -41,7 +41,8 @@ use crate::{Clock, Sleep, Timestamp};
 /// it within a second.
 ///
 /// On other platforms, a holder can overestimate its lease's validity by the length of the suspend.
-/// Only fencing protects the resource in that case.
+/// A hypervisor's pause can have that effect on any platform. Only fencing protects the resource in
+/// these cases.
 #[derive(Debug)]
 pub struct SystemClock {
     origin: tokio::time::Instant,

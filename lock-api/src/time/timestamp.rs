@@ -35,9 +35,9 @@ impl Timestamp {
 
     /// Subtracts `duration`, saturating at the origin.
     ///
-    /// The origin is usually the start of the process, so the result can be later than expected
-    /// shortly after startup. To compute the end of an interval that started in the past, add its
-    /// length before you subtract.
+    /// The origin is usually the clock's creation, so the result can be later than expected shortly
+    /// after startup. To compute the end of an interval that started in the past, add its length
+    /// before you subtract.
     #[must_use]
     pub fn before(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(duration)))

@@ -8,8 +8,7 @@ use crate::Error;
 ///
 /// A lease can expire while its holder is paused and unaware of it. To stay safe, the protected
 /// resource remembers the greatest token it has seen, and rejects reads and writes with a smaller
-/// one. If tokens can be equal, as with two backends or two shared leases, compare the lease ID as
-/// well.
+/// one. If tokens can be equal, as with two backends, compare the lease ID as well.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct FencingToken(NonZeroU64);

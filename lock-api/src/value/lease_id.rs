@@ -7,8 +7,6 @@ use crate::runtime::Entropy;
 
 /// A random 128-bit ID for one acquisition, which is the only proof of owning a lease.
 ///
-/// An ID is never granted again after it is released or its waiter gives up.
-///
 /// Anyone who knows an ID can extend and release its lease, so [`Display`](fmt::Display) and
 /// [`Debug`](fmt::Debug) show only the first four bytes. IDs protect against accidents, not against
 /// a peer with write access to the server.

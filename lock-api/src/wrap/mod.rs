@@ -1,4 +1,4 @@
-//! Wrappers that add behavior to any backend. They can be combined in any order.
+//! Wrappers that add behavior to any backend.
 
 mod prefix;
 mod quorum;

@@ -109,8 +109,8 @@ pub(crate) struct Revoke {
 
 /// Check whether the server is suitable for locks.
 ///
-/// Prints each finding with a remedy, most severe first, and exits with status 1 if the server is
-/// unsuitable. Changes no server setting and none of your data.
+/// Prints each finding with a remedy, most severe first, and exits with status 1 or 78 if the
+/// server is unsuitable. Changes no server setting and none of your data.
 ///
 /// Use the same settings as your services. If they use a full quarantine on Redis, set
 /// LEASEHOLD_REDIS_FULL_QUARANTINE=on, or this command can end a quarantine early.

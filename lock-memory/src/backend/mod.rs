@@ -178,7 +178,7 @@ impl MemoryBackend {
 
     /// Creates a backend that takes time and randomness from `runtime`.
     ///
-    /// The backend spawns no tasks, so it works on any executor.
+    /// The backend spawns no tasks, but a `Locker` spawns its own on `runtime`.
     #[must_use]
     pub fn with_runtime(runtime: Runtime) -> Self {
         Self::with_retention(runtime, Retention::default())

@@ -58,7 +58,7 @@ impl PostgresConfig {
     ///
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
-    /// variable, but does not include its value.
+    /// variable, and omits its value unless that is a certificate's path.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;

@@ -85,7 +85,8 @@ impl PostgresConfig {
     /// # TLS
     /// With the `tls-aws-lc-rs` or `tls` feature, the default is unverified TLS if the server
     /// offers it. `sslmode` works as in libpq, except that `require` verifies the certificate and
-    /// hostname. Use `no-verify` to skip that.
+    /// hostname. Use `no-verify` to skip that. A certificate that is itself a given root matches
+    /// any hostname.
     ///
     /// # Other options
     /// Other drivers' options that don't affect locks, such as `pgbouncer=true` or
@@ -153,7 +154,8 @@ impl PostgresConfig {
     /// Without a pooler, use the same URL as for [`new`](Self::new).
     ///
     /// By default, and while this URL is unreachable, waiters poll and notice a release in another
-    /// process within 100 ms. Holders then notice a revocation at their next renewal.
+    /// process within 100 ms, or 1 s if they were further back in the queue. Holders then notice a
+    /// revocation at their next renewal.
     pub fn listen(mut self, url: impl Into<String>) -> Self {
         self.listen_url = Some(url.into());
         self
@@ -242,11 +244,11 @@ impl PostgresConfig {
     /// Sets how long a single call, such as `try_acquire`, waits for a response: 1 ms to 60 s.
     ///
     /// The call then fails with an unknown effect. Renewals and waiting requests are not limited by
-    /// this timeout.
+    /// this timeout. A locker's `op_timeout` also applies.
     ///
     /// The default is 2 s, but it adapts to a slow server, and the connection to a stalled or hung
     /// server is kept for up to 30 s. An explicit value is strict, and a silent connection is then
-    /// replaced after 4 s or twice the timeout, whichever is longer. See the `postgres_failovers`
+    /// replaced within 4 s or twice the timeout, whichever is longer. See the `postgres_failovers`
     /// page of the [manual](leasehold::guide).
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = Timeout::Set(timeout);
@@ -302,7 +304,7 @@ impl PostgresConfig {
     /// Checks whether the database is suitable for locks, and returns the findings, worst first.
     ///
     /// This covers the server's version, role, durability and replication, as well as the encoding,
-    /// schema, privileges and encryption. It also takes a trial lock, tests
+    /// schema, privileges and encryption. It also takes a trial lock if the schema exists, tests
     /// [`listen`](Self::listen), and looks for multiple primaries among the URL's hosts. It
     /// installs nothing.
     ///

@@ -78,8 +78,7 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 /// - **Deletion**: a deleted key is free immediately, but its holder only notices at its next
 ///   renewal.
 ///
-/// Only exclusive locks on a single key are available. Other requests fail with
-/// [`Unsupported`](leasehold::ErrorKind::Unsupported).
+/// Shared locks and handovers fail with [`Unsupported`](leasehold::ErrorKind::Unsupported).
 ///
 /// # Cancellation safety
 /// A cancelled call may still take effect, which a [`release`](LockBackend::release) of its lease

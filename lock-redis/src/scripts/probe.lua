@@ -1,5 +1,5 @@
--- A readiness check. It runs the commands of a grant without any effect, so that whatever would
--- stop a grant stops this script too.
+-- A readiness check. It runs a read and two writes without any effect, so it fails if the server
+-- rejects writes. It detects few missing permissions.
 --
 -- Keys:
 --   1  a key that does not exist

@@ -256,6 +256,9 @@ impl<S: Subject> Harness<S> {
     ///
     /// **This hides a missing `keep_alive` if your fakes respond instantly**, because no work then
     /// outlasts its lease. Let them `sleep` as long as the slowest real call.
+    ///
+    /// It also hides a [cancelled request](leasehold::guide#cancellation) whose write arrives after
+    /// its lock is released.
     #[must_use]
     pub const fn unfenced(mut self) -> Self {
         self.unfenced = true;

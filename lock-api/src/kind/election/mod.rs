@@ -80,6 +80,9 @@ pub struct Election<B: LockBackend + ?Sized = dyn LockBackend> {
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Creates a candidate for the election named `key`.
     ///
+    /// Each call creates a competing candidate, even with the same label. To share a
+    /// [`claim`](Election::claim) within a process, clone the [`Election`].
+    ///
     /// Elections share their namespace with locks. An invalid key is reported when the election is
     /// used.
     #[must_use]

@@ -44,6 +44,9 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// argument, a missing permission, credentials that have never worked, or a shutdown. All
     /// except the shutdown are also logged as errors.
     ///
+    /// A follower also fails with [`Unsupported`](crate::ErrorKind::Unsupported) if Redis has an
+    /// unsafe eviction policy, even briefly. A quorum retries instead.
+    ///
     /// Once the server has accepted this process, later authentication failures are logged as
     /// warnings and retried. Without a `credentials` provider, a dropped PostgreSQL user can still
     /// end the election.

@@ -119,16 +119,16 @@ impl<B: ?Sized> Job<B> {
     /// [clock](crate::Clock::system_time) of the locker's runtime.
     ///
     /// Failed runs and missed periods are logged as warnings and
-    /// [counted](crate::observe::metric::JOB_RUNS). The job survives outages, and also
+    /// [counted](crate::observe::metric::JOB_RUNS). The job survives outages, and most
     /// authentication failures once the server has accepted this process. An error or panic that
     /// ends the job is logged as an error.
     ///
     /// # Errors
     /// - [`Invalid`](crate::ErrorKind::Invalid) for an invalid name, period, offset or calendar.
     /// - [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as
-    ///   a quorum.
-    /// - Any permanent backend error, such as a missing permission or credentials that have never
-    ///   worked.
+    ///   a quorum, or if Redis has an unsafe eviction policy, even briefly, while a run is due.
+    /// - Any permanent backend error, such as a missing permission, credentials that have never
+    ///   worked, or a dropped PostgreSQL user without a `credentials` provider.
     ///
     /// # Cancellation safety
     /// Dropping the future drops the work and releases the lease in the background. The run is
@@ -235,8 +235,8 @@ impl<B: ?Sized> Job<B> {
 
     /// Stops the job gracefully when `stop` is cancelled, letting a run in progress finish.
     ///
-    /// [`Locker::shutdown`] does the same, but the work cannot acquire other locks during a
-    /// shutdown.
+    /// [`Locker::shutdown`] does the same until its timeout, but the work cannot acquire other
+    /// locks during a shutdown.
     pub fn stop_on(mut self, stop: &CancellationToken) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.stop = stop.clone();

@@ -88,8 +88,8 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     ///
     /// If the scope already holds the key, the request joins the existing lease:
     ///
-    /// - The lease is extended to the request's TTL if the server responds, and is renewed from
-    ///   then on if the request uses `keep_alive`.
+    /// - The lease is renewed if either request uses `keep_alive`. Otherwise it is extended to the
+    ///   request's TTL if the server responds.
     /// - With `keep_alive`, renewal continues until the later of the two
     ///   [`max_lifetime`](LockRequest::max_lifetime) limits, even after the nested guard is gone.
     ///   A request without such a limit removes the lease's own.

@@ -16,7 +16,7 @@ use crate::{
     locker::{Hold, lease_lost},
 };
 
-/// A guard for several keys. Dropping it releases them in the background without blocking.
+/// A guard for several keys. Dropping it releases them in the background.
 ///
 /// It dereferences to [`LeaseSet`], which provides the tokens, the validity and loss notifications.
 #[must_use = "a dropped guard releases its leases"]

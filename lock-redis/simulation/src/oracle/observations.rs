@@ -255,7 +255,7 @@ pub(super) struct Mark {
     pub(super) released: Option<Time>,
 }
 
-/// Everything that the [`Monitor`](super::Watcher) has recorded.
+/// Everything that the [`Monitor`](super::Monitor) has recorded.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     pub(super) outages: Vec<Outage>,
