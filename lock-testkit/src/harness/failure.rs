@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, CaseResult, everyday::fault_notes, fold::folded, story, table::table};
+use super::{Case, CaseResult, explain, fold::folded, plans::routine::fault_notes, table::table};
 use crate::{
     check::lock::{Checked, Options, Verdict, check},
     report::{FaultBand, Replay, Report, html},
@@ -130,7 +130,7 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
         // Without this story, the page shows the time line of the leases, which explains a failure
         // of the lock better.
         let report = if self.is_about_the_service() {
-            report.with_story(story::tell(run, &self.calls), table(run))
+            report.with_story(explain::tell(run, &self.calls), table(run))
         } else {
             report
         };
@@ -166,7 +166,7 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n", self.sentence())?;
         if self.ran.is_about_the_service() {
-            writeln!(f, "{}\n", story::tell(&self.ran.run, &self.ran.calls))?;
+            writeln!(f, "{}\n", explain::tell(&self.ran.run, &self.ran.calls))?;
         }
         writeln!(f, "{}\n", self.case)?;
 

@@ -7,39 +7,35 @@
 //!
 //! Start with the manual, in `leasehold::guide::simulator`.
 
-mod aim;
-mod drawn;
+mod baseline;
+mod client;
+mod coverage;
 mod end;
-mod everyday;
+mod explain;
 mod failure;
 mod fleet;
 mod fold;
-mod hunt;
 mod leaks;
 mod ledger;
-#[cfg(feature = "redis")]
-mod on_redis;
+mod plans;
 mod runner;
 mod scenario;
+mod search;
 mod seed;
-mod serve;
 mod shrink;
 mod steps;
 mod store;
-mod story;
 mod subject;
-mod survey;
 mod table;
-mod tally;
 mod unfenced;
 mod wire;
 
 pub use end::End;
 pub use failure::{Failure, Size};
-pub use hunt::SearchResult;
 pub use ledger::Called;
 pub use runner::{Case, CaseResult, Harness};
 pub use scenario::{Scenario, ScenarioService};
+pub use search::SearchResult;
 pub use store::SimStore;
 pub use subject::Subject;
 

@@ -10,9 +10,9 @@ use std::{
 
 use super::{
     Called, End, Subject,
-    everyday::{had_faults, is_everyday},
+    client::serve,
     ledger::Ledger,
-    serve::serve,
+    plans::routine::{had_faults, is_everyday},
     subject::DEFAULT_POINTS,
 };
 use crate::{

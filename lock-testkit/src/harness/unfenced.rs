@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::everyday::is_everyday;
+use super::plans::routine::is_everyday;
 use crate::sim::{Change, Line, LineAction, LineTrigger, Span, Who};
 
 /// For how many thousandths of a ttl holders are held up in one run, all together.

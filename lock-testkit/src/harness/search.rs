@@ -1,6 +1,6 @@
 //! Looks for a plan that breaks the subject.
 
-use super::{Case, Failure, Harness, Subject, seed::Seed, tally::Tally};
+use super::{Case, Failure, Harness, Subject, coverage::Tally, seed::Seed};
 
 /// The result of [`Harness::hunt`].
 #[derive(Clone, Debug)]

@@ -12,7 +12,10 @@ const LATENCY: Duration = Duration::from_millis(10);
 
 /// The lines of a plan in which every access takes a little time, and up to `overlaps` requests
 /// overlap with the next one of their client.
-pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Vec<Line>> {
+pub(in crate::harness) fn traffic(
+    clients: u32,
+    overlaps: usize,
+) -> impl Strategy<Value = Vec<Line>> {
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
     let overlap = (gap, 1..=clients, 1_u32..=2).prop_map(|(gap, client, nth)| {
         Line::new(LineAction::Overlap(gap), LineTrigger::ask(nth, client))
@@ -25,13 +28,16 @@ pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Ve
 }
 
 /// The line of a plan by which every access takes a little time.
-pub(super) fn latency() -> Line {
+pub(in crate::harness) fn latency() -> Line {
     let when = LineTrigger::Point { point: Point::EveryAccess, nth: 1, client: None };
     Line::new(LineAction::Latency(Span::Time(LATENCY)), when)
 }
 
 /// Plans in which up to `most` requests are dropped.
-pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = Vec<Line>> {
+pub(in crate::harness) fn cancellations(
+    clients: u32,
+    most: usize,
+) -> impl Strategy<Value = Vec<Line>> {
     let cancel = (1..=clients, 1_u32..=2).prop_map(|(client, nth)| {
         Line::new(LineAction::Cancel(None), LineTrigger::ask(nth, client))
     });
@@ -40,7 +46,7 @@ pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = 
 
 /// Whether this line of a plan is no fault: a client starts late, a user thinks, requests overlap,
 /// or accesses take time.
-pub(super) const fn is_everyday(line: &Line) -> bool {
+pub(in crate::harness) const fn is_everyday(line: &Line) -> bool {
     match line.what {
         LineAction::Start(_)
         | LineAction::Think(_)
@@ -55,7 +61,7 @@ pub(super) const fn is_everyday(line: &Line) -> bool {
 }
 
 /// The faults of a run that happened.
-pub(super) fn real_faults(run: &Run) -> impl Iterator<Item = Line> {
+pub(in crate::harness) fn real_faults(run: &Run) -> impl Iterator<Item = Line> {
     let faults = run.replay.plan.faults.iter().filter(|fault| !run.missed.contains(fault));
     faults.map(Fault::line).filter(|line| !is_everyday(line))
 }
@@ -66,7 +72,7 @@ fn is_traffic(run: &Run, text: &str) -> bool {
 }
 
 /// The text of a step, without calling normal traffic a fault.
-pub(super) fn describe(run: &Run, step: &Step) -> String {
+pub(in crate::harness) fn describe(run: &Run, step: &Step) -> String {
     match step {
         Step::Fault(line) if is_traffic(run, line) => format!("normal traffic: {line}"),
         _ => step.to_string(),
@@ -74,17 +80,17 @@ pub(super) fn describe(run: &Run, step: &Step) -> String {
 }
 
 /// The run's fault notes, except those that describe normal traffic.
-pub(super) fn fault_notes(run: &Run) -> impl Iterator<Item = &FaultNote> {
+pub(in crate::harness) fn fault_notes(run: &Run) -> impl Iterator<Item = &FaultNote> {
     run.faults.iter().filter(|note| !is_traffic(run, &note.words))
 }
 
 /// How many messages a storm lost, delayed, reordered or duplicated.
-pub(super) fn storm_messages(run: &Run) -> usize {
+pub(in crate::harness) fn storm_messages(run: &Run) -> usize {
     run.trace.steps().filter(|(_, step)| matches!(step, Step::Storm { .. })).count()
 }
 
 /// Whether any fault of the plan or of a storm happened in this run.
-pub(super) fn had_faults(run: &Run) -> bool {
+pub(in crate::harness) fn had_faults(run: &Run) -> bool {
     was_disrupted(run) || fault_notes(run).next().is_some() || storm_messages(run) > 0
 }
 
@@ -92,6 +98,6 @@ pub(super) fn had_faults(run: &Run) -> bool {
 ///
 /// Coverage gaps use this narrower rule. A storm delays a message in almost every long run, so
 /// [`had_faults`] would leave few runs in which a job can reach its second period.
-pub(super) fn was_disrupted(run: &Run) -> bool {
+pub(in crate::harness) fn was_disrupted(run: &Run) -> bool {
     real_faults(run).next().is_some() || run.stormed()
 }

@@ -7,7 +7,7 @@ use super::{
     marks::Marks,
 };
 use crate::{
-    harness::{Called, everyday::real_faults},
+    harness::{Called, plans::routine::real_faults},
     sim::{CallOutcome, LineAction, Operation, RequestSummary, Run, Step},
 };
 

@@ -5,29 +5,29 @@ use std::{sync::Arc, time::Duration};
 
 use proptest::{prelude::*, sample::select};
 
-use super::{
-    everyday::latency,
-    survey::{Stop, Survey},
+use super::routine::latency;
+use crate::{
+    harness::baseline::{Stop, Survey},
+    sim::{Change, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who},
 };
-use crate::sim::{Change, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who};
 
 /// Faults outlast leases and waits of up to this many ttls of the run. Longer ones would not end
 /// before the calm phase.
-pub(super) const LONGEST: u32 = 20;
+pub(in crate::harness) const LONGEST: u32 = 20;
 
 /// A place in a list of any length, in this many steps. It shrinks to the first.
 const PLACES: usize = 1 << 12;
 
 /// Draws faults at the moments of a survey.
 #[derive(Debug)]
-pub(super) struct Drawing {
-    pub(super) survey: Survey,
+pub(in crate::harness) struct Drawing {
+    pub(in crate::harness) survey: Survey,
     /// The ttl of the run.
-    pub(super) ttl: Duration,
+    pub(in crate::harness) ttl: Duration,
     /// By when all requests of users should be answered.
-    pub(super) deadline: Duration,
+    pub(in crate::harness) deadline: Duration,
     /// Whether plans may delay, overlap and drop the requests of users.
-    pub(super) asks: bool,
+    pub(in crate::harness) asks: bool,
 }
 
 /// Which arrival at a point is struck.
@@ -68,7 +68,7 @@ enum HoldUp {
 impl Drawing {
     /// Plans in which a holder is held up at one access until its lease is over, and the other
     /// clients ask just then. If `unfenced`, most cut the holder off: it can't be paused so long.
-    pub(super) fn late_holders(
+    pub(in crate::harness) fn late_holders(
         self: Arc<Self>,
         unfenced: bool,
         most: usize,
@@ -157,7 +157,7 @@ impl Drawing {
 
     /// Plans in which the lock server can't be reached, from one of the acquires on, until the wait
     /// for it has run out.
-    pub(super) fn failed_acquires(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn failed_acquires(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         let who = select(vec![Who::Clients, Who::Clients, Who::Holder]);
         (who, prop_oneof![Just(0), 0..PLACES]).prop_map(move |(who, place)| {
             let wait = Some(self.survey.longest_wait).filter(|wait| *wait <= self.ttl * LONGEST);
@@ -171,7 +171,9 @@ impl Drawing {
 
     /// Plans in which a holder is told that its lease is unconfirmed: at one of its accesses, when
     /// it has just been granted the lease, or when it renews it.
-    pub(super) fn unconfirmed_leases(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn unconfirmed_leases(
+        self: Arc<Self>,
+    ) -> impl Strategy<Value = Vec<Line>> {
         (pick(), 0..4).prop_map(move |(pick, moment)| {
             let renewals = self.survey.requests_of(Operation::Renewal);
             let when = match moment {
@@ -189,7 +191,7 @@ impl Drawing {
     ///
     /// Most pick an access that changed the data, since a repeated read is harmless. The others
     /// cover writes that the trace does not show, such as those to a real database.
-    pub(super) fn lost_responses(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn lost_responses(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         let prefers_writes = select(vec![true, true, false]);
         (prefers_writes, 0..PLACES, 0..PLACES).prop_map(move |(prefers_writes, name, place)| {
             let pick = |only_writes| {
@@ -212,7 +214,7 @@ impl Drawing {
 
     /// Plans in which `terms` holders in a row lose their lease at a renewal. Candidates queue in
     /// FIFO order, so after one term for each client, the first leader leads again.
-    pub(super) fn returning_leaders(terms: u32) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn returning_leaders(terms: u32) -> impl Strategy<Value = Vec<Line>> {
         select(vec![1, 1, 2]).prop_map(move |renewals_per_term| {
             plan((1..=terms).map(|term| {
                 let nth = term * renewals_per_term;
@@ -225,7 +227,7 @@ impl Drawing {
 
     /// Plans in which one client is replaced, or all are, as in a deployment. A process has a ttl
     /// to finish its work.
-    pub(super) fn shutdowns(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn shutdowns(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         let longest = self.survey.stops.values().flatten().map(|stop| stop.ttl).max();
         let grace = self.span(longest.unwrap_or_default().clamp(self.ttl, self.ttl * LONGEST));
 
@@ -237,7 +239,9 @@ impl Drawing {
     }
 
     /// An access, a grant, or a request to the lock.
-    pub(super) fn moments(self: Arc<Self>) -> impl Strategy<Value = Option<LineTrigger>> {
+    pub(in crate::harness) fn moments(
+        self: Arc<Self>,
+    ) -> impl Strategy<Value = Option<LineTrigger>> {
         (pick(), 0..5).prop_map(move |(pick, kind)| {
             let acquires = self.survey.requests_of(Operation::Acquire);
             let when = match kind {
@@ -253,7 +257,7 @@ impl Drawing {
 
     /// Plans in which a request is dropped at one of its accesses: just before it, or while it
     /// waits for the answer.
-    pub(super) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+    pub(in crate::harness) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         (pick(), 0_u64..2).prop_map(move |(pick, micros)| {
             plan(self.stop(pick).and_then(|stop| {
                 let (nth, ask) = self.survey.ask_at(stop.client, stop.at)?;
@@ -265,7 +269,7 @@ impl Drawing {
     }
 
     /// These plans, with each fault moved to a moment of the survey that is of the same kind.
-    pub(super) fn moved(
+    pub(in crate::harness) fn moved(
         self: Arc<Self>,
         plans: impl Strategy<Value = Vec<Line>>,
     ) -> impl Strategy<Value = Vec<Line>> {
@@ -316,6 +320,6 @@ impl Stop {
 }
 
 /// The plan of the surveyed run with these faults, so that a run is the same until the first one.
-pub(super) fn plan(faults: impl IntoIterator<Item = Line>) -> Vec<Line> {
+pub(in crate::harness) fn plan(faults: impl IntoIterator<Item = Line>) -> Vec<Line> {
     [latency()].into_iter().chain(faults).collect()
 }

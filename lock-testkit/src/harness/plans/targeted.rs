@@ -7,7 +7,7 @@ use crate::sim::{Change, Kinds, Leg, Line, LineAction, LineTrigger, Point, Span,
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients
 /// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`
 /// faults, not counting the thinking of users.
-pub(super) fn slow_plans(
+pub(in crate::harness) fn slow_plans(
     clients: u32,
     operations: usize,
     most: usize,
@@ -56,7 +56,7 @@ fn at(name: &str, nth: u32) -> LineTrigger {
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
-pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
+pub(in crate::harness) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
     let lost = legs.prop_map(|leg| LineAction::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);
@@ -78,7 +78,7 @@ fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Line>>
 
 /// Plans of up to `most` faults. Half of the faults strike the holder right before it accesses the
 /// data, or delay a message of that access.
-pub(super) fn aimed_plans(
+pub(in crate::harness) fn aimed_plans(
     kinds: Kinds,
     clients: u32,
     most: usize,

@@ -4,15 +4,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use proptest::{prelude::*, sample::select};
 
-use super::{
-    Harness,
-    drawn::{Drawing, plan},
+use super::from_baseline::{Drawing, plan};
+use crate::{
+    harness::Harness,
+    sim::{Kinds, Line, Span, redis::slot},
 };
-use crate::sim::{Kinds, Line, Span, redis::slot};
 
 /// A family of faults. Each seed has a plan of each.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Trouble {
+pub(in crate::harness) enum Trouble {
     LostData,
     Outage,
     Overload,
@@ -21,7 +21,7 @@ pub(super) enum Trouble {
 }
 
 impl Trouble {
-    pub(super) const ALL: [Self; 5] =
+    pub(in crate::harness) const ALL: [Self; 5] =
         [Self::LostData, Self::Outage, Self::Overload, Self::Network, Self::Maintenance];
 
     /// The faults that give no holder's key to another client. Under them, no primary is replaced
@@ -97,7 +97,7 @@ fn moves(drawing: &Drawing) -> impl Iterator<Item = String> {
 }
 
 /// Plans with one such trouble, as far as the servers and the settings of the harness allow it.
-pub(super) fn plans<S>(
+pub(in crate::harness) fn plans<S>(
     harness: &Harness<S>,
     drawing: Arc<Drawing>,
     trouble: Trouble,
