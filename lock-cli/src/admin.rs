@@ -101,7 +101,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
                 }
                 runtime.sleep(RETRY_INTERVAL).await;
             }
-            Err(error) => outage_timeout.after(error).await?,
+            Err(error) => outage_timeout.wait_or_give_up(error).await?,
         }
     };
 
@@ -114,7 +114,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
                     print(leader.as_ref())?;
                 }
             }
-            Err(error) => outage_timeout.after(error).await?,
+            Err(error) => outage_timeout.wait_or_give_up(error).await?,
         }
     }
 }

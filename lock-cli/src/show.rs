@@ -140,8 +140,8 @@ pub(crate) fn row(key: &LockKey, state: &KeyState) -> String {
         0 => String::new(),
         others => format!("+{others}"),
     };
-    let age = span(lease.age);
-    let left = span(lease.remaining);
+    let age = duration(lease.age);
+    let left = duration(lease.remaining);
     format!("{age:>6}  {left:>6}  {waiting:>7}  {}{others}  {key}", lease.holder)
 }
 
@@ -152,8 +152,8 @@ pub(crate) const INSPECT_HEADER: &str =
 /// The table rows for `inspect`: one for each holder and waiter.
 pub(crate) fn rows(state: &KeyState) -> impl Iterator<Item = String> {
     let leases = state.leases.iter().map(|lease| {
-        let age = span(lease.age);
-        let left = span(lease.remaining);
+        let age = duration(lease.age);
+        let left = duration(lease.remaining);
         let word = if lease.released { "released" } else { "held" };
         let mode = share(lease.mode);
         let token = lease.token.get();
@@ -161,7 +161,7 @@ pub(crate) fn rows(state: &KeyState) -> impl Iterator<Item = String> {
     });
 
     let waiters = state.waiters.iter().map(|waiter| {
-        let waited = span(waiter.waited);
+        let waited = duration(waiter.waited);
         let mode = share(waiter.mode);
         format!("{:<8} {waited:>6}  {:>6}  {mode:<9}  {:<16}  {}", "waits", "-", "-", waiter.holder)
     });
@@ -180,7 +180,7 @@ fn share(mode: Mode) -> String {
 }
 
 /// Formats a duration without spaces: `1h2m3s`, or `300ms` below a second.
-pub(crate) fn span(time: Duration) -> String {
+pub(crate) fn duration(time: Duration) -> String {
     let whole = if time < Duration::from_secs(1) {
         Duration::from_millis(millis(time))
     } else {

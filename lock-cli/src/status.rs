@@ -48,7 +48,7 @@ pub(crate) const fn is_of_signal(status: u8) -> bool {
 
 /// Ends this process by `signal`, or returns if it must exit instead.
 #[cfg(unix)]
-fn end_by(signal: i32) {
+fn exit_by_signal(signal: i32) {
     // QUIT would leave a core dump, and the first process of a container can't end itself so.
     if signal != signal_hook::consts::SIGQUIT && !rustix::process::getpid().is_init() {
         let _exits_instead = signal_hook::low_level::emulate_default_handler(signal);
@@ -56,7 +56,7 @@ fn end_by(signal: i32) {
 }
 
 #[cfg(not(unix))]
-const fn end_by(_signal: i32) {}
+const fn exit_by_signal(_signal: i32) {}
 
 /// Like [`print_stderr`], but never blocks on a full pipe. Use it while supervising a command.
 pub(crate) fn print_stderr_in_background(line: String) {
@@ -140,7 +140,7 @@ impl Failure {
             print_stderr(line);
         }
         if let Some(signal) = self.signal {
-            end_by(signal);
+            exit_by_signal(signal);
         }
         self.status
     }

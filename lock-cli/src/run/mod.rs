@@ -40,7 +40,7 @@ const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Runs a command while no other host does.
 pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
-    if let Some(why) = args.refused() {
+    if let Some(why) = args.unsupported_flag_message() {
         return Err(Failure::new(status::USAGE, why));
     }
 
@@ -156,7 +156,7 @@ async fn run_under_lease(
         }
         Some(Err(failure)) if options.min_hold.is_zero() => Err(failure),
         Some(Err(failure)) => {
-            if let Err(error) = starting::give_back(guard, backend, options).await {
+            if let Err(error) = starting::release_without_hold(guard, backend, options).await {
                 print_stderr(format_args!(
                     "`{}` may stay taken for --min-hold: {error}",
                     options.key
@@ -173,7 +173,7 @@ async fn run_under_lease(
 
     let key = &options.key;
     if options.verbose {
-        print_stderr(format_args!("held `{key}` for {}, token {token}", show::span(held)));
+        print_stderr(format_args!("held `{key}` for {}, token {token}", show::duration(held)));
     }
 
     match outcome? {
@@ -242,7 +242,7 @@ async fn deregister(
     if options.verbose && !timeout.is_zero() {
         print_stderr(format_args!(
             "`{key}` is not released yet, trying again for {}",
-            show::span(timeout)
+            show::duration(timeout)
         ));
     }
 

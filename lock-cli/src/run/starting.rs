@@ -56,7 +56,7 @@ fn not_started(name: impl Display, error: &io::Error) -> Failure {
 ///
 /// The lease is handed over to one that has no hold, and that is released. A revocation would be
 /// shorter, but it names no lease, so a late one would hit the next holder.
-pub(super) async fn give_back(
+pub(super) async fn release_without_hold(
     guard: Guard,
     backend: &Backend,
     options: &LockOptions,
@@ -77,12 +77,12 @@ pub(super) async fn give_back(
     let request = ResumeRequest::new(old_id, without_hold.with_holder(config.holder().clone()))?;
     let _resumed_here = guard.detach().await?;
 
-    let giving_back = async {
+    let releasing = async {
         let resumed = handover?.resume(&request).await;
         // Also after an error, since the new lease may have been granted.
         backend.release(&key, request.to().id()).await?;
         resumed.map(drop)
     };
-    let result = timeout_at(runtime.clock(), runtime.now() + timeout, giving_back).await;
+    let result = timeout_at(runtime.clock(), runtime.now() + timeout, releasing).await;
     result.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }

@@ -36,7 +36,7 @@ pub(super) struct WaitDeadline<'a> {
 
 impl<'a> WaitDeadline<'a> {
     pub(super) fn from_now(runtime: &'a Runtime, options: &LockOptions) -> Self {
-        Self { runtime, started: runtime.now(), wait: options.whole_wait }
+        Self { runtime, started: runtime.now(), wait: options.total_wait }
     }
 
     fn left(&self) -> Option<Duration> {
@@ -66,7 +66,7 @@ impl Acquisition<'_> {
         &self,
         outage_timeout: &mut OutageTimeout<'_>,
     ) -> Result<Guard, Failure> {
-        self.refuse_own_key().await?;
+        self.reject_own_key().await?;
 
         let result = tokio::select! {
             biased;
@@ -117,7 +117,7 @@ impl Acquisition<'_> {
                         runtime.sleep(RETRY_INTERVAL).await;
                         continue;
                     }
-                    self.why_nothing_is_granted().await
+                    self.fetch_quarantine_error().await
                 }
                 Err(error) => Some(error),
             };
@@ -128,7 +128,7 @@ impl Acquisition<'_> {
                     runtime.sleep(HEALTH_CHECK_INTERVAL).await;
                 }
                 Some(error) => {
-                    if let Err(error) = outage_timeout.after(error).await {
+                    if let Err(error) = outage_timeout.wait_or_give_up(error).await {
                         // The health check also fails while the server is still processing a slow
                         // attempt. If the server is really down, that attempt fails by itself.
                         runtime.sleep_until(response_due).await;
@@ -141,7 +141,7 @@ impl Acquisition<'_> {
 
     /// The error of a single try, which names the processes that the server waits for. If the try
     /// is granted, its lease is released, and the request in the queue is next.
-    async fn why_nothing_is_granted(&self) -> Option<Error> {
+    async fn fetch_quarantine_error(&self) -> Option<Error> {
         let tried = self.locker.lock(&self.options.key).mode(self.options.mode).fail_fast().await;
         tried.err().filter(|error| error.kind() == ErrorKind::Unavailable)
     }
@@ -163,9 +163,9 @@ impl Acquisition<'_> {
         std::future::pending().await
     }
 
-    /// Refuses to wait for a key that is held by the command which has started this program: it
+    /// Rejects a wait for a key that is held by the command which has started this program: it
     /// would wait for itself.
-    async fn refuse_own_key(&self) -> Result<(), Failure> {
+    async fn reject_own_key(&self) -> Result<(), Failure> {
         let key = &self.options.key;
         let token = env::var(TOKEN).ok().and_then(|token| token.parse::<u64>().ok());
         let Some(token) = token.filter(|_| env::var(KEY).is_ok_and(|held| held == key.as_str()))
@@ -188,7 +188,7 @@ impl Acquisition<'_> {
         if self.options.verbose {
             print_stderr(error);
         }
-        Failure::silent(self.options.conflict)
+        Failure::silent(self.options.conflict_exit_code)
     }
 }
 

@@ -86,8 +86,8 @@ pub(crate) fn has_password(url: &str) -> bool {
     let options = rest
         .find('?')
         .filter(|at| rest[*at..].split('@').next().is_some_and(|query| query.contains('=')));
-    let place = &rest[..options.unwrap_or(rest.len())];
-    let user = place.rsplit_once('@').map_or("", |(user, _)| user);
+    let location = &rest[..options.unwrap_or(rest.len())];
+    let user = location.rsplit_once('@').map_or("", |(user, _)| user);
     user.contains(':') || rest.split(['?', '&']).skip(1).any(|part| part.starts_with("pass="))
 }
 

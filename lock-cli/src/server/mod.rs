@@ -117,8 +117,8 @@ impl Server {
     }
 
     /// Converts a configuration error, naming an environment variable only if the value came from
-    /// it. `alone` is the result of validating the URL without any other setting.
-    fn reject(&self, error: Error, kind: Kind, alone: Result<(), Error>) -> Failure {
+    /// it. `url_only` is the result of validating the URL without any other setting.
+    fn reject(&self, error: Error, kind: Kind, url_only: Result<(), Error>) -> Failure {
         let text = error.to_string();
         let has_url = self.url.is_some() || self.url_file.is_some();
 
@@ -126,7 +126,7 @@ impl Server {
             let how = "reinstall the CLI with TLS, by passing `--features tls-aws-lc-rs` to `cargo install`";
             return Failure::new(CONFIG, format!("{error}: {how}"));
         }
-        if has_url && alone.is_err_and(|alone| alone.to_string() == text) {
+        if has_url && url_only.is_err_and(|url_only| url_only.to_string() == text) {
             return error.into();
         }
 

@@ -46,7 +46,7 @@ impl<'a> OutageTimeout<'a> {
     }
 
     /// Waits before the next attempt, or gives up with the error of the last one.
-    pub(crate) async fn after(&mut self, error: Error) -> Result<(), Error> {
+    pub(crate) async fn wait_or_give_up(&mut self, error: Error) -> Result<(), Error> {
         if error.kind() != ErrorKind::Unavailable {
             return Err(error);
         }
@@ -70,7 +70,7 @@ pub(crate) async fn connect(
     loop {
         match config.connect().await {
             Ok(backend) => return Ok(backend),
-            Err(error) => outage_timeout.after(error).await?,
+            Err(error) => outage_timeout.wait_or_give_up(error).await?,
         }
     }
 }

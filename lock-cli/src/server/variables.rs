@@ -37,7 +37,7 @@ pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
     for name in all.chain(["SCHEMA"]).collect::<BTreeSet<_>>() {
         let meant = if name == "SCHEMA" { "LOCK_SCHEMA" } else { name };
         let readers = [(LOCKER_PREFIX, &locker_names), (kind.prefix(), &backend_names)];
-        let proper =
+        let right_prefix =
             readers.iter().find(|(_, names)| names.contains(meant)).map(|(prefix, _)| *prefix);
 
         for prefix in [LOCKER_PREFIX, kind.prefix(), other.prefix()] {
@@ -46,15 +46,16 @@ pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
                 .iter()
                 .any(|(read_under, names)| *read_under == prefix && names.contains(name));
             // A host may know both servers, and `--url` chooses.
-            let is_of_other = prefix == other.prefix();
-            let is_settled = match proper.and_then(|proper| env_value(proper, meant)) {
-                Some(used) => is_of_other || used == value,
-                None => is_of_other && name == "URL",
-            };
+            let is_other_backend = prefix == other.prefix();
+            let is_harmless =
+                match right_prefix.and_then(|right_prefix| env_value(right_prefix, meant)) {
+                    Some(used) => is_other_backend || used == value,
+                    None => is_other_backend && name == "URL",
+                };
 
-            if !is_read && !is_settled {
+            if !is_read && !is_harmless {
                 let variable = format!("{prefix}{name}");
-                let warning = format!("{variable} is not used: {}", why(kind, proper, meant));
+                let warning = format!("{variable} is not used: {}", why(kind, right_prefix, meant));
                 found.push(MisplacedVariable { variable, warning });
             }
         }
@@ -62,10 +63,10 @@ pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
     found.into_iter()
 }
 
-/// `proper` is the prefix under which the setting is read, if there is one.
-fn why(kind: Kind, proper: Option<&str>, name: &str) -> String {
-    if let Some(proper) = proper {
-        return format!("for locks on {kind}, that setting is {proper}{name}");
+/// `right_prefix` is the prefix under which the setting is read, if there is one.
+fn why(kind: Kind, right_prefix: Option<&str>, name: &str) -> String {
+    if let Some(right_prefix) = right_prefix {
+        return format!("for locks on {kind}, that setting is {right_prefix}{name}");
     }
 
     let instead = match name {
@@ -77,16 +78,16 @@ fn why(kind: Kind, proper: Option<&str>, name: &str) -> String {
 }
 
 /// The names of the settings of a backend, or with `None` of the locker: those that it asks for.
-fn names(of: Option<Kind>) -> BTreeSet<String> {
+fn names(kind: Option<Kind>) -> BTreeSet<String> {
     // Redis has these only with a TLS feature.
     let certificates = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map(str::to_owned);
-    let names = RefCell::new(certificates.into_iter().filter(|_| of.is_some()).collect());
+    let names = RefCell::new(certificates.into_iter().filter(|_| kind.is_some()).collect());
     let note = |name: &str| {
         BTreeSet::insert(&mut names.borrow_mut(), name.to_owned());
         None
     };
 
-    let _nothing_is_set = match of {
+    let _nothing_is_set = match kind {
         None => Config::builder().variables(note).map(drop),
         Some(Kind::Redis) => RedisConfig::new("").variables(note).map(drop),
         Some(Kind::Postgres) => PostgresConfig::new("").variables(note).map(drop),

@@ -34,7 +34,7 @@ pub(in crate::run) struct Signals {
 
 impl Signals {
     /// From now on, these keys don't end this process by themselves.
-    pub(in crate::run) fn listen(_for_first: bool) -> Result<Self, Failure> {
+    pub(in crate::run) fn listen(_signal_first: bool) -> Result<Self, Failure> {
         let listen = || Ok(Self { ctrl_c: ctrl_c()?, ctrl_break: ctrl_break()? });
         listen().map_err(|error: io::Error| Failure::system("can't wait for signals", &error))
     }
@@ -67,7 +67,7 @@ impl ReceivedSignal {
         match self {}
     }
 
-    pub(in crate::run) const fn is_ending(self) -> bool {
+    pub(in crate::run) const fn is_terminating(self) -> bool {
         match self {}
     }
 
@@ -102,7 +102,7 @@ impl ProcessTree {
 
     /// Ready when its first process has ended. Cancel safe.
     pub(in crate::run) async fn changed(&mut self) {
-        let _status_has_it = self.0.inner_mut().wait().await;
+        let _read_by_status = self.0.inner_mut().wait().await;
     }
 
     /// Windows has no watchdog or job control, so this need not be called again.
@@ -111,7 +111,7 @@ impl ProcessTree {
     }
 
     /// Always `false`, since there is no watchdog.
-    pub(in crate::run) const fn was_overdue(&mut self) -> bool {
+    pub(in crate::run) const fn killed_by_watchdog(&mut self) -> bool {
         false
     }
 
@@ -142,7 +142,7 @@ impl ProcessTree {
     }
 
     /// The job object has every process that the command has started.
-    pub(in crate::run) const fn knows_all(&self) -> bool {
+    pub(in crate::run) const fn can_list_all(&self) -> bool {
         true
     }
 }

@@ -40,7 +40,7 @@ impl ReceivedSignal {
     }
 
     /// Whether it asks the command to end, or [may](Self::may_be_reload) do so.
-    pub(in crate::run) fn is_ending(self) -> bool {
+    pub(in crate::run) fn is_terminating(self) -> bool {
         TERMINATING.contains(&self.signal)
     }
 
@@ -64,13 +64,13 @@ pub(in crate::run) struct Signals {
     streams: Vec<Stream>,
     stops: StopHandlers,
     terminal: bool,
-    for_first: bool,
+    signal_first: bool,
 }
 
 impl Signals {
     /// From now on, none of these signals ends this process by itself. Those that it was started to
-    /// ignore stay ignored, so that `nohup` works. `for_first` is `--signal-first`.
-    pub(in crate::run) fn listen(for_first: bool) -> Result<Self, Failure> {
+    /// ignore stay ignored, so that `nohup` works. `signal_first` is `--signal-first`.
+    pub(in crate::run) fn listen(signal_first: bool) -> Result<Self, Failure> {
         let terminal = has_terminal();
         let mut all = [&TERMINATING[..], &USER_DEFINED, &RESIZE].concat();
         if !terminal {
@@ -85,7 +85,7 @@ impl Signals {
                 .map(|number| signal(SignalKind::from_raw(number)))
                 .collect::<io::Result<_>>()?;
             let stops = StopHandlers::handle(not_ignored(if terminal { &STOPPING } else { &[] }))?;
-            Ok(Self { arrived, streams, stops, terminal, for_first })
+            Ok(Self { arrived, streams, stops, terminal, signal_first })
         };
         signals().map_err(|error: io::Error| Failure::system("can't wait for signals", &error))
     }
@@ -100,8 +100,8 @@ impl Signals {
     }
 
     /// Whether signals are passed on to the first process alone.
-    pub(super) const fn are_for_first(&self) -> bool {
-        self.for_first
+    pub(super) const fn signal_first(&self) -> bool {
+        self.signal_first
     }
 
     /// The next signal that ends a wait in which no command runs. Cancel safe.
@@ -113,7 +113,7 @@ impl Signals {
             let is_for_service = received.may_be_reload || USER_DEFINED.contains(signal);
             let keeps_waiting = WITHOUT_TERMINAL.contains(signal)
                 || RESIZE.contains(signal)
-                || self.for_first && is_for_service;
+                || self.signal_first && is_for_service;
             if !keeps_waiting {
                 return received.number();
             }

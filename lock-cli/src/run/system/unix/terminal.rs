@@ -25,9 +25,9 @@ pub(super) const STOPPING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TT
 pub(super) struct StopHandlers {
     signals: Vec<i32>,
     /// While this is set, a signal stops this process as it does any other.
-    obeyed: Arc<AtomicBool>,
-    by_key: Arc<AtomicBool>,
-    by_access: Arc<AtomicBool>,
+    use_default: Arc<AtomicBool>,
+    by_ctrl_z: Arc<AtomicBool>,
+    by_tty_access: Arc<AtomicBool>,
 }
 
 impl StopHandlers {
@@ -36,14 +36,14 @@ impl StopHandlers {
         // No shell could continue the group of the session's leader, so no terminal stops it.
         let can_be_stopped = getsid(None) != Ok(getpgrp());
         let signals = signals.filter(|_| can_be_stopped).collect();
-        let stops = Self { signals, obeyed: Arc::new(true.into()), ..Self::default() };
+        let stops = Self { signals, use_default: Arc::new(true.into()), ..Self::default() };
 
         for &signal in &stops.signals {
-            let is_key = signal == Signal::TSTP.as_raw();
-            flag::register_conditional_default(signal, Arc::clone(&stops.obeyed))?;
+            let is_ctrl_z = signal == Signal::TSTP.as_raw();
+            flag::register_conditional_default(signal, Arc::clone(&stops.use_default))?;
             flag::register(
                 signal,
-                Arc::clone(if is_key { &stops.by_key } else { &stops.by_access }),
+                Arc::clone(if is_ctrl_z { &stops.by_ctrl_z } else { &stops.by_tty_access }),
             )?;
         }
         Ok(stops)
@@ -56,7 +56,7 @@ impl StopHandlers {
             StopRequests { streams: streams.collect::<io::Result<_>>()?, stops: self.clone() };
 
         requests.forget();
-        self.obeyed.store(false, SeqCst);
+        self.use_default.store(false, SeqCst);
         Ok(requests)
     }
 }
@@ -76,22 +76,22 @@ impl StopRequests {
     }
 
     pub(super) fn any(&self) -> bool {
-        self.stops.by_key.load(SeqCst) || self.by_access()
+        self.stops.by_ctrl_z.load(SeqCst) || self.by_tty_access()
     }
 
     /// Whether a process has used the terminal from the background. It can't go on.
-    pub(super) fn by_access(&self) -> bool {
-        self.stops.by_access.load(SeqCst)
+    pub(super) fn by_tty_access(&self) -> bool {
+        self.stops.by_tty_access.load(SeqCst)
     }
 
     pub(super) fn forget(&self) {
-        self.stops.by_key.store(false, SeqCst);
-        self.stops.by_access.store(false, SeqCst);
+        self.stops.by_ctrl_z.store(false, SeqCst);
+        self.stops.by_tty_access.store(false, SeqCst);
     }
 
     /// Lets the terminal suspend this process again.
     pub(super) fn stop_deferring(&self) {
-        self.stops.obeyed.store(true, SeqCst);
+        self.stops.use_default.store(true, SeqCst);
     }
 }
 

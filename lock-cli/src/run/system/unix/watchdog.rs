@@ -57,9 +57,9 @@ impl Message {
 
     #[expect(clippy::cast_possible_truncation, reason = "each cast takes one part")]
     fn decode(bytes: [u8; 16]) -> Self {
-        let both = u128::from_le_bytes(bytes);
-        let pid = Pid::from_raw((both >> 64) as i32);
-        let time = both as u64;
+        let packed = u128::from_le_bytes(bytes);
+        let pid = Pid::from_raw((packed >> 64) as i32);
+        let time = packed as u64;
         pid.map_or(Self::Deadline(Duration::from_nanos(time)), |pid| Self::First(pid, time))
     }
 }
@@ -84,9 +84,9 @@ impl Watchdog {
         watchdog.args(grouped.then_some("--grouped"));
 
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        let (socket, its_socket) = UnixStream::pair()?;
+        let (socket, child_socket) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        watchdog.envs(variables).stdin(OwnedFd::from(its_socket)).stdout(Stdio::null());
+        watchdog.envs(variables).stdin(OwnedFd::from(child_socket)).stdout(Stdio::null());
 
         // In a session of its own, no signal to the group of this process reaches it. This also
         // starts it by `fork`, with this process's handlers. After a `vfork`, Ctrl-Z could stop it
