@@ -35,7 +35,7 @@ pub(crate) struct Keys {
     map: DashMap<LockKey, Box<Entry>, RandomState>,
     /// Read-locked by whatever uses the map. Write-locked by [`with_all`](Self::with_all) while it
     /// has keys out of the map.
-    several: RwLock<()>,
+    multi_key: RwLock<()>,
     /// Each key of the map once, with the instant at which to check whether it can be forgotten.
     /// The earliest comes first.
     eviction_checks: Mutex<BinaryHeap<Reverse<(Timestamp, LockKey)>>>,
@@ -51,7 +51,7 @@ impl Keys {
     pub(crate) fn new(retention: Retention) -> Self {
         Self {
             map: DashMap::default(),
-            several: RwLock::default(),
+            multi_key: RwLock::default(),
             eviction_checks: Mutex::default(),
             retention,
             next_waiter: AtomicU64::new(0),
@@ -67,7 +67,7 @@ impl Keys {
         });
         Self {
             map: keys.collect(),
-            several: RwLock::default(),
+            multi_key: RwLock::default(),
             eviction_checks: Mutex::new(locked(&self.eviction_checks).clone()),
             retention: self.retention,
             next_waiter: AtomicU64::new(0),
@@ -148,7 +148,7 @@ impl Keys {
         keys: &[LockKey],
         act: impl FnOnce(&mut [&mut State], Timestamp) -> T,
     ) -> T {
-        let writing = self.several.write().unwrap_or_else(PoisonError::into_inner);
+        let writing = self.multi_key.write().unwrap_or_else(PoisonError::into_inner);
 
         // The map can't lend two entries of one shard at once, so all are taken out. No other
         // operation uses the map until they are back.
@@ -178,7 +178,7 @@ impl Keys {
 
     /// Keeps [`with_all`](Self::with_all) from taking keys out of the map.
     fn read_lock(&self) -> RwLockReadGuard<'_, ()> {
-        self.several.read().unwrap_or_else(PoisonError::into_inner)
+        self.multi_key.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn new_entry(&self) -> Box<Entry> {

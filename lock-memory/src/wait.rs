@@ -33,7 +33,7 @@ pub(crate) struct Wait<'a> {
 /// How far the wait has come.
 enum Progress {
     /// The wait is over, with this result.
-    Over(Result<Acquire>),
+    Done(Result<Acquire>),
     /// Unless the task is woken, nothing changes before this instant.
     Until(Timestamp),
 }
@@ -94,7 +94,7 @@ impl<'a> Wait<'a> {
             if outcome.is_ok() || !is_first_poll {
                 wakers.0.extend(entry.waiters.clear(request.id()));
             }
-            ((Progress::Over(outcome), old_waker), wakers)
+            ((Progress::Done(outcome), old_waker), wakers)
         });
 
         if matches!(progress, Progress::Until(_)) {
@@ -125,7 +125,7 @@ impl Future for Wait<'_> {
         let this = &mut *self;
         loop {
             let alarm = match this.progress(context.waker()) {
-                Progress::Over(outcome) => return Poll::Ready(outcome),
+                Progress::Done(outcome) => return Poll::Ready(outcome),
                 Progress::Until(alarm) => alarm,
             };
 

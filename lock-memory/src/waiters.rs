@@ -52,7 +52,7 @@ pub(crate) struct Waiter {
 }
 
 impl Waiters {
-    fn are_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -137,7 +137,7 @@ impl Waiters {
     /// The tasks to wake after an operation: those that it granted the key, and those that must set
     /// an earlier alarm.
     pub(crate) fn wakers(&mut self, state: &State, granted: &[WakeUp]) -> Wakers {
-        if self.are_empty() {
+        if self.is_empty() {
             return Wakers::default();
         }
 

@@ -53,7 +53,7 @@ impl LockBackend for MemoryBackend {
         }
 
         let Shared { runtime, keys, .. } = &*self.shared;
-        let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
+        let result = Wait::new(keys, runtime.clock(), request, deadline).await;
 
         // An outage that began during the wait keeps the response from its caller.
         if self.injects_faults()
@@ -62,7 +62,7 @@ impl LockBackend for MemoryBackend {
         {
             return Err(error.with_operation("acquire").with_key(request.key()));
         }
-        answer
+        result
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {

@@ -29,8 +29,8 @@ impl BatchBackend for MemoryBackend {
         if self.injects_faults() {
             let work = |_| async { Ok(self.next_hop().extend_many(leases, deadline).await) };
             let keys = leases.iter().map(|lease| &lease.key);
-            let answers = self.with_faults("extend_many", keys, None, work).await;
-            return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
+            let results = self.with_faults("extend_many", keys, None, work).await;
+            return results.unwrap_or_else(|error| vec![Err(error); leases.len()]);
         }
 
         let mut outcomes = Vec::with_capacity(leases.len());

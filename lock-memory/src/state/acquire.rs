@@ -152,7 +152,7 @@ impl State {
             // The waiter's deadline has passed, so its id is given up, though the waiter is still
             // in the queue.
             None if waiter.is_some() => Err(Refusal::IdReused),
-            None if self.tombstones.contain(now, id) => Err(Refusal::IdReused),
+            None if self.tombstones.contains(now, id) => Err(Refusal::IdReused),
             None if self.limit_differs(now, request) => Err(Refusal::LimitMismatch),
             None => Ok(IdStatus::New),
         }
@@ -161,7 +161,7 @@ impl State {
     /// Whether nobody waits, and the request fits beside the live leases.
     pub(super) fn is_free_for(&self, now: Timestamp, request: &AcquireRequest) -> bool {
         self.queue.waiting(now).next().is_none()
-            && self.leases.admit(now, request.mode(), request.permits())
+            && self.leases.admits(now, request.mode(), request.permits())
     }
 
     /// Extends the live lease of the request's id. The lease keeps its token. `None` if the id
@@ -194,7 +194,7 @@ impl State {
     fn is_next(&self, now: Timestamp, request: &AcquireRequest) -> bool {
         let first = self.queue.waiting(now).next();
         first.is_some_and(|waiter| waiter.claim.id == request.id())
-            && self.leases.admit(now, request.mode(), request.permits())
+            && self.leases.admits(now, request.mode(), request.permits())
     }
 
     /// Whether the request has another limit of permits than the key's leases and waiters. Writers

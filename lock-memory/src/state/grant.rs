@@ -20,7 +20,7 @@ pub(super) fn mint(now: Timestamp, last: Option<FencingToken>) -> FencingToken {
 }
 
 /// The instant from which on the clock in µs is greater than this token.
-pub(super) const fn outrun_at(token: FencingToken) -> Timestamp {
+pub(super) const fn clock_passes_at(token: FencingToken) -> Timestamp {
     Timestamp::from_nanos(token.get().saturating_add(1).saturating_mul(1_000))
 }
 
@@ -62,7 +62,7 @@ impl State {
         let mut granted = Vec::new();
         while let Some(first) = self.queue.first() {
             let in_time = first.is_waiting(now);
-            if in_time && !self.leases.admit(now, first.claim.mode, first.claim.permits) {
+            if in_time && !self.leases.admits(now, first.claim.mode, first.claim.permits) {
                 break;
             }
 

@@ -12,8 +12,8 @@ impl State {
     #[must_use]
     pub fn inspect(&self, now: Timestamp) -> KeyState {
         KeyState {
-            leases: self.leases.live(now).map(|lease| of_lease(lease, now)).collect(),
-            waiters: self.queue.waiting(now).map(|waiter| of_waiter(waiter, now)).collect(),
+            leases: self.leases.live(now).map(|lease| lease_info(lease, now)).collect(),
+            waiters: self.queue.waiting(now).map(|waiter| waiter_info(waiter, now)).collect(),
         }
     }
 
@@ -23,7 +23,7 @@ impl State {
         let mut summary = KeySummary::default();
         for lease in self.leases.live(now) {
             if lease.claim.mode.is_exclusive() {
-                summary.exclusive = Some(of_lease(lease, now));
+                summary.exclusive = Some(lease_info(lease, now));
             } else {
                 summary.permits += u64::from(lease.claim.permits);
             }
@@ -34,7 +34,7 @@ impl State {
     }
 }
 
-fn of_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {
+fn lease_info(lease: &Lease, now: Timestamp) -> LeaseInfo {
     LeaseInfo {
         holder: lease.claim.holder.clone(),
         mode: lease.claim.mode,
@@ -46,7 +46,7 @@ fn of_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {
     }
 }
 
-fn of_waiter(waiter: &Waiter, now: Timestamp) -> WaiterInfo {
+fn waiter_info(waiter: &Waiter, now: Timestamp) -> WaiterInfo {
     WaiterInfo {
         holder: waiter.claim.holder.clone(),
         mode: waiter.claim.mode,

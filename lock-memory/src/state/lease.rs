@@ -104,7 +104,7 @@ impl Leases {
     }
 
     /// Whether a new lease with this mode and so many permits fits beside the live ones.
-    pub(super) fn admit(&self, now: Timestamp, mode: Mode, permits: u32) -> bool {
+    pub(super) fn admits(&self, now: Timestamp, mode: Mode, permits: u32) -> bool {
         let mut total = u64::from(permits);
         for lease in self.live(now) {
             if mode.is_exclusive() || lease.claim.mode.is_exclusive() {

@@ -41,17 +41,17 @@ mod grant;
 mod handover;
 mod inspect;
 mod lease;
+mod multi_key;
 mod operation;
 mod queue;
-mod several;
 mod tombstones;
 
 use std::time::Duration;
 
 use leasehold::{Contention, Error, ErrorKind, FencingToken, LeaseId, Timestamp, backend::Grant};
 
+pub use multi_key::try_acquire_all;
 pub use operation::{Operation, Outcome};
-pub use several::try_acquire_all;
 pub use tombstones::Retention;
 
 use self::{lease::Leases, queue::Queue, tombstones::Tombstones};
@@ -160,7 +160,7 @@ impl State {
     #[must_use]
     pub fn forgettable_at(&self) -> Timestamp {
         let leases = self.leases.latest_end().unwrap_or(Timestamp::ORIGIN);
-        let tokens = self.last_token.map_or(Timestamp::ORIGIN, grant::outrun_at);
+        let tokens = self.last_token.map_or(Timestamp::ORIGIN, grant::clock_passes_at);
         leases.max(self.tombstones.end()).max(tokens)
     }
 }

@@ -29,8 +29,8 @@ pub(super) struct Queue(Option<Box<Line>>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Line {
     waiters: BTreeMap<u64, Waiter>,
-    places: BTreeMap<LeaseId, u64>,
-    next_place: u64,
+    positions: BTreeMap<LeaseId, u64>,
+    next_position: u64,
 }
 
 impl Queue {
@@ -51,21 +51,21 @@ impl Queue {
 
     pub(super) fn pop(&mut self) -> Option<Waiter> {
         let line = self.0.as_mut()?;
-        let (_place, waiter) = line.waiters.pop_first()?;
-        line.places.remove(&waiter.claim.id);
+        let (_position, waiter) = line.waiters.pop_first()?;
+        line.positions.remove(&waiter.claim.id);
         Some(waiter)
     }
 
     pub(super) fn find(&self, id: LeaseId) -> Option<&Waiter> {
         let line = self.line()?;
-        line.places.get(&id).and_then(|place| line.waiters.get(place))
+        line.positions.get(&id).and_then(|position| line.waiters.get(position))
     }
 
     pub(super) fn push(&mut self, waiter: Waiter) {
         let line = self.0.get_or_insert_default();
-        line.places.insert(waiter.claim.id, line.next_place);
-        line.waiters.insert(line.next_place, waiter);
-        line.next_place += 1;
+        line.positions.insert(waiter.claim.id, line.next_position);
+        line.waiters.insert(line.next_position, waiter);
+        line.next_position += 1;
     }
 
     /// Removes the id from the queue. Returns whether it was there.
@@ -73,7 +73,7 @@ impl Queue {
         let Some(line) = self.0.as_mut() else {
             return false;
         };
-        line.places.remove(&id).and_then(|place| line.waiters.remove(&place)).is_some()
+        line.positions.remove(&id).and_then(|position| line.waiters.remove(&position)).is_some()
     }
 
     fn line(&self) -> Option<&Line> {

@@ -39,7 +39,7 @@ pub fn try_acquire_all(
     }
 
     if !live.is_empty() {
-        return repeat(now, request, states, &live);
+        return handle_retry(now, request, states, &live);
     }
     if let Some(held) = contention {
         return Ok(TryAcquire::Held(held));
@@ -60,7 +60,7 @@ pub fn try_acquire_all(
 
 /// Handles a retried request. It is granted again if it still has its leases on all keys, and
 /// refused otherwise.
-fn repeat(
+fn handle_retry(
     now: Timestamp,
     request: &AcquireRequest,
     states: &mut [&mut State],
