@@ -25,7 +25,7 @@ use crate::{
     connect::Pipeline,
     error::unexpected,
     min_holds::Delivery,
-    protocol::{AcquireMethod, Answer, Op, Page, key_state},
+    protocol::{AcquireMethod, Op, Page, Response, key_state},
     wait,
 };
 
@@ -85,15 +85,15 @@ impl PostgresBackend {
     /// # Errors
     /// Fails if the server is unreachable, does not respond, or is unsuitable for locks.
     pub async fn health(&self) -> Result<Health> {
-        self.asking_for_health().await
+        self.health_boxed().await
     }
 
     /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
-    fn asking_for_health(&self) -> BoxFuture<'_, Result<Health>> {
+    fn health_boxed(&self) -> BoxFuture<'_, Result<Health>> {
         Box::pin(async move {
             let sent = self.runtime().now();
             match self.pipeline.call(Op::named("health")).await? {
-                Answer::Quarantine(left) => Ok(Health {
+                Response::Quarantine(left) => Ok(Health {
                     round_trip: self.runtime().now().since(sent),
                     quarantine: Duration::from_micros(left),
                 }),
@@ -106,30 +106,36 @@ impl PostgresBackend {
         Self { pipeline: Arc::new(pipeline) }
     }
 
-    async fn request(&self, request: &AcquireRequest, by: AcquireMethod) -> Result<Answer> {
-        self.pipeline.call(Op::request(request, &self.pipeline.inbox().client, by)).await
+    async fn request(&self, request: &AcquireRequest, method: AcquireMethod) -> Result<Response> {
+        self.pipeline.call(Op::request(request, &self.pipeline.inbox().client, method)).await
     }
 
     /// Does an operation on a lease, and chooses an outcome by whether the lease was live.
     async fn on_lease<T: Send>(&self, op: Op<'_>, live: T, lost: T) -> Result<T> {
         match self.pipeline.call(op).await? {
-            Answer::Done(was_live) => Ok(if was_live { live } else { lost }),
+            Response::Done(was_live) => Ok(if was_live { live } else { lost }),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn prolong(
+    async fn extend_lease(
         &self,
         key: &LockKey,
         id: LeaseId,
         ttl: Ttl,
-        is_patient: bool,
+        ignores_timeout: bool,
     ) -> Result<Extension> {
-        let op = Op { ttl: Some(ttl.as_micros()), is_patient, ..Op::on_lease("extend", key, id) };
+        let op =
+            Op { ttl: Some(ttl.as_micros()), ignores_timeout, ..Op::on_lease("extend", key, id) };
         self.on_lease(op, Extension::Extended, Extension::Lost).await
     }
 
-    async fn reduce(&self, key: &LockKey, id: LeaseId, permits: Option<u32>) -> Result<Downgrade> {
+    async fn downgrade_lease(
+        &self,
+        key: &LockKey,
+        id: LeaseId,
+        permits: Option<u32>,
+    ) -> Result<Downgrade> {
         let op = Op { permits, ..Op::on_lease("downgrade", key, id) };
         self.on_lease(op, Downgrade::Downgraded, Downgrade::Lost).await
     }
@@ -146,12 +152,12 @@ impl fmt::Debug for PostgresBackend {
 impl LockBackend for PostgresBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let call = self.pipeline.holds().begin_call(request);
-        let answer = self.request(request, AcquireMethod::Trying).await;
-        call.end(&answer, |answer| matches!(answer, Answer::Granted(_)));
+        let response = self.request(request, AcquireMethod::Trying).await;
+        call.end(&response, |response| matches!(response, Response::Granted(_)));
 
-        match answer? {
-            Answer::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl()))),
-            Answer::Held(held) => Ok(TryAcquire::Held(held.into())),
+        match response? {
+            Response::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl()))),
+            Response::Held(held) => Ok(TryAcquire::Held(held.into())),
             other => Err(unexpected(&other)),
         }
     }
@@ -164,8 +170,8 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        let is_patient = false;
-        self.prolong(key, id, ttl, is_patient).await
+        let ignores_timeout = false;
+        self.extend_lease(key, id, ttl, ignores_timeout).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
@@ -175,20 +181,20 @@ impl LockBackend for PostgresBackend {
             Some(Delivery::Received) | None => "release",
         };
 
-        let op = Op { is_patient: is_unawaited(), ..Op::on_lease(name, key, id) };
+        let op = Op { ignores_timeout: is_unawaited(), ..Op::on_lease(name, key, id) };
         self.on_lease(op, Release::Released, Release::NotHeld).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
         match self.pipeline.call(Op::on_key("inspect", key)).await? {
-            Answer::Claims(claims) => Ok(key_state(&claims)),
+            Response::Claims(claims) => Ok(key_state(&claims)),
             other => Err(unexpected(&other)),
         }
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         match self.pipeline.call(Op::on_key("summary", key)).await? {
-            Answer::Summary(summary) => Ok(summary.into()),
+            Response::Summary(summary) => Ok(summary.into()),
             other => Err(unexpected(&other)),
         }
     }
@@ -246,26 +252,26 @@ impl BatchBackend for PostgresBackend {
         deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
         let runtime = self.runtime();
-        let late = Error::no_answer("extend", deadline.since(runtime.now()));
-        let mut answers = vec![Err(late); leases.len()];
+        let timed_out = Error::no_answer("extend", deadline.since(runtime.now()));
+        let mut results = vec![Err(timed_out); leases.len()];
 
-        let each = leases.iter().zip(&mut answers).map(|(lease, answer)| async move {
-            let is_patient = true;
-            *answer = self.prolong(&lease.key, lease.id, lease.ttl, is_patient).await;
+        let renewals = leases.iter().zip(&mut results).map(|(lease, result)| async move {
+            let ignores_timeout = true;
+            *result = self.extend_lease(&lease.key, lease.id, lease.ttl, ignores_timeout).await;
         });
-        timeout_at(runtime.clock(), deadline, join_all(each)).await;
-        answers
+        timeout_at(runtime.clock(), deadline, join_all(renewals)).await;
+        results
     }
 }
 
 #[async_trait]
 impl DowngradeBackend for PostgresBackend {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        self.reduce(key, id, None).await
+        self.downgrade_lease(key, id, None).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        self.reduce(key, id, Some(permits)).await
+        self.downgrade_lease(key, id, Some(permits)).await
     }
 }
 
@@ -277,9 +283,9 @@ impl HandoverBackend for PostgresBackend {
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
         match self.request(request.to(), AcquireMethod::Resuming(request.from())).await? {
-            Answer::Granted(granted) => Ok(Resume::Granted(granted.grant(request.to().ttl()))),
-            Answer::Done(false) => Ok(Resume::Lost),
-            Answer::Held(held) => {
+            Response::Granted(granted) => Ok(Resume::Granted(granted.grant(request.to().ttl()))),
+            Response::Done(false) => Ok(Resume::Lost),
+            Response::Held(held) => {
                 let message = "the server grants nothing yet after a failover";
                 Err(Error::new(ErrorKind::Unavailable, Effect::None, message)
                     .with_held(held.into()))
@@ -293,7 +299,7 @@ impl HandoverBackend for PostgresBackend {
 impl AdminBackend for PostgresBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         match self.pipeline.call(Op::on_key("revoke", key)).await? {
-            Answer::Revoked(leases) => Ok(Revoked { leases }),
+            Response::Revoked(leases) => Ok(Revoked { leases }),
             other => Err(unexpected(&other)),
         }
     }
@@ -308,7 +314,7 @@ impl AdminBackend for PostgresBackend {
 
         let page = Some(Page { prefix: request.prefix(), after, page: request.page() });
         let listed = match self.pipeline.call(Op { page, ..Op::named("list") }).await? {
-            Answer::Page(listed) => listed,
+            Response::Page(listed) => listed,
             other => return Err(unexpected(&other)),
         };
 

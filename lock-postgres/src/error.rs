@@ -52,31 +52,31 @@ pub(crate) const TLS_ALGORITHM_REMEDY: &str = "give the server a key of the type
     P-384 or Ed25519, and let it offer TLS 1.2 or newer with the curve P-256, P-384 or X25519";
 
 fn with_remedy(message: &str) -> String {
-    let remedy = REMEDIES.iter().find(|(words, _)| message.contains(words));
+    let remedy = REMEDIES.iter().find(|(pattern, _)| message.contains(pattern));
     remedy.map_or(message.to_owned(), |(_, remedy)| format!("{message} -> {remedy}"))
 }
 
 /// The error of a statement that was sent, or of an attempt to connect.
-pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
+pub(crate) fn from_driver(error: tokio_postgres::Error) -> Error {
     let error = match error.as_db_error() {
-        Some(refusal) => refused(refusal),
-        None => broken(&error).with_source(error),
+        Some(db_error) => from_server(db_error),
+        None => from_connection(&error).with_source(error),
     };
 
     // A pooler can report an authentication failure in response to any statement. The dialer clears
     // this flag until authentication has succeeded once.
-    let is_refused = refuses_login(&error);
-    with_refused_relogin(error, is_refused)
+    let is_rejected = is_login_rejected(&error);
+    with_refused_relogin(error, is_rejected)
 }
 
-/// Whether a login or a certificate was refused, as opposed to a missing privilege or database.
-fn refuses_login(error: &Error) -> bool {
+/// Whether a login or a certificate was rejected, as opposed to a missing privilege or database.
+fn is_login_rejected(error: &Error) -> bool {
     error.kind() == ErrorKind::Denied
         && !matches!(error.code(), Some(INSUFFICIENT_PRIVILEGE | "3D000"))
 }
 
-/// The error for a refusal by the server, whose SQLSTATE decides kind and effect.
-fn refused(error: &DbError) -> Error {
+/// The error for a rejection by the server, whose SQLSTATE decides kind and effect.
+fn from_server(error: &DbError) -> Error {
     let code = error.code().code();
     let kind = match (code, code.get(..2).unwrap_or_default()) {
         // A privilege is missing, or the database does not exist, or the login failed.
@@ -87,7 +87,7 @@ fn refused(error: &DbError) -> Error {
         ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
         ("08P01", _)
-            if PERMANENT_POOLER_ERRORS.iter().any(|words| error.message().contains(words)) =>
+            if PERMANENT_POOLER_ERRORS.iter().any(|pattern| error.message().contains(pattern)) =>
         {
             ErrorKind::Denied
         }
@@ -109,10 +109,10 @@ fn refused(error: &DbError) -> Error {
 }
 
 /// The connection failed, or the driver gave it up.
-fn broken(error: &tokio_postgres::Error) -> Error {
+fn from_connection(error: &tokio_postgres::Error) -> Error {
     let message = error.source().map_or(error.to_string(), |cause| format!("{error}: {cause}"));
     let kind = match error.source().map(|cause| cause.downcast_ref::<io::Error>()) {
-        Some(Some(cause)) if crate::connect::is_refused_certificate(cause) => ErrorKind::Denied,
+        Some(Some(cause)) if crate::connect::is_rejected_certificate(cause) => ErrorKind::Denied,
         // The driver's own objection: a password is missing, or the server has no TLS.
         Some(None) => ErrorKind::Denied,
         Some(Some(_)) | None => ErrorKind::Unavailable,
@@ -162,8 +162,8 @@ pub(crate) fn not_replicated(notice: &DbError) -> Error {
     Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_code(notice.code().code())
 }
 
-pub(crate) fn unexpected(answer: &impl Debug) -> Error {
-    Error::new(ErrorKind::Internal, Effect::Unknown, format!("unexpected answer: {answer:?}"))
+pub(crate) fn unexpected(response: &impl Debug) -> Error {
+    Error::new(ErrorKind::Internal, Effect::Unknown, format!("unexpected answer: {response:?}"))
 }
 
 pub(crate) fn id_reused() -> Error {

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) const TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The beginning of a waiter's id, which is all that a message has of it, and a number of its own.
-type Name = (u32, u64);
+type SubscriptionId = (u32, u64);
 
 #[derive(Debug)]
 pub(crate) struct Inbox {
@@ -30,9 +30,9 @@ pub(crate) struct Inbox {
     /// What came of the last attempt to listen, if there was one.
     pub(crate) listening: watch::Sender<Option<Result<()>>>,
     /// Whether messages from other processes arrive: a test message has.
-    pub(crate) receives: AtomicBool,
+    pub(crate) is_receiving: AtomicBool,
     pub(crate) lines: Lines,
-    waiters: Mutex<BTreeMap<Name, Arc<Notify>>>,
+    waiters: Mutex<BTreeMap<SubscriptionId, Arc<Notify>>>,
     count: AtomicU64,
 }
 
@@ -44,7 +44,7 @@ impl Inbox {
             client: format!("{kind}_{}", &runtime.lease_id().expose_hex()[..16]),
             revocations: RevocationListeners::default(),
             listening: watch::Sender::new(None),
-            receives: AtomicBool::new(false),
+            is_receiving: AtomicBool::new(false),
             lines: Lines::new(TICKET_TTL),
             waiters: Mutex::default(),
             count: AtomicU64::new(0),
@@ -54,11 +54,12 @@ impl Inbox {
     /// Receives the messages for the waiter with this id, until the value is dropped.
     pub(crate) fn subscribe(&self, id: LeaseId) -> Subscription<'_> {
         let [a, b, c, d, ..] = id.expose_bytes();
-        let name = (u32::from_be_bytes([a, b, c, d]), self.count.fetch_add(1, Ordering::Relaxed));
+        let subscription_id =
+            (u32::from_be_bytes([a, b, c, d]), self.count.fetch_add(1, Ordering::Relaxed));
 
         let woken = Arc::new(Notify::new());
-        self.waiters.lock().insert(name, Arc::clone(&woken));
-        Subscription { inbox: self, name, woken }
+        self.waiters.lock().insert(subscription_id, Arc::clone(&woken));
+        Subscription { inbox: self, subscription_id, woken }
     }
 
     /// Takes `CLIENT wake ID` or `CLIENT revoked ID KEY`, and ignores all else.
@@ -78,7 +79,7 @@ impl Inbox {
 
 pub(crate) struct Subscription<'a> {
     inbox: &'a Inbox,
-    name: Name,
+    subscription_id: SubscriptionId,
     woken: Arc<Notify>,
 }
 
@@ -91,6 +92,6 @@ impl Subscription<'_> {
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        self.inbox.waiters.lock().remove(&self.name);
+        self.inbox.waiters.lock().remove(&self.subscription_id);
     }
 }

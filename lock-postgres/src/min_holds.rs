@@ -80,7 +80,7 @@ impl OpenCall<'_> {
     /// Records the outcome that the caller is about to receive.
     pub(crate) fn end<T>(mut self, outcome: &Result<T>, is_grant: fn(&T) -> bool) {
         self.delivery = match outcome {
-            Ok(answer) if is_grant(answer) => Some(Delivery::Received),
+            Ok(value) if is_grant(value) => Some(Delivery::Received),
             Err(error) if error.effect() == Effect::Unknown => Some(Delivery::Missing),
             Ok(_) | Err(_) => None,
         };

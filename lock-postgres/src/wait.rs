@@ -14,7 +14,7 @@ use crate::{
     error::unexpected,
     inbox::TICKET_TTL,
     min_holds::Delivery,
-    protocol::{AcquireMethod, Answer, Held, Op},
+    protocol::{AcquireMethod, Held, Op, Response},
 };
 
 /// A key's first waiter polls at least this often: three times per [`TICKET_TTL`].
@@ -29,13 +29,13 @@ pub(crate) async fn acquire(
     request: &AcquireRequest,
     deadline: Timestamp,
 ) -> Result<Acquire> {
-    let mut place = LeaveQueueOnDrop { pipeline, request, may_exist: true };
+    let mut entry = LeaveQueueOnDrop { pipeline, request, may_exist: true };
     let call = pipeline.holds().begin_call(request);
 
     let outcome = wait(pipeline, request, deadline).await;
 
-    call.end(&outcome, |answer| matches!(answer, Acquire::Granted(_)));
-    place.may_exist = outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown);
+    call.end(&outcome, |value| matches!(value, Acquire::Granted(_)));
+    entry.may_exist = outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown);
     outcome
 }
 
@@ -49,14 +49,14 @@ async fn wait(
     let messages = inbox.subscribe(request.id());
 
     // On schema 1 each waiter must keep its own place, so it has a line to itself.
-    let alone = Lines::new(TICKET_TTL);
+    let private_lines = Lines::new(TICKET_TTL);
     let mut line = None;
     let mut waiter = Waiter::default();
     let mut cause = WakeReason::Other;
 
     loop {
         let left = deadline.since(runtime.now());
-        let (by, priority) = match cause {
+        let (method, priority) = match cause {
             WakeReason::Message => (AcquireMethod::Waiting(left), Priority::Usual),
             WakeReason::Poll if waiter.has_ticket == Some(true) => {
                 (AcquireMethod::Polling(left), Priority::Waiting)
@@ -65,21 +65,24 @@ async fn wait(
                 (AcquireMethod::Waiting(left), Priority::Waiting)
             }
         };
-        let op = Op { is_repeated: waiter.has_asked, ..Op::request(request, &inbox.client, by) };
-        let answer = pipeline.call_as(priority, op).await;
-        waiter.has_asked = true;
+        let op =
+            Op { is_follow_up: waiter.has_sent, ..Op::request(request, &inbox.client, method) };
+        let response = pipeline.call_as(priority, op).await;
+        waiter.has_sent = true;
 
         let now = runtime.now();
-        let (standing, pause) = match answer {
-            Ok(Answer::Granted(granted)) => {
+        let (standing, delay) = match response {
+            Ok(Response::Granted(granted)) => {
                 let grant = granted.grant(request.ttl());
                 if waiter.position.is_some() {
                     observe::backend::handed_over(now.since(grant.since));
                 }
                 return Ok(Acquire::Granted(grant));
             }
-            Ok(Answer::Held(held)) if left.is_zero() => return Ok(Acquire::TimedOut(held.into())),
-            Ok(Answer::Held(held)) => {
+            Ok(Response::Held(held)) if left.is_zero() => {
+                return Ok(Acquire::TimedOut(held.into()));
+            }
+            Ok(Response::Held(held)) => {
                 // An upgrade from schema 1 moves the waiter into the line of its process.
                 let has_ticket = Some(held.kept.is_some());
                 if waiter.has_ticket != has_ticket {
@@ -87,12 +90,12 @@ async fn wait(
                     line = None;
                 }
 
-                let position = waiter.record_place(held.ahead.unwrap_or(0), now);
-                let usual_pause = match inbox.receives.load(Ordering::Relaxed) {
+                let position = waiter.record_position(held.ahead.unwrap_or(0), now);
+                let usual_delay = match inbox.is_receiving.load(Ordering::Relaxed) {
                     true => MAX_POLL_INTERVAL,
-                    false => polling_pause(request, position.ahead, now.since(position.since)),
+                    false => poll_delay(request, position.ahead, now.since(position.since)),
                 };
-                standing_and_pause(held, usual_pause)
+                standing_and_delay(held, usual_delay)
             }
             Ok(other) => return Err(unexpected(&other)),
             // These errors are responses from the server: the id has no place.
@@ -102,23 +105,23 @@ async fn wait(
                 return Err(error);
             }
             Err(error) => {
-                waiter.may_have_place |= error.effect() == Effect::Unknown;
+                waiter.may_be_queued |= error.effect() == Effect::Unknown;
                 if left.is_zero() || !error.is_retryable() {
-                    return Err(match waiter.may_have_place {
+                    return Err(match waiter.may_be_queued {
                         true => error.with_effect(Effect::Unknown),
                         false => error,
                     });
                 }
 
-                let pause = Backoff::default().delay(waiter.failures, runtime.entropy());
+                let delay = Backoff::default().delay(waiter.failures, runtime.entropy());
                 waiter.failures += 1;
-                (Standing::Failed(error), pause)
+                (Standing::Failed(error), delay)
             }
         };
 
-        let lines = if waiter.has_ticket == Some(false) { &alone } else { &inbox.lines };
+        let lines = if waiter.has_ticket == Some(false) { &private_lines } else { &inbox.lines };
         let line = line.get_or_insert_with(|| lines.join(request.key(), deadline));
-        line.answered(standing, now + pause);
+        line.answered(standing, now + delay);
 
         let next = async {
             tokio::select! {
@@ -137,12 +140,12 @@ async fn wait(
 /// What a waiter knows from its calls so far.
 #[derive(Default)]
 struct Waiter {
-    has_asked: bool,
+    has_sent: bool,
     /// Whether one poll keeps all places of this process, as from schema 2 on. This and `position`
     /// are `None` until the server has responded.
     has_ticket: Option<bool>,
     position: Option<Position>,
-    may_have_place: bool,
+    may_be_queued: bool,
     /// How many calls in a row have failed.
     failures: u32,
 }
@@ -155,12 +158,12 @@ struct Position {
 }
 
 impl Waiter {
-    /// Records the server's response that this waiter has a place behind so many others.
-    fn record_place(&mut self, ahead: u16, now: Timestamp) -> Position {
+    /// Records the server's response that this waiter is queued behind `ahead` others.
+    fn record_position(&mut self, ahead: u16, now: Timestamp) -> Position {
         if self.position.is_none() {
             observe::backend::queued(ahead.into());
         }
-        self.may_have_place = true;
+        self.may_be_queued = true;
         self.failures = 0;
 
         let unchanged = self.position.filter(|before| before.ahead == ahead);
@@ -169,14 +172,14 @@ impl Waiter {
 }
 
 /// What a refusal means for the line. The pause is shorter if the lease in the way ends sooner.
-fn standing_and_pause(held: Held, usual_pause: Duration) -> (Standing, Duration) {
-    let is_new_place = held.kept == Some(false);
+fn standing_and_delay(held: Held, usual_delay: Duration) -> (Standing, Duration) {
+    let is_new_entry = held.kept == Some(false);
     let found = Contention::from(held);
-    let pause = found.retry_after.map_or(usual_pause, |ends| ends.min(usual_pause));
+    let delay = found.retry_after.map_or(usual_delay, |ends| ends.min(usual_delay));
 
     let standing =
-        if is_new_place { Standing::NewPlace(found) } else { Standing::SamePlace(found) };
-    (standing, pause)
+        if is_new_entry { Standing::NewPlace(found) } else { Standing::SamePlace(found) };
+    (standing, delay)
 }
 
 /// Why a waiter sends its next request.
@@ -191,17 +194,17 @@ enum WakeReason {
 
 /// Without messages, a waiter asks the sooner, the nearer it is to the head of the queue, and the
 /// more recently the queue has moved. The first one asks at least every 100 ms.
-fn polling_pause(request: &AcquireRequest, ahead: u16, unmoved: Duration) -> Duration {
-    let at_the_head = (unmoved / 8).clamp(Duration::from_millis(1), Duration::from_millis(100));
-    let mut pause = at_the_head + Duration::from_millis(3) * ahead.into();
+fn poll_delay(request: &AcquireRequest, ahead: u16, idle_time: Duration) -> Duration {
+    let head_delay = (idle_time / 8).clamp(Duration::from_millis(1), Duration::from_millis(100));
+    let mut delay = head_delay + Duration::from_millis(3) * ahead.into();
 
     // Shared requests can be served together with those ahead of them.
     let may_be_next = ahead == 0 || !request.mode().is_exclusive();
-    if unmoved >= IDLE_QUEUE_AGE && !may_be_next {
+    if idle_time >= IDLE_QUEUE_AGE && !may_be_next {
         // A lease begins with its offer, so the pause must leave most of a short ttl.
-        pause = pause.max(request.ttl().get() / 4);
+        delay = delay.max(request.ttl().get() / 4);
     }
-    pause.min(MAX_POLL_INTERVAL)
+    delay.min(MAX_POLL_INTERVAL)
 }
 
 /// Removes the queue entry if the wait is cancelled or ends without a response.

@@ -36,27 +36,27 @@ impl<'a> Address<'a> {
 
         match url::without_scheme(text) {
             Some(rest) => url::read(rest, &mut address)?,
-            None if pairs::are_in(text) => pairs::read(text, &mut address)?,
+            None if pairs::starts_with_pair(text) => pairs::read(text, &mut address)?,
             None => {
-                return Err(address.refuse(
+                return Err(address.invalid(
                     "a url such as `postgres://USER:PASSWORD@HOST:5432/DATABASE`, with nothing \
                      else before the `://`, or PostgreSQL's `host=HOST user=USER dbname=DATABASE`",
                 ));
             }
         }
 
-        address.rename_options_of_sqlx()?;
+        address.rename_sqlx_options()?;
         // As in libpq, what is empty is not set.
         address.options.retain(|name, value| !value.is_empty() || name == "sslmode");
         Ok(address)
     }
 
-    fn rename_options_of_sqlx(&mut self) -> Result<()> {
+    fn rename_sqlx_options(&mut self) -> Result<()> {
         for (other, name) in SQLX_NAMES {
             let Some(value) = self.take(other) else { continue };
             if self.get(name).is_some_and(|first| first != value) {
                 let bound = format!("an address in which `{other}` and `{name}` say the same");
-                return Err(self.refuse(&bound));
+                return Err(self.invalid(&bound));
             }
             self.options.insert(name.to_owned(), value);
         }
@@ -85,9 +85,9 @@ impl<'a> Address<'a> {
     /// A value as text. Errors and the server's log show values, so none may have swallowed the
     /// password.
     fn text_of(&self, name: &str, value: Vec<u8>) -> Result<String> {
-        let value = String::from_utf8(value).map_err(|_| self.refuse("a url in UTF-8"))?;
+        let value = String::from_utf8(value).map_err(|_| self.invalid("a url in UTF-8"))?;
         if name != "options" && value.to_ascii_lowercase().contains("password=") {
-            return Err(self.refuse(
+            return Err(self.invalid(
                 "an address for PostgreSQL whose password is an option of its own: a url has a \
                  `?` before its first option and a `&` before each other one, and pairs such as \
                  `host=HOST` have a space between them",
@@ -108,7 +108,7 @@ impl<'a> Address<'a> {
         self.get("host").or(self.get("hostaddr")).is_some()
     }
 
-    pub(super) fn refuse(&self, bound: &str) -> Error {
+    pub(super) fn invalid(&self, bound: &str) -> Error {
         Error::unreadable(self.field, self.text, bound)
     }
 }

@@ -69,13 +69,16 @@ impl Libpq {
         let lookup = |name| lookup(name).filter(|value| !value.is_empty());
         let (folder, file) =
             if cfg!(windows) { ("APPDATA", "postgresql/pgpass.conf") } else { ("HOME", ".pgpass") };
-        let usual = || lookup(folder).map(|folder| (file, Path::new(&folder).join(file)));
+        let default_passfile =
+            || lookup(folder).map(|folder| (file, Path::new(&folder).join(file)));
         let set = |(name, option, usage)| Some((name, option, usage, lookup(name)?));
 
         Self {
             values: VARIABLES.into_iter().filter_map(set).collect(),
             password: lookup("PGPASSWORD"),
-            passfile: lookup("PGPASSFILE").map(|file| ("PGPASSFILE", file.into())).or_else(usual),
+            passfile: lookup("PGPASSFILE")
+                .map(|file| ("PGPASSFILE", file.into()))
+                .or_else(default_passfile),
         }
     }
 

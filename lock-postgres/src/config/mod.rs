@@ -126,13 +126,13 @@ impl PostgresConfig {
     /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if the database is unsuitable for
     ///   another reason. See [`preflight`](Self::preflight).
     pub async fn connect(self) -> Result<PostgresBackend> {
-        self.connecting().await
+        self.connect_boxed().await
     }
 
     /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
-    fn connecting(self) -> BoxFuture<'static, Result<PostgresBackend>> {
+    fn connect_boxed(self) -> BoxFuture<'static, Result<PostgresBackend>> {
         Box::pin(async move {
-            let pipeline = Pipeline::new(self.checked()?);
+            let pipeline = Pipeline::new(self.validated()?);
             pipeline.connect().await?;
             Ok(PostgresBackend::new(pipeline))
         })
@@ -145,7 +145,7 @@ impl PostgresConfig {
     /// # Errors
     /// Any error from [`validate`](Self::validate).
     pub fn connect_lazy(self) -> Result<PostgresBackend> {
-        Ok(PostgresBackend::new(Pipeline::new(self.checked()?)))
+        Ok(PostgresBackend::new(Pipeline::new(self.validated()?)))
     }
 
     /// Opens a second connection that receives handoffs and revocations through `LISTEN`.
@@ -298,7 +298,7 @@ impl PostgresConfig {
     /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if TLS is required, but neither the
     ///   `tls-aws-lc-rs` nor the `tls` feature is enabled.
     pub fn validate(&self) -> Result<()> {
-        self.checked().map(drop)
+        self.validated().map(drop)
     }
 
     /// Checks whether the database is suitable for locks, and returns the findings, worst first.
@@ -311,13 +311,13 @@ impl PostgresConfig {
     /// # Errors
     /// Fails if the configuration is invalid, the server is unreachable, or authentication fails.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
-        self.checking().await
+        self.preflight_boxed().await
     }
 
-    /// In a box for the same reason as [`connecting`](Self::connecting).
-    fn checking(&self) -> BoxFuture<'_, Result<Vec<Finding>>> {
+    /// In a box for the same reason as [`connect_boxed`](Self::connect_boxed).
+    fn preflight_boxed(&self) -> BoxFuture<'_, Result<Vec<Finding>>> {
         Box::pin(async move {
-            let settings = self.checked()?;
+            let settings = self.validated()?;
             let schema_option = Address::parse("url", &self.url)?.schema_option();
             self.runtime.ready()?;
             self.runtime.run(async move { preflight::check(&settings, schema_option).await }).await

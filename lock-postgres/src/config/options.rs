@@ -67,15 +67,15 @@ impl Address<'_> {
         let names = if hosts.is_empty() { &addresses } else { &hosts };
         if names.is_empty() || names.iter().any(String::is_empty) {
             let bound = "a url with a host, or with `host=FOLDER` for PostgreSQL's socket";
-            return Err(self.refuse(bound));
+            return Err(self.invalid(bound));
         }
         if ![0, names.len()].contains(&addresses.len())
             || ![0, 1, names.len()].contains(&ports.len())
         {
-            return Err(self.refuse("a url with as many ports (`port`) and `hostaddr`s as hosts"));
+            return Err(self.invalid("a url with as many ports (`port`) and `hostaddr`s as hosts"));
         }
 
-        let invalid = |option| self.refuse_value(option);
+        let invalid = |option| self.invalid_value(option);
         let server = |(index, host): (usize, &String)| {
             let port = ports.get(index).or(ports.first()).filter(|port| !port.is_empty());
             let port = port.map_or(Ok(5432), |port| port.parse()).map_err(|_| invalid("port"))?;
@@ -106,17 +106,17 @@ impl Address<'_> {
         let identity = match (pem(certificate, "sslcert")?, pem(key, "sslkey")?) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            (Some(_), None) => return Err(Error::invalid("client_key", "", TOGETHER)),
-            (None, Some(_)) => return Err(Error::invalid("client_certificate", "", TOGETHER)),
+            (Some(_), None) => return Err(Error::invalid("client_key", "", BOTH_REQUIRED)),
+            (None, Some(_)) => return Err(Error::invalid("client_certificate", "", BOTH_REQUIRED)),
         };
 
-        let insists = match self.take("ssl").as_deref() {
+        let requires_tls = match self.take("ssl").as_deref() {
             Some("true" | "1") => true,
             None | Some("false" | "0") => root.is_some() || system,
-            Some(_) => return Err(self.refuse_value("ssl")),
+            Some(_) => return Err(self.invalid_value("ssl")),
         };
         let mode = match self.take("sslmode").map(|mode| mode.to_ascii_lowercase()).as_deref() {
-            None if insists => Mode::VerifyFull,
+            None if requires_tls => Mode::VerifyFull,
             Some("disable") => Mode::Disable,
             Some("allow" | "prefer") if system => Mode::VerifyFull,
             None | Some("allow" | "prefer") => Mode::Prefer,
@@ -165,9 +165,9 @@ impl Address<'_> {
         };
 
         for option in &self.options {
-            parsed([option]).map_err(|error| self.refuse_option(option.0, &error))?;
+            parsed([option]).map_err(|error| self.invalid_option(option.0, &error))?;
         }
-        let mut config = parsed(&self.options).map_err(|error| self.refuse(&error.to_string()))?;
+        let mut config = parsed(&self.options).map_err(|error| self.invalid(&error.to_string()))?;
 
         if let Some(password) = &self.password {
             config.password(password);
@@ -189,14 +189,14 @@ impl Address<'_> {
 
     /// The error for an option that the driver refuses. No message advises to remove the option:
     /// whoever obeyed might connect unprotected.
-    fn refuse_option(&self, option: &str, error: &tokio_postgres::Error) -> Error {
+    fn invalid_option(&self, option: &str, error: &tokio_postgres::Error) -> Error {
         if !error.source().is_some_and(|cause| cause.to_string().starts_with("unknown option")) {
-            return self.refuse_value(option);
+            return self.invalid_value(option);
         }
 
         let name = option.escape_debug();
         let lowercase = option.to_ascii_lowercase();
-        self.refuse(&if SECURITY.iter().any(|word| lowercase.contains(word)) {
+        self.invalid(&if SECURITY.iter().any(|word| lowercase.contains(word)) {
             format!(
                 "an address for PostgreSQL whose security options Leasehold can honour, and it \
                  can't honour `{name}` (it verifies a server with `sslmode=verify-full` and \
@@ -214,8 +214,8 @@ impl Address<'_> {
         })
     }
 
-    fn refuse_value(&self, option: &str) -> Error {
-        self.refuse(&format!("an address for PostgreSQL (invalid value for option `{option}`)"))
+    fn invalid_value(&self, option: &str) -> Error {
+        self.invalid(&format!("an address for PostgreSQL (invalid value for option `{option}`)"))
     }
 }
 
@@ -224,9 +224,9 @@ fn parsed<'a>(
     options: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<Config, tokio_postgres::Error> {
     let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-    let each =
+    let pairs =
         options.into_iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
-    format!("postgres://?{}", each.collect::<Vec<_>>().join("&")).parse()
+    format!("postgres://?{}", pairs.collect::<Vec<_>>().join("&")).parse()
 }
 
 fn pem_of(option: &'static str, value: String) -> Result<Pem> {
@@ -241,4 +241,4 @@ pub(super) fn pem_path(value: &str) -> Option<&str> {
     (!value.contains("-----BEGIN")).then(|| value.strip_prefix("file: ").unwrap_or(value))
 }
 
-const TOGETHER: &str = "set too: a client's certificate (`sslcert`) needs its key (`sslkey`)";
+const BOTH_REQUIRED: &str = "set too: a client's certificate (`sslcert`) needs its key (`sslkey`)";

@@ -6,20 +6,20 @@ use leasehold::Result;
 use super::address::Address;
 
 /// Whether a text begins with a pair.
-pub(super) fn are_in(text: &str) -> bool {
+pub(super) fn starts_with_pair(text: &str) -> bool {
     name(text).is_some()
 }
 
 pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
     if text.contains(|character: char| character.is_control() && !character.is_whitespace()) {
-        return Err(address.refuse("an address without control characters"));
+        return Err(address.invalid("an address without control characters"));
     }
 
     let mut rest = text;
     let mut follows_password = false;
     while !rest.is_empty() {
-        let Some((name, value, is_quoted, behind)) = pair(rest) else {
-            return Err(address.refuse(
+        let Some((name, value, is_quoted, after)) = pair(rest) else {
+            return Err(address.invalid(
                 "pairs `NAME=VALUE` for PostgreSQL, with a pair of `'` around each value that is \
                  empty or has spaces",
             ));
@@ -32,15 +32,15 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
         let differs = address.get(name).is_some_and(|first| first != value);
         if differs && matches!(name, "host" | "hostaddr" | "port") {
             let bound = format!("pairs with one `{name}`: write `{name}=FIRST,SECOND` for a list");
-            return Err(address.refuse(&bound));
+            return Err(address.invalid(&bound));
         }
         // A url would be taken for the name of a database, and shown with its password.
         if name == "dbname" && value.contains("://") {
-            return Err(address.refuse("either a url or pairs, not a url as `dbname`"));
+            return Err(address.invalid("either a url or pairs, not a url as `dbname`"));
         }
 
         address.set(name, value.into_bytes())?;
-        rest = behind.trim_start();
+        rest = after.trim_start();
         follows_password = name == "password" && !is_quoted;
     }
     Ok(())
@@ -48,8 +48,8 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
 
 /// The name and the value of the first pair, whether the value has quotes, and what follows it.
 fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
-    let (name, behind_name) = name(text)?;
-    let start = behind_name.trim_start();
+    let (name, after_name) = name(text)?;
+    let start = after_name.trim_start();
     let is_quoted = start.starts_with('\'');
 
     let mut value = String::new();
@@ -66,7 +66,7 @@ fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
     }
 
     // In `user= sslmode=require`, an empty variable of a shell has left the value out.
-    let is_next_pair = !is_quoted && start.len() < behind_name.len() && is_pair(name, &value);
+    let is_next_pair = !is_quoted && start.len() < after_name.len() && is_pair(name, &value);
     (!is_next_pair).then_some((name, value, is_quoted, characters.as_str()))
 }
 

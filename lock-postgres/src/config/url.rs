@@ -20,14 +20,14 @@ pub(super) fn without_scheme(text: &str) -> Option<&str> {
 /// Reads a url without its scheme.
 pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
     if text.contains(char::is_control) {
-        return Err(address.refuse("one line, without control characters"));
+        return Err(address.invalid("one line, without control characters"));
     }
-    let Some((login, place, query)) = split(text) else {
+    let Some((login, location, query)) = split(text) else {
         let bound = "a URL whose only `@` precedes the host: write `%40` for the others";
-        return Err(address.refuse(bound));
+        return Err(address.invalid(bound));
     };
 
-    let (servers, database) = place.split_once('/').unwrap_or((place, ""));
+    let (servers, database) = location.split_once('/').unwrap_or((location, ""));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     for (name, value) in [("user", user), ("password", password), ("dbname", database)] {
         address.set(name, decoded(value))?;
@@ -57,38 +57,38 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
     let (before, query) = text.split_once('?').unwrap_or((text, ""));
     let is_clear = |option: &str| !option.contains('@') || FREE_TEXT.contains(&name_of(option));
     if query.split('&').all(is_clear) {
-        let (login, place) = before.rsplit_once('@').unwrap_or(("", before));
-        return (!login.contains('@') || !login.contains('/')).then_some((login, place, query));
+        let (login, location) = before.rsplit_once('@').unwrap_or(("", before));
+        return (!login.contains('@') || !login.contains('/')).then_some((login, location, query));
     }
 
     // The first `?` is a part of the password.
     let (login, rest) = text.split_once('@')?;
-    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
     let has_option = login.split_once('?').is_some_and(|(_, rest)| rest.contains('='));
-    (!has_option && !rest.contains('@')).then_some((login, place, query))
+    (!has_option && !rest.contains('@')).then_some((login, location, query))
 }
 
 fn read_options<'a>(query: &'a str, address: &mut Address<'a>) -> Result<()> {
-    let is_of_sqlx = query.split('&').any(is_only_of_sqlx);
+    let is_sqlx_url = query.split('&').any(is_sqlx_only);
     let mut last = "";
 
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let Some((name, value)) = option.split_once('=') else {
-            return Err(address.refuse("a url whose options are `NAME=VALUE`"));
+            return Err(address.invalid("a url whose options are `NAME=VALUE`"));
         };
         if std::mem::replace(&mut last, name) == "password" {
             address.after_password = Some(name);
         }
 
         // To sqlx a `+` is a space, and to libpq and tokio-postgres it is itself.
-        let value = if is_of_sqlx { decoded(&value.replace('+', " ")) } else { decoded(value) };
+        let value = if is_sqlx_url { decoded(&value.replace('+', " ")) } else { decoded(value) };
         match (name, server_setting(name)) {
             (_, Some(setting)) => {
-                let both = format!("{setting}={}", String::from_utf8_lossy(&value));
-                let escaped = both.replace('\\', r"\\").replace(' ', r"\ ");
+                let assignment = format!("{setting}={}", String::from_utf8_lossy(&value));
+                let escaped = assignment.replace('\\', r"\\").replace(' ', r"\ ");
                 address.append("options", " ", format!("-c {escaped}").into_bytes())?;
             }
-            ("options", _) if is_of_sqlx => address.append(name, " ", value)?,
+            ("options", _) if is_sqlx_url => address.append(name, " ", value)?,
             ("host" | "hostaddr" | "port", _) => address.append(name, ",", value)?,
             _ => address.set(name, value)?,
         }
@@ -97,7 +97,7 @@ fn read_options<'a>(query: &'a str, address: &mut Address<'a>) -> Result<()> {
 }
 
 /// Whether sqlx alone reads or writes an option in this way.
-fn is_only_of_sqlx(option: &str) -> bool {
+fn is_sqlx_only(option: &str) -> bool {
     let name = name_of(option);
     name == "statement-cache-capacity"
         || SQLX_NAMES.iter().any(|(other, _)| name == *other)

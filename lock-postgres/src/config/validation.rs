@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl PostgresConfig {
-    pub(super) fn checked(&self) -> Result<ValidatedConfig> {
+    pub(super) fn validated(&self) -> Result<ValidatedConfig> {
         let check = || {
             let listener = self.listen_url.as_deref().map(|url| self.dialer("listen_url", url));
             let schema = LockSchema::new(&self.lock_schema)?;
@@ -51,10 +51,10 @@ impl PostgresConfig {
         let key = self.client_key.clone();
         let tls = url.tls(self.root_certificate.clone(), certificate, key)?;
 
-        let each: Vec<_> =
+        let endpoints: Vec<_> =
             servers.iter().map(|server| format!("{}:{}", server.host, server.port)).collect();
         Ok(Dialer {
-            server: format!("{}/{}", each.join(","), url.get("dbname").unwrap_or_default()),
+            server: format!("{}/{}", endpoints.join(","), url.get("dbname").unwrap_or_default()),
             balanced: url.get("load_balance_hosts") == Some("random"),
             config: url.driver(servers.len())?,
             servers,

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LeaseId, Timestamp};
 
 use super::submission::Submission;
-use crate::protocol::Answer;
+use crate::protocol::Response;
 
 /// How long a process stays connected after its last lease or call, so that it can sweep its rows.
 /// The server retains them for `leasehold.memory()` after a ticket expires, and sweeps at most
@@ -30,24 +30,24 @@ impl IdleTracker {
     }
 
     /// Records a submission that has come.
-    pub(super) fn came(&mut self, submission: &Submission) {
-        self.last = self.last.max(submission.came);
+    pub(super) fn record_arrival(&mut self, submission: &Submission) {
+        self.last = self.last.max(submission.arrived_at);
     }
 
     /// Records a submission that was sent, with its response if it has one.
-    pub(super) fn sent(
+    pub(super) fn record_sent(
         &mut self,
         submission: &Submission,
-        answer: Option<&Answer>,
+        response: Option<&Response>,
         now: Timestamp,
     ) {
         self.last = now;
         let Some(id) = submission.id else { return };
-        match (submission.op, submission.ttl, answer) {
-            ("release" | "leave", ..) | (_, _, Some(Answer::Done(false))) => {
+        match (submission.op, submission.ttl, response) {
+            ("release" | "leave", ..) | (_, _, Some(Response::Done(false))) => {
                 self.held.remove(&id);
             }
-            (_, Some(ttl), Some(Answer::Granted(_) | Answer::Done(true))) => {
+            (_, Some(ttl), Some(Response::Granted(_) | Response::Done(true))) => {
                 let ends = self.held.entry(id).or_default();
                 *ends = (now + Duration::from_micros(ttl)).max(*ends);
             }
@@ -68,7 +68,7 @@ impl IdleTracker {
     }
 
     /// Whether a sweep that began at this instant was the last one that is needed.
-    pub(super) fn is_over(&self, swept: Timestamp) -> bool {
+    pub(super) fn is_idle(&self, swept: Timestamp) -> bool {
         swept.since(self.last) >= IDLE_TIMEOUT
     }
 }

@@ -94,14 +94,14 @@ impl Backlog {
 
     /// Drops what nobody waits for. Under overload, the callers of the oldest requests would be
     /// gone before their responses came, so the newest requests go first then.
-    fn triage(&mut self, room: usize, now: Timestamp) {
+    fn triage(&mut self, capacity: usize, now: Timestamp) {
         for queue in &mut self.queues {
             queue.retain(|submission| {
                 keep_or_note_overload(submission, now, &mut self.is_overloaded)
             });
         }
 
-        if std::mem::take(&mut self.is_overloaded) && self.len() > room {
+        if std::mem::take(&mut self.is_overloaded) && self.len() > capacity {
             for queue in &mut self.queues {
                 let rank = |submission: &Submission| {
                     submission.is_new_request.then_some(Reverse(submission.number))
@@ -118,8 +118,8 @@ impl Backlog {
         let mut keys = 0;
         for share in [MAX_BATCH_KEYS / 4, MAX_BATCH_KEYS] {
             for queue in &mut self.queues {
-                let most = if share < MAX_BATCH_KEYS { keys + share } else { MAX_BATCH_KEYS };
-                while keys < most
+                let max_keys = if share < MAX_BATCH_KEYS { keys + share } else { MAX_BATCH_KEYS };
+                while keys < max_keys
                     && let Some(submission) = queue.pop_front()
                 {
                     if keep_or_note_overload(&submission, now, &mut self.is_overloaded) {
@@ -134,18 +134,18 @@ impl Backlog {
         batch
     }
 
-    /// Fails the submissions that came before this instant, unless their callers
-    /// [wait on](Submission::overdue).
+    /// Fails the submissions that arrived before this instant, unless their callers
+    /// [keep waiting](Submission::overdue).
     pub(super) fn fail_overdue(
         &mut self,
-        came_before: Timestamp,
+        arrived_before: Timestamp,
         error: &Error,
-        server_is_at_work: bool,
+        server_is_working: bool,
     ) {
         let queued = self.queues.iter_mut().flatten();
         for submission in queued.chain(&mut self.postponed).chain(self.parts.submissions()) {
-            if submission.came <= came_before {
-                submission.overdue(error, server_is_at_work);
+            if submission.arrived_at <= arrived_before {
+                submission.overdue(error, server_is_working);
             }
         }
     }
@@ -156,7 +156,7 @@ impl Backlog {
 
         let queued = self.queues.iter_mut().flat_map(|queue| queue.drain(..));
         for submission in queued.chain(self.postponed.drain(..)).chain(self.parts.drain()) {
-            submission.answer(Err(error.clone()));
+            submission.respond(Err(error.clone()));
         }
     }
 }
@@ -169,7 +169,7 @@ fn keep_or_note_overload(
     is_overloaded: &mut bool,
 ) -> bool {
     let is_wanted = submission.is_wanted();
-    *is_overloaded |= !is_wanted && now.since(submission.came) > TRIAGE_INTERVAL;
+    *is_overloaded |= !is_wanted && now.since(submission.arrived_at) > TRIAGE_INTERVAL;
     is_wanted
 }
 

@@ -30,28 +30,28 @@ impl<'a> ReconnectBackoff<'a> {
     }
 
     /// Records that the connection was closed on purpose, so that the next is a first one.
-    pub(super) const fn closed(&mut self) {
+    pub(super) const fn record_close(&mut self) {
         self.was_connected = false;
     }
 
     /// Waits until it is time for another attempt.
-    pub(super) async fn pause(&self) {
+    pub(super) async fn wait(&self) {
         self.dialer.runtime.sleep_until(self.next).await;
     }
 
     /// Reports an attempt, with its error if it failed. That of the first goes to the caller alone.
-    pub(super) fn attempted(&mut self, error: Option<&Error>) {
+    pub(super) fn record_attempt(&mut self, error: Option<&Error>) {
         if self.was_connected {
             observe::backend::reconnected(self.purpose, error.is_none());
         }
         match error {
-            Some(error) => self.failed(error),
+            Some(error) => self.record_failure(error),
             None => self.was_connected = true,
         }
     }
 
     /// Records a failure of an attempt or of a connection. Each new cause is logged.
-    pub(super) fn failed(&mut self, error: &Error) {
+    pub(super) fn record_failure(&mut self, error: &Error) {
         let Dialer { runtime, server, .. } = self.dialer;
         let backoff = match self.purpose {
             Purpose::Commands => Backoff::default(),
@@ -70,7 +70,7 @@ impl<'a> ReconnectBackoff<'a> {
     }
 
     /// Records that the connection does its work.
-    pub(super) fn works(&mut self) {
+    pub(super) fn record_success(&mut self) {
         self.failures = 0;
         if self.logged.take().is_some() {
             let server = &self.dialer.server;

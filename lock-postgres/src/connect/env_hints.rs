@@ -14,8 +14,8 @@ pub(crate) struct EnvHints {
 }
 
 impl EnvHints {
-    /// Adds to an error of the settings, or of an attempt to connect, which variables bear on it
-    /// and how the url overrides them.
+    /// Adds to an error of the settings, or of an attempt to connect, which variables may have
+    /// caused it and how the url overrides them.
     pub(crate) fn explain(&self, error: Error) -> Error {
         let text = error.to_string();
         let error = match self.unread_passfile.as_ref().filter(|_| text.contains(NO_PASSWORD)) {
@@ -23,7 +23,8 @@ impl EnvHints {
             None => error,
         };
 
-        let causes = self.variables.iter().filter(|(_, option)| bears_on(option, &error, &text));
+        let causes =
+            self.variables.iter().filter(|(_, option)| may_have_caused(option, &error, &text));
         let (mut names, options): (Vec<_>, Vec<_>) = causes.copied().unzip();
         names.dedup();
         if names.is_empty() {
@@ -50,8 +51,8 @@ impl EnvHints {
 const NO_PASSWORD: &str = "password missing";
 
 /// Whether the value of an option can have caused an error, whose text is given too.
-fn bears_on(option: &str, error: &Error, text: &str) -> bool {
-    let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
+fn may_have_caused(option: &str, error: &Error, text: &str) -> bool {
+    let has = |patterns: &[&str]| patterns.iter().any(|pattern| text.contains(pattern));
     let kind = error.kind();
     let code = error.code();
     if kind == ErrorKind::Invalid {

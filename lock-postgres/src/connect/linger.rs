@@ -28,7 +28,7 @@ struct CompletedBatch {
 
 impl Linger {
     /// Records that a batch has its response `now`.
-    pub(super) fn answered(&mut self, callers: usize, took: Duration, now: Timestamp) {
+    pub(super) fn record_response(&mut self, callers: usize, took: Duration, now: Timestamp) {
         let next = CompletedBatch {
             at: now,
             prompt_until: now + took / ROUND_TRIP_DIVISOR,
@@ -39,7 +39,7 @@ impl Linger {
     }
 
     /// Records an operation that was added at this instant.
-    pub(super) fn came(&mut self, at: Timestamp) {
+    pub(super) fn record_arrival(&mut self, at: Timestamp) {
         for batch in [&mut self.last, &mut self.earlier] {
             batch.prompt += usize::from((batch.at..=batch.prompt_until).contains(&at));
         }
@@ -64,11 +64,11 @@ mod tests {
     fn linger_after(delays_ms: [u32; 2]) -> Linger {
         let mut linger = Linger::default();
         let first = Timestamp::ORIGIN + MS * 8;
-        linger.answered(2, MS * 8, first);
+        linger.record_response(2, MS * 8, first);
         assert_eq!(linger.waits_until(), None);
 
-        linger.answered(2, MS * 8, first + MS * 8);
-        delays_ms.into_iter().for_each(|millis| linger.came(first + MS * millis));
+        linger.record_response(2, MS * 8, first + MS * 8);
+        delays_ms.into_iter().for_each(|millis| linger.record_arrival(first + MS * millis));
         linger
     }
 
@@ -79,7 +79,7 @@ mod tests {
         let mut linger = linger_after([1, 2]);
         for _ in 0..2 {
             assert_eq!(linger.waits_until(), Some(Timestamp::ORIGIN + MS * 18));
-            linger.came(Timestamp::ORIGIN + MS * 17);
+            linger.record_arrival(Timestamp::ORIGIN + MS * 17);
         }
         assert_eq!(linger.waits_until(), None);
     }

@@ -16,7 +16,7 @@ use super::{
     tls::{Connector, Encryption},
 };
 use crate::{
-    error::{failed, is_about_standby, not_replicated, unexpected},
+    error::{from_driver, is_about_standby, not_replicated, unexpected},
     protocol::{Batch, Reply},
 };
 
@@ -69,7 +69,7 @@ impl Latency {
 impl Link {
     /// Connects and logs in. The caller finds out whether that was with TLS.
     pub(super) async fn open(config: &Config, tls: Connector) -> Result<Self> {
-        let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
+        let (client, mut connection) = config.connect(tls.clone()).await.map_err(from_driver)?;
         let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
         let peer = Peer::of(config, tls);
 
@@ -85,35 +85,35 @@ impl Link {
         })
     }
 
-    /// Asks for one JSON text in one round trip. The statement has no name, so a pooler can pass it
+    /// Queries one JSON text in one round trip. The statement has no name, so a pooler can pass it
     /// on.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn query<T: DeserializeOwned>(
         &mut self,
         sql: &str,
         parameters: &[&str],
     ) -> Result<T> {
         let parameters: Vec<_> = parameters.iter().map(|text| (text as _, Type::TEXT)).collect();
-        let rows = driven(&mut self.socket, self.client.query_typed(sql, &parameters)).await?;
+        let rows = drive(&mut self.socket, self.client.query_typed(sql, &parameters)).await?;
 
         let row = rows.first().ok_or_else(|| unexpected(&"no row"))?;
         let text = row.try_get(0).map_err(|error| unexpected(&error))?;
         serde_json::from_str(text).map_err(|error| unexpected(&error))
     }
 
-    /// Like [`ask`](Self::ask), but with a server-side `lock_timeout`. A session that is waiting
-    /// for a lock does not notice that its client has disconnected.
+    /// Like [`query`](Self::query), but with a server-side `lock_timeout`. A session that is
+    /// waiting for a lock does not notice that its client has disconnected.
     pub(crate) async fn read<T: DeserializeOwned>(
         &mut self,
         sql: &str,
         lock_timeout: Duration,
     ) -> Result<T> {
         let sql = format!("SET LOCAL lock_timeout = {}; {sql}", lock_timeout.as_millis().max(1));
-        self.ask_script(&sql).await
+        self.query_script(&sql).await
     }
 
     /// Runs statements without parameters as one transaction, and reads the first row as JSON.
-    pub(super) async fn ask_script<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T> {
-        let messages = driven(&mut self.socket, self.client.simple_query(sql)).await?;
+    pub(super) async fn query_script<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T> {
+        let messages = drive(&mut self.socket, self.client.simple_query(sql)).await?;
 
         let text = messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
@@ -126,18 +126,18 @@ impl Link {
     /// How many batches the next call should carry at most, if so many renewals wait.
     pub(super) fn capacity(&self, renewals: usize) -> usize {
         let batches = self.latency.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
-        let most = if self.takes_several_batches() { MAX_BATCHES } else { 1 };
-        usize::try_from(batches).unwrap_or(most).max(renewals / RENEWALS_PER_BATCH).clamp(1, most)
+        let max = if self.supports_multi_batch() { MAX_BATCHES } else { 1 };
+        usize::try_from(batches).unwrap_or(max).max(renewals / RENEWALS_PER_BATCH).clamp(1, max)
     }
 
     /// Into how many parts a batch is split that has met a busy key: as many as take a second.
     /// `None` if the schema itself tells the busy keys from the others.
     pub(super) fn part_count(&self) -> Option<usize> {
         let count = 1000 / self.latency.last_commit.as_millis().max(1);
-        usize::try_from(count.max(2)).ok().filter(|_| !self.takes_several_batches())
+        usize::try_from(count.max(2)).ok().filter(|_| !self.supports_multi_batch())
     }
 
-    fn takes_several_batches(&self) -> bool {
+    fn supports_multi_batch(&self) -> bool {
         self.version >= Some(3)
     }
 
@@ -150,14 +150,14 @@ impl Link {
         batches: &[Batch],
     ) -> Result<Vec<Reply>> {
         let replies = match batches {
-            [first, ..] if !self.takes_several_batches() => {
-                let reply: Reply = self.ask(run, &[client, &first.json]).await?;
+            [first, ..] if !self.supports_multi_batch() => {
+                let reply: Reply = self.query(run, &[client, &first.json]).await?;
                 self.version = reply.version;
                 vec![reply]
             }
             _ => {
                 let lines: Vec<_> = batches.iter().map(Batch::as_line).collect();
-                let replies = self.ask(run, &[client, &lines.join("\n")]).await;
+                let replies = self.query(run, &[client, &lines.join("\n")]).await;
                 // An error rolls back only the batch in which it happens.
                 replies.map_err(|error| match batches.len() {
                     1 => error,
@@ -166,9 +166,9 @@ impl Link {
             }
         };
 
-        let fit =
+        let sizes_match =
             replies.iter().zip(batches).all(|(reply, batch)| reply.answers.len() == batch.size);
-        if fit && (1..=batches.len()).contains(&replies.len()) {
+        if sizes_match && (1..=batches.len()).contains(&replies.len()) {
             Ok(replies)
         } else {
             Err(unexpected(&"not one answer for each operation"))
@@ -201,7 +201,7 @@ impl Link {
 
     /// Runs statements that have no parameters.
     pub(crate) async fn script(&mut self, sql: &str) -> Result<()> {
-        driven(&mut self.socket, self.client.batch_execute(sql)).await
+        drive(&mut self.socket, self.client.batch_execute(sql)).await
     }
 
     /// Waits for the next notification; `None` when the connection has ended.
@@ -215,7 +215,7 @@ impl Link {
         tokio::select! {
             biased;
             message = next_notification(&mut self.socket) => message,
-            answer = self.client.batch_execute("") => answer.ok().map(|()| String::new()),
+            result = self.client.batch_execute("") => result.ok().map(|()| String::new()),
         }
     }
 
@@ -237,7 +237,7 @@ async fn next_notification(socket: &mut Socket) -> Option<String> {
 
 /// Waits for the response to a statement, and reads and writes its socket meanwhile. A commit that
 /// no synchronous standby has confirmed is an error, although the server only warns of it.
-async fn driven<T>(
+async fn drive<T>(
     socket: &mut Socket,
     statement: impl Future<Output = Result<T, tokio_postgres::Error>> + Send,
 ) -> Result<T> {
@@ -257,7 +257,7 @@ async fn driven<T>(
                 Some(Err(cause)) => break Some(cause),
                 None => break None,
             },
-            answer = &mut statement => return unconfirmed.map_or(answer.map_err(failed), Err),
+            result = &mut statement => return unconfirmed.map_or(result.map_err(from_driver), Err),
         }
     };
 
@@ -265,5 +265,5 @@ async fn driven<T>(
     *socket = stream::empty().boxed();
     let explained =
         |error: tokio_postgres::Error| cause.filter(|_| error.is_closed()).unwrap_or(error);
-    unconfirmed.map_or(statement.await.map_err(explained).map_err(failed), Err)
+    unconfirmed.map_or(statement.await.map_err(explained).map_err(from_driver), Err)
 }

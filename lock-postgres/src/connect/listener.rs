@@ -30,32 +30,32 @@ pub(super) async fn listen(
             () = stay_subscribed(dialer, inbox, test_wanted) => {}
             _ = is_active.wait_for(|is_active| !is_active) => {}
         }
-        inbox.receives.store(false, Ordering::Relaxed);
+        inbox.is_receiving.store(false, Ordering::Relaxed);
     }
 }
 
 async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     let mut backoff = ReconnectBackoff::new(dialer, Purpose::Subscription);
     loop {
-        backoff.pause().await;
+        backoff.wait().await;
         let link = subscribe(dialer, &inbox.client).await;
-        backoff.attempted(link.as_ref().err());
+        backoff.record_attempt(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
 
-        backoff.works();
+        backoff.record_success();
         inbox.revocations.notify_may_have_missed();
 
         let mut next = first_message(&mut link, dialer, test_wanted).await;
-        inbox.receives.store(true, Ordering::Relaxed);
+        inbox.is_receiving.store(true, Ordering::Relaxed);
         while let Some(message) = next {
             inbox.deliver(&message);
             next = next_message(&mut link, dialer).await;
         }
 
-        inbox.receives.store(false, Ordering::Relaxed);
+        inbox.is_receiving.store(false, Ordering::Relaxed);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
-        backoff.failed(&ended);
+        backoff.record_failure(&ended);
         inbox.listening.send_replace(Some(Err(ended)));
         inbox.revocations.notify_may_have_missed();
     }
@@ -111,5 +111,5 @@ pub(crate) async fn subscribe(dialer: &Dialer, client: &str) -> Result<Link> {
 
 /// Sends a message that means nothing, on another connection than the one that listens.
 pub(crate) async fn send_test(link: &mut Link, client: &str) -> Result<()> {
-    link.ask("SELECT 'null' FROM pg_catalog.pg_notify($1, 'test')", &[client]).await
+    link.query("SELECT 'null' FROM pg_catalog.pg_notify($1, 'test')", &[client]).await
 }

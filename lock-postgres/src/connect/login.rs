@@ -51,7 +51,7 @@ impl CredentialsProvider {
     }
 
     /// Calls it on another thread, since it may block. Dropping the future ends the call.
-    async fn ask(&self) -> Provided {
+    async fn fetch(&self) -> Provided {
         let provide = Arc::clone(&self.0);
         let (_caller, caller_gone) = oneshot::channel::<()>();
         let call = async move {
@@ -78,7 +78,7 @@ impl Login {
     /// Replaces user and password with those of the provider, if there is one.
     pub(super) async fn with_credentials(&self, mut config: Config) -> Result<Config> {
         if let Some(provider) = &self.provider {
-            let Credentials { user, password } = provider.ask().await.map_err(|error| {
+            let Credentials { user, password } = provider.fetch().await.map_err(|error| {
                 let message = "the provider of credentials failed";
                 Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
             })?;

@@ -31,4 +31,4 @@ pub(crate) use login::{CredentialsProvider, Login, is_private};
 pub(crate) use pipeline::Pipeline;
 pub(crate) use settings::ValidatedConfig;
 pub(crate) use submission::Priority;
-pub(crate) use tls::{Encryption, Mode, Pem, Tls, TlsSettings, is_refused_certificate};
+pub(crate) use tls::{Encryption, Mode, Pem, Tls, TlsSettings, is_rejected_certificate};

@@ -21,7 +21,7 @@ use crate::{
     error::{id_reused, stopped},
     inbox::Inbox,
     min_holds::MinHoldTracker,
-    protocol::{Answer, Op},
+    protocol::{Op, Response},
     schema::LockSchema,
 };
 
@@ -108,22 +108,22 @@ impl Pipeline {
             // gone.
             let (caller, _) = oneshot::channel();
             if self.push(Priority::Usual, &Op::named("health"), Some(caller)).is_err() {
-                readiness.attempted(false);
+                readiness.record_attempt(false);
             }
         })))
     }
 
     /// Does an operation once. If the future is dropped before its turn, nothing is sent.
-    pub(crate) async fn call(&self, op: Op<'_>) -> Result<Answer> {
+    pub(crate) async fn call(&self, op: Op<'_>) -> Result<Response> {
         self.call_as(if op.op == "extend" { Priority::Renewal } else { Priority::Usual }, op).await
     }
 
     /// As [`call`](Self::call), with this priority.
-    pub(crate) async fn call_as(&self, priority: Priority, op: Op<'_>) -> Result<Answer> {
-        let error = match self.ask(priority, &op).await {
-            Ok(Answer::IdReused) => id_reused(),
-            Ok(Answer::LimitMismatch(in_use)) => Error::limit_mismatch(in_use),
-            Ok(answer) => return Ok(answer),
+    pub(crate) async fn call_as(&self, priority: Priority, op: Op<'_>) -> Result<Response> {
+        let error = match self.submit(priority, &op).await {
+            Ok(Response::IdReused) => id_reused(),
+            Ok(Response::LimitMismatch(in_use)) => Error::limit_mismatch(in_use),
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
 
@@ -143,18 +143,18 @@ impl Pipeline {
         let _unsent = self.push(priority, op, None);
     }
 
-    async fn ask(&self, priority: Priority, op: &Op<'_>) -> Result<Answer> {
-        let (caller, answer) = oneshot::channel();
+    async fn submit(&self, priority: Priority, op: &Op<'_>) -> Result<Response> {
+        let (caller, response) = oneshot::channel();
         self.push(priority, op, Some(caller))?;
         // Under a `block_on` within a task, tokio's budget is never refilled.
-        unconstrained(answer).await.map_err(|_| stopped())?
+        unconstrained(response).await.map_err(|_| stopped())?
     }
 
     fn push(
         &self,
         priority: Priority,
         op: &Op<'_>,
-        caller: Option<oneshot::Sender<Result<Answer>>>,
+        caller: Option<oneshot::Sender<Result<Response>>>,
     ) -> Result<()> {
         self.runtime().ready()?;
         let submission = Submission::new(priority, op, caller, self.runtime().now())?;

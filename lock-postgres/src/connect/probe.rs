@@ -65,7 +65,7 @@ enum Progress {
 /// In a stall all processes probe, just when the application needs more connections itself. So the
 /// probe closes its connection as soon as it has seen a stall, and dials again after
 /// [`SILENCE_TIMEOUT`].
-pub(super) async fn answer_is_due(
+pub(super) async fn response_is_due(
     settings: &ValidatedConfig,
     detector: &FailureDetector,
     statement: &str,
@@ -80,12 +80,12 @@ pub(super) async fn answer_is_due(
 
     let (mut link, mut next_dial) = dial().await?;
     let latest_start =
-        (link.ask::<f64>(NOW, &[]).await? + POOLER_REORDER_MARGIN.as_secs_f64()).to_string();
+        (link.query::<f64>(NOW, &[]).await? + POOLER_REORDER_MARGIN.as_secs_f64()).to_string();
     let margin_end = runtime.now() + POOLER_REORDER_MARGIN;
 
     loop {
         let is_within_margin = runtime.now() < margin_end;
-        match link.ask(PROGRESS, &[statement, &latest_start, &stall_age]).await? {
+        match link.query(PROGRESS, &[statement, &latest_start, &stall_age]).await? {
             Progress::Stalled => {
                 link.close();
                 note_stall();

@@ -47,7 +47,7 @@ impl Readiness {
         timeout_at(runtime.clock(), deadline, unconstrained(states.changed())).await;
     }
 
-    pub(super) fn attempted(&self, has_succeeded: bool) {
+    pub(super) fn record_attempt(&self, has_succeeded: bool) {
         if !self.was_connected() {
             self.0.send_replace(if has_succeeded { State::Connected } else { State::Failed });
         }

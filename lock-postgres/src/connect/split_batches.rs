@@ -13,7 +13,7 @@ pub(super) struct SplitBatches {
     /// Whether the last batch that was sent came from here.
     sent_last: bool,
     /// After a part has failed, other submissions go first, since each failure takes a second.
-    gives_way: bool,
+    skips_next: bool,
 }
 
 impl SplitBatches {
@@ -24,7 +24,7 @@ impl SplitBatches {
         mut submissions: Vec<Submission>,
         count: usize,
     ) -> Vec<Submission> {
-        self.gives_way = self.sent_last;
+        self.skips_next = self.sent_last;
         let hashes = Vec::from_iter(
             submissions.iter().map(|submission| submission.key_hash).collect::<BTreeSet<_>>(),
         );
@@ -45,8 +45,8 @@ impl SplitBatches {
             !batch.is_empty()
         });
 
-        let gives_way = std::mem::take(&mut self.gives_way);
-        self.sent_last = !gives_way && !self.is_empty();
+        let skips_next = std::mem::take(&mut self.skips_next);
+        self.sent_last = !skips_next && !self.is_empty();
         if self.sent_last { self.batches.pop_front() } else { None }
     }
 

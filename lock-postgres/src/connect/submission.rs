@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     error::unexpected,
-    protocol::{Answer, Op},
+    protocol::{Op, Response},
 };
 
 /// The maximum number of keys per batch. Each takes a slot in the server's shared lock table.
@@ -32,7 +32,7 @@ pub(super) struct Submission {
     pub(super) id: Option<LeaseId>,
     pub(super) ttl: Option<u64>,
     pub(super) wait: Duration,
-    pub(super) came: Timestamp,
+    pub(super) arrived_at: Timestamp,
     /// A submission that arrives later has a greater number.
     pub(super) number: u64,
     pub(super) priority: Priority,
@@ -41,17 +41,17 @@ pub(super) struct Submission {
     pub(super) key_hash: u64,
     /// A try, or the first question of a waiter.
     pub(super) is_new_request: bool,
-    is_patient: bool,
+    ignores_timeout: bool,
     /// Whether its caller has gone on without the response.
-    is_given_up: bool,
-    caller: Option<oneshot::Sender<Result<Answer>>>,
+    is_abandoned: bool,
+    caller: Option<oneshot::Sender<Result<Response>>>,
 }
 
 impl Submission {
     pub(super) fn new(
         priority: Priority,
         op: &Op<'_>,
-        caller: Option<oneshot::Sender<Result<Answer>>>,
+        caller: Option<oneshot::Sender<Result<Response>>>,
         now: Timestamp,
     ) -> Result<Self> {
         Ok(Self {
@@ -62,38 +62,38 @@ impl Submission {
             wait: Duration::from_micros(
                 op.terms.as_ref().and_then(|terms| terms.wait).unwrap_or(0),
             ),
-            came: now,
+            arrived_at: now,
             number: 0,
             priority,
             keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| MAX_BATCH_KEYS),
             key_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&op.keys),
-            is_new_request: op.op == "acquire" && !op.is_repeated,
-            is_patient: op.is_patient,
-            is_given_up: false,
+            is_new_request: op.op == "acquire" && !op.is_follow_up,
+            ignores_timeout: op.ignores_timeout,
+            is_abandoned: false,
             caller,
         })
     }
 
     pub(super) fn is_wanted(&self) -> bool {
-        !self.is_given_up && self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
+        !self.is_abandoned && self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
     }
 
     /// Whether it tidies up after a request or a guard of this process that was dropped.
     pub(super) fn is_cleanup(&self) -> bool {
-        matches!(self.op, "leave" | "release") && (self.is_patient || self.caller.is_none())
+        matches!(self.op, "leave" | "release") && (self.ignores_timeout || self.caller.is_none())
     }
 
-    /// Lets its caller go on without the response, unless that is patient or the server is at work.
-    /// A health check fails even then, since a server whose commits stall is not ready.
-    pub(super) fn overdue(&mut self, error: &Error, server_is_at_work: bool) {
-        let waits_on = self.is_patient || server_is_at_work && self.op != "health";
-        if let Some(caller) = self.caller.take_if(|_| !waits_on) {
-            self.is_given_up = true;
+    /// Fails its caller, unless that ignores the timeout or the server is still working. A health
+    /// check fails even then, since a server whose commits stall is not ready.
+    pub(super) fn overdue(&mut self, error: &Error, server_is_working: bool) {
+        let keeps_waiting = self.ignores_timeout || server_is_working && self.op != "health";
+        if let Some(caller) = self.caller.take_if(|_| !keeps_waiting) {
+            self.is_abandoned = true;
             let _caller_may_be_gone = caller.send(Err(error.clone()));
         }
     }
 
-    pub(super) fn answer(self, answer: Result<Answer>) {
-        let _caller_may_be_gone = self.caller.map(|caller| caller.send(answer));
+    pub(super) fn respond(self, response: Result<Response>) {
+        let _caller_may_be_gone = self.caller.map(|caller| caller.send(response));
     }
 }

@@ -10,7 +10,7 @@ use leasehold::{Error, Result, observe, timeout_at};
 use tokio::sync::Notify;
 
 use super::{Link, ValidatedConfig};
-use crate::protocol::{Answer, Reply};
+use crate::protocol::{Reply, Response};
 
 /// The `statement_timeout` of a sweep on the main connection.
 pub(super) const SHORT_SWEEP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -38,8 +38,8 @@ pub(super) fn statements(settings: &ValidatedConfig, limit: Duration) -> String 
 }
 
 /// Whether a sweep has left claims for another one.
-pub(super) fn has_left_some(reply: &Reply) -> bool {
-    matches!(reply.answers[..], [Answer::Done(false)])
+pub(super) fn has_more_to_sweep(reply: &Reply) -> bool {
+    matches!(reply.answers[..], [Response::Done(false)])
 }
 
 /// The sweeps that have failed since the last success.
@@ -90,9 +90,9 @@ async fn long_sweep(settings: &ValidatedConfig) -> Result<()> {
 
     loop {
         let reply =
-            timeout_at(runtime.clock(), runtime.now() + timeout, link.ask_script(&sql)).await;
+            timeout_at(runtime.clock(), runtime.now() + timeout, link.query_script(&sql)).await;
         let reply = reply.ok_or_else(|| Error::no_answer("sweep", timeout))??;
-        if !has_left_some(&reply) {
+        if !has_more_to_sweep(&reply) {
             link.close();
             return Ok(());
         }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LeaseId, Timestamp};
 
 use super::submission::Submission;
-use crate::protocol::Answer;
+use crate::protocol::Response;
 
 /// How long a request is tracked after its deadline. This exceeds any round trip or connection
 /// attempt, after which the request may be retried with the same id.
@@ -29,28 +29,29 @@ pub(super) struct UnsentRequests {
 #[derive(Default)]
 struct Request {
     /// How often an operation with its id was sent.
-    sendings: u32,
+    send_count: u32,
     expiry: Timestamp,
 }
 
 impl UnsentRequests {
     /// Records a submission that has come, and says whether the server needs it.
     pub(super) fn admit(&mut self, submission: &Submission) -> bool {
-        if submission.came >= self.next_pruning {
-            self.next_pruning = submission.came + PRUNING_INTERVAL;
-            self.requests.retain(|_, request| request.expiry > submission.came);
+        if submission.arrived_at >= self.next_pruning {
+            self.next_pruning = submission.arrived_at + PRUNING_INTERVAL;
+            self.requests.retain(|_, request| request.expiry > submission.arrived_at);
         }
 
         let Some(id) = submission.id else { return true };
         if submission.is_new_request {
-            let expiry =
-                submission.came + submission.wait.min(MAX_TRACKED_WAIT) + RETENTION_AFTER_WAIT;
+            let expiry = submission.arrived_at
+                + submission.wait.min(MAX_TRACKED_WAIT)
+                + RETENTION_AFTER_WAIT;
             self.requests.entry(id).or_default().expiry = expiry;
         } else if let Some(request) = self.requests.get_mut(&id)
-            && request.sendings == 0
+            && request.send_count == 0
             && submission.is_cleanup()
         {
-            request.expiry = submission.came + PRUNING_INTERVAL;
+            request.expiry = submission.arrived_at + PRUNING_INTERVAL;
             return false;
         } else {
             self.requests.remove(&id);
@@ -59,23 +60,23 @@ impl UnsentRequests {
     }
 
     /// Records a submission just before it is sent.
-    pub(super) fn sending(&mut self, submission: &Submission) {
+    pub(super) fn record_sent(&mut self, submission: &Submission) {
         if let Some(request) = self.request_of(submission) {
-            request.sendings = request.sendings.saturating_add(1);
+            request.send_count = request.send_count.saturating_add(1);
         }
     }
 
     /// Records that the server had no time for a submission that was sent.
-    pub(super) fn returned(&mut self, submission: &Submission) {
+    pub(super) fn record_unprocessed(&mut self, submission: &Submission) {
         if let Some(request) = self.request_of(submission) {
-            request.sendings = request.sendings.saturating_sub(1);
+            request.send_count = request.send_count.saturating_sub(1);
         }
     }
 
     /// Forgets a request that was refused at its only attempt, for which no release may follow.
-    pub(super) fn answered(&mut self, submission: &Submission, answer: &Answer) {
-        if let (Some(id), Answer::Held(_)) = (submission.id, answer)
-            && self.request_of(submission).is_some_and(|request| request.sendings == 1)
+    pub(super) fn record_response(&mut self, submission: &Submission, response: &Response) {
+        if let (Some(id), Response::Held(_)) = (submission.id, response)
+            && self.request_of(submission).is_some_and(|request| request.send_count == 1)
         {
             self.requests.remove(&id);
         }

@@ -121,7 +121,7 @@ impl Facts {
         let present = all.filter(|part| facts.parts.contains(&schema.part(part)));
         facts.parts = present.map(ToString::to_string).collect();
 
-        if facts.shows_status() {
+        if facts.can_read_status() {
             facts.status = link.read(&schema.rewrite(STATUS), lock_timeout).await?;
         }
 
@@ -134,13 +134,13 @@ impl Facts {
         Ok(facts)
     }
 
-    fn shows_status(&self) -> bool {
+    fn can_read_status(&self) -> bool {
         self.may_lock == Some(true) && self.lacking(&["meta", "status"]).is_empty()
     }
 
     /// Whether leases were lost with their table, so that the script makes new locks wait.
-    pub(super) fn repair_makes_wait(&self) -> bool {
-        let waits = self.status.as_ref().map_or(!self.shows_status(), |status| status.waits);
+    pub(super) fn repair_starts_quarantine(&self) -> bool {
+        let waits = self.status.as_ref().map_or(!self.can_read_status(), |status| status.waits);
         waits && self.lacking(&["meta", "claims"]) == ["claims"]
     }
 
@@ -150,7 +150,7 @@ impl Facts {
     }
 
     /// Whether the script has work to do, and would do it for this user.
-    pub(super) fn can_improve(&self) -> bool {
+    pub(super) fn should_run_script(&self) -> bool {
         let has_work =
             self.schema() != Schema::Current || self.owns_fence && !self.has_current_fence();
         has_work && self.owns.unwrap_or(self.may_create)

@@ -26,9 +26,9 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
 
     let mut findings = Vec::new();
     let mut primaries = BTreeMap::new();
-    let answers = join_all(hosts.into_iter().map(primaries_among)).await;
-    for (server, answer) in dialer.servers.iter().zip(answers) {
-        match answer {
+    let results = join_all(hosts.into_iter().map(primaries_among)).await;
+    for (server, result) in dialer.servers.iter().zip(results) {
+        match result {
             Ok(found) => primaries.extend(found),
             Err(error) => {
                 let reason = format!("the role of {} is unknown: {error}", server.host);
@@ -52,17 +52,17 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
 /// Start and name of each primary at the addresses of one host. Fails if none of them responds.
 async fn primaries_among(addresses: Result<Vec<Dialer>>) -> Result<Vec<(i64, String)>> {
     let addresses = addresses?;
-    let answers = join_all(addresses.iter().map(|dialer| dialer.dial(started))).await;
-    if let Some(Err(error)) = answers.iter().min_by_key(|answer| answer.is_err()) {
+    let results = join_all(addresses.iter().map(|dialer| dialer.dial(started))).await;
+    if let Some(Err(error)) = results.iter().min_by_key(|result| result.is_err()) {
         return Err(error.clone());
     }
 
-    let each = answers.into_iter().zip(addresses);
-    Ok(each.filter_map(|(started, dialer)| Some((started.ok()??, dialer.server))).collect())
+    let pairs = results.into_iter().zip(addresses);
+    Ok(pairs.filter_map(|(started, dialer)| Some((started.ok()??, dialer.server))).collect())
 }
 
 async fn started(mut link: Link) -> Result<Option<i64>> {
-    let started = link.ask(STARTED, &[]).await;
+    let started = link.query(STARTED, &[]).await;
     link.close();
     started
 }

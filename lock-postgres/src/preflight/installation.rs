@@ -19,8 +19,8 @@ pub(super) fn permissions(facts: &Facts, name: &LockSchema) -> Option<Finding> {
     let routines = match name.is_default() {
         true => format!("ALL ROUTINES IN SCHEMA {name}"),
         false => {
-            let each = ["run", "apply", "status", "fence"].map(|routine| name.qualified(routine));
-            format!("ROUTINE {}", each.join(", "))
+            let names = ["run", "apply", "status", "fence"].map(|routine| name.qualified(routine));
+            format!("ROUTINE {}", names.join(", "))
         }
     };
 
@@ -40,7 +40,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         return Some(Finding::new("schema", Refuse, &reason, remedy));
     }
 
-    let runs_script = install && facts.can_improve();
+    let runs_script = install && facts.should_run_script();
     let old_fence = format!("{} is outdated or incomplete", name.qualified("fence"));
     let lacks = |parts: String| format!("the schema `{name}` is incomplete: it lacks {parts}");
     let (mut reason, verb, otherwise) = match facts.schema() {
@@ -62,9 +62,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
         Schema::Old => {
-            let crowd = if version == 1 { "long queues can stall, " } else { "" };
+            let queue_risk = if version == 1 { "long queues can stall, " } else { "" };
             let reason = format!(
-                "the schema has version {version}, on which {crowd}slow commits can cost leases, \
+                "the schema has version {version}, on which {queue_risk}slow commits can cost leases, \
                  a busy key can fail calls on other keys, and a failover after a restore can stop \
                  all locks; the current one is {VERSION}"
             );
@@ -75,9 +75,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
     let mut remedy = if runs_script {
         format!("connecting {verb} it, but reconnecting does not")
     } else {
-        run_it(facts, name)
+        manual_install_hint(facts, name)
     };
-    if facts.repair_makes_wait() {
+    if facts.repair_starts_quarantine() {
         let wait = facts.status.as_ref().map(|status| format!(" ({})", status.failover_wait));
         reason = format!(
             "{reason}; leases were lost, so after the repair new locks wait for failover_wait{}",
@@ -91,7 +91,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
     }
 
     Some(if runs_script {
-        let severity = if facts.repair_makes_wait() { Warn } else { Note };
+        let severity = if facts.repair_starts_quarantine() { Warn } else { Note };
         Finding::new("schema", severity, &reason, &remedy)
     } else if install && facts.schema() == Schema::Missing {
         let reason =
@@ -107,7 +107,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
 }
 
 /// How to run the script by hand.
-fn run_it(facts: &Facts, name: &LockSchema) -> String {
+fn manual_install_hint(facts: &Facts, name: &LockSchema) -> String {
     let as_owner = facts.owner.as_ref().map(|owner| format!("as {owner}, ")).unwrap_or_default();
     let item = if name.is_default() { "BACKEND_SQL" } else { "backend_sql" };
     let script =

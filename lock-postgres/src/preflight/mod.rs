@@ -13,7 +13,7 @@ use std::{cmp::Reverse, time::Duration};
 use facts::Facts;
 pub use finding::{Finding, Severity};
 use leasehold::{Effect, Error, ErrorKind, Result, observe};
-use rules::judge;
+use rules::evaluate;
 
 use crate::{
     connect::{Link, ValidatedConfig},
@@ -36,8 +36,8 @@ pub(crate) async fn check(
     };
     let (facts, published, mut link) = settings.dialer.dial(read).await?;
 
-    let mut findings = judge(&facts, settings, settings.install);
-    let is_fit = or_refuse(&findings).is_ok();
+    let mut findings = evaluate(&facts, settings, settings.install);
+    let is_fit = reject_if_unfit(&findings).is_ok();
     findings.extend(published);
     findings.extend(rules::encryption(&link));
     findings.extend(schema_option.map(|option| rules::schema_option(option, &settings.schema)));
@@ -64,22 +64,22 @@ pub(crate) async fn admit(
     install: bool,
 ) -> Result<Link> {
     let mut facts = Facts::read(&mut link, settings).await?;
-    or_refuse(&judge(&facts, settings, install))?;
-    if install && facts.can_improve() && facts.lacks_a_table() {
+    reject_if_unfit(&evaluate(&facts, settings, install))?;
+    if install && facts.should_run_script() && facts.lacks_a_table() {
         publications::warn(&mut link, &facts, settings).await?;
     }
 
     // Of processes that start together, one installs and the others only wait for it. If that one
     // fails, each has a try of its own.
-    for unless_under_way in [true, false] {
-        if !install || !facts.can_improve() {
+    for unless_in_progress in [true, false] {
+        if !install || !facts.should_run_script() {
             break;
         }
 
-        let longest = settings.dialer.lock_timeout();
+        let max_wait = settings.dialer.lock_timeout();
         let wait =
-            if facts.schema().is_whole() { longest.min(UPGRADE_LOCK_TIMEOUT) } else { longest };
-        match link.script(&schema::installation(&settings.schema, unless_under_way, wait)).await {
+            if facts.schema().is_whole() { max_wait.min(UPGRADE_LOCK_TIMEOUT) } else { max_wait };
+        match link.script(&schema::installation(&settings.schema, unless_in_progress, wait)).await {
             Ok(()) => facts = Facts::read(&mut link, settings).await?,
             Err(error) if facts.schema().is_whole() && error.code().is_some() => {
                 let server = &settings.dialer.server;
@@ -95,7 +95,7 @@ pub(crate) async fn admit(
     }
 
     // Another user, or another version, may have been faster.
-    or_refuse(&judge(&facts, settings, false))?;
+    reject_if_unfit(&evaluate(&facts, settings, false))?;
     link.version = facts.status.map(|status| status.version);
     Ok(link)
 }
@@ -105,9 +105,9 @@ pub(crate) async fn has_privileges(link: &mut Link, settings: &ValidatedConfig) 
     Facts::read(link, settings).await.is_ok_and(|facts| facts.may_lock == Some(true))
 }
 
-fn or_refuse(findings: &[Finding]) -> Result<()> {
-    let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
-    let Some(Finding { check, reason, remedy, .. }) = refusal else { return Ok(()) };
+fn reject_if_unfit(findings: &[Finding]) -> Result<()> {
+    let fatal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
+    let Some(Finding { check, reason, remedy, .. }) = fatal else { return Ok(()) };
 
     let kind = match *check {
         // A failover may be under way.

@@ -14,7 +14,7 @@ use crate::{
 
 /// The findings about the server and the schema. `install` says whether connecting would run the
 /// script.
-pub(super) fn judge(facts: &Facts, settings: &ValidatedConfig, install: bool) -> Vec<Finding> {
+pub(super) fn evaluate(facts: &Facts, settings: &ValidatedConfig, install: bool) -> Vec<Finding> {
     let Facts { version, encoding, .. } = facts;
     let name = &settings.schema;
     let mut findings = Vec::new();

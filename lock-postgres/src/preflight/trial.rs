@@ -12,7 +12,7 @@ use crate::{
     connect::{Link, ValidatedConfig, send_test, subscribe},
     error::unexpected,
     inbox::Inbox,
-    protocol::{AcquireMethod, Answer, Batch, Op, Reply},
+    protocol::{AcquireMethod, Batch, Op, Reply, Response},
     schema::LockSchema,
 };
 
@@ -85,7 +85,7 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
 /// Warns of tokens that the fence refuses. Tokens never fall, so they stay ahead of a clock that
 /// was set back.
 fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
-    let Answer::Granted(granted) = reply.answers.first()? else { return None };
+    let Response::Granted(granted) = reply.answers.first()? else { return None };
     let ahead = Duration::from_micros(granted.grant(ttl).token.get().checked_sub(reply.now)?);
     let left = ahead.checked_sub(MAX_TOKEN_CLOCK_SKEW)?.as_secs() + 1;
 

@@ -96,13 +96,13 @@ impl LockSchema {
         for piece in sql.split_inclusive(ends_word) {
             let word = piece.trim_end_matches(ends_word);
             let before = &sql[..at];
-            let behind = &sql[at + word.len()..];
+            let after = &sql[at + word.len()..];
 
             if word == DEFAULT && before.ends_with('\'') {
-                let is_bare = behind.starts_with('\'') && !behind.starts_with("'::regnamespace");
+                let is_bare = after.starts_with('\'') && !after.starts_with("'::regnamespace");
                 let name = if is_bare { self.0.to_string() } else { self.to_string() };
                 rewritten.pop();
-                rewritten.push_str(&opened_string(&name));
+                rewritten.push_str(&open_literal(&name));
             } else if word == DEFAULT {
                 rewritten.push_str(&self.identifier());
             } else if BEFORE_A_PART.iter().any(|prefix| before.ends_with(prefix)) {
@@ -129,7 +129,7 @@ impl LockSchema {
 
 /// The beginning of a string with this text. It has no `$` either, and means the same under any
 /// `standard_conforming_strings`.
-fn opened_string(text: &str) -> String {
+fn open_literal(text: &str) -> String {
     let escaped = text.replace('\\', r"\\").replace('$', r"\x24").replace('\'', "''");
     format!("{}'{escaped}", if escaped.contains('\\') { "E" } else { "" })
 }

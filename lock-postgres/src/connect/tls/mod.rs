@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 
 use leasehold::{Error, Result};
 #[cfg(feature = "__tls")]
-pub(crate) use with::{Connector, Tls, is_refused_certificate};
+pub(crate) use with::{Connector, Tls, is_rejected_certificate};
 #[cfg(not(feature = "__tls"))]
-pub(crate) use without::{Connector, Tls, is_refused_certificate};
+pub(crate) use without::{Connector, Tls, is_rejected_certificate};
 
 /// What `sslmode` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Pem {
 
     /// The error for a content that is not what it must be.
     #[cfg_attr(not(feature = "__tls"), expect(dead_code, reason = "nothing is parsed"))]
-    fn refused(&self, bound: &str) -> Error {
+    fn invalid(&self, bound: &str) -> Error {
         let unshown = || format!("{} bytes, not shown", self.content.len());
         let value = self.file.as_ref().map_or_else(unshown, |file| file.escape_debug().to_string());
         Error::invalid(self.field, value, bound)

@@ -38,10 +38,11 @@ impl Verifier {
     fn verify_by_key(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let parsed = Certificate::from_der(shown).map_err(|_| CertificateError::BadEncoding)?;
+        let parsed =
+            Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
         let key = parsed.tbs_certificate.subject_public_key_info.subject_public_key;
 
         let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
@@ -58,7 +59,7 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
@@ -69,9 +70,9 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
 
-        let parsed = ParsedCertificate::try_from(shown)?;
+        let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.algorithms.all;
-        let is_given = trust.given.iter().any(|given| given == shown);
+        let is_given = trust.given.iter().any(|given| given == certificate);
         match verify_server_cert_signed_by_trust_anchor(
             &parsed,
             &trust.roots,
@@ -95,24 +96,24 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match ParsedCertificate::try_from(shown) {
-            Ok(_) => crypto::verify_tls12_signature(message, shown, signed, &self.algorithms),
-            Err(_) => self.verify_by_key(message, shown, signed),
+        match ParsedCertificate::try_from(certificate) {
+            Ok(_) => crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms),
+            Err(_) => self.verify_by_key(message, certificate, signed),
         }
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match ParsedCertificate::try_from(shown) {
-            Ok(_) => crypto::verify_tls13_signature(message, shown, signed, &self.algorithms),
-            Err(_) => self.verify_by_key(message, shown, signed),
+        match ParsedCertificate::try_from(certificate) {
+            Ok(_) => crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms),
+            Err(_) => self.verify_by_key(message, certificate, signed),
         }
     }
 

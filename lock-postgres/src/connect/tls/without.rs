@@ -31,6 +31,6 @@ impl Tls {
     }
 }
 
-pub(crate) const fn is_refused_certificate(_error: &std::io::Error) -> bool {
+pub(crate) const fn is_rejected_certificate(_error: &std::io::Error) -> bool {
     false
 }
