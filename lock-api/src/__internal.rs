@@ -33,7 +33,7 @@ pub mod event {
 /// Jobs, elections and releases outlast that, unlike any other `Denied`.
 #[must_use]
 pub fn with_refused_relogin(error: Error, is_refused: bool) -> Error {
-    error.with_refused_relogin(is_refused)
+    error.with_rejected_relogin(is_refused)
 }
 
 /// The same runtime with another clock.

@@ -63,7 +63,7 @@ pub fn locker<L: Locks + ?Sized>(locker: &L) -> &L::Itself {
 /// arguments.
 pub fn constant_key(key: impl IntoLockKey, arguments: &[&str]) -> Result<LockKey> {
     let key = key.into_lock_key()?;
-    no_template("key", key.as_str(), arguments)?;
+    reject_template("key", key.as_str(), arguments)?;
     Ok(key)
 }
 
@@ -74,7 +74,7 @@ pub fn constant_label<B: LockBackend + ?Sized, T>(
     arguments: &[&str],
 ) -> LockRequest<B, T> {
     let label = label.into();
-    let checked = no_template("label", &label, arguments);
+    let checked = reject_template("label", &label, arguments);
     request.label(label).map_target(|target| checked.and(target))
 }
 
@@ -87,9 +87,12 @@ pub fn semaphore<B: LockBackend + ?Sized, T>(
 }
 
 /// Refuses a constant that has a placeholder, such as `{order.id}`, for one of `arguments`.
-fn no_template(option: &'static str, text: &str, arguments: &[&str]) -> Result<()> {
-    let mut places = text.split('{').skip(1).filter_map(|after| Some(after.split_once('}')?.0));
-    if places.any(|place| place.split('.').next().is_some_and(|name| arguments.contains(&name))) {
+fn reject_template(option: &'static str, text: &str, arguments: &[&str]) -> Result<()> {
+    let mut placeholders =
+        text.split('{').skip(1).filter_map(|after| Some(after.split_once('}')?.0));
+    if placeholders.any(|placeholder| {
+        placeholder.split('.').next().is_some_and(|name| arguments.contains(&name))
+    }) {
         let bound =
             "written in the attribute itself to be a template (a constant is taken as it is)";
         return Err(Error::invalid(option, text, bound));

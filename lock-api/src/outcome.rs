@@ -268,7 +268,7 @@ impl LeaseInfo {
             holder,
             mode: Mode::Exclusive,
             permits: 1,
-            token: FencingToken::LEAST,
+            token: FencingToken::MIN,
             remaining: remaining.unwrap_or(Self::NO_END),
             age: Duration::ZERO,
             released: false,

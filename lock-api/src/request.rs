@@ -56,11 +56,11 @@ impl AcquireRequest {
         id: LeaseId,
         ttl: Ttl,
     ) -> Result<Self> {
-        Ok(Self::of(Self::in_order(keys.into_iter().collect())?.into(), id, ttl))
+        Ok(Self::of(Self::canonical_keys(keys.into_iter().collect())?.into(), id, ttl))
     }
 
     /// The keys in canonical order, each once.
-    pub(crate) fn in_order(mut keys: Vec<LockKey>) -> Result<Vec<LockKey>> {
+    pub(crate) fn canonical_keys(mut keys: Vec<LockKey>) -> Result<Vec<LockKey>> {
         keys.sort_unstable();
         keys.dedup();
 

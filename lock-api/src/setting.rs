@@ -201,13 +201,13 @@ pub(crate) mod written {
 
     impl<'de> Deserialize<'de> for WrittenDuration {
         fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-            deserializer.deserialize_str(Text)
+            deserializer.deserialize_str(DurationVisitor)
         }
     }
 
-    struct Text;
+    struct DurationVisitor;
 
-    impl Visitor<'_> for Text {
+    impl Visitor<'_> for DurationVisitor {
         type Value = WrittenDuration;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -215,8 +215,8 @@ pub(crate) mod written {
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-            let refuse = |bound| E::custom(format_args!("must be {bound}"));
-            super::parse(text).map(WrittenDuration).map_err(refuse)
+            let reject = |bound| E::custom(format_args!("must be {bound}"));
+            super::parse(text).map(WrittenDuration).map_err(reject)
         }
     }
 }

@@ -45,18 +45,18 @@ pub fn is_ending() -> bool {
 /// all that were used before it, and tokio's is among those. To ask tokio each time would write to
 /// a counter that all its threads share.
 pub(crate) struct Canary {
-    came_too_late: bool,
+    created_after_teardown: bool,
 }
 
 impl Canary {
     pub(crate) fn new() -> Self {
         let tokio = Handle::try_current();
-        Self { came_too_late: tokio.is_err_and(|error| error.is_thread_local_destroyed()) }
+        Self { created_after_teardown: tokio.is_err_and(|error| error.is_thread_local_destroyed()) }
     }
 
     #[inline]
     pub(crate) fn is_gone(canary: &'static LocalKey<Self>) -> bool {
-        canary.try_with(|canary| canary.came_too_late).unwrap_or(true)
+        canary.try_with(|canary| canary.created_after_teardown).unwrap_or(true)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     backend::RedisBackend,
     config::RedisConfig,
     error::unexpected_reply,
-    node::Resend,
+    node::RetryPolicy,
     scripts::{Op, constants},
 };
 
@@ -78,46 +78,49 @@ impl FencedRedis {
         value: &[u8],
     ) -> Result<FencedAccess<Option<Vec<u8>>>> {
         let whole_name = checked_name(name)?.to_owned();
-        let name = shown(name)?;
+        let name = name_as_key(name)?;
         let token = fence.token.to_string();
         let owner = fence.owner.expose_hex();
         let shared = if fence.shared { constants::ACCESS_SHARED } else { "" }.as_bytes();
         // A write is never retried, since a delayed duplicate could undo a newer write.
-        let resend =
-            if operation == constants::ACCESS_READ { Resend::UntilTimeout } else { Resend::Never };
+        let retry_policy = if operation == constants::ACCESS_READ {
+            RetryPolicy::UntilTimeout
+        } else {
+            RetryPolicy::Never
+        };
         let key = name.clone();
         let value = value.to_vec();
 
         let accessing = self.redis.run(|core| async move {
             let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
             let record = &[format!("{}:fenced", core.keyspace.record(&whole_name))];
-            let calling = core.nodes.call(&key, &record[0], resend, |link| async move {
+            let calling = core.nodes.call(&key, &record[0], retry_policy, |link| async move {
                 let accessing = pin!(async { link.queue().script(Op::Fenced, record, args).await });
                 read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
             });
             calling.await
         });
 
-        let access = accessing.await.map(|access| access.answer);
+        let access = accessing.await.map(|access| access.value);
         access.map_err(|error| error.with_operation("fenced access").with_key(&name))
     }
 }
 
 /// The name of a value as a key, for errors and to choose a connection. Control characters are
 /// escaped, since a key can't have them.
-fn shown(name: &str) -> Result<LockKey> {
+fn name_as_key(name: &str) -> Result<LockKey> {
     let escaped = || name.escape_default().take(LockKey::MAX_LEN).collect::<String>();
     LockKey::new(name).or_else(|_| LockKey::new(escaped()))
 }
 
-fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
-    let shape = redis::from_redis_value_ref::<(u8, Option<Vec<u8>>)>(answer);
-    let (code, rest) = shape.map_err(|_other| unexpected_reply(answer))?;
+fn read(value: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
+    let shape = redis::from_redis_value_ref::<(u8, Option<Vec<u8>>)>(value);
+    let (code, rest) = shape.map_err(|_other| unexpected_reply(value))?;
     let newest = || FencingToken::new(std::str::from_utf8(rest.as_deref()?).ok()?.parse().ok()?);
 
     match code {
         constants::FENCED_STALE => {
-            let newest = newest().ok_or_else(|| unexpected_reply(answer))?;
+            let newest = newest().ok_or_else(|| unexpected_reply(value))?;
             Ok(FencedAccess::Stale(StaleFence { shown: fence.token, newest }))
         }
         constants::FENCED_DONE => Ok(FencedAccess::Done(rest)),
@@ -125,7 +128,7 @@ fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
             let bound = "at most an hour ahead of the server's clock";
             Err(Error::invalid("fence", fence.token, bound))
         }
-        _ => Err(unexpected_reply(answer)),
+        _ => Err(unexpected_reply(value)),
     }
 }
 

@@ -8,22 +8,22 @@ use crate::{key::Keyspace, queue::Push, reply, topology};
 
 /// Runs every response parser on these bytes.
 pub fn read_reply(wire: &[u8]) {
-    let Ok(answer) = redis::parse_redis_value(wire) else {
+    let Ok(value) = redis::parse_redis_value(wire) else {
         return;
     };
-    let _acquired = reply::acquired(&answer, Ttl::MIN);
-    let _released = reply::released(&answer);
-    let _inspected = reply::inspected(&answer);
-    let _beat = reply::heartbeat(&answer);
-    let _pieces = reply::pieces(&answer);
-    let _revoked = reply::revoked(&answer);
-    let _downgraded = reply::downgraded(&answer);
-    topology::learn_slots(&answer);
-    let leases = match &answer {
+    let _acquired = reply::acquired(&value, Ttl::MIN);
+    let _released = reply::released(&value);
+    let _inspected = reply::inspected(&value);
+    let _beat = reply::heartbeat(&value);
+    let _pieces = reply::pieces(&value);
+    let _revoked = reply::revoked(&value);
+    let _downgraded = reply::downgraded(&value);
+    topology::learn_slots(&value);
+    let leases = match &value {
         redis::Value::Array(parts) => parts.len().saturating_sub(1),
         _ => 1,
     };
-    if let Ok((_now, extended)) = reply::extended(&answer, leases) {
+    if let Ok((_now, extended)) = reply::extended(&value, leases) {
         assert_eq!(extended.len(), leases, "an answer to each lease");
     }
 }

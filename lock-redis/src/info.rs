@@ -15,26 +15,26 @@ pub(crate) struct ServerInfo {
 
 impl ServerInfo {
     /// The commands to send. If `name` is given, the last one sets the connection's name.
-    pub(crate) fn questions(name: Option<&str>) -> Vec<Cmd> {
+    pub(crate) fn commands(name: Option<&str>) -> Vec<Cmd> {
         let sections = ["server", "replication", "memory"]
             .map(|section| redis::cmd("INFO").arg(section).clone());
         let naming = name.map(|name| redis::cmd("CLIENT").arg("SETNAME").arg(name).clone());
         sections.into_iter().chain(naming).collect()
     }
 
-    /// Reads the responses to the [`questions`](Self::questions).
-    pub(crate) fn read(answers: Vec<RedisResult<Value>>) -> Result<Self> {
+    /// Reads the responses to the [`commands`](Self::commands).
+    pub(crate) fn read(results: Vec<RedisResult<Value>>) -> Result<Self> {
         // The last two commands may be rejected, but each must get a response.
-        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+        let mut errors = results.iter().filter_map(|result| result.as_ref().err());
         if let Some(error) = errors.find(|error| error.code().is_none()) {
             return Err(error::connecting(error.clone()));
         }
 
-        let mut answers = answers.into_iter().map(|answer| answer.map_err(error::connecting));
-        let mut next = || answers.next().unwrap_or_else(|| Err(unlike()));
+        let mut results = results.into_iter().map(|result| result.map_err(error::connecting));
+        let mut next = || results.next().unwrap_or_else(|| Err(unexpected_info()));
         let mut info = String::new();
         for section in [next()?, next()?] {
-            info.push_str(reply::text(&section).ok_or_else(unlike)?);
+            info.push_str(reply::text(&section).ok_or_else(unexpected_info)?);
         }
         if let Ok(memory) = next() {
             info.push_str(reply::text(&memory).unwrap_or_default());
@@ -46,7 +46,7 @@ impl ServerInfo {
         field(&self.text, "role") == Some("slave")
     }
 
-    pub(crate) fn is_of_a_cluster(&self) -> bool {
+    pub(crate) fn is_cluster_node(&self) -> bool {
         mode(&self.text) == Some("cluster")
     }
 
@@ -70,7 +70,7 @@ impl ServerInfo {
     }
 }
 
-fn unlike() -> Error {
+fn unexpected_info() -> Error {
     Error::unsupported("the server does not answer INFO as Redis does")
 }
 
@@ -110,13 +110,13 @@ fn version(text: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-fn at_least(version: (u32, u32), least: (u32, u32), name: &str) -> Result<()> {
-    if version >= least {
+fn at_least(version: (u32, u32), min: (u32, u32), name: &str) -> Result<()> {
+    if version >= min {
         return Ok(());
     }
     Err(Error::unsupported(format!(
         "{name} {}.{} is older than the oldest supported, {}.{}",
-        version.0, version.1, least.0, least.1
+        version.0, version.1, min.0, min.1
     )))
 }
 

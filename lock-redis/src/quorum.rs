@@ -90,12 +90,12 @@ impl RedisQuorum for QuorumBackend {
         let each = servers(self).into_iter().map(|server| async move { server?.health().await });
         let nodes = join_all(each).await;
 
-        let least = |of: fn(&Health) -> Duration| {
-            let mut all: Vec<_> = nodes.iter().flatten().map(of).collect();
+        let nth_smallest = |metric: fn(&Health) -> Duration| {
+            let mut all: Vec<_> = nodes.iter().flatten().map(metric).collect();
             all.sort_unstable();
             all.get(self.needed() - 1).copied()
         };
-        match (least(|health| health.round_trip), least(|health| health.quarantine)) {
+        match (nth_smallest(|health| health.round_trip), nth_smallest(|health| health.quarantine)) {
             (Some(round_trip), Some(quarantine)) => {
                 Ok(QuorumHealth { whole: Health { round_trip, quarantine }, nodes })
             }
@@ -104,8 +104,9 @@ impl RedisQuorum for QuorumBackend {
     }
 
     async fn preflight(&self) -> Preflight {
-        let each =
-            servers(self).into_iter().map(|server| async move { preflight::look(server?).await });
+        let each = servers(self)
+            .into_iter()
+            .map(|server| async move { preflight::check_servers(server?).await });
         preflight::of_quorum(self.needed(), join_all(each).await)
     }
 }
@@ -113,13 +114,14 @@ impl RedisQuorum for QuorumBackend {
 /// The error for too few healthy nodes.
 fn too_few(needed: usize, nodes: &[Result<Health>]) -> Error {
     let mut message = format!("{needed} of {} nodes must be healthy", nodes.len());
-    let ill = (1..).zip(nodes).filter_map(|(number, node)| Some((number, node.as_ref().err()?)));
-    for (number, error) in ill.clone() {
+    let unhealthy =
+        (1..).zip(nodes).filter_map(|(number, node)| Some((number, node.as_ref().err()?)));
+    for (number, error) in unhealthy.clone() {
         message.push_str(&format!("; node {number}: {error}"));
     }
 
     let error = Error::new(ErrorKind::Unavailable, Effect::None, message);
-    match ill.map(|(_, first)| first.clone()).next() {
+    match unhealthy.map(|(_, first)| first.clone()).next() {
         Some(first) => error.with_source(first),
         None => error,
     }

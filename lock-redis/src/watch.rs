@@ -19,7 +19,7 @@ use tokio::{
 pub(crate) struct Sender<T> {
     value: watch::Sender<T>,
     /// Dropped after `value`, so that the receivers find the channel closed.
-    bell: Notifier,
+    notifier: Notifier,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ struct Notifier(Arc<Notify>);
 #[derive(Clone, Debug)]
 pub(crate) struct Receiver<T> {
     value: watch::Receiver<T>,
-    bell: Arc<Notify>,
+    notifier: Arc<Notify>,
 }
 
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
@@ -39,11 +39,11 @@ pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Sender<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { value: watch::Sender::new(value), bell: Notifier::default() }
+        Self { value: watch::Sender::new(value), notifier: Notifier::default() }
     }
 
     pub(crate) fn subscribe(&self) -> Receiver<T> {
-        Receiver { value: self.value.subscribe(), bell: Arc::clone(&self.bell.0) }
+        Receiver { value: self.value.subscribe(), notifier: Arc::clone(&self.notifier.0) }
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
@@ -64,13 +64,13 @@ impl<T> Sender<T> {
 
     pub(crate) fn send_replace(&self, value: T) {
         self.value.send_replace(value);
-        self.bell.0.notify_waiters();
+        self.notifier.0.notify_waiters();
     }
 
     /// Calls `modify`, and notifies the receivers if it returns true.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) {
         if self.value.send_if_modified(modify) {
-            self.bell.0.notify_waiters();
+            self.notifier.0.notify_waiters();
         }
     }
 }
@@ -85,10 +85,10 @@ impl<T: Send + Sync> Receiver<T> {
     /// Waits for a value that this receiver has not seen. An error if the sender is gone.
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
-            let rung = self.bell.notified();
+            let notified = self.notifier.notified();
             match unconstrained(self.value.changed()).now_or_never() {
                 Some(changed) => return changed,
-                None => rung.await,
+                None => notified.await,
             }
         }
     }

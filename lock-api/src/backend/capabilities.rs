@@ -142,12 +142,12 @@ impl Capabilities {
     #[must_use]
     pub const fn with_silence_detection(mut self) -> Self {
         self.detects_silence = true;
-        self.reordering(true)
+        self.with_reordering(true)
     }
 
     /// The same capabilities, for a backend that may, or may not, send a call ahead of an earlier
     /// one.
-    pub(crate) const fn reordering(mut self, may_reorder: bool) -> Self {
+    pub(crate) const fn with_reordering(mut self, may_reorder: bool) -> Self {
         self.may_reorder = may_reorder;
         self
     }

@@ -69,7 +69,7 @@ impl ResumeRequest {
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if `to` is shared, has several keys, or uses
     /// the ID `from`.
     pub fn new(from: LeaseId, to: AcquireRequest) -> Result<Self> {
-        check_movable(&to)?;
+        check_transferable(&to)?;
         if to.id() == from {
             return Err(Error::invalid("id", from, "different from the old lease's ID"));
         }
@@ -90,7 +90,7 @@ impl ResumeRequest {
 }
 
 /// Refuses a request whose lease can't be handed over.
-pub(crate) fn check_movable(request: &AcquireRequest) -> Result<()> {
+pub(crate) fn check_transferable(request: &AcquireRequest) -> Result<()> {
     if !request.mode().is_exclusive() {
         return Err(not_exclusive());
     }

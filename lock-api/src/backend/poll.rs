@@ -68,14 +68,14 @@ pub async fn poll_acquire_woken<W: Future<Output = ()>>(
     // must not hold up the wait.
     let ttl = request.ttl().get();
     let try_once = || async {
-        let tried = timeout(backend.runtime().clock(), ttl, backend.try_acquire(request)).await;
-        tried.unwrap_or_else(|| Err(Error::no_answer("acquire", ttl)))
+        let result = timeout(backend.runtime().clock(), ttl, backend.try_acquire(request)).await;
+        result.unwrap_or_else(|| Err(Error::no_answer("acquire", ttl)))
     };
-    wait_by_trying(backend, request, deadline, policy, woken, try_once).await
+    poll_with_backoff(backend, request, deadline, policy, woken, try_once).await
 }
 
 /// As [`poll_acquire_woken`], with any way to try.
-pub(crate) async fn wait_by_trying<
+pub(crate) async fn poll_with_backoff<
     W: Future<Output = ()>,
     T: Future<Output = Result<TryAcquire>>,
 >(
@@ -86,10 +86,10 @@ pub(crate) async fn wait_by_trying<
     woken: impl Fn() -> W,
     try_once: impl Fn() -> T,
 ) -> Result<Acquire> {
-    let Tries { last, unsure } =
+    let Attempts { last, unknown_effect } =
         try_until(backend.runtime(), deadline, policy, woken, try_once).await;
 
-    let last = match (last, &unsure) {
+    let last = match (last, &unknown_effect) {
         (Ok(TryAcquire::Granted(grant)), _) => return Ok(Acquire::Granted(grant)),
         (Ok(TryAcquire::Held(held)), _) => Ok(held),
         (Err(error), None) => return Err(error),
@@ -104,8 +104,8 @@ pub(crate) async fn wait_by_trying<
     };
 
     // The wait is over without a grant. A failed release matters only if a try may take effect.
-    match give_up(backend, request).await {
-        Err(error) if unsure.is_some() => {
+    match abandon_id(backend, request).await {
+        Err(error) if unknown_effect.is_some() => {
             Err(last.err().unwrap_or(error).with_effect(Effect::Unknown))
         }
         _ => last.map(Acquire::TimedOut),
@@ -113,10 +113,10 @@ pub(crate) async fn wait_by_trying<
 }
 
 /// What came of a series of tries.
-pub(crate) struct Tries {
+pub(crate) struct Attempts {
     pub(crate) last: Result<TryAcquire>,
     /// The error of the latest try that may still take effect.
-    pub(crate) unsure: Option<Error>,
+    pub(crate) unknown_effect: Option<Error>,
 }
 
 /// Tries until the key is granted, another try can't help, or the deadline or the attempts are
@@ -127,20 +127,20 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
     policy: &Backoff,
     woken: impl Fn() -> W,
     try_once: impl Fn() -> T,
-) -> Tries {
+) -> Attempts {
     let mut delays = policy.delays(runtime.entropy());
-    let mut unsure = None;
+    let mut unknown_effect = None;
     loop {
         // Made before the try, so that a notification during the try is not missed.
         let woken = pin!(woken());
         let last = try_once().await;
         let held = match &last {
-            Ok(TryAcquire::Granted(_)) => return Tries { last, unsure },
+            Ok(TryAcquire::Granted(_)) => return Attempts { last, unknown_effect },
             Ok(TryAcquire::Held(held)) => Some(held),
-            Err(error) if !error.is_retryable() => return Tries { last, unsure },
+            Err(error) if !error.is_retryable() => return Attempts { last, unknown_effect },
             Err(error) => {
                 if error.effect() == Effect::Unknown {
-                    unsure = Some(error.clone());
+                    unknown_effect = Some(error.clone());
                 }
                 None
             }
@@ -148,7 +148,7 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
 
         let now = runtime.now();
         let Some(delay) = delays.next().filter(|_| now < deadline) else {
-            return Tries { last, unsure };
+            return Attempts { last, unknown_effect };
         };
 
         let planned = now + delay;
@@ -159,7 +159,7 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
 
 /// Gives the id up, so that it is never granted after the wait. If every attempt got a response,
 /// the id holds nothing, and a failure here does no harm.
-async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest) -> Result<()> {
+async fn abandon_id(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest) -> Result<()> {
     let releases = request.keys().iter().map(|key| backend.release(key, request.id()));
     futures::future::join_all(releases)
         .await
@@ -170,7 +170,7 @@ async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest
 /// When to try next: as planned, or when the lease in the way runs out, if that is known and
 /// sooner.
 fn wake_at(held: &Contention, planned: Timestamp, now: Timestamp) -> Timestamp {
-    let ends = held.retry_after.map(|after| now + after);
-    let ends = ends.filter(|_| held.reason == ContentionReason::Lease);
-    planned.min(ends.unwrap_or(planned))
+    let expiry = held.retry_after.map(|after| now + after);
+    let expiry = expiry.filter(|_| held.reason == ContentionReason::Lease);
+    planned.min(expiry.unwrap_or(planned))
 }

@@ -94,8 +94,8 @@ impl ServerClock {
     #[must_use]
     pub fn certainly(&self, now: Timestamp) -> Option<u64> {
         let last = *self.last.lock();
-        let passed = at_least(now.since(last?.received)).as_micros();
-        Some(last?.server.saturating_add(passed.try_into().unwrap_or(u64::MAX)))
+        let elapsed = min_server_elapsed(now.since(last?.received)).as_micros();
+        Some(last?.server.saturating_add(elapsed.try_into().unwrap_or(u64::MAX)))
     }
 
     /// Compares a response with the last one. Responses may be seen out of order, and one that is
@@ -117,29 +117,29 @@ impl ServerClock {
 /// The step between two readings, if the server's clock has advanced by more or by less than our
 /// own clock, the round trips and the drift can explain.
 fn step(before: Reading, after: Reading) -> Option<Step> {
-    let most = after.received.since(before.sent);
-    let most = most + most * ServerClock::DRIFT_PPM / 1_000_000 + STEP_TOLERANCE;
-    let least = at_least(after.sent.since(before.received));
+    let max = after.received.since(before.sent);
+    let max = max + max * ServerClock::DRIFT_PPM / 1_000_000 + STEP_TOLERANCE;
+    let min = min_server_elapsed(after.sent.since(before.received));
 
     if after.server < before.server {
         let back = Duration::from_micros(before.server - after.server);
-        let step = back.saturating_add(least);
+        let step = back.saturating_add(min);
         return (step > STEP_TOLERANCE).then_some(Step::Back(step));
     }
 
-    let passed = Duration::from_micros(after.server - before.server);
-    if passed > most {
-        Some(Step::Forward(passed.saturating_sub(least)))
-    } else if passed < least {
-        Some(Step::Back(least - passed))
+    let elapsed = Duration::from_micros(after.server - before.server);
+    if elapsed > max {
+        Some(Step::Forward(elapsed.saturating_sub(min)))
+    } else if elapsed < min {
+        Some(Step::Back(min - elapsed))
     } else {
         None
     }
 }
 
-/// The least time that passes on the server's clock while `passed` passes on ours.
-fn at_least(passed: Duration) -> Duration {
-    (passed - passed * ServerClock::DRIFT_PPM / 1_000_000).saturating_sub(STEP_TOLERANCE)
+/// The least time that passes on the server's clock while `elapsed` passes on ours.
+fn min_server_elapsed(elapsed: Duration) -> Duration {
+    (elapsed - elapsed * ServerClock::DRIFT_PPM / 1_000_000).saturating_sub(STEP_TOLERANCE)
 }
 
 #[cfg(test)]

@@ -114,9 +114,9 @@ impl Config {
     /// Returns the renewal interval for a lease with the given TTL.
     #[must_use]
     pub fn renew_interval(&self, ttl: Ttl) -> Duration {
-        let half = self.drift.rest_of(ttl) / 2;
-        let set = self.renew_interval.filter(|interval| *interval < half);
-        set.unwrap_or_else(|| half.min(ttl.get() / 3))
+        let half = self.drift.validity(ttl) / 2;
+        let configured = self.renew_interval.filter(|interval| *interval < half);
+        configured.unwrap_or_else(|| half.min(ttl.get() / 3))
     }
 
     /// Returns the renewal timeout for a lease with the given TTL.
@@ -134,9 +134,10 @@ impl Config {
     /// The configured value is used only if it is short enough for this TTL.
     #[must_use]
     pub fn expiring_before(&self, ttl: Ttl) -> Duration {
-        let valid = self.drift.rest_of(ttl);
-        let set = self.expiring_before.filter(|before| *before < valid);
-        set.unwrap_or_else(|| (valid / 2).min(Duration::from_nanos(ttl.as_micros() * 250)))
+        let validity = self.drift.validity(ttl);
+        let configured = self.expiring_before.filter(|before| *before < validity);
+        configured
+            .unwrap_or_else(|| (validity / 2).min(Duration::from_nanos(ttl.as_micros() * 250)))
     }
 
     /// Returns the age at which a lease stops being renewed, if there is a limit.
@@ -168,7 +169,7 @@ impl Config {
 
     /// Warns, once for each locker, if the backend refuses leases of the default ttl. Otherwise
     /// only the errors of the calls would show it.
-    pub(crate) fn compare_with(&self, backend: &Capabilities) {
+    pub(crate) fn warn_if_ttl_too_long(&self, backend: &Capabilities) {
         if let Some(longest) = backend.longest_ttl().filter(|longest| self.ttl > *longest) {
             tracing::warn!(
                 ttl = %self.ttl,
@@ -180,7 +181,7 @@ impl Config {
 
     /// How long one operation on a lease of `ttl` may take: a longer one would outlive the lease.
     pub(crate) fn op_timeout_for(&self, ttl: Ttl) -> Duration {
-        self.op_timeout.min(self.drift.rest_of(ttl))
+        self.op_timeout.min(self.drift.validity(ttl))
     }
 }
 

@@ -32,12 +32,12 @@ pub(super) fn default_ttl(
     drift: DriftAllowance,
 ) -> Result<Ttl> {
     let checked = call_ttl(ttl, max_ttl, drift)?;
-    let least = op_timeout.saturating_add(drift.of(checked));
-    if ttl < least {
-        let bound = format!("at least op_timeout + drift = {least:?}");
+    let min = op_timeout.saturating_add(drift.of(checked));
+    if ttl < min {
+        let bound = format!("at least op_timeout + drift = {min:?}");
         // If even the longest ttl is too short, `max_ttl` must be corrected.
         let longest = max_ttl.get();
-        let (field, value) = if longest < least { ("max_ttl", longest) } else { ("ttl", ttl) };
+        let (field, value) = if longest < min { ("max_ttl", longest) } else { ("ttl", ttl) };
         return Err(Error::invalid(field, format_args!("{value:?}"), bound));
     }
     Ok(checked)
@@ -60,26 +60,26 @@ pub(super) fn call_ttl(ttl: Duration, max_ttl: Ttl, drift: DriftAllowance) -> Re
 }
 
 /// Checks the settings for renewals against the default ttl.
-pub(super) fn renewal(set: &ConfigBuilder, ttl: Ttl, drift: DriftAllowance) -> Result<()> {
-    let valid = drift.rest_of(ttl);
-    let half = valid / 2;
+pub(super) fn renewal(builder: &ConfigBuilder, ttl: Ttl, drift: DriftAllowance) -> Result<()> {
+    let validity = drift.validity(ttl);
+    let half = validity / 2;
 
     within(
         "renew_interval",
-        set.renew_interval,
+        builder.renew_interval,
         |value| value < half,
         || format!("below half the ttl without drift = {half:?}"),
     )?;
-    within("renew_timeout", set.renew_timeout, |_| true, String::new)?;
+    within("renew_timeout", builder.renew_timeout, |_| true, String::new)?;
     within(
         "expiring_before",
-        set.expiring_before,
-        |value| value < valid,
-        || format!("below the ttl without drift = {valid:?}"),
+        builder.expiring_before,
+        |value| value < validity,
+        || format!("below the ttl without drift = {validity:?}"),
     )?;
     within(
         "max_lifetime",
-        set.max_lifetime,
+        builder.max_lifetime,
         |value| value >= ttl.get(),
         || format!("at least the ttl = {ttl}"),
     )

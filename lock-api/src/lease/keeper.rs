@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::{
     End, Loss,
     record::Record,
-    renewal::{BATCH, confirm, renew},
+    renewal::{MAX_BATCH, confirm, renew},
     worker::{Worker, alarm},
 };
 use crate::{
@@ -369,7 +369,7 @@ fn batches(due: Vec<Arc<Record>>) -> Vec<Vec<Arc<Record>>> {
         let keep_alive = record.terms().keep_alive;
         by_timeout.entry(keep_alive.map(|keep_alive| keep_alive.timeout)).or_default().push(record);
     }
-    by_timeout.values().flat_map(|leases| leases.chunks(BATCH)).map(<[_]>::to_vec).collect()
+    by_timeout.values().flat_map(|leases| leases.chunks(MAX_BATCH)).map(<[_]>::to_vec).collect()
 }
 
 /// Renews a batch, then schedules the next events of its leases.

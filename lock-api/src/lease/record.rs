@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Loss,
-    life::{Due, End, KeepAlive, Life, Terms},
+    state::{Due, End, KeepAlive, LeaseState, Terms},
 };
 use crate::{
     FencingToken, LeaseId, LockKey, Mode, Timestamp, Ttl,
@@ -23,13 +23,13 @@ use crate::{
     this_thread::is_on_background_thread,
 };
 
-/// A lease's life, with the notifications of its changes.
+/// A lease's state, with the notifications of its changes.
 #[derive(Debug)]
 pub(crate) struct Record {
     request: AcquireRequest,
     /// The token, and when it arrived.
     grant: OnceLock<(FencingToken, Timestamp)>,
-    life: Mutex<Life>,
+    state: Mutex<LeaseState>,
     changed: Notify,
     /// Cancelled when the lease is lost. Made when it is first asked for: most leases end without
     /// one.
@@ -41,7 +41,7 @@ pub(crate) struct Record {
     /// Whether a shutdown has released the lease for its holder.
     taken_away: AtomicBool,
     /// Whether its release has found one of several keys gone while the lease was valid.
-    missed_key: AtomicBool,
+    missing_key: AtomicBool,
     /// The backend permits that the lease has.
     permits: AtomicU32,
     /// Backend permits per permit of a resizable semaphore; else 1.
@@ -67,14 +67,14 @@ impl Record {
             longest_ttl: AtomicU64::new(nanos(request.ttl())),
             request,
             grant: OnceLock::new(),
-            life: Mutex::new(Life::new(terms)),
+            state: Mutex::new(LeaseState::new(terms)),
             changed: Notify::new(),
             lost: OnceLock::new(),
             any_lost: OnceLock::new(),
             holding: Holding::default(),
             downgraded: AtomicBool::new(false),
             taken_away: AtomicBool::new(false),
-            missed_key: AtomicBool::new(false),
+            missing_key: AtomicBool::new(false),
             lost_on: OnceLock::new(),
             name_in_metrics,
         }
@@ -163,13 +163,13 @@ impl Record {
         lost
     }
 
-    /// Notified whenever something about the life has changed.
+    /// Notified whenever the state has changed.
     pub(crate) const fn changed(&self) -> &Notify {
         &self.changed
     }
 
     pub(crate) fn terms(&self) -> Terms {
-        *self.life.lock().terms()
+        *self.state.lock().terms()
     }
 
     /// The ttl, unless the lease is renewed automatically.
@@ -186,25 +186,25 @@ impl Record {
         &self,
         grant: &Grant,
         arrived: Timestamp,
-        early: impl FnOnce() -> f64,
+        jitter: impl FnOnce() -> f64,
         is_closing: impl FnOnce() -> bool,
     ) -> bool {
-        let life = self.life.lock();
+        let state = self.state.lock();
         if is_closing() {
             return false;
         }
         let _first = self.grant.set((grant.token, arrived));
-        drop(life);
+        drop(state);
 
         // This calls the program's recorder of metrics, which must not hold up the keeper.
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
-        self.life.lock().granted(grant, early);
+        self.state.lock().granted(grant, jitter);
         true
     }
 
     /// Whether a grant was accepted. If another thread is accepting one, this waits for it.
     pub(crate) fn has_guard(&self) -> bool {
-        let _life = self.life.lock();
+        let _state = self.state.lock();
         self.token().is_some()
     }
 
@@ -219,35 +219,35 @@ impl Record {
     }
 
     pub(crate) fn extended(&self, since: Timestamp, ttl: Ttl) {
-        self.life.lock().extended(since, ttl);
+        self.state.lock().extended(since, ttl);
         self.changed.notify_waiters();
     }
 
     pub(crate) fn keep_alive(&self, keep_alive: KeepAlive, now: Timestamp) {
-        self.life.lock().keep_alive(keep_alive, now);
+        self.state.lock().keep_alive(keep_alive, now);
     }
 
     pub(crate) fn renewed(&self, since: Timestamp) {
-        self.life.lock().renewed(since);
+        self.state.lock().renewed(since);
         self.changed.notify_waiters();
     }
 
     pub(crate) fn renewal_failed(&self, now: Timestamp) {
-        self.life.lock().renewal_failed(now);
+        self.state.lock().renewal_failed(now);
     }
 
     pub(crate) fn renewal_abandoned(&self) {
-        self.life.lock().renewal_abandoned();
+        self.state.lock().renewal_abandoned();
     }
 
     pub(crate) fn clock_stepped(&self, by: Duration, seen: Timestamp) {
-        self.life.lock().clock_stepped(by, seen);
+        self.state.lock().clock_stepped(by, seen);
         self.changed.notify_waiters();
     }
 
     /// Ends the lease; `false` if it had ended before.
     pub(crate) fn end(&self, end: End, now: Timestamp) -> bool {
-        let first = self.life.lock().end(end);
+        let first = self.state.lock().end(end);
         if first {
             self.notify(end, now);
         }
@@ -274,14 +274,14 @@ impl Record {
 
     /// Returns what is due at `now`. If the lease is lost, its holder is notified at once.
     pub(crate) fn tick(&self, now: Timestamp, window: Duration) -> Due {
-        let due = self.life.lock().tick(now, window);
+        let due = self.state.lock().tick(now, window);
         self.announce(&due, now);
         due
     }
 
     /// As [`tick`](Self::tick), for a caller who can't renew.
     pub(crate) fn tick_loss(&self, now: Timestamp) {
-        let lost = self.life.lock().tick_loss(now);
+        let lost = self.state.lock().tick_loss(now);
         self.announce(&Due { lost, ..Due::default() }, now);
     }
 
@@ -320,25 +320,25 @@ impl Record {
     }
 
     pub(crate) fn next_event(&self) -> Option<Timestamp> {
-        self.life.lock().next_event()
+        self.state.lock().next_event()
     }
 
     pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
-        self.life.lock().is_valid(now)
+        self.state.lock().is_valid(now)
     }
 
     pub(crate) fn is_renewed(&self, until: Timestamp) -> bool {
-        self.life.lock().is_renewed(until)
+        self.state.lock().is_renewed(until)
     }
 
     /// When the lease begins to be expiring, unless it is extended; `None` if it is not held.
     pub(crate) fn expiring_at(&self) -> Option<Timestamp> {
-        let life = self.life.lock();
-        life.held().map(|(_, valid_until)| valid_until.before(life.terms().expiring_before))
+        let state = self.state.lock();
+        state.held().map(|(_, valid_until)| valid_until.before(state.terms().expiring_before))
     }
 
     pub(crate) fn ended(&self) -> Option<End> {
-        self.life.lock().ended()
+        self.state.lock().ended()
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
@@ -355,18 +355,18 @@ impl Record {
 
     /// Whether the lease is known to have ended at the backend. After any other loss the holder
     /// has only stopped relying on it.
-    pub(crate) fn is_certainly_over(&self) -> bool {
+    pub(crate) fn has_certainly_ended(&self) -> bool {
         matches!(self.loss(), Some(Loss::Revoked | Loss::Refused))
             || self.taken_away.load(Ordering::Acquire)
     }
 
     /// Notes that the release has found one of several keys gone; `false` if that was known.
-    pub(crate) fn miss_key(&self) -> bool {
-        !self.missed_key.swap(true, Ordering::AcqRel)
+    pub(crate) fn note_missing_key(&self) -> bool {
+        !self.missing_key.swap(true, Ordering::AcqRel)
     }
 
-    pub(crate) fn has_missed_key(&self) -> bool {
-        self.missed_key.load(Ordering::Acquire)
+    pub(crate) fn has_missing_key(&self) -> bool {
+        self.missing_key.load(Ordering::Acquire)
     }
 
     /// Until when the lease is certainly held; the origin when it is over.
@@ -376,7 +376,7 @@ impl Record {
 
     /// When the lease will end unless it is extended; `None` if it is not held.
     pub(crate) fn certain_end(&self) -> Option<Timestamp> {
-        self.life.lock().held().map(|(_, valid_until)| valid_until)
+        self.state.lock().held().map(|(_, valid_until)| valid_until)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
 
 /// The most leases in one batch. A server may run a batch as one script, and serves nobody else
 /// while that runs.
-pub(super) const BATCH: usize = 512;
+pub(super) const MAX_BATCH: usize = 512;
 
 /// How long the backend may take to confirm that leases are still held.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,25 +32,26 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
     let timeout = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.timeout);
 
     let since = runtime.now();
-    let answers = ask(backend, runtime, leases, |lease| lease.terms().ttl, timeout).await;
+    let outcomes =
+        extend_leases(backend, runtime, leases, |lease| lease.terms().ttl, timeout).await;
 
     let now = runtime.now();
-    for (lease, answer) in leases.iter().zip(answers) {
-        let renewal = match answer {
-            Answer::Held => {
+    for (lease, outcome) in leases.iter().zip(outcomes) {
+        let renewal = match outcome {
+            Outcome::Held => {
                 // A late response revives no lease, since the holder may have seen it expire.
                 lease.tick_loss(now);
                 lease.renewed(since);
                 Renewal::Renewed
             }
-            Answer::Unknown => {
+            Outcome::Unknown => {
                 lease.renewal_failed(now);
                 Renewal::Unknown
             }
             // The lease's release may have overtaken this renewal. A real loss shows in the
             // response to that release.
-            Answer::Lost(_) if lease.ended() == Some(End::Released) => continue,
-            Answer::Lost(key) => {
+            Outcome::Lost(_) if lease.ended() == Some(End::Released) => continue,
+            Outcome::Lost(key) => {
                 lease.lose_on(key, Loss::Refused, now);
                 Renewal::Lost
             }
@@ -69,26 +70,26 @@ pub(super) async fn confirm(
     let timeout = if detects_silence { LONG_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
     loop {
         leases.retain(|lease| lease.ended().is_none());
-        let mut unanswered = Vec::new();
-        for batch in leases.chunks(BATCH) {
-            let asking = ask(&*backend, runtime, batch, |_| Ttl::MIN, timeout);
+        let mut to_retry = Vec::new();
+        for batch in leases.chunks(MAX_BATCH) {
+            let call = extend_leases(&*backend, runtime, batch, |_| Ttl::MIN, timeout);
             // A panic of the backend must not end the task that renews every lease of the locker.
-            let answers = AssertUnwindSafe(asking).catch_unwind().await;
-            let answers = answers.unwrap_or_else(|_| vec![Answer::Unknown; batch.len()]);
+            let outcomes = AssertUnwindSafe(call).catch_unwind().await;
+            let outcomes = outcomes.unwrap_or_else(|_| vec![Outcome::Unknown; batch.len()]);
 
-            for (lease, answer) in batch.iter().zip(answers) {
-                match answer {
-                    Answer::Held => {}
-                    Answer::Unknown => unanswered.push(Arc::clone(lease)),
-                    Answer::Lost(key) => lease.lose_on(key, Loss::Refused, runtime.now()),
+            for (lease, outcome) in batch.iter().zip(outcomes) {
+                match outcome {
+                    Outcome::Held => {}
+                    Outcome::Unknown => to_retry.push(Arc::clone(lease)),
+                    Outcome::Lost(key) => lease.lose_on(key, Loss::Refused, runtime.now()),
                 }
             }
         }
 
-        if unanswered.is_empty() {
+        if to_retry.is_empty() {
             return;
         }
-        leases = unanswered;
+        leases = to_retry;
         runtime.sleep(CONFIRM_RETRY_DELAY).await;
     }
 }
@@ -96,15 +97,15 @@ pub(super) async fn confirm(
 /// What became of one lease, the worst response over its keys: a lease over several keys is lost
 /// with any of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Answer<'a> {
+enum Outcome<'a> {
     Held,
     Unknown,
     Lost(&'a LockKey),
 }
 
-impl<'a> Answer<'a> {
-    fn of(key: &'a LockKey, answer: &Result<Extension>) -> Self {
-        match answer {
+impl<'a> Outcome<'a> {
+    fn of(key: &'a LockKey, response: &Result<Extension>) -> Self {
+        match response {
             Ok(Extension::Extended) => Self::Held,
             Ok(Extension::Lost) => Self::Lost(key),
             Err(_) => Self::Unknown,
@@ -113,29 +114,30 @@ impl<'a> Answer<'a> {
 }
 
 /// Makes each lease last at least `ttl` from now, in one batch. Returns a response for each.
-async fn ask<'a>(
+async fn extend_leases<'a>(
     backend: &dyn LockBackend,
     runtime: &Runtime,
     leases: &'a [Arc<Record>],
     ttl: impl Fn(&Record) -> Ttl,
     timeout: Duration,
-) -> Vec<Answer<'a>> {
+) -> Vec<Outcome<'a>> {
     let requests = leases.iter().flat_map(|lease| {
         let id = lease.id();
         let ttl = ttl(lease);
         lease.keys().iter().map(move |key| ExtendRequest { key: key.clone(), id, ttl })
     });
-    let answers = extend_all(backend, runtime, &requests.collect::<Vec<_>>(), timeout).await;
+    let responses = extend_all(backend, runtime, &requests.collect::<Vec<_>>(), timeout).await;
 
-    let mut answers = answers.into_iter();
+    let mut responses = responses.into_iter();
     let each = leases.iter().map(|lease| {
         let each = lease.keys().iter().map(|key| {
-            let answer = answers.next().unwrap_or_else(|| Err(Error::no_answer("extend", timeout)));
-            Answer::of(key, &observe::report_error("renew", Some(key), answer))
+            let response =
+                responses.next().unwrap_or_else(|| Err(Error::no_answer("extend", timeout)));
+            Outcome::of(key, &observe::report_error("renew", Some(key), response))
         });
         // This reads the responses for all keys of the lease: those of the next lease come after
         // them.
-        each.max().unwrap_or(Answer::Unknown)
+        each.max().unwrap_or(Outcome::Unknown)
     });
     each.collect()
 }
@@ -152,12 +154,12 @@ pub(crate) async fn extend_all(
     // The backend stops a little before the timeout, so that the responses that it has by then
     // still arrive.
     let extending = extend(backend, requests, since + timeout * 7 / 8);
-    let answers = timeout_at(runtime.clock(), since + timeout, extending).await;
+    let responses = timeout_at(runtime.clock(), since + timeout, extending).await;
 
-    let mut answers = answers.unwrap_or_default();
+    let mut responses = responses.unwrap_or_default();
     // A result that the backend omitted counts as a missing response.
-    answers.resize_with(requests.len(), || Err(Error::no_answer("extend", timeout)));
-    answers
+    responses.resize_with(requests.len(), || Err(Error::no_answer("extend", timeout)));
+    responses
 }
 
 async fn extend(
@@ -173,8 +175,8 @@ async fn extend(
     let timeout = deadline.since(clock.now());
     let each = requests.iter().map(async |lease| {
         let extending = backend.extend(&lease.key, lease.id, lease.ttl);
-        let silent = || Err(Error::no_answer("extend", timeout));
-        timeout_at(clock, deadline, extending).await.unwrap_or_else(silent)
+        let timed_out = || Err(Error::no_answer("extend", timeout));
+        timeout_at(clock, deadline, extending).await.unwrap_or_else(timed_out)
     });
     futures::future::join_all(each).await
 }
@@ -191,7 +193,7 @@ mod tests {
         backend::{
             Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, TryAcquire,
         },
-        lease::life::Terms,
+        lease::state::Terms,
     };
 
     /// Panics at its first extension, and has no leases.

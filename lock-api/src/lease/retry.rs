@@ -14,23 +14,23 @@ pub(super) struct Retries<T> {
     /// When the releases are tried again.
     at: Timestamp,
     /// How many retry delays there were since the backend last responded.
-    pauses: u32,
+    backoffs: u32,
 }
 
 impl<T> Retries<T> {
     pub(super) fn push(&mut self, release: T, now: Timestamp) {
         if now >= self.at {
-            self.at = now + RETRY_BACKOFF.longest_delay(self.pauses);
-            self.pauses = self.pauses.saturating_add(1);
+            self.at = now + RETRY_BACKOFF.longest_delay(self.backoffs);
+            self.backoffs = self.backoffs.saturating_add(1);
         }
         self.releases.push_back(release);
     }
 
     /// Resets the backoff, because the backend responded to a release.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn on_response(&mut self) {
         // Not if other releases still wait: then a part of the backend can't be reached.
         if self.releases.is_empty() {
-            self.pauses = 0;
+            self.backoffs = 0;
         }
     }
 
@@ -55,7 +55,7 @@ impl<T> Retries<T> {
 
 impl<T> Default for Retries<T> {
     fn default() -> Self {
-        Self { releases: VecDeque::new(), at: Timestamp::ORIGIN, pauses: 0 }
+        Self { releases: VecDeque::new(), at: Timestamp::ORIGIN, backoffs: 0 }
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
         );
 
         // A response resets the backoff once the queue is empty.
-        retries.answered();
+        retries.on_response();
         retries.push('c', now);
         assert_eq!(retries.at.since(now), INITIAL_DELAY);
     }

@@ -93,7 +93,7 @@ impl CheckedRequest {
         let record = Arc::clone(&self.record);
         let waits_since = self.waits().then_some(self.started);
 
-        let decision = core.closing.acquisitions.wrap(Box::pin(self.ask_backend(if_held)));
+        let decision = core.closing.acquisitions.wrap(Box::pin(self.request_lease(if_held)));
         Acquisition { decision, core, record, waits_since }
     }
 
@@ -103,7 +103,7 @@ impl CheckedRequest {
     }
 
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
-    async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard>> {
+    async fn request_lease(self, if_held: IfHeld) -> Result<Decision<Guard>> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
 
@@ -124,7 +124,7 @@ impl CheckedRequest {
             } else if waits {
                 pending.wait(deadline, backoff.as_deref()).await
             } else if let Some(max_wait) = wait_for_server(record.request(), core.config()) {
-                Box::pin(pending.try_until_answered(started + max_wait)).await
+                Box::pin(pending.try_until_response(started + max_wait)).await
             } else {
                 pending.try_once().await
             }

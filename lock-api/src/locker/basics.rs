@@ -16,7 +16,7 @@ impl Locker {
     /// Creates a locker with a custom configuration.
     #[must_use]
     pub fn with_config(backend: impl LockBackend, config: Config) -> Self {
-        Self::over(Arc::new(backend), config)
+        Self::from_erased(Arc::new(backend), config)
     }
 }
 
@@ -25,7 +25,7 @@ impl<B: LockBackend> Locker<B> {
     /// Like [`Locker::new`], but keeps the backend's type as a marker.
     #[must_use]
     pub fn typed(backend: B) -> Self {
-        Self::over(Arc::new(backend), Config::default())
+        Self::from_erased(Arc::new(backend), Config::default())
     }
 }
 

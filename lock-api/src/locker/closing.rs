@@ -11,7 +11,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::{Guard, LockRequest, Locker, SeveralRequest, parking::Parking, pending::Decision};
+use super::{Guard, LockRequest, Locker, MultiKeyRequest, parking::Parking, pending::Decision};
 use crate::{Effect, Error, ErrorKind, Result, Runtime};
 
 /// In a replay, a request counts as abandoned if its task has not ended it within this time.
@@ -75,7 +75,7 @@ impl LockRequest {
     }
 }
 
-impl SeveralRequest {
+impl MultiKeyRequest {
     /// Runs the future that `take_keys` makes. A shutdown drops it, with the guards that it has.
     pub(crate) async fn until_shutdown(
         self,
@@ -87,7 +87,7 @@ impl SeveralRequest {
         match core.closing.sets.wrap(take_keys(self)).await {
             // A shutdown on another thread may have taken the first keys away during the poll.
             Some(Err(error)) if error.is_retryable() && core.closing.has_begun() => {}
-            Some(answer) => return answer,
+            Some(result) => return result,
             None => {}
         }
 

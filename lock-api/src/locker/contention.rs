@@ -17,7 +17,7 @@ pub(super) struct Conflict {
 }
 
 /// The most holders that an error names.
-const NAMED_HOLDERS: usize = 5;
+const MAX_NAMED_HOLDERS: usize = 5;
 
 impl Conflict {
     pub(super) fn of(request: &AcquireRequest, held: Held) -> Self {
@@ -76,13 +76,13 @@ impl Conflict {
 }
 
 pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
-    let began = "the server is in quarantine after a start, a flush or a failover, and grants no new locks yet";
+    let prefix = "the server is in quarantine after a start, a flush or a failover, and grants no new locks yet";
     let names: Vec<_> = held.holders.iter().map(ToString::to_string).collect();
     let message = if names.is_empty() {
-        format!("{began}: it may have lost leases that are still held")
+        format!("{prefix}: it may have lost leases that are still held")
     } else {
         format!(
-            "{began}: it is waiting for earlier lock holders to reconnect ({}). This normally takes \
+            "{prefix}: it is waiting for earlier lock holders to reconnect ({}). This normally takes \
              seconds; otherwise see the log",
             names.join(", ")
         )
@@ -146,7 +146,7 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
     Some(Held {
         reason,
         retry_after: state.leases.iter().filter_map(LeaseInfo::known_remaining).min(),
-        holders: named.take(NAMED_HOLDERS).cloned().collect(),
+        holders: named.take(MAX_NAMED_HOLDERS).cloned().collect(),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::{
     lease::{
         BackgroundTasks,
         keeper::Keeper,
-        reaper::{PendingRelease, Reaper, Unanswered},
+        reaper::{PendingIndex, PendingRelease, Reaper},
         record::Record,
     },
     observe,
@@ -16,7 +16,7 @@ use crate::{
 
 /// How often to yield, at the most, while a task still uses a mock backend. The test may keep the
 /// mock itself, so the wait must have an end.
-const MOST_YIELDS: usize = 10_000;
+const MAX_YIELDS: usize = 10_000;
 
 #[derive(Debug)]
 pub(super) struct Core {
@@ -25,7 +25,7 @@ pub(super) struct Core {
     /// Releases what was dropped, in the background.
     pub(super) reaper: Reaper,
     /// The reaper's releases without a response, if a later request can pass them in the backend.
-    pub(super) unanswered: Option<Arc<Unanswered>>,
+    pub(super) pending_index: Option<Arc<PendingIndex>>,
     pub(super) seen_tokens: SeenTokens,
     pub(super) closing: Closing,
     config: Config,
@@ -39,12 +39,12 @@ impl Core {
     pub(super) fn new(backend: Arc<dyn LockBackend>, config: Config) -> Self {
         observe::describe();
         let capabilities = backend.capabilities();
-        config.compare_with(&capabilities);
+        config.warn_if_ttl_too_long(&capabilities);
 
         Self {
             keeper: Keeper::default(),
             reaper: Reaper::default(),
-            unanswered: capabilities.may_reorder().then(Arc::default),
+            pending_index: capabilities.may_reorder().then(Arc::default),
             seen_tokens: SeenTokens::default(),
             closing: Closing::default(),
             config,
@@ -100,7 +100,7 @@ impl Core {
             until,
             valid_until,
             tried,
-            _unanswered: self.unanswered.as_ref().map(|all| all.add(&keys)),
+            _index_entry: self.pending_index.as_ref().map(|index| index.add(&keys)),
             keys,
             started: None,
         };
@@ -144,7 +144,7 @@ impl Core {
         }
 
         let extra_time = self.config.op_timeout().min(timeout);
-        match self.runtime.answer_within(timeout, extra_time, future).await {
+        match self.runtime.response_timeout(timeout, extra_time, future).await {
             Some(result) => result.map_err(|error| error.with_operation(operation)),
             None => Err(Error::no_answer(operation, timeout)),
         }
@@ -165,7 +165,7 @@ impl Drop for Core {
         self.reaper.finish(&self.runtime);
 
         // A task on another thread may be using the backend at this moment.
-        for _ in 0..MOST_YIELDS {
+        for _ in 0..MAX_YIELDS {
             if Arc::strong_count(&self.backend) == 1 {
                 return;
             }

@@ -21,7 +21,7 @@ impl Lease {
                 let value = format!("{held} of {limit} permits");
                 let bound =
                     "exclusive, or a read lock already: a semaphore permit can't be downgraded";
-                return Err(self.refused(Error::invalid("mode", value, bound)));
+                return Err(self.add_context(Error::invalid("mode", value, bound)));
             }
 
             self.reduce(|backend, key, id| backend.downgrade(key, id)).await
@@ -34,7 +34,7 @@ impl Lease {
             let (held, per_permit) = self.record.permits();
             if permits == 0 || permits > held {
                 let bound = format!("at least 1, and at most the {held} that are held");
-                return Err(self.refused(Error::invalid("permits", permits, bound)));
+                return Err(self.add_context(Error::invalid("permits", permits, bound)));
             }
 
             // A lease with all permits of a resizable semaphore has all backend permits, also those
@@ -55,14 +55,14 @@ impl Lease {
         })
     }
 
-    fn refused(&self, error: Error) -> Error {
+    fn add_context(&self, error: Error) -> Error {
         error.with_operation("downgrade").with_key(self.key())
     }
 
-    /// Sends `ask` for each key. The lease is lost if any response is [`Downgrade::Lost`].
+    /// Calls `send` for each key. The lease is lost if any response is [`Downgrade::Lost`].
     async fn reduce(
         &self,
-        ask: impl for<'a> Fn(
+        send: impl for<'a> Fn(
             &'a dyn DowngradeBackend,
             &'a LockKey,
             LeaseId,
@@ -83,18 +83,18 @@ impl Lease {
         }
 
         let each = record.keys().iter().map(async |key| {
-            let asked = core.within_op_timeout("downgrade", ask(backend, key, record.id()));
-            (key, asked.await.map_err(|error| error.with_key_if_missing(key)))
+            let call = core.within_op_timeout("downgrade", send(backend, key, record.id()));
+            (key, call.await.map_err(|error| error.with_key_if_missing(key)))
         });
-        let answers = join_all(each).await;
+        let responses = join_all(each).await;
 
-        let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Downgrade::Lost));
-        if let Some((key, _)) = answers.iter().find(lost) {
+        let lost = |(_, response): &&(_, _)| matches!(response, Ok(Downgrade::Lost));
+        if let Some((key, _)) = responses.iter().find(lost) {
             record.lose_on(key, Loss::Refused, now());
             core.keeper.reschedule(record.id());
             return Ok(Downgrade::Lost);
         }
-        answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
+        responses.into_iter().try_for_each(|(_, response)| response.map(drop))?;
 
         record.downgraded();
         Ok(if record.is_valid(now()) { Downgrade::Downgraded } else { Downgrade::Lost })

@@ -38,7 +38,7 @@ pub struct Lease<B: ?Sized = dyn LockBackend> {
 
 impl<B: ?Sized> Lease<B> {
     pub(super) fn new(core: Arc<Core>, record: Arc<Record>) -> Self {
-        let token = record.token().unwrap_or(FencingToken::LEAST);
+        let token = record.token().unwrap_or(FencingToken::MIN);
         Self { core, record, token, backend: PhantomData }
     }
 
@@ -242,14 +242,14 @@ impl Lease {
             }
 
             self.record.extending(ttl);
-            let answers = self.extend_keys(ttl).await;
-            let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Extension::Lost));
-            if let Some((key, _)) = answers.iter().find(lost) {
+            let responses = self.extend_keys(ttl).await;
+            let lost = |(_, response): &&(_, _)| matches!(response, Ok(Extension::Lost));
+            if let Some((key, _)) = responses.iter().find(lost) {
                 self.record.lose_on(key, Loss::Refused, self.core.runtime().now());
                 self.core.keeper.reschedule(self.id());
                 return Ok(Extension::Lost);
             }
-            answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
+            responses.into_iter().try_for_each(|(_, response)| response.map(drop))?;
 
             self.record.extended(since, ttl);
             self.core.keeper.reschedule(self.id());
@@ -265,23 +265,23 @@ impl Lease {
         let keys = self.keys();
         let timeout = core.config().op_timeout_for(ttl);
 
-        let answers = match keys {
+        let responses = match keys {
             [key] => {
                 let extending = core.backend().extend(key, id, ttl);
                 vec![core.within(timeout, "extend", extending).await]
             }
-            several => {
-                let each = several.iter().map(|key| ExtendRequest { key: key.clone(), id, ttl });
+            all_keys => {
+                let each = all_keys.iter().map(|key| ExtendRequest { key: key.clone(), id, ttl });
                 let each: Vec<_> = each.collect();
                 extend_all(core.backend(), core.runtime(), &each, timeout).await
             }
         };
 
-        let report = |(key, answer): (_, Result<_>)| {
-            let answer = answer.map_err(|error| error.with_key_if_missing(key));
-            (key, observe::report_error("extend", Some(key), answer))
+        let report = |(key, response): (_, Result<_>)| {
+            let response = response.map_err(|error| error.with_key_if_missing(key));
+            (key, observe::report_error("extend", Some(key), response))
         };
-        keys.iter().zip(answers).map(report).collect()
+        keys.iter().zip(responses).map(report).collect()
     }
 }
 

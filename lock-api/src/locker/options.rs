@@ -83,7 +83,7 @@ impl Options {
     }
 
     /// Fails if a `wait` above zero is set: it has no meaning for a single try.
-    pub(super) fn refuse_wait(&self) -> Result<()> {
+    pub(super) fn reject_wait(&self) -> Result<()> {
         match self.wait {
             Some(wait) if !wait.is_zero() => {
                 let bound = "unset for a non-blocking call such as `try_acquire` (`acquire` waits)";

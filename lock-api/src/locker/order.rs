@@ -34,16 +34,16 @@ impl Core {
                     Effect::None
                 }
                 Err(error) if error.kind() == ErrorKind::LimitMismatch => error.effect(),
-                answer => return answer,
+                result => return result,
             };
 
             self.wait_for(earlier, self.config().op_timeout_for(request.ttl())).await;
             // A copy of the first attempt that had no response may still take effect.
-            let unsure = |error: Error| match effect {
+            let with_first_effect = |error: Error| match effect {
                 Effect::None => error,
                 Effect::Unknown => error.with_effect(effect),
             };
-            try_once().await.map_err(unsure)
+            try_once().await.map_err(with_first_effect)
         };
 
         self.send_behind(keys, trying.boxed())
@@ -100,7 +100,7 @@ impl Core {
 
     /// The releases of these keys that a request could still pass.
     fn earlier<'a>(&'a self, keys: Keys<'a>) -> Option<Earlier<'a>> {
-        self.unanswered.as_ref()?.on(keys)
+        self.pending_index.as_ref()?.on(keys)
     }
 
     async fn wait_for(&self, earlier: Earlier<'_>, op_timeout: Duration) {

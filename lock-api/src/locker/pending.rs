@@ -17,7 +17,7 @@ use crate::{
 /// and this. Otherwise, leases that were granted together would always be renewed together.
 const MAX_RENEWAL_JITTER: f64 = 0.2;
 
-const RAN_OUT: &str = "the grant took longer to arrive than it was valid for";
+const GRANT_EXPIRED: &str = "the grant took longer to arrive than it was valid for";
 
 /// What the backend decided: the guard, or what was in the way. `Conflict` is boxed: it is large,
 /// and would make the result of every grant as large.
@@ -45,11 +45,11 @@ impl<'a> PendingAcquisition<'a> {
         record: Arc<Record>,
         started: Timestamp,
     ) -> Result<Self> {
-        let refuse_if_closing = |record: &Record| match core.closing.has_begun() {
+        let reject_if_closing = |record: &Record| match core.closing.has_begun() {
             true => Err(closed(Effect::None).with_key(record.request().key())),
             false => Ok(()),
         };
-        refuse_if_closing(&record)?;
+        reject_if_closing(&record)?;
 
         core.start();
         core.keeper.register(Arc::clone(&record));
@@ -57,7 +57,7 @@ impl<'a> PendingAcquisition<'a> {
 
         // Checked again after the registration, so that a shutdown either finds the record, or has
         // begun before anything is sent.
-        refuse_if_closing(&pending.record)?;
+        reject_if_closing(&pending.record)?;
         Ok(pending)
     }
 
@@ -76,15 +76,15 @@ impl<'a> PendingAcquisition<'a> {
             };
 
             let now = self.core.runtime().now();
-            if !self.has_run_out(&grant, now) || now >= deadline {
+            if !self.has_expired(&grant, now) || now >= deadline {
                 return self.granted(&grant, now).map(Ok);
             }
 
             if missed == 0 {
-                tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again. If this repeats, raise the TTL");
+                tracing::warn!(key = %self.key(), "{GRANT_EXPIRED}: asking again. If this repeats, raise the TTL");
             }
             self.change_id()?;
-            self.pause(missed, deadline).await;
+            self.sleep_before_retry(missed, deadline).await;
             missed = missed.saturating_add(1);
         }
     }
@@ -100,50 +100,51 @@ impl<'a> PendingAcquisition<'a> {
         let op_timeout = core.config().op_timeout_for(request.ttl());
 
         let acquiring = core.wait_in_order(request, self.started, deadline, backoff);
-        let answer = pin!(core.within(wait + op_timeout, "acquire", acquiring));
-        receive(&self.record, &mut self.needs_release, answer).await
+        let call = pin!(core.within(wait + op_timeout, "acquire", acquiring));
+        receive(&self.record, &mut self.needs_release, call).await
     }
 
     pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard>> {
         let no_deadline = None;
-        let answer = self.send_try(no_deadline).await?;
-        self.decide(answer)
+        let response = self.send_try(no_deadline).await?;
+        self.decide(response)
     }
 
     /// Retries until the server responds, or until `deadline`. A quarantine does not count as a
     /// response. All attempts share one id, so that a grant whose response was lost is found again.
-    pub(super) async fn try_until_answered(
+    pub(super) async fn try_until_response(
         &mut self,
         deadline: Timestamp,
     ) -> Result<Decision<TimedGuard>> {
         let mut failed = 0;
         // Whether an attempt that had no response may still take effect.
-        let mut unsure = false;
+        let mut unknown_effect = false;
 
         loop {
-            let answer = self.send_try(Some(deadline)).await;
-            let kind = answer.as_ref().err().map(Error::kind);
+            let response = self.send_try(Some(deadline)).await;
+            let kind = response.as_ref().err().map(Error::kind);
             // A backend may give up the id of an attempt that had no response.
-            let id_is_spent = unsure && kind == Some(ErrorKind::IdReused);
-            let is_away = match &answer {
+            let id_is_spent = unknown_effect && kind == Some(ErrorKind::IdReused);
+            let is_unavailable = match &response {
                 Ok(TryAcquire::Held(held)) => held.reason == ContentionReason::Quarantine,
                 _ => kind == Some(ErrorKind::Unavailable),
             };
 
-            unsure |= answer.is_err() && self.needs_release;
-            self.needs_release = unsure;
+            unknown_effect |= response.is_err() && self.needs_release;
+            self.needs_release = unknown_effect;
 
             if id_is_spent {
                 self.change_id()?;
-                unsure = false;
-            } else if is_away && self.core.runtime().now() < deadline {
-                self.pause(failed, deadline).await;
+                unknown_effect = false;
+            } else if is_unavailable && self.core.runtime().now() < deadline {
+                self.sleep_before_retry(failed, deadline).await;
                 failed = failed.saturating_add(1);
             } else {
-                let effect =
-                    |error: Error| if unsure { error.with_effect(Effect::Unknown) } else { error };
-                let decision = self.decide(answer.map_err(effect)?);
-                self.needs_release |= unsure;
+                let effect = |error: Error| {
+                    if unknown_effect { error.with_effect(Effect::Unknown) } else { error }
+                };
+                let decision = self.decide(response.map_err(effect)?);
+                self.needs_release |= unknown_effect;
                 return decision;
             }
         }
@@ -153,12 +154,12 @@ impl<'a> PendingAcquisition<'a> {
         let core = self.core;
         let request = self.record.request();
         let timeout = core.try_timeout(request.ttl(), deadline);
-        let answer = pin!(core.within(timeout, "acquire", core.try_in_order(request)));
-        receive(&self.record, &mut self.needs_release, answer).await
+        let call = pin!(core.within(timeout, "acquire", core.try_in_order(request)));
+        receive(&self.record, &mut self.needs_release, call).await
     }
 
-    fn decide(&mut self, answer: TryAcquire) -> Result<Decision<TimedGuard>> {
-        match answer {
+    fn decide(&mut self, response: TryAcquire) -> Result<Decision<TimedGuard>> {
+        match response {
             TryAcquire::Granted(grant) => self.granted(&grant, self.core.runtime().now()).map(Ok),
             TryAcquire::Held(held) => Ok(Err(self.not_granted(held))),
         }
@@ -188,7 +189,7 @@ impl<'a> PendingAcquisition<'a> {
 
     /// Sleeps between two tries, the longer the more `earlier` pauses there were, but not beyond
     /// `deadline`.
-    fn pause(&self, earlier: u32, deadline: Timestamp) -> Sleep {
+    fn sleep_before_retry(&self, earlier: u32, deadline: Timestamp) -> Sleep {
         let runtime = self.core.runtime();
         let end = runtime.now() + Backoff::default().delay(earlier, runtime.entropy());
         runtime.sleep_until(end.min(deadline))
@@ -209,8 +210,8 @@ impl<'a> PendingAcquisition<'a> {
     fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard> {
         self.needs_release = true;
         self.core.seen_tokens.check(self.record.request(), grant, self.started, arrived)?;
-        if self.has_run_out(grant, arrived) {
-            let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, RAN_OUT);
+        if self.has_expired(grant, arrived) {
+            let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, GRANT_EXPIRED);
             return Err(error.with_operation("acquire").with_key(self.key()));
         }
 
@@ -225,7 +226,7 @@ impl<'a> PendingAcquisition<'a> {
         Ok((guard, arrived))
     }
 
-    fn has_run_out(&self, grant: &Grant, now: Timestamp) -> bool {
+    fn has_expired(&self, grant: &Grant, now: Timestamp) -> bool {
         now >= self.core.config().drift().valid_until(grant.since, grant.ttl)
     }
 }
@@ -253,13 +254,13 @@ impl Drop for PendingAcquisition<'_> {
 async fn receive<T>(
     record: &Record,
     needs_release: &mut bool,
-    answer: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
+    call: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
 ) -> Result<T> {
     *needs_release = true;
-    answer.await.map_err(|error| {
+    call.await.map_err(|error| {
         // If the backend has repeated the request, its first grant may have lost only some keys.
-        let may_be_in_part = error.kind() == ErrorKind::IdReused && record.keys().len() > 1;
-        *needs_release = error.effect() == Effect::Unknown || may_be_in_part;
+        let may_be_partial = error.kind() == ErrorKind::IdReused && record.keys().len() > 1;
+        *needs_release = error.effect() == Effect::Unknown || may_be_partial;
         error.with_key_if_missing(record.request().key())
     })
 }

@@ -6,8 +6,8 @@ use super::{
     Guard, Typed,
     acquiring::{Acquisition, SingleTry},
     core::Core,
+    future::Sent,
     options::Options,
-    sent::Sent,
 };
 use crate::{
     Backoff, Capability, Error, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result,
@@ -40,7 +40,7 @@ pub struct LockRequest<B: ?Sized = dyn LockBackend, T = LockKey> {
 }
 
 /// A request for several keys.
-pub(crate) type SeveralRequest = LockRequest<dyn LockBackend, Vec<LockKey>>;
+pub(crate) type MultiKeyRequest = LockRequest<dyn LockBackend, Vec<LockKey>>;
 
 impl<B: ?Sized, T> LockRequest<B, T> {
     pub(super) const fn new(core: Arc<Core>, target: Result<T>) -> Self {
@@ -259,8 +259,8 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     }
 
     /// Fails if a [`wait`](Self::wait) above zero is set: a single try does not wait.
-    pub(crate) fn refuse_wait(&self) -> Result<()> {
-        self.options.refuse_wait()
+    pub(crate) fn reject_wait(&self) -> Result<()> {
+        self.options.reject_wait()
     }
 
     /// Checks the target and all settings. `request` makes the backend's request, which is not sent
@@ -306,7 +306,7 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     }
 }
 
-impl SeveralRequest {
+impl MultiKeyRequest {
     fn checked(self) -> Result<CheckedRequest> {
         self.check(AcquireRequest::for_keys)
     }
@@ -318,7 +318,7 @@ impl SeveralRequest {
 
     /// Whether the request may take some of the keys first, and then wait in the queues of the
     /// others.
-    pub(crate) fn waits_in_turn(&self) -> bool {
+    pub(crate) fn waits_by_queueing(&self) -> bool {
         let polls = self.options.backoff.is_some() || self.core.config().backoff().is_some();
         // A key with a minimum hold can't be given back at once.
         !polls
@@ -334,7 +334,7 @@ impl SeveralRequest {
 
     /// Tries all keys as one lease.
     pub(crate) async fn try_together(self) -> Result<Option<Guard>> {
-        self.refuse_wait()?;
+        self.reject_wait()?;
         self.checked()?.try_acquire().await
     }
 }
@@ -394,7 +394,7 @@ impl LockRequest {
     }
 
     fn single_try(self) -> Result<SingleTry> {
-        self.refuse_wait()?;
+        self.reject_wait()?;
         Ok(self.checked()?.try_acquire())
     }
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most keys in each of the two generations.
-const GENERATION: usize = 32_768;
+const GENERATION_SIZE: usize = 32_768;
 
 /// Remembers the greatest token of the keys used last, in bounded memory: when the newer of two
 /// generations is full, the older is forgotten.
@@ -102,7 +102,7 @@ impl SeenTokens {
             return Err(greatest.token);
         }
 
-        if newer.len() >= GENERATION {
+        if newer.len() >= GENERATION_SIZE {
             // The table is kept, so that it does not grow again step by step.
             std::mem::swap(older, newer);
             newer.clear();

@@ -84,13 +84,13 @@ impl Locker {
         let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
         timeout_at(core.runtime().clock(), notice, self.all_ended()).await;
 
-        let taken_away = self.end_the_rest();
+        let taken_away = self.end_remaining();
         if !taken_away.is_empty() {
             // The next holders must not start while the old ones are still about to stop.
             let stopped = core.runtime().now() + core.config().op_timeout() / 2;
             core.runtime().sleep_until(stopped).await;
         }
-        self.release_the_rest();
+        self.release_remaining();
 
         // If a pause of the machine used up the time, the releases still get some time to be
         // sent.
@@ -132,7 +132,7 @@ impl Locker {
     }
 
     /// Ends the leases that are still held, and returns their keys.
-    fn end_the_rest(&self) -> Vec<LockKey> {
+    fn end_remaining(&self) -> Vec<LockKey> {
         let now = self.core.runtime().now();
         let mut keys = Vec::new();
         for lease in self.core.keeper.leases().iter().filter(|lease| lease.has_guard()) {
@@ -147,7 +147,7 @@ impl Locker {
 
     /// Releases the leases that the shutdown ended, except those that their holders have released
     /// since.
-    fn release_the_rest(&self) {
+    fn release_remaining(&self) {
         for lease in self.core.keeper.leases() {
             if lease.loss() == Some(Loss::Shutdown) {
                 lease.take_away();
@@ -160,12 +160,12 @@ impl Locker {
     async fn drain(&self, deadline: Timestamp) {
         let runtime = self.core.runtime();
         // Only a backend that detects silence lets a release wait for longer than `op_timeout`.
-        let first_tries = runtime.now() + self.core.config().op_timeout();
-        let first_tries = self.core.detects_silence.then_some(first_tries);
+        let first_try_deadline = runtime.now() + self.core.config().op_timeout();
+        let first_try_deadline = self.core.detects_silence.then_some(first_try_deadline);
 
         let draining = async {
             self.all_ended().await;
-            self.core.reaper.drained(runtime, first_tries).await;
+            self.core.reaper.drained(runtime, first_try_deadline).await;
         };
         timeout_at(runtime.clock(), deadline, draining).await;
     }

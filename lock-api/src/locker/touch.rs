@@ -21,12 +21,12 @@ impl Locker {
         let timeout = core.config().op_timeout_for(request.ttl()).max(request.ttl().get() / 3);
         let mut cleanup = Cleanup { core, request: Some(&request) };
 
-        let answer = core.within(timeout, "acquire", core.try_in_order(&request)).await;
-        let refusal = match answer {
+        let response = core.within(timeout, "acquire", core.try_in_order(&request)).await;
+        let rejection = match response {
             Ok(TryAcquire::Granted(_)) => {
                 let releasing = core.backend().release(key, request.id());
-                let answer = core.within(timeout, "release", releasing).await;
-                let released = observe::report_error("release", Some(key), answer)?;
+                let response = core.within(timeout, "release", releasing).await;
+                let released = observe::report_error("release", Some(key), response)?;
                 cleanup.dismiss();
                 return released.or_lost().map(|()| None).map_err(|error| error.with_key(key));
             }
@@ -37,10 +37,10 @@ impl Locker {
             Err(error) => Err(error.with_key_if_missing(key)),
         };
 
-        if !refusal.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
+        if !rejection.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
             cleanup.dismiss();
         }
-        observe::report_error("acquire", Some(key), refusal)
+        observe::report_error("acquire", Some(key), rejection)
     }
 }
 

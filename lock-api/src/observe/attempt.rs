@@ -84,7 +84,7 @@ impl<'a> AcquisitionReport<'a> {
             Outcome::Held(..) => "held",
             Outcome::Failed(_) => "failed",
         };
-        self.note(name, elapsed);
+        self.record(name, elapsed);
 
         let keys = self.keys;
         let _entered = self.span.enter();
@@ -104,7 +104,7 @@ impl<'a> AcquisitionReport<'a> {
     }
 
     /// Records the outcome in the span and in the metrics.
-    fn note(&self, outcome: &'static str, elapsed: Duration) {
+    fn record(&self, outcome: &'static str, elapsed: Duration) {
         self.span.record("outcome", outcome);
         self.span.record("elapsed", tracing::field::debug(elapsed));
 
@@ -124,7 +124,7 @@ impl<'a> AcquisitionReport<'a> {
         emit::count(count);
         emit::seconds(wait, elapsed);
         if let Some(family) = self.family {
-            emit::count_under(&metric::FAMILY_ACQUISITIONS, &[family, outcome]);
+            emit::count_labeled(&metric::FAMILY_ACQUISITIONS, &[family, outcome]);
         }
     }
 }
@@ -146,7 +146,7 @@ impl Drop for AcquisitionReport<'_> {
         }
 
         let elapsed = self.clock.now().since(self.started);
-        self.note("cancelled", elapsed);
+        self.record("cancelled", elapsed);
         let _entered = self.span.enter();
         super::debug!(key = %self.keys, ?elapsed, "acquisition cancelled");
     }

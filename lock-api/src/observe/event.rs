@@ -44,7 +44,7 @@ impl Parent {
     }
 
     /// Makes this the parent of the events in `poll`, which must not panic.
-    pub(crate) fn around<T>(&self, poll: impl FnOnce() -> T) -> T {
+    pub(crate) fn in_scope<T>(&self, poll: impl FnOnce() -> T) -> T {
         if self.0.is_none() {
             return poll();
         }
@@ -70,7 +70,7 @@ impl Report for Event {
         (self.emit)();
     }
 
-    fn were_dropped(count: u64) {
+    fn report_dropped(count: u64) {
         tracing::warn!(count, "events were dropped: the log was blocked or too slow");
     }
 }

@@ -17,7 +17,7 @@ struct Held {
     since: Timestamp,
     token: FencingToken,
     _active: GaugeGuard,
-    _of_family: Option<GaugeGuard>,
+    _family_active: Option<GaugeGuard>,
 }
 
 impl Holding {
@@ -28,8 +28,10 @@ impl Holding {
         family: Option<&'static str>,
     ) {
         let active = GaugeGuard::of(series!(ACTIVE));
-        let of_family = family.map(|family| GaugeGuard::under(&metric::FAMILY_LEASES, &[family]));
-        *self.0.lock() = Some(Held { since, token, _active: active, _of_family: of_family });
+        let family_active =
+            family.map(|family| GaugeGuard::labeled(&metric::FAMILY_LEASES, &[family]));
+        *self.0.lock() =
+            Some(Held { since, token, _active: active, _family_active: family_active });
     }
 
     /// Reports that the lease ended: by `loss`, or by its release. Does nothing if the lease was

@@ -32,11 +32,11 @@ pub(crate) fn missed(key: &LockKey, run: &str, cause: &dyn Display) {
     super::warn!(%key, run, cause = cause.as_str(), "job missed its period");
 }
 
-pub(crate) fn unmarked(key: &LockKey, run: &str, error: &Error) {
+pub(crate) fn mark_not_stored(key: &LockKey, run: &str, error: &Error) {
     super::warn!(%key, run, %error, "job may be repeated: the run completed, but recording that on the server failed");
 }
 
-pub(crate) fn login_refused(key: &LockKey, run: &str, error: &Error) {
+pub(crate) fn login_rejected(key: &LockKey, run: &str, error: &Error) {
     super::warn!(%key, run, %error, "job can't log in, trying again");
 }
 
@@ -87,7 +87,7 @@ impl Progress {
 
     fn set(self, gauge: &Metric, instant: Duration) {
         if let Some(family) = self.family {
-            emit::set_seconds_under(gauge, &[family], instant);
+            emit::set_seconds_labeled(gauge, &[family], instant);
         }
     }
 }

@@ -93,7 +93,7 @@ pub fn flush(timeout: Duration) -> bool {
 /// Counts a failed operation, and logs it. The level is `DEBUG`, since the caller gets the error
 /// and an outage has many of them.
 pub(crate) fn failed(operation: &'static str, key: Option<&LockKey>, error: &Error) {
-    emit::count_under(&metric::FAILURES, &[operation, error.kind().name()]);
+    emit::count_labeled(&metric::FAILURES, &[operation, error.kind().name()]);
 
     // If the error names a key, that is the right one of several.
     let key = error.key().or(key).map(LockKey::as_str);
@@ -104,7 +104,7 @@ pub(crate) fn failed(operation: &'static str, key: Option<&LockKey>, error: &Err
     match error.effect() {
         // After a shutdown, what the operation may have acquired is released.
         Effect::Unknown if error.kind() != ErrorKind::Closed => {
-            emit::count_under(&metric::UNKNOWN, &[operation]);
+            emit::count_labeled(&metric::UNKNOWN, &[operation]);
             debug!(operation, key, kind, error = cause, "effect unknown");
         }
         _ => debug!(operation, key, kind, error = cause, "operation failed"),
@@ -145,8 +145,8 @@ pub(crate) fn renewal(renewal: Renewal, key: &LockKey) {
 }
 
 /// Reports how a release in the background ended. `held`: somebody held the lease before.
-pub(crate) fn reaped(key: &LockKey, answer: Option<Release>, held: bool) {
-    match answer {
+pub(crate) fn reaped(key: &LockKey, response: Option<Release>, held: bool) {
+    match response {
         Some(Release::Released) => {
             emit::count(series!(REAPED, "outcome" => "released"));
         }
@@ -167,13 +167,13 @@ pub(crate) fn unconfirmed(key: &LockKey) {
 
 /// Reports a lease that the backend had already ended when it was released, though it was still
 /// valid by its holder's clock.
-pub(crate) fn over_before_released(key: &LockKey) {
+pub(crate) fn lost_before_release(key: &LockKey) {
     holding::lost(crate::Loss::Refused);
     warn!(%key, "lease lost: over before it was released, so others may have worked at the same time");
 }
 
 /// Logs that the last executor ended with this many releases to send.
-pub(crate) fn left_behind(releases: usize) {
+pub(crate) fn left_locked(releases: usize) {
     warn!(
         releases,
         "left locked: the executor ended before dropped guards were released. Their keys stay \

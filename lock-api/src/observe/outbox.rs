@@ -31,7 +31,7 @@ pub(super) trait Report: Send + 'static {
     fn deliver(self);
 
     /// Reports that this many were dropped, once deliveries go on.
-    fn were_dropped(count: u64);
+    fn report_dropped(count: u64);
 }
 
 /// The reports of one kind, of all background threads.
@@ -49,7 +49,7 @@ struct State<R> {
     flush_target: u64,
     dropped: u64,
     /// For how long flushes have waited since the last delivery.
-    waited_in_vain: Duration,
+    stalled_for: Duration,
     thread: ThreadState,
     process: Option<forkguard::Guard>,
 }
@@ -70,7 +70,7 @@ impl<R> State<R> {
         delivered: 0,
         flush_target: 0,
         dropped: 0,
-        waited_in_vain: Duration::ZERO,
+        stalled_for: Duration::ZERO,
         thread: ThreadState::Absent,
         process: None,
     };
@@ -96,7 +96,7 @@ impl<R: Report> Outbox<R> {
 
     /// Queues a report even if the queue is full.
     #[cfg(feature = "metrics")]
-    pub(super) fn post_in_any_case(&'static self, report: R) {
+    pub(super) fn force_post(&'static self, report: R) {
         self.push(self.state(), report);
     }
 
@@ -130,12 +130,12 @@ impl<R: Report> Outbox<R> {
         state.flush_target = posted;
         self.has_work.notify_one();
 
-        let left = timeout.saturating_sub(state.waited_in_vain);
+        let left = timeout.saturating_sub(state.stalled_for);
         let waited =
             self.has_delivered.wait_timeout_while(state, left, |state| state.delivered < posted);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
-            state.waited_in_vain = state.waited_in_vain.max(timeout);
+            state.stalled_for = state.stalled_for.max(timeout);
         }
         !wait.timed_out()
     }
@@ -155,12 +155,12 @@ impl<R: Report> Outbox<R> {
                 drop(catch_unwind(AssertUnwindSafe(|| report.deliver())));
             }
             if dropped > 0 {
-                drop(catch_unwind(|| R::were_dropped(dropped)));
+                drop(catch_unwind(|| R::report_dropped(dropped)));
             }
 
             state = self.state();
             state.delivered = posted;
-            state.waited_in_vain = Duration::ZERO;
+            state.stalled_for = Duration::ZERO;
             self.has_delivered.notify_all();
             state = self.wait_for_work(state);
         }
@@ -212,7 +212,7 @@ mod tests {
             self.0.send(()).unwrap();
         }
 
-        fn were_dropped(_: u64) {}
+        fn report_dropped(_: u64) {}
     }
 
     #[test]

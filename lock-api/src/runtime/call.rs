@@ -116,7 +116,7 @@ impl<T: Send + 'static> ErasedCall for Call<T> {
             polled
         });
 
-        state.output = Some(match state.parent.around(|| catch_unwind(poll)) {
+        state.output = Some(match state.parent.in_scope(|| catch_unwind(poll)) {
             Ok(Poll::Pending) => return None,
             Ok(Poll::Ready(output)) => Ok(output),
             Err(panic) => Err(panic),
@@ -135,7 +135,7 @@ impl<T: Send + 'static> Drop for Caller<'_, T> {
     /// The task or its output is dropped here and not later on the thread, so that it has cleaned
     /// up before whatever its caller does next.
     fn drop(&mut self) {
-        if self.thread.is_parents() {
+        if self.thread.is_forked() {
             // The task may have sockets, which this process shares with its parent.
             return std::mem::forget(Arc::clone(&self.call));
         }

@@ -15,8 +15,8 @@ use crate::{observe, this_thread::is_on_background_thread};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static OF_THIS_THREAD: FlushOnDrop = FlushOnDrop(Arc::default());
-    /// How much longer the thread may wait after `OF_THIS_THREAD` was destroyed.
+    static THREAD_FLUSH: FlushOnDrop = FlushOnDrop(Arc::default());
+    /// How much longer the thread may wait after `THREAD_FLUSH` was destroyed.
     static TIME_LEFT: Cell<Duration> = const { Cell::new(FLUSH_TIMEOUT) };
     /// On a background thread, the exit guard whose final drop is in progress.
     static ENDING: Cell<Option<ExitGuard>> = const { Cell::new(None) };
@@ -77,7 +77,7 @@ impl ExitGuard {
 /// Passes `hand_over` an exit guard for the calling thread. If the thread has already done its
 /// final flush, as when a lock is dropped from a thread-local, it waits here instead.
 pub(super) fn begin(hand_over: impl FnOnce(ExitGuard)) {
-    if let Ok(flush) = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)) {
+    if let Ok(flush) = THREAD_FLUSH.try_with(|own| Arc::clone(&own.0)) {
         return hand_over(ExitGuard::open(flush));
     }
 
@@ -91,14 +91,14 @@ pub(super) fn begin(hand_over: impl FnOnce(ExitGuard)) {
 }
 
 /// Makes the calling thread [`wait`] when it ends.
-pub(super) fn wait_at_the_end() {
-    let _is_ending = OF_THIS_THREAD.try_with(|_| {});
+pub(super) fn wait_on_exit() {
+    let _is_ending = THREAD_FLUSH.try_with(|_| {});
 }
 
 /// Blocks until the calling thread's exit guards are dropped and queued events are delivered, or
 /// until the timeout.
 pub(super) fn wait() {
-    let _has_waited_at_its_end = OF_THIS_THREAD.try_with(|own| own.0.wait(FLUSH_TIMEOUT));
+    let _has_waited_at_its_end = THREAD_FLUSH.try_with(|own| own.0.wait(FLUSH_TIMEOUT));
 }
 
 impl ExitFlush {

@@ -36,7 +36,7 @@ impl Spawn for TokioSpawn {
     ///
     /// Panics if called outside a tokio runtime.
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        here().spawn(task);
+        current_handle().spawn(task);
     }
 
     fn can_spawn(&self) -> bool {
@@ -52,7 +52,7 @@ impl Spawn for TokioSpawn {
 }
 
 /// Tokio's executor, which this thread must be on. Tokio's own message would not say who needs it.
-pub(super) fn here() -> Handle {
+pub(super) fn current_handle() -> Handle {
     Handle::try_current().unwrap_or_else(|_| {
         panic!(
             "Leasehold needs a tokio runtime, and this thread is on none: call it within `#[tokio::main]`, `#[tokio::test]` or \

@@ -81,8 +81,9 @@ impl Clock for SystemClock {
         Box::pin(async move {
             let left = || deadline.since(suspension.now(|| origin.elapsed()));
             let Some(first) = first_part(left()) else { return };
-            sleep_here(first).await;
-            Box::pin(sleep(left, &suspension.watchers, super::spawn::here, sleep_here)).await;
+            tokio_sleep(first).await;
+            Box::pin(sleep(left, &suspension.watchers, super::spawn::current_handle, tokio_sleep))
+                .await;
         })
     }
 
@@ -94,11 +95,11 @@ impl Clock for SystemClock {
     /// time.
     fn system_time(&self) -> SystemTime {
         let before = Instant::now();
-        let tokios = tokio::time::Instant::now().into_std();
+        let tokio_now = tokio::time::Instant::now().into_std();
         let after = Instant::now();
 
         // Both differences are zero unless time is paused.
-        SystemTime::now() + tokios.duration_since(after) - before.duration_since(tokios)
+        SystemTime::now() + tokio_now.duration_since(after) - before.duration_since(tokio_now)
     }
 }
 
@@ -124,16 +125,16 @@ async fn sleep<T: Future<Output = ()> + Send>(
 
 /// Tokio's sleep. If it is polled on another executor than the one on which it was made, it ends at
 /// once, because its timer may have ended with the old executor.
-async fn sleep_here(duration: Duration) {
+async fn tokio_sleep(duration: Duration) {
     // Outside of tokio, this panics with a clearer message than tokio's timer would.
-    let _needed = super::spawn::here();
+    let _needed = super::spawn::current_handle();
 
     let executor = || Handle::try_current().map(|handle| handle.id()).ok();
     let mut sleep = pin!(tokio::time::sleep(duration));
     let made_on = executor();
 
     poll_fn(|context| match executor() {
-        Some(here) if Some(here) != made_on => Poll::Ready(()),
+        Some(current) if Some(current) != made_on => Poll::Ready(()),
         _ => sleep.as_mut().poll(context),
     })
     .await;
@@ -169,7 +170,7 @@ impl BackgroundClock {
             unconstrained(tokio::time::sleep(duration))
         });
 
-        poll_fn(|context| match thread.is_parents() {
+        poll_fn(|context| match thread.is_forked() {
             true => Poll::Ready(()),
             false => sleep.as_mut().poll(context),
         })
@@ -179,7 +180,7 @@ impl BackgroundClock {
 
 impl Clock for BackgroundClock {
     fn now(&self) -> Timestamp {
-        if self.0.thread.is_parents() {
+        if self.0.thread.is_forked() {
             // A forked child has no timers and no leases. So every wait and lease is over.
             return Timestamp::MAX;
         }
@@ -382,7 +383,7 @@ mod tests {
             tokio::time::sleep(SECOND * 10).await;
             SUSPENDED_SECS.store(590, Ordering::SeqCst);
         };
-        tokio::join!(sleep(remaining, &watchers, Handle::current, sleep_here), suspending);
+        tokio::join!(sleep(remaining, &watchers, Handle::current, tokio_sleep), suspending);
         assert!(started.elapsed() < SECOND * 12, "{:?}", started.elapsed());
     }
 

@@ -46,30 +46,30 @@ impl DriftAllowance {
     /// Returns the allowance for the given TTL.
     #[must_use]
     pub fn of(self, ttl: Ttl) -> Duration {
-        Duration::from_nanos(self.share_of(ttl)).saturating_add(self.fixed)
+        Duration::from_nanos(self.proportional_nanos(ttl)).saturating_add(self.fixed)
     }
 
     /// The part that grows with the ttl, in ns.
-    fn share_of(self, ttl: Ttl) -> u64 {
+    fn proportional_nanos(self, ttl: Ttl) -> u64 {
         // This can't overflow: half of the longest ttl, 30 days, is far below the limit of 64 bits.
         ttl.as_micros() * u64::from(self.rate_ppm) / 1_000
     }
 
-    fn nanos_left_of(self, ttl: Ttl) -> u64 {
+    fn validity_nanos(self, ttl: Ttl) -> u64 {
         let fixed = u64::try_from(self.fixed.as_nanos()).unwrap_or(u64::MAX);
-        (ttl.as_micros() * 1_000 - self.share_of(ttl)).saturating_sub(fixed)
+        (ttl.as_micros() * 1_000 - self.proportional_nanos(ttl)).saturating_sub(fixed)
     }
 
     /// What is left of this ttl: how long a holder can rely on its lease.
-    pub(crate) fn rest_of(self, ttl: Ttl) -> Duration {
-        Duration::from_nanos(self.nanos_left_of(ttl))
+    pub(crate) fn validity(self, ttl: Ttl) -> Duration {
+        Duration::from_nanos(self.validity_nanos(ttl))
     }
 
     /// Returns the end of validity for a lease that was granted or extended no earlier than
     /// `since`.
     #[must_use]
     pub fn valid_until(self, since: Timestamp, ttl: Ttl) -> Timestamp {
-        Timestamp::from_nanos(since.as_nanos().saturating_add(self.nanos_left_of(ttl)))
+        Timestamp::from_nanos(since.as_nanos().saturating_add(self.validity_nanos(ttl)))
     }
 }
 

@@ -64,11 +64,11 @@ const QUIET_ROUNDS: usize = 16;
 
 /// The most rounds of the executor in all. A future that reads the clock at each poll would never
 /// settle if the task that advances the clock polls it.
-const MOST_ROUNDS: usize = 10_000;
+const MAX_ROUNDS: usize = 10_000;
 
 /// How often to wait for other threads that are at work, before they count as never idle: 0.2 s or
 /// more in all.
-const MOST_WAITS: usize = 2_000;
+const MAX_WAITS: usize = 2_000;
 
 impl VirtualClock {
     /// Creates a clock set to its origin.
@@ -107,16 +107,16 @@ impl VirtualClock {
         let mut waits = 0;
         let mut seen = self.activity();
 
-        for _ in 0..MOST_ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             if quiet == QUIET_ROUNDS {
                 return;
             }
 
             yield_now().await;
-            while waits < MOST_WAITS && workers::at_work() {
+            while waits < MAX_WAITS && workers::any_worker_busy() {
                 quiet = 0;
                 waits += 1;
-                workers::let_work();
+                workers::yield_to_workers();
             }
 
             let activity = self.activity();
@@ -133,7 +133,7 @@ impl VirtualClock {
         let mut timers = self.0.timers.lock();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
 
-        let last_due = (self.look(), u64::MAX);
+        let last_due = (self.peek_now(), u64::MAX);
         if timers.pending.first_key_value().is_none_or(|(first, _)| *first > last_due) {
             return;
         }
@@ -160,7 +160,7 @@ impl VirtualClock {
     }
 
     /// The present instant, without counting as a use of the clock.
-    fn look(&self) -> Timestamp {
+    fn peek_now(&self) -> Timestamp {
         Timestamp::from_nanos(self.0.now.load(Ordering::Acquire))
     }
 
@@ -176,7 +176,7 @@ impl VirtualClock {
 impl Clock for VirtualClock {
     fn now(&self) -> Timestamp {
         self.count_use();
-        self.look()
+        self.peek_now()
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
@@ -205,7 +205,7 @@ impl Future for Timer {
 
         // Only the beginning and the end of a wait count as activity: a task that polls its timers
         // again and again must not keep the others from settling.
-        if clock.look() >= self.deadline {
+        if clock.peek_now() >= self.deadline {
             clock.count_use();
             return Poll::Ready(());
         }

@@ -11,7 +11,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// Whether any other thread of tokio's executor runs a task, or is about to. False on a
 /// single-threaded executor, where other tasks run whenever this one yields. Also false outside of
 /// tokio, where this is unknown.
-pub(super) fn at_work() -> bool {
+pub(super) fn any_worker_busy() -> bool {
     let Ok(executor) = Handle::try_current() else { return false };
     if executor.runtime_flavor() == RuntimeFlavor::CurrentThread {
         return false;
@@ -35,6 +35,6 @@ pub(super) fn at_work() -> bool {
 }
 
 /// Leaves the processor to the other threads.
-pub(super) fn let_work() {
+pub(super) fn yield_to_workers() {
     std::thread::park_timeout(POLL_INTERVAL);
 }

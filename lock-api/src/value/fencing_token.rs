@@ -14,8 +14,8 @@ use crate::Error;
 pub struct FencingToken(NonZeroU64);
 
 impl FencingToken {
-    /// The least token there is.
-    pub(crate) const LEAST: Self = Self(NonZeroU64::MIN);
+    /// The smallest token.
+    pub(crate) const MIN: Self = Self(NonZeroU64::MIN);
 
     /// Creates a token, or returns `None` for 0, which means "never granted".
     #[must_use]

@@ -56,13 +56,13 @@ impl Handover {
         Duration::from_micros(self.hold)
     }
 
-    fn read(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let parts: Vec<_> = text.split('.').collect();
         let [VERSION, key, hold, id] = parts[..] else { return None };
 
         let key = LockKey::new(String::from_utf8(hex::decode(key)?).ok()?).ok()?;
-        let read = Self { key, id: LeaseId::from_hex(id)?, hold: hold.parse().ok()? };
-        (read.hold() <= Ttl::MAX.get()).then_some(read)
+        let handover = Self { key, id: LeaseId::from_hex(id)?, hold: hold.parse().ok()? };
+        (handover.hold() <= Ttl::MAX.get()).then_some(handover)
     }
 }
 
@@ -79,7 +79,7 @@ impl FromStr for Handover {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        Self::read(text.trim()).ok_or_else(|| {
+        Self::parse(text.trim()).ok_or_else(|| {
             let value = format!("{} bytes, not shown", text.len());
             let bound = "the whole text that `Guard::detach` gave (`lh1.` and three more parts)";
             Error::invalid("handover", value, bound)

@@ -180,12 +180,12 @@ impl Holder {
 
 impl fmt::Debug for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Holder");
-        shown.field("label", &self.label()).field("host", &self.host()).field("pid", &self.pid());
+        let mut debug = f.debug_struct("Holder");
+        debug.field("label", &self.label()).field("host", &self.host()).field("pid", &self.pid());
         if self.is_foreign() {
-            shown.field("foreign", &true);
+            debug.field("foreign", &true);
         }
-        shown.finish()
+        debug.finish()
     }
 }
 

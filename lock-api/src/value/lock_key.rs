@@ -129,7 +129,7 @@ impl FromStr for LockKey {
 }
 
 /// Comparisons with text, either way round.
-macro_rules! compared_with {
+macro_rules! impl_partial_eq {
     ($($text:ty),+) => {$(
         impl PartialEq<$text> for LockKey {
             fn eq(&self, other: &$text) -> bool {
@@ -146,7 +146,7 @@ macro_rules! compared_with {
     )+};
 }
 
-compared_with!(str, &str, String, Cow<'_, str>);
+impl_partial_eq!(str, &str, String, Cow<'_, str>);
 
 /// A type that a [`Locker`](crate::Locker) accepts as a key: a string, or an already validated
 /// [`LockKey`].
@@ -196,7 +196,7 @@ impl IntoLockKey for fmt::Arguments<'_> {
 
 /// Each form in which programs have text, and the references that iterators and closures give to
 /// it.
-macro_rules! text {
+macro_rules! impl_into_lock_key {
     ($($text:ty),+) => {$(
         impl IntoLockKey for $text {
             fn into_lock_key(self) -> Result<LockKey, Error> {
@@ -207,14 +207,14 @@ macro_rules! text {
     )+};
 }
 
-text!(&str, &&str, &&&str, &mut str);
-text!(String, &String, &&String, &mut String);
-text!(Cow<'_, str>, &Cow<'_, str>, &&Cow<'_, str>);
-text!(Arc<str>, &Arc<str>, &&Arc<str>);
-text!(Rc<str>, &Rc<str>, &&Rc<str>);
-text!(Box<str>, &Box<str>, &&Box<str>);
+impl_into_lock_key!(&str, &&str, &&&str, &mut str);
+impl_into_lock_key!(String, &String, &&String, &mut String);
+impl_into_lock_key!(Cow<'_, str>, &Cow<'_, str>, &&Cow<'_, str>);
+impl_into_lock_key!(Arc<str>, &Arc<str>, &&Arc<str>);
+impl_into_lock_key!(Rc<str>, &Rc<str>, &&Rc<str>);
+impl_into_lock_key!(Box<str>, &Box<str>, &&Box<str>);
 
-macro_rules! tried_from {
+macro_rules! impl_try_from {
     ($($text:ty),+) => {$(
         impl TryFrom<$text> for LockKey {
             type Error = Error;
@@ -226,4 +226,4 @@ macro_rules! tried_from {
     )+};
 }
 
-tried_from!(&str, String, &String, Cow<'_, str>, Arc<str>, Box<str>);
+impl_try_from!(&str, String, &String, Cow<'_, str>, Arc<str>, Box<str>);

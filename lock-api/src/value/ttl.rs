@@ -104,8 +104,8 @@ impl FromStr for Ttl {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let read = crate::setting::parse_field(Some("ttl"), text);
-        Self::new(read.map_err(|bound| Error::invalid("ttl", text, bound))?)
+        let parsed = crate::setting::parse_field(Some("ttl"), text);
+        Self::new(parsed.map_err(|bound| Error::invalid("ttl", text, bound))?)
     }
 }
 

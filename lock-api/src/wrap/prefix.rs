@@ -60,14 +60,14 @@ impl<B: LockBackend> Prefix<B> {
     }
 
     /// A key of `inner` without the prefix; `None` if it does not begin with it.
-    fn own(&self, key: &LockKey) -> Option<LockKey> {
+    fn strip_prefix(&self, key: &LockKey) -> Option<LockKey> {
         LockKey::new(key.as_str().strip_prefix(&self.prefix)?).ok()
     }
 
     /// Removes the prefix from the key that an error names, because the caller knows the key
     /// without it.
-    fn unprefixed<T>(&self, answer: Result<T>) -> Result<T> {
-        answer.map_err(|error| match error.key().and_then(|key| self.own(key)) {
+    fn unprefixed<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| match error.key().and_then(|key| self.strip_prefix(key)) {
             Some(own) => error.with_key(&own),
             None => error,
         })
@@ -172,8 +172,8 @@ impl<B: LockBackend> BatchBackend for Prefix<B> {
             .collect();
         match renamed {
             Ok(renamed) => {
-                let answers = inner.extend_many(&renamed, deadline).await;
-                answers.into_iter().map(|answer| self.unprefixed(answer)).collect()
+                let results = inner.extend_many(&renamed, deadline).await;
+                results.into_iter().map(|result| self.unprefixed(result)).collect()
             }
             Err(error) => {
                 fail_each(leases, || Error::invalid("key", &error, "valid with its prefix"))
@@ -202,7 +202,8 @@ impl<B: LockBackend> AdminBackend for Prefix<B> {
         let KeyPage { keys, next } = admin.list(&request.prefixed(&self.prefix)?).await?;
 
         // A key of `inner` that is only the prefix is no key of this wrapper.
-        let own = |listed: ListedKey| Some(ListedKey { key: self.own(&listed.key)?, ..listed });
+        let own =
+            |listed: ListedKey| Some(ListedKey { key: self.strip_prefix(&listed.key)?, ..listed });
         Ok(KeyPage { keys: keys.into_iter().filter_map(own).collect(), next })
     }
 

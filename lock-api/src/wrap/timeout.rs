@@ -55,7 +55,7 @@ impl<B: LockBackend> Timeout<B> {
         future: impl Future<Output = Result<T>> + Send,
     ) -> Result<T> {
         let timeout = (deadline + self.timeout).since(self.now());
-        let bounded = self.runtime().answer_within(timeout, self.timeout, future);
+        let bounded = self.runtime().response_timeout(timeout, self.timeout, future);
         bounded.await.unwrap_or_else(|| Err(Error::no_answer(operation, self.timeout)))
     }
 
@@ -162,7 +162,7 @@ impl<B: LockBackend> BatchBackend for Timeout<B> {
         let deadline = deadline.min(self.now() + self.timeout / 8 * 7);
         let extending = async { Ok(inner.extend_many(leases, deadline).await) };
         let extended = self.bound("extend", self.now(), extending).await;
-        extended.unwrap_or_else(|_silent| {
+        extended.unwrap_or_else(|_timed_out| {
             leases.iter().map(|_| Err(Error::no_answer("extend", self.timeout))).collect()
         })
     }

@@ -20,7 +20,7 @@ use leasehold::{
 
 use super::RedisBackend;
 use crate::{
-    node::Resend,
+    node::RetryPolicy,
     ops::{self, Core},
 };
 
@@ -32,12 +32,12 @@ impl RedisBackend {
         key: &LockKey,
         operation: impl FnOnce(Arc<Core>, LockKey) -> F + Send,
     ) -> Result<T> {
-        self.run(|core| operation(core, key.clone())).await.map_err(about(name, key))
+        self.run(|core| operation(core, key.clone())).await.map_err(error_context(name, key))
     }
 }
 
 /// Adds the operation and the key to an error.
-pub(crate) fn about<'a>(
+pub(crate) fn error_context<'a>(
     operation: &'static str,
     key: &'a LockKey,
 ) -> impl FnOnce(Error) -> Error + use<'a> {
@@ -49,7 +49,7 @@ pub(crate) fn about<'a>(
 impl LockBackend for RedisBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let trying = async { self.connected(None).await?.core.try_acquire(request).await };
-        trying.await.map_err(about("try_acquire", request.key()))
+        trying.await.map_err(error_context("try_acquire", request.key()))
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
@@ -58,9 +58,11 @@ impl LockBackend for RedisBackend {
             return poll_acquire(self, request, deadline).boxed().await;
         }
 
-        let queue =
-            self.connected(Some(deadline)).await.map_err(about("acquire", request.key()))?;
-        queue.acquire(request, deadline).await.map_err(about("acquire", request.key()))
+        let queue = self
+            .connected(Some(deadline))
+            .await
+            .map_err(error_context("acquire", request.key()))?;
+        queue.acquire(request, deadline).await.map_err(error_context("acquire", request.key()))
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
@@ -69,11 +71,13 @@ impl LockBackend for RedisBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let core = &self.connected(None).await.map_err(about("release", key))?.core;
+        let core = &self.connected(None).await.map_err(error_context("release", key))?.core;
         // An acquire of this id that had no response may reach the server after this release. The
         // server must then reject it.
         let kind = core.sent_ids.release_kind(id);
-        core.release(key, id, kind, Resend::UntilTimeout).await.map_err(about("release", key))
+        core.release(key, id, kind, RetryPolicy::UntilTimeout)
+            .await
+            .map_err(error_context("release", key))
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
@@ -244,6 +248,6 @@ impl HandoverBackend for RedisBackend {
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
         let resuming = async { ops::resume(&self.connected(None).await?.core, request).await };
-        resuming.await.map_err(about("resume", request.to().key()))
+        resuming.await.map_err(error_context("resume", request.to().key()))
     }
 }

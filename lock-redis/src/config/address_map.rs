@@ -26,13 +26,16 @@ impl AddressMap {
 
     /// Translates hosts and ports, on a thread for blocking work: if the program's function blocks,
     /// leases are still renewed.
-    pub(crate) async fn translate(&self, named: Vec<(String, u16)>) -> Result<Vec<(String, u16)>> {
-        let Some(map) = self.0.clone() else { return Ok(named) };
+    pub(crate) async fn translate(
+        &self,
+        addresses: Vec<(String, u16)>,
+    ) -> Result<Vec<(String, u16)>> {
+        let Some(map) = self.0.clone() else { return Ok(addresses) };
 
         let translating = tokio::task::spawn_blocking(move || {
             // A Cluster names a server once for each of its ranges of slots.
             let mut known = HashMap::new();
-            let each = named.into_iter().map(|address| {
+            let each = addresses.into_iter().map(|address| {
                 known.entry(address).or_insert_with_key(|(host, port)| map(host, *port)).clone()
             });
             each.collect()
@@ -54,11 +57,11 @@ impl AddressMap {
         port: u16,
     ) -> Result<ConnectionAddr> {
         let (host, port) = self.translate(vec![(host, port)]).await?.remove(0);
-        Ok(Self::reached_as(by, host, port))
+        Ok(Self::with_tls_of(by, host, port))
     }
 
     /// Builds an address from a host and port, with the same TLS settings as `other`.
-    pub(crate) fn reached_as(other: &ConnectionAddr, host: String, port: u16) -> ConnectionAddr {
+    pub(crate) fn with_tls_of(other: &ConnectionAddr, host: String, port: u16) -> ConnectionAddr {
         match other {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => ConnectionAddr::TcpTls {
                 host,

@@ -25,7 +25,7 @@ impl Credentials {
         Self { user: user.into(), password: password.into() }
     }
 
-    pub(crate) fn put_into(&self, settings: RedisConnectionInfo) -> RedisConnectionInfo {
+    pub(crate) fn apply_to(&self, settings: RedisConnectionInfo) -> RedisConnectionInfo {
         settings.set_username(&self.user).set_password(&self.password)
     }
 }
@@ -106,11 +106,11 @@ impl RedisConfig {
     }
 }
 
-type Given = Result<Credentials, Box<dyn StdError + Send + Sync>>;
+type ProviderResult = Result<Credentials, Box<dyn StdError + Send + Sync>>;
 
 /// A function that returns the current credentials.
 #[derive(Clone)]
-pub(crate) struct Provider(Arc<dyn Fn() -> BoxFuture<'static, Given> + Send + Sync>);
+pub(crate) struct Provider(Arc<dyn Fn() -> BoxFuture<'static, ProviderResult> + Send + Sync>);
 
 impl Provider {
     pub(crate) fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
@@ -119,26 +119,26 @@ impl Provider {
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
         Self(Arc::new(move || {
-            let given = provide();
-            async move { given.await.map_err(Into::into) }.boxed()
+            let future = provide();
+            async move { future.await.map_err(Into::into) }.boxed()
         }))
     }
 
     /// Calls the function on a thread of its own: if it blocks, leases are still renewed.
-    pub(crate) async fn ask(&self) -> Result<Credentials> {
+    pub(crate) async fn fetch(&self) -> Result<Credentials> {
         let provide = Arc::clone(&self.0);
-        let (mut sender, given) = oneshot::channel();
+        let (mut sender, receiver) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
-            let given = Handle::current().block_on(async {
+            let result = Handle::current().block_on(async {
                 match select(provide(), pin!(sender.closed())).await {
-                    Either::Left((given, _)) => Some(given),
+                    Either::Left((result, _)) => Some(result),
                     Either::Right(_) => None,
                 }
             });
-            let _nobody_waits = given.map(|given| sender.send(given));
+            let _nobody_waits = result.map(|result| sender.send(result));
         });
 
-        given.await.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
+        receiver.await.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
             let message = "the provider of credentials failed";
             Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
         })

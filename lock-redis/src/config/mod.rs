@@ -121,9 +121,9 @@ pub(crate) enum Stores {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptPath {
     /// Use the fast paths, batched with concurrent operations.
-    Usual,
+    Batched,
     /// Use the fast paths, without batching.
-    Alone,
+    Unbatched,
     /// Use the general scripts, like every other operation.
     General,
 }

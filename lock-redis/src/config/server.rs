@@ -22,7 +22,7 @@ impl ServerSource {
     /// Parses the address and the credentials, without connecting.
     pub(crate) fn endpoints(&self) -> Result<Endpoints> {
         match self {
-            Self::Url(url) => Endpoints::read(url),
+            Self::Url(url) => Endpoints::parse(url),
             #[cfg(feature = "redis-1")]
             Self::Info(info) => Ok(Endpoints::of(info)),
         }
@@ -45,7 +45,7 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 }
 
 /// This program's name, reduced to a valid connection name.
-pub(super) fn program() -> String {
+pub(super) fn program_name() -> String {
     let process = Holder::this_process();
     let name = process.label().unwrap_or_default().bytes().filter(|&byte| is_visible(byte));
     let name: String = name.take(MAX_NAME).map(char::from).collect();

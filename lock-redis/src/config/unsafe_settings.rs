@@ -29,7 +29,7 @@ impl Setting for UnsafeSettings {
 #[cfg(feature = "serde")]
 impl<'de> serde::Deserialize<'de> for UnsafeSettings {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let refuse = |bound| serde::de::Error::custom(format_args!("must be {bound}"));
-        leasehold::setting::parse(&String::deserialize(deserializer)?).map_err(refuse)
+        let invalid = |bound| serde::de::Error::custom(format_args!("must be {bound}"));
+        leasehold::setting::parse(&String::deserialize(deserializer)?).map_err(invalid)
     }
 }

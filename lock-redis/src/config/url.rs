@@ -10,11 +10,11 @@ use super::url_options;
 const SENTINEL_PORT: u16 = 26_379;
 
 /// The requirement shown in the error if an unescaped character in the password splits the URL.
-const ENCODE: &str =
+const PERCENT_ENCODED: &str =
     "a url with user and password percent-encoded (`#` as %23, `/` as %2F, `?` as %3F, `%` as %25)";
 
 /// The requirement shown in the error for options in the style of StackExchange.Redis.
-const BEHIND_HOSTS: &str = "a URL without `,name=value` after its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
+const NO_OPTIONS_AFTER_HOSTS: &str = "a URL without `,name=value` after its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
 
 /// A parsed URL.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Endpoints {
     }
 
     /// Parses a URL. An error does not repeat the URL, which may contain a password.
-    pub(crate) fn read(url: &str) -> Result<Self> {
+    pub(crate) fn parse(url: &str) -> Result<Self> {
         let given = setting::trim(url);
         // The parser would join the lines, and a password in the second would be shown as a path.
         if given.contains(['\n', '\r']) {
@@ -48,19 +48,19 @@ impl Endpoints {
 
         let (scheme, rest) = given.split_at(given.find("://").unwrap_or(0));
         let url = scheme.to_ascii_lowercase() + rest;
-        let read = match url.split_once("+sentinel://") {
-            Some((scheme, rest)) => Self::read_sentinels(scheme, rest),
-            None => Self::read_hosts(&url),
+        let endpoints = match url.split_once("+sentinel://") {
+            Some((scheme, rest)) => Self::parse_sentinels(scheme, rest),
+            None => Self::parse_hosts(&url),
         };
-        let read = read.map_err(|error| {
+        let endpoints = endpoints.map_err(|error| {
             pasting_mistake(given).map_or(error, |bound| Error::invalid("url", "…", bound))
         })?;
 
         url_options::check(
             url.split_once(['?', '#']).map_or("", |(_, options)| options),
-            &read.info,
+            &endpoints.info,
         )?;
-        Ok(read)
+        Ok(endpoints)
     }
 
     /// Whether connections have TLS.
@@ -70,16 +70,16 @@ impl Endpoints {
     }
 
     /// Parses a Sentinel URL from the parts before and after `+sentinel://`.
-    fn read_sentinels(scheme: &str, rest: &str) -> Result<Self> {
-        let refused = || {
+    fn parse_sentinels(scheme: &str, rest: &str) -> Result<Self> {
+        let invalid = || {
             let bound = "redis+sentinel://HOST:26379,HOST:26379/NAME, with the name of the primary that the Sentinels watch";
-            Error::invalid("url", shown(&format!("{scheme}+sentinel")), bound)
+            Error::invalid("url", redacted(&format!("{scheme}+sentinel")), bound)
         };
         if !matches!(scheme, "redis" | "rediss" | "valkey" | "valkeys") {
-            return Err(refused());
+            return Err(invalid());
         }
 
-        let (hosts, path) = rest.split_once('/').ok_or_else(refused)?;
+        let (hosts, path) = rest.split_once('/').ok_or_else(invalid)?;
         let (path, options) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
         let (name, database) = path.split_once('/').unwrap_or((path, ""));
         let (login, hosts) = hosts.rsplit_once('@').unwrap_or(("", hosts));
@@ -90,23 +90,23 @@ impl Endpoints {
         };
         let hosts: Vec<_> = hosts.split(',').map(with_port).collect();
         let at = if login.is_empty() { "" } else { "@" };
-        let read = Self::read_hosts(&format!(
+        let endpoints = Self::parse_hosts(&format!(
             "{scheme}://{login}{at}{}/{database}{options}",
             hosts.join(",")
         ))?;
 
-        let name = percent_decode_str(name).decode_utf8().map_err(|_no_text| refused())?;
+        let name = percent_decode_str(name).decode_utf8().map_err(|_not_utf8| invalid())?;
         if name.is_empty()
             || name.contains(['?', '#', '"', '\n'])
             || name.contains(',') && name.contains('=')
         {
-            return Err(refused());
+            return Err(invalid());
         }
-        Ok(Self { primary: Some(name.into_owned()), ..read })
+        Ok(Self { primary: Some(name.into_owned()), ..endpoints })
     }
 
     /// Parses a URL with one host, or a comma-separated list of hosts.
-    fn read_hosts(url: &str) -> Result<Self> {
+    fn parse_hosts(url: &str) -> Result<Self> {
         let (scheme, rest) = url.split_once("://").unwrap_or((url, ""));
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
@@ -116,18 +116,19 @@ impl Endpoints {
         let is_socket = scheme.ends_with("unix");
         if is_socket && !login.is_empty() {
             let bound = "a socket URL with credentials in its query, as in unix:///PATH?user=USER&pass=PASSWORD";
-            return Err(Error::invalid("url", shown(scheme), bound));
+            return Err(Error::invalid("url", redacted(scheme), bound));
         }
         if hosts.contains('=') || login.to_ascii_lowercase().contains(",password=") {
-            return Err(Error::invalid("url", shown(scheme), BEHIND_HOSTS));
+            return Err(Error::invalid("url", redacted(scheme), NO_OPTIONS_AFTER_HOSTS));
         }
 
         if is_socket || !hosts.contains(',') {
-            let info = parse(url)?;
+            let info = parse_single(url)?;
             return Ok(Self { hosts: vec![info.addr().clone()], info, primary: None });
         }
 
-        let each = hosts.split(',').map(|host| parse(&format!("{scheme}://{login}{host}{path}")));
+        let each =
+            hosts.split(',').map(|host| parse_single(&format!("{scheme}://{login}{host}{path}")));
         let infos = each.collect::<Result<Vec<_>>>()?;
         let hosts = infos.iter().map(|info| info.addr().clone()).collect();
         let info = infos.into_iter().next().ok_or_else(|| Error::invalid("url", "…", "a host"))?;
@@ -136,20 +137,22 @@ impl Endpoints {
 }
 
 /// Parses the URL of a single server.
-fn parse(url: &str) -> Result<ConnectionInfo> {
+fn parse_single(url: &str) -> Result<ConnectionInfo> {
     let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-    let refused = |bound: &str| Err(Error::invalid("url", shown(scheme), bound));
+    let invalid = |bound: &str| Err(Error::invalid("url", redacted(scheme), bound));
     match scheme {
-        "redis" | "valkey" | "rediss" | "valkeys" if is_cut(url) => return refused(ENCODE),
+        "redis" | "valkey" | "rediss" | "valkeys" if has_unescaped_delimiter(url) => {
+            return invalid(PERCENT_ENCODED);
+        }
         "unix" | "redis+unix" | "valkey+unix" if url.contains("pass=") && url.contains('#') => {
-            return refused(ENCODE);
+            return invalid(PERCENT_ENCODED);
         }
         "redis" | "valkey" | "unix" | "redis+unix" | "valkey+unix" => {}
         "rediss" | "valkeys" => check_tls(url)?,
         _ => {
             let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
             let bound = "redis://…, rediss://…, redis+sentinel://…, unix:///… or redis+unix:///…";
-            return Err(Error::invalid("url", shown(scheme), bound));
+            return Err(Error::invalid("url", redacted(scheme), bound));
         }
     }
 
@@ -159,7 +162,7 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
     let info = plain.into_connection_info().or_else(|error| {
         let why = error.to_string();
         let why = why.split(" - ").next().unwrap_or_default();
-        refused(&format!("a Redis url ({why})"))
+        invalid(&format!("a Redis url ({why})"))
     })?;
 
     Ok(match info.addr().clone() {
@@ -188,9 +191,9 @@ fn pasting_mistake(url: &str) -> Option<&'static str> {
 
 /// Whether a `/`, `?` or `#` in the password ends the part that names the server: the user or a
 /// piece of the password would be taken for the host.
-fn is_cut(url: &str) -> bool {
+fn has_unescaped_delimiter(url: &str) -> bool {
     let rest = url.split_once("://").map_or("", |(_, rest)| rest);
-    rest.split_once(['/', '?', '#']).is_some_and(|(_, behind)| behind.contains('@'))
+    rest.split_once(['/', '?', '#']).is_some_and(|(_, after)| after.contains('@'))
 }
 
 fn check_tls(url: &str) -> Result<()> {
@@ -209,7 +212,7 @@ fn check_tls(url: &str) -> Result<()> {
 
 /// The part of a URL that an error may show. That is only the scheme, since the rest may be secret
 /// even if it does not parse. Text before a colon may be secret too, so it must look like a scheme.
-fn shown(scheme: &str) -> String {
+fn redacted(scheme: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '+';
     if !scheme.is_empty() && scheme.len() <= 16 && scheme.chars().all(plain) {
         format!("{scheme}:…")
@@ -223,7 +226,7 @@ mod tests {
     use super::*;
 
     fn hosts(url: &str) -> (Vec<String>, Option<String>) {
-        let endpoints = Endpoints::read(url).unwrap();
+        let endpoints = Endpoints::parse(url).unwrap();
         (endpoints.hosts.iter().map(ToString::to_string).collect(), endpoints.primary)
     }
 
@@ -237,7 +240,7 @@ mod tests {
         let expected = (sentinels, Some("my lease".to_owned()));
         assert_eq!(hosts("redis+sentinel://u:p@one,[::1]:5/my%20lease/3"), expected);
 
-        let endpoints = Endpoints::read("redis+sentinel://u:p@one/lease/3").unwrap();
+        let endpoints = Endpoints::parse("redis+sentinel://u:p@one/lease/3").unwrap();
         assert_eq!(
             (endpoints.info.redis_settings().db(), endpoints.info.redis_settings().username()),
             (3, Some("u"))
@@ -249,7 +252,7 @@ mod tests {
         for url in
             ["redis+sentinel://u:secret@one", "redis+sentinel://one/", "http+sentinel://secret/a"]
         {
-            let error = Endpoints::read(url).unwrap_err().to_string();
+            let error = Endpoints::parse(url).unwrap_err().to_string();
             assert!(error.contains("NAME") && !error.contains("secret"), "{error}");
         }
     }

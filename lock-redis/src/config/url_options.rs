@@ -52,7 +52,7 @@ impl OptionKind {
     }
 
     /// Whether `info` already agrees with this value of the option.
-    fn is_obeyed(self, value: &str, info: &ConnectionInfo) -> bool {
+    fn is_in_effect(self, value: &str, info: &ConnectionInfo) -> bool {
         let settings = info.redis_settings();
         let switch = setting::parse::<bool>(value).ok();
         let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
@@ -102,8 +102,8 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
         let name = decode(name);
         let value = decode(value);
         match OptionKind::of(&name) {
-            Some(decides) if decides.is_obeyed(&value, info) => Ok(true),
-            Some(decides) => Err(refused(&name, &decides.remedy(&value, info))),
+            Some(kind) if kind.is_in_effect(&value, info) => Ok(true),
+            Some(kind) => Err(rejection(&name, &kind.remedy(&value, info))),
             None => Ok(false),
         }
     };
@@ -120,7 +120,7 @@ pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
 
 /// The error for a rejected option. It never shows the value, nor a name that could be part of a
 /// value.
-fn refused(name: &str, remedy: &str) -> Error {
+fn rejection(name: &str, remedy: &str) -> Error {
     let plain = |c: char| c.is_ascii_alphabetic() || "_-.".contains(c);
     let name = if name.len() <= 32 && name.chars().all(plain) { name } else { "…" };
     let bound = format!("without the option `{name}`, which would have no effect: {remedy}");

@@ -61,9 +61,9 @@ impl RedisConfig {
         let second = Duration::from_secs(1);
         within("user_timeout", self.user_timeout.get(), second, minute * 10)?;
         let day = Duration::from_secs(24 * 60 * 60);
-        within("tombstone_ttl", self.max_transit(), self.least_tombstone(), day)?;
+        within("tombstone_ttl", self.max_transit(), self.min_tombstone_ttl(), day)?;
         within("ticket_ttl", self.ticket_ttl, milli * 100, minute)?;
-        within("max_ttl", self.outlasted_ttl(), Ttl::MIN.get(), Ttl::MAX.get())?;
+        within("max_ttl", self.covered_ttl(), Ttl::MIN.get(), Ttl::MAX.get())?;
         within("quarantine_margin", self.quarantine_margin, Duration::ZERO, minute * 60)?;
         within(
             "retention",
@@ -84,16 +84,16 @@ impl RedisConfig {
 
     /// The name of this backend's connections.
     pub(crate) fn name(&self) -> String {
-        self.client_name.clone().unwrap_or_else(server::program)
+        self.client_name.clone().unwrap_or_else(server::program_name)
     }
 
     /// How long after it was sent an acquire may still reach the server. For this long, the server
     /// remembers the ids that it must reject.
     pub(crate) fn max_transit(&self) -> Duration {
-        self.tombstone_ttl.unwrap_or_else(|| self.least_tombstone())
+        self.tombstone_ttl.unwrap_or_else(|| self.min_tombstone_ttl())
     }
 
-    fn least_tombstone(&self) -> Duration {
+    fn min_tombstone_ttl(&self) -> Duration {
         let timeouts = self.response_timeout.get().saturating_add(self.user_timeout.get());
         timeouts.saturating_add(Duration::from_secs(5))
     }
@@ -101,28 +101,28 @@ impl RedisConfig {
     /// The longest TTL that a lease can have, if there is a limit.
     pub(crate) fn longest_ttl(&self) -> Option<Duration> {
         let is_limited = self.quarantined && (self.max_ttl.is_some() || self.full_quarantine);
-        is_limited.then(|| self.outlasted_ttl())
+        is_limited.then(|| self.covered_ttl())
     }
 
     /// The longest TTL that a full quarantine covers. Releases without a registry grant no longer
     /// one.
-    fn outlasted_ttl(&self) -> Duration {
+    fn covered_ttl(&self) -> Duration {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }
 
     /// How long a full quarantine lasts: until every lease from before a restart has ended. `None`
     /// without quarantine.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
-        let ttl = self.outlasted_ttl();
-        let whole = ttl.saturating_add(ttl / 50).saturating_add(self.quarantine_margin);
-        self.quarantined.then_some(whole)
+        let ttl = self.covered_ttl();
+        let quarantine = ttl.saturating_add(ttl / 50).saturating_add(self.quarantine_margin);
+        self.quarantined.then_some(quarantine)
     }
 
     /// How long records are kept: the retention, but at least one longest lease and the quarantine
     /// after it.
-    fn kept(&self) -> Duration {
+    fn effective_retention(&self) -> Duration {
         let longest =
-            self.quarantine().map_or(Duration::ZERO, |whole| self.outlasted_ttl() + whole);
+            self.quarantine().map_or(Duration::ZERO, |quarantine| self.covered_ttl() + quarantine);
         self.retention.unwrap_or(MIN_RETENTION).max(longest)
     }
 
@@ -133,7 +133,7 @@ impl RedisConfig {
     /// The Redis keys that this backend uses.
     pub(crate) fn keyspace(&self) -> Result<Keyspace> {
         let keyspace = Keyspace::new(&self.prefix)?;
-        Ok(if self.is_plain() { keyspace.of_plain_keys() } else { keyspace })
+        Ok(if self.is_plain() { keyspace.for_plain_keys() } else { keyspace })
     }
 
     /// How to send operations to a server. Locks on plain keys have only general scripts. In a
@@ -141,14 +141,14 @@ impl RedisConfig {
     pub(crate) const fn script_path(&self, cluster: bool) -> ScriptPath {
         match self.script_path {
             _ if self.is_plain() => ScriptPath::General,
-            ScriptPath::Usual if cluster => ScriptPath::Alone,
+            ScriptPath::Batched if cluster => ScriptPath::Unbatched,
             script_path => script_path,
         }
     }
 
     pub(crate) fn script_settings(&self, cluster: bool) -> Settings {
         Settings {
-            retention: self.kept(),
+            retention: self.effective_retention(),
             keeps_idle_records: self.retention.is_some(),
             tombstone_ttl: self.max_transit(),
             prefix: self.prefix.clone(),
@@ -160,10 +160,10 @@ impl RedisConfig {
     }
 }
 
-fn within(field: &'static str, value: Duration, least: Duration, most: Duration) -> Result<()> {
-    if value >= least && value <= most {
+fn within(field: &'static str, value: Duration, min: Duration, max: Duration) -> Result<()> {
+    if value >= min && value <= max {
         return Ok(());
     }
-    let bound = format!("{least:?} to {most:?}");
+    let bound = format!("{min:?} to {max:?}");
     Err(Error::invalid(field, format_args!("{value:?}"), bound))
 }

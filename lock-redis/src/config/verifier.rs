@@ -36,13 +36,13 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(shown)?;
+        let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.algorithms.all;
         let chain = verify_server_cert_signed_by_trust_anchor(
             &parsed,
@@ -52,9 +52,9 @@ impl ServerCertVerifier for Verifier {
             algorithms,
         );
 
-        if self.given.iter().any(|given| given == shown) {
+        if self.given.iter().any(|given| given == end_entity) {
             // Validity dates are checked first, so no other error can hide an expired certificate.
-            chain.or_else(|error| if is_about_dates(&error) { Err(error) } else { Ok(()) })?;
+            chain.or_else(|error| if is_date_error(&error) { Err(error) } else { Ok(()) })?;
         } else {
             chain?;
             verify_server_name(&parsed, name)?;
@@ -85,7 +85,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-const fn is_about_dates(error: &Error) -> bool {
+const fn is_date_error(error: &Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     matches!(
         error,

@@ -66,38 +66,40 @@ impl Commands {
 
     /// Sends a command, which is queued on the first poll. Fails on an error reply, or if the
     /// connection stays silent.
-    pub(crate) fn ask<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, RedisResult<Value>> {
-        Box::pin(self.ask_unless(command, || false))
+    pub(crate) fn query<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, RedisResult<Value>> {
+        Box::pin(self.query_unless(command, || false))
     }
 
-    /// Like [`ask`](Self::ask), but stops waiting for a late response once `is_given_up` is true.
-    pub(super) async fn ask_unless(
+    /// Like [`query`](Self::query), but stops waiting for a late response once `is_given_up` is
+    /// true.
+    pub(super) async fn query_unless(
         &self,
         command: &Cmd,
         is_given_up: impl Fn() -> bool + Send + Sync,
     ) -> RedisResult<Value> {
         let Inner { detector, runtime, .. } = &*self.0;
-        let answer = pin!(self.ask_patiently(command));
-        let answer = detector.wait(runtime.clock(), answer, is_given_up).await;
-        let answer = answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
+        let response = pin!(self.query_without_timeout(command));
+        let response = detector.wait(runtime.clock(), response, is_given_up).await;
+        let response =
+            response.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
 
-        if matches!(&answer, Err(error) if error.code().is_none()) {
+        if matches!(&response, Err(error) if error.code().is_none()) {
             detector.note_broken();
         }
-        answer
+        response
     }
 
-    /// Waits until some response is overdue at `gives_up` or later. That is an instant on the clock
+    /// Waits until some response is overdue at `deadline` or later. That is an instant on the clock
     /// of `runtime`.
     pub(crate) fn overdue<'a>(
         &'a self,
-        gives_up: Timestamp,
+        deadline: Timestamp,
         runtime: &'a Runtime,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Inner { detector, runtime: real_time, .. } = &*self.0;
             detector.overdue().await;
-            real_time.sleep(gives_up.since(runtime.now())).await;
+            real_time.sleep(deadline.since(runtime.now())).await;
             detector.overdue().await;
         })
     }
@@ -111,8 +113,8 @@ impl Commands {
         self.0.detector.is_slow(self.0.runtime.now())
     }
 
-    /// Like [`ask`](Self::ask), but without any timeout.
-    pub(super) async fn ask_patiently(&self, command: &Cmd) -> RedisResult<Value> {
+    /// Like [`query`](Self::query), but without any timeout.
+    pub(super) async fn query_without_timeout(&self, command: &Cmd) -> RedisResult<Value> {
         let mut connection = self.0.connection.clone();
         // If tokio's budget held this command back, a later one could overtake it.
         unconstrained(connection.send_packed_command(command)).await?.extract_error()
@@ -120,9 +122,9 @@ impl Commands {
 
     /// Reads the server's `INFO`. Also sets the connection's name, if the user has that permission.
     pub(super) fn server_info(&self, name: Option<&str>) -> BoxFuture<'_, Result<ServerInfo>> {
-        let questions = ServerInfo::questions(name);
+        let commands = ServerInfo::commands(name);
         Box::pin(async move {
-            ServerInfo::read(join_all(questions.iter().map(|question| self.ask(question))).await)
+            ServerInfo::read(join_all(commands.iter().map(|command| self.query(command))).await)
         })
     }
 
@@ -140,7 +142,7 @@ impl Commands {
     async fn for_each(&self, command: &str, channels: &[String]) -> RedisResult<()> {
         let all: Vec<_> =
             channels.iter().map(|channel| redis::cmd(command).arg(channel).clone()).collect();
-        try_join_all(all.iter().map(|command| self.ask(command))).await.map(drop)
+        try_join_all(all.iter().map(|command| self.query(command))).await.map(drop)
     }
 }
 
@@ -188,7 +190,7 @@ mod tests {
 
         let mut in_flight = Vec::new();
         for swap in &swaps {
-            let mut response = Box::pin(futures::future::maybe_done(socket.commands.ask(swap)));
+            let mut response = Box::pin(futures::future::maybe_done(socket.commands.query(swap)));
             let _sent = poll!(&mut response);
             in_flight.push(response);
         }
@@ -213,7 +215,7 @@ mod tests {
         server.pause();
         let sets = [("long", vec![0; 32 << 20]), ("k", b"late".to_vec())];
         let sets = sets.map(|(key, value)| cmd("SET").arg(key).arg(value).clone());
-        let [mut long, mut cancelled] = sets.each_ref().map(|set| Box::pin(commands.ask(set)));
+        let [mut long, mut cancelled] = sets.each_ref().map(|set| Box::pin(commands.query(set)));
         assert!(poll!(&mut long).is_pending() && poll!(&mut cancelled).is_pending());
         yield_now().await;
 
@@ -222,7 +224,7 @@ mod tests {
 
         server.resume();
         long.await.unwrap();
-        assert_eq!(commands.ask(cmd("GET").arg("k")).await.unwrap(), Value::Nil);
+        assert_eq!(commands.query(cmd("GET").arg("k")).await.unwrap(), Value::Nil);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -248,12 +250,12 @@ mod tests {
         let (socket, mut messages) = connect(&server).await;
 
         let last = [cmd("QUIT"), cmd("PING")];
-        let responses = join_all(last.iter().map(|command| socket.commands.ask(command))).await;
+        let responses = join_all(last.iter().map(|command| socket.commands.query(command))).await;
         assert!(responses[0].is_ok(), "{responses:?}");
         assert!(responses[1].as_ref().unwrap_err().is_connection_dropped(), "{responses:?}");
 
         assert!(messages.recv().await.is_none());
         socket.closed.clone().wait().await;
-        assert!(socket.commands.ask(&last[1]).await.unwrap_err().is_connection_dropped());
+        assert!(socket.commands.query(&last[1]).await.unwrap_err().is_connection_dropped());
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Epoch {
     /// is open.
     closed: AtomicU64,
     /// Whether this process has left the epoch, so that its connections must be replaced.
-    is_over: AtomicBool,
+    has_ended: AtomicBool,
     /// The Redis key that stores the epoch's state.
     name: Mutex<String>,
 }
@@ -30,7 +30,7 @@ impl Epoch {
     pub(crate) fn new(number: u64, id: &str) -> Self {
         let head = format!("{MAGIC} {NO_EXTRAS} {id}");
         let name = Mutex::default();
-        Self { number, head, closed: AtomicU64::new(1), is_over: AtomicBool::new(false), name }
+        Self { number, head, closed: AtomicU64::new(1), has_ended: AtomicBool::new(false), name }
     }
 
     /// The only epoch of a client without quarantine, which trusts every server.
@@ -64,8 +64,8 @@ impl Epoch {
         self.closed.load(Ordering::Acquire) == 0
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
     }
 
     /// Stores the quarantine's end and the Redis key from the latest heartbeat.
@@ -75,7 +75,7 @@ impl Epoch {
     }
 
     pub(crate) fn end(&self) {
-        self.is_over.store(true, Ordering::Release);
+        self.has_ended.store(true, Ordering::Release);
     }
 
     /// The quarantine as an argument for scripts that grant locks: its latest end in µs, or empty

@@ -20,7 +20,7 @@ enum Progress {
     /// Connection setup is on time until this instant.
     OnTimeUntil(Timestamp),
     /// A server or a Sentinel has responded to its first command within the `response_timeout`.
-    Answered,
+    Responded,
 }
 
 impl FirstContact {
@@ -49,8 +49,8 @@ impl FirstContact {
         }
     }
 
-    pub(super) fn note_prompt_answer(&self) {
-        *self.progress.lock() = Progress::Answered;
+    pub(super) fn note_prompt_response(&self) {
+        *self.progress.lock() = Progress::Responded;
     }
 
     /// Waits while the server keeps responding promptly, but not beyond `latest`.
@@ -58,7 +58,7 @@ impl FirstContact {
         loop {
             let until = match *self.progress.lock() {
                 Progress::OnTimeUntil(due) => due.min(latest),
-                Progress::Answered => latest,
+                Progress::Responded => latest,
             };
             if self.runtime.now() >= until {
                 return;

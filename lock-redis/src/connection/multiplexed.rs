@@ -42,7 +42,7 @@ struct Inner {
     abandoned: AtomicBool,
     loading_slowly: AtomicBool,
     /// The `READONLY` or `NOAUTH` error that ended this connection, if any.
-    refusal: OnceLock<Error>,
+    rejection: OnceLock<Error>,
     scripts: Arc<Scripts>,
     uploads: [Uploads; Op::COUNT],
     /// In a Cluster, provides the Redis keys that script calls must declare.
@@ -50,8 +50,8 @@ struct Inner {
     /// The epoch of the server, as far as this process knows.
     epoch: Mutex<Arc<Epoch>>,
     /// When the next script must verify that epoch, in ns of the local clock.
-    next_look: AtomicU64,
-    made: Timestamp,
+    next_epoch_check: AtomicU64,
+    created_at: Timestamp,
     runtime: Runtime,
 }
 
@@ -71,13 +71,15 @@ impl Connection {
             ended,
             abandoned: AtomicBool::new(false),
             loading_slowly: AtomicBool::new(false),
-            refusal: OnceLock::new(),
+            rejection: OnceLock::new(),
             scripts,
             uploads: Default::default(),
             declared,
             epoch: Mutex::new(Arc::new(Epoch::untracked())),
-            next_look: AtomicU64::new((runtime.now() + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos()),
-            made: runtime.now(),
+            next_epoch_check: AtomicU64::new(
+                (runtime.now() + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos(),
+            ),
+            created_at: runtime.now(),
             runtime: runtime.clone(),
         }))
     }
@@ -131,8 +133,9 @@ impl Connection {
 
         let postpone =
             |due| (due <= now.as_nanos()).then(|| (now + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos());
-        let looks = self.0.next_look.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
-        if looks.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
+        let postponed =
+            self.0.next_epoch_check.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
+        if postponed.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
     }
 
     /// Returns a signal for the end of this connection.
@@ -154,7 +157,7 @@ impl Connection {
     pub(crate) fn is_broken(&self) -> bool {
         self.has_ended()
             || self.0.abandoned.load(Ordering::Acquire)
-            || self.0.epoch.lock().is_over()
+            || self.0.epoch.lock().has_ended()
     }
 
     /// Runs a script.
@@ -164,7 +167,7 @@ impl Connection {
         keys: &'a [String],
         args: &'a [&[u8]],
     ) -> BoxFuture<'a, Result<Value>> {
-        Box::pin(until_known(move || self.start(op, keys, args)))
+        Box::pin(retry_on_noscript(move || self.start(op, keys, args)))
     }
 
     /// Sends a script call once, on the first poll. If the server [lacks the
@@ -181,7 +184,8 @@ impl Connection {
 
         // In a Cluster, a script declares additional Redis keys for its lock. If one of them is
         // missing during a slot migration, the server rejects the whole script.
-        let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
+        let mut all: Vec<_> =
+            keys.iter().flat_map(|key| keyspace.declared_names(key.as_ref())).collect();
         all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
         let epoch = op.reads_epoch().then(|| self.epoch().name());
         let args: Vec<_> =
@@ -198,7 +202,7 @@ impl Connection {
 
         let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
         let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
-        until_known(|| self.call(op, &[""; 0], &names)).await
+        retry_on_noscript(|| self.call(op, &[""; 0], &names)).await
     }
 
     /// Calls a script with `EVALSHA`, or with `EVAL` after a `NOSCRIPT` error.
@@ -220,14 +224,14 @@ impl Connection {
 
         Box::pin(async move {
             let upload = uploads.next_call();
-            if upload.brings_text {
-                call = with_text(&call, script.source());
+            if upload.sends_source {
+                call = with_source(&call, script.source());
             }
 
             let error = match self.send(&call).await {
-                Ok(answer) => {
-                    uploads.has_run.store(true, Ordering::Relaxed);
-                    return Ok(answer);
+                Ok(value) => {
+                    uploads.seems_cached.store(true, Ordering::Relaxed);
+                    return Ok(value);
                 }
                 Err(error) => error,
             };
@@ -237,26 +241,27 @@ impl Connection {
                 // Otherwise each release for a migrating slot would be sent alone, and block the
                 // connection for a round trip.
                 if error::may_have_another_server(&error) {
-                    uploads.has_run.store(true, Ordering::Relaxed);
+                    uploads.seems_cached.store(true, Ordering::Relaxed);
                 }
                 return Err(error);
             }
+
             // A server that lacks one script may have forgotten all of them.
-            uploads.record_refusal(upload);
-            self.0.uploads.iter().for_each(|any| any.has_run.store(false, Ordering::Relaxed));
+            uploads.record_noscript(upload);
+            self.0.uploads.iter().for_each(|any| any.seems_cached.store(false, Ordering::Relaxed));
             Err(error::no_script())
         })
     }
 
     /// Whether the server seems to have this script.
     pub(crate) fn has_script(&self, op: Op) -> bool {
-        self.0.uploads[op as usize].has_run.load(Ordering::Relaxed)
+        self.0.uploads[op as usize].seems_cached.load(Ordering::Relaxed)
     }
 
     /// The error for an operation that was not sent because the connection is broken. If an error
     /// reply broke it, that error is returned, since the next connection may get it too.
     pub(crate) fn why_unsent(&self) -> Error {
-        self.0.refusal.get().cloned().unwrap_or_else(|| error::RetryCause::Unsent.error())
+        self.0.rejection.get().cloned().unwrap_or_else(|| error::RetryCause::Unsent.error())
     }
 
     /// Runs a command other than a script.
@@ -280,28 +285,31 @@ impl Connection {
     }
 
     fn send(&self, command: &Cmd) -> impl Future<Output = Result<Value, RedisError>> {
-        self.commands().ask_unless(command, || self.is_broken())
+        self.commands().query_unless(command, || self.is_broken())
     }
 
     /// Converts a command's error, and abandons the connection if the error requires it.
     fn failed(&self, error: RedisError) -> Error {
         // An unparsable response ends the connection, like a truncated one.
-        let cut = error.kind() == redis::ErrorKind::Parse;
-        let error =
-            if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
+        let is_unparsable = error.kind() == redis::ErrorKind::Parse;
+        let error = if is_unparsable {
+            io::Error::new(io::ErrorKind::UnexpectedEof, error).into()
+        } else {
+            error
+        };
 
         let is_dead = error.is_io_error();
         let error = error::command(error);
         match error.code() {
             // The server is now a replica, or a proxy has reconnected to it without authenticating.
             Some("READONLY" | "NOAUTH") => {
-                self.0.refusal.get_or_init(|| error.clone());
+                self.0.rejection.get_or_init(|| error.clone());
                 self.abandon();
             }
             // Reconnecting may help if this server is partitioned and another has taken over. But
             // its replicas may also be down only briefly.
             Some("NOREPLICAS")
-                if self.0.runtime.now().since(self.0.made) >= NOREPLICAS_RECONNECT_AGE =>
+                if self.0.runtime.now().since(self.0.created_at) >= NOREPLICAS_RECONNECT_AGE =>
             {
                 self.abandon();
             }
@@ -310,28 +318,30 @@ impl Connection {
         }
 
         // The server may have changed, so the next script checks its epoch.
-        self.0.next_look.store(0, Ordering::Relaxed);
+        self.0.next_epoch_check.store(0, Ordering::Relaxed);
         error
     }
 }
 
 /// Retries a script call after each `NOSCRIPT` error. Dropping the future stops the retries.
-async fn until_known<'a>(call: impl Fn() -> BoxFuture<'a, Result<Value>> + Send) -> Result<Value> {
+async fn retry_on_noscript<'a>(
+    call: impl Fn() -> BoxFuture<'a, Result<Value>> + Send,
+) -> Result<Value> {
     loop {
         match call().await {
             Err(error) if error::lacks_script(&error) => {}
-            answer => return answer,
+            result => return result,
         }
     }
 }
 
 /// Converts an `EVALSHA` command into the equivalent `EVAL`.
-fn with_text(by_digest: &Cmd, text: &str) -> Cmd {
+fn with_source(by_digest: &Cmd, source: &str) -> Cmd {
     let mut call = redis::cmd("EVAL");
-    call.arg(text);
-    for word in by_digest.args_iter().skip(2) {
-        if let Arg::Simple(word) = word {
-            call.write_arg(word);
+    call.arg(source);
+    for arg in by_digest.args_iter().skip(2) {
+        if let Arg::Simple(arg) = arg {
+            call.write_arg(arg);
         }
     }
     call

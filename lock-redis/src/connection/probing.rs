@@ -40,16 +40,18 @@ pub(super) async fn responds_to_probe<'a>(
     };
 
     let script = async {
-        is_answer(probe.commands.ask_patiently(redis::cmd("EVAL").arg("return 1").arg(0)).await)
+        is_response(
+            probe.commands.query_without_timeout(redis::cmd("EVAL").arg("return 1").arg(0)).await,
+        )
     };
 
     // The `run_id` request is sent first, so that it is not stuck behind the script in a write
     // pause.
-    let has_answered = select(pin!(monitoring), pin!(script)).await.factor_first().0;
+    let has_responded = select(pin!(monitoring), pin!(script)).await.factor_first().0;
 
     // With TLS, the probe has taken four round trips. The silent connection gets one more.
     wait_for_late_response(runtime.clock(), runtime.now().since(began) / 4).await;
-    has_answered
+    has_responded
 }
 
 /// Reports a stall for as long as monitor connections reach this server. Returns whether one has
@@ -78,13 +80,13 @@ async fn watch_for_replacement<'a>(
 /// Reads the server's `run_id`. Empty if the server hides it, and `None` if the connection has
 /// ended.
 async fn run_id(socket: &Socket) -> Option<String> {
-    let answer = socket.commands.ask_patiently(redis::cmd("INFO").arg("server")).await;
-    let info = answer.as_ref().ok().and_then(reply::text).unwrap_or_default();
+    let result = socket.commands.query_without_timeout(redis::cmd("INFO").arg("server")).await;
+    let info = result.as_ref().ok().and_then(reply::text).unwrap_or_default();
     let id = field(info, "run_id").unwrap_or_default().to_owned();
-    is_answer(answer).then_some(id)
+    is_response(result).then_some(id)
 }
 
 /// Whether the server has responded. An error reply, as from a replica or a Sentinel, counts too.
-fn is_answer(result: RedisResult<Value>) -> bool {
+fn is_response(result: RedisResult<Value>) -> bool {
     result.err().is_none_or(|error| error.code().is_some())
 }

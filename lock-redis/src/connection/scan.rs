@@ -17,10 +17,10 @@ impl Connection {
     ) -> Result<(u64, Vec<String>)> {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
-        let answer = self.command(&command).await?;
+        let value = self.command(&command).await?;
 
         let read = || {
-            let Value::Array(parts) = &answer else {
+            let Value::Array(parts) = &value else {
                 return None;
             };
             let next = reply::text(parts.first()?)?.parse().ok()?;
@@ -31,6 +31,6 @@ impl Connection {
             let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
             Some((next, names))
         };
-        read().ok_or_else(|| unexpected_reply(&answer))
+        read().ok_or_else(|| unexpected_reply(&value))
     }
 }

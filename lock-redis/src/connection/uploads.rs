@@ -10,13 +10,13 @@ pub(super) struct Uploads {
     number: AtomicU64,
     /// Whether the script has run, or a Cluster has rejected a call of it, since the last
     /// `NOSCRIPT` error for any script.
-    pub(super) has_run: AtomicBool,
+    pub(super) seems_cached: AtomicBool,
 }
 
 /// Whether one call uploads the script, and the generation in which it was sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Upload {
-    pub(super) brings_text: bool,
+    pub(super) sends_source: bool,
     number: u64,
 }
 
@@ -26,14 +26,14 @@ impl Uploads {
             .number
             .fetch_update(Relaxed, Relaxed, |number| (number % 2 == 1).then_some(number + 1))
         {
-            Ok(wanted) => Upload { brings_text: true, number: wanted + 1 },
-            Err(number) => Upload { brings_text: false, number },
+            Ok(wanted) => Upload { sends_source: true, number: wanted + 1 },
+            Err(number) => Upload { sends_source: false, number },
         }
     }
 
     /// Records a `NOSCRIPT` error. It is ignored if the script was uploaded after that call.
-    pub(super) fn record_refusal(&self, Upload { number, .. }: Upload) {
-        let _no_news = self.number.compare_exchange(number, number + 1, Relaxed, Relaxed);
+    pub(super) fn record_noscript(&self, Upload { number, .. }: Upload) {
+        let _ignored_if_stale = self.number.compare_exchange(number, number + 1, Relaxed, Relaxed);
     }
 }
 
@@ -45,15 +45,15 @@ mod tests {
     fn concurrent_noscript_errors_cause_one_upload() {
         let uploads = Uploads::default();
         let first = [(); 3].map(|()| uploads.next_call());
-        assert_eq!(first.map(|call| call.brings_text), [false; 3]);
+        assert_eq!(first.map(|call| call.sends_source), [false; 3]);
 
         let retries = first.map(|rejected| {
-            uploads.record_refusal(rejected);
+            uploads.record_noscript(rejected);
             uploads.next_call()
         });
-        assert_eq!(retries.map(|call| call.brings_text), [true, false, false]);
+        assert_eq!(retries.map(|call| call.sends_source), [true, false, false]);
 
-        uploads.record_refusal(retries[2]);
-        assert!(uploads.next_call().brings_text, "a later NOSCRIPT needs another upload");
+        uploads.record_noscript(retries[2]);
+        assert!(uploads.next_call().sends_source, "a later NOSCRIPT needs another upload");
     }
 }

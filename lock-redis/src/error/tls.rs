@@ -43,16 +43,16 @@ const CERTIFICATES: [(&str, &str, &str); 14] = [
         "CertificateExpired",
         "the server refused the `client_certificate`, which has expired: renew it",
     ),
-    (ALERT, "UnknownCA", REFUSED),
-    (ALERT, "BadCertificate", REFUSED),
-    (ALERT, "UnsupportedCertificate", REFUSED),
-    (ALERT, "CertificateRevoked", REFUSED),
-    (ALERT, "CertificateUnknown", REFUSED),
-    (ALERT, "DecryptError", REFUSED),
+    (ALERT, "UnknownCA", REJECTED),
+    (ALERT, "BadCertificate", REJECTED),
+    (ALERT, "UnsupportedCertificate", REJECTED),
+    (ALERT, "CertificateRevoked", REJECTED),
+    (ALERT, "CertificateUnknown", REJECTED),
+    (ALERT, "DecryptError", REJECTED),
 ];
 
 const NEEDED: &str = "the server asks for a client certificate (`tls-auth-clients`): give `client_certificate` and `client_key`";
-const REFUSED: &str = "the server refused the `client_certificate`: use a client certificate that is signed by a CA in its `tls-ca-cert-file`";
+const REJECTED: &str = "the server refused the `client_certificate`: use a client certificate that is signed by a CA in its `tls-ca-cert-file`";
 
 /// Like [`CERTIFICATES`], for a server that uses another protocol.
 const PROTOCOLS: [(&str, &str, &str); 3] = [
@@ -61,18 +61,18 @@ const PROTOCOLS: [(&str, &str, &str); 3] = [
         "",
         "the server does not speak TLS on this port: use its `tls-port`, or `redis://`",
     ),
-    (ALERT, "ProtocolVersion", OLD),
-    ("peer is incompatible", "", OLD),
+    (ALERT, "ProtocolVersion", OLD_VERSION),
+    ("peer is incompatible", "", OLD_VERSION),
 ];
 
-const OLD: &str = "the server must offer TLS 1.2 or 1.3: see its `tls-protocols`";
+const OLD_VERSION: &str = "the server must offer TLS 1.2 or 1.3: see its `tls-protocols`";
 
 /// Converts the text of a rustls error, if the failure is permanent.
-pub(super) fn read(text: &str) -> Option<Error> {
+pub(super) fn parse(text: &str) -> Option<Error> {
     let find = |kind, known: &[(&str, &str, &'static str)]| {
         let fits =
-            |begin, part| text.split_once(begin).is_some_and(|(_, rest)| rest.contains(part));
-        let (.., remedy) = known.iter().find(|(begin, part, _)| fits(*begin, *part))?;
+            |prefix, part| text.split_once(prefix).is_some_and(|(_, rest)| rest.contains(part));
+        let (.., remedy) = known.iter().find(|(prefix, part, _)| fits(*prefix, *part))?;
         Some(Error::new(kind, Effect::None, *remedy))
     };
     find(ErrorKind::Denied, &CERTIFICATES).or_else(|| find(ErrorKind::Unsupported, &PROTOCOLS))

@@ -10,7 +10,7 @@ pub(crate) struct Facts {
     /// The `run_id` of the server's process.
     pub(crate) process: Option<String>,
     /// Why this version of the server is not supported.
-    pub(crate) unserved: Option<String>,
+    pub(crate) unsupported: Option<String>,
     pub(crate) sentinel: bool,
     pub(crate) cluster: bool,
     /// Whether the server is sharded behind one address, and the prefix does not keep all keys in
@@ -19,7 +19,7 @@ pub(crate) struct Facts {
     pub(crate) replica: Option<Replica>,
     pub(crate) maxmemory: Option<u64>,
     pub(crate) maxmemory_policy: Option<String>,
-    pub(crate) appends: Option<bool>,
+    pub(crate) aof_enabled: Option<bool>,
     /// How often the append-only file is synced; needs `CONFIG GET`.
     pub(crate) append_sync: Option<String>,
     /// When snapshots are taken, empty for never; needs `CONFIG GET`.
@@ -36,7 +36,7 @@ pub(crate) struct Facts {
     /// The value of `min-replicas-max-lag`; needs `CONFIG GET`.
     pub(crate) max_lag: Option<Duration>,
     /// Whether Sentinels monitor the server, and must confirm it before a client relies on a grant.
-    pub(crate) watched: bool,
+    pub(crate) sentinel_confirms: bool,
     /// How long the server must be unresponsive before Sentinel or the Cluster replaces it.
     pub(crate) failover_timeout: Option<Duration>,
     /// A lower bound on the offset of the server's wall clock from ours.
@@ -60,13 +60,13 @@ pub(crate) struct Facts {
 /// How a replica handles writes from its own clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replica {
-    Refuses,
+    ReadOnly,
     /// The replica accepts writes. So it grants locks that its primary grants too, and loses them
     /// at the next synchronization.
-    Takes,
+    Writable,
     /// The replica accepts writes, and so does its primary: the two servers replicate each other,
     /// and the last write wins.
-    Mutual,
+    Active,
 }
 
 /// How far apart two clocks are.
@@ -81,9 +81,9 @@ impl Facts {
     pub(crate) fn read(info: &str) -> Self {
         let field = |name: &str| info::field(info, name);
         let replica = match field("role") {
-            Some("active-replica") => Some(Replica::Mutual),
-            Some("slave") if field("slave_read_only") == Some("0") => Some(Replica::Takes),
-            Some("slave") => Some(Replica::Refuses),
+            Some("active-replica") => Some(Replica::Active),
+            Some("slave") if field("slave_read_only") == Some("0") => Some(Replica::Writable),
+            Some("slave") => Some(Replica::ReadOnly),
             _ => None,
         };
         let connected: u32 =
@@ -93,13 +93,13 @@ impl Facts {
 
         Self {
             process: field("run_id").map(str::to_owned),
-            unserved: info::check_server(info).err().map(|error| error.to_string()),
+            unsupported: info::check_server(info).err().map(|error| error.to_string()),
             sentinel: info::mode(info) == Some("sentinel"),
             cluster: info::mode(info) == Some("cluster"),
             replica,
             maxmemory: field("maxmemory").and_then(|bytes| bytes.parse().ok()),
             maxmemory_policy: field("maxmemory_policy").map(str::to_owned),
-            appends: field("aof_enabled").map(|enabled| enabled == "1"),
+            aof_enabled: field("aof_enabled").map(|enabled| enabled == "1"),
             replicas: connected
                 .saturating_sub(info.lines().filter(is_tool).count().try_into().unwrap_or(0)),
             // The server shows this field only if a minimum is set.

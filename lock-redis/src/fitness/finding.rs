@@ -131,13 +131,13 @@ impl Preflight {
     /// [`Unsupported`](ErrorKind::Unsupported), with the reason and remedy of the first such
     /// finding.
     pub fn or_refuse(self) -> Result<Self> {
-        let refused = self.refusals().next().map(|finding| {
+        let rejection = self.refusals().next().map(|finding| {
             let Finding { check, reason, remedy, .. } = finding;
             let message = format!("the server is not fit for locks: {reason} -> {remedy}");
             let error = Error::new(ErrorKind::Unsupported, Effect::None, message);
             error.with_code(format!("PREFLIGHT {check}"))
         });
-        refused.map_or(Ok(self), Err)
+        rejection.map_or(Ok(self), Err)
     }
 }
 

@@ -10,8 +10,8 @@ use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_QUARANTINE};
 
 /// Warns of a round trip that is too long, unless a full quarantine makes up for it.
 pub(super) fn distance(facts: &Facts) -> Option<Finding> {
-    let must_be_back_soon = facts.quarantine? <= SHORTEST_QUARANTINE;
-    (must_be_back_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
+    let must_reconnect_soon = facts.quarantine? <= SHORTEST_QUARANTINE;
+    (must_reconnect_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
         let reason = format!(
             "a round trip takes {} ms, and safe recovery needs at most {} ms: if the server is replaced, a holder on this host can reconnect too late, so two processes can hold one key",
             facts.round_trip.as_micros().div_ceil(1_000),

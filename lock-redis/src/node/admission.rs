@@ -118,7 +118,7 @@ impl Admission {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
                 // The flags may not have been the reason for an earlier rejection, so they are
                 // tried again.
-                Trial::NotNow => known.tried.no_flags = false,
+                Trial::Inconclusive => known.tried.no_flags = false,
                 // A Cluster needs the flags, so recording a transient error here would reject it
                 // permanently.
                 Trial::NoFlags if self.scripts.cluster => {}

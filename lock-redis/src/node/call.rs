@@ -7,7 +7,7 @@ use leasehold::{__internal::SILENCE_TIMEOUT, Effect, Error, ErrorKind, Result, T
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
-use crate::error::{RetryCause, is_no_answer};
+use crate::error::{RetryCause, is_no_response};
 
 /// How often an operation is retried because this process had a stale view of the epoch. The first
 /// attempt may find that the server has restarted, and the second that its quarantine has just
@@ -18,7 +18,7 @@ const MAX_STALE_EPOCH_RETRIES: u8 = 2;
 /// retried only if its connection has ended. The first attempt gets at least one
 /// `response_timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Resend {
+pub(crate) enum RetryPolicy {
     /// One `response_timeout` to write the operation, and one for its response, including retries.
     UntilTimeout,
     /// Like `UntilTimeout`, but never retried once it may have been written, because a delayed
@@ -33,7 +33,7 @@ pub(crate) enum Resend {
     AsWaiterUntil(Timestamp),
 }
 
-impl Resend {
+impl RetryPolicy {
     /// The caller's deadline. `None` for a single call.
     pub(crate) const fn deadline(self) -> Option<Timestamp> {
         match self {
@@ -46,45 +46,45 @@ impl Resend {
 /// The response to an operation.
 #[derive(Debug)]
 pub(crate) struct Response<T> {
-    pub(crate) answer: T,
+    pub(crate) value: T,
     /// Whether an earlier attempt got no response. It may have taken effect, or may still arrive.
-    pub(crate) repeated: bool,
+    pub(crate) retried: bool,
 }
 
-/// The retry state of an operation, which must be idempotent or have [`Resend::Never`].
+/// The retry state of an operation, which must be idempotent or have [`RetryPolicy::Never`].
 pub(crate) struct RetryState {
-    resend: Resend,
+    retry_policy: RetryPolicy,
     is_waiter: bool,
     /// The deadline for retries.
     until: Timestamp,
     /// When the last attempt was handed to a connection.
     written: Timestamp,
     /// Whether an earlier attempt got no response.
-    pub(crate) repeated: bool,
+    pub(crate) retried: bool,
     has_lost_login: bool,
     outdated: u8,
 }
 
 impl RetryState {
-    pub(crate) fn begin(node: &Node, resend: Resend) -> Self {
+    pub(crate) fn begin(node: &Node, retry_policy: RetryPolicy) -> Self {
         node.ensure_watched();
         let now = node.connector.runtime().now();
-        let (is_waiter, until) = match resend {
-            Resend::Until(until) => (false, until),
-            Resend::AsWaiterUntil(until) if until > now => (true, until),
+        let (is_waiter, until) = match retry_policy {
+            RetryPolicy::Until(until) => (false, until),
+            RetryPolicy::AsWaiterUntil(until) if until > now => (true, until),
             // A waiter tries once even after its deadline.
-            Resend::UntilTimeout
-            | Resend::InBackground
-            | Resend::Never
-            | Resend::AsWaiterUntil(_) => (false, now + node.connector.response_timeout()),
+            RetryPolicy::UntilTimeout
+            | RetryPolicy::InBackground
+            | RetryPolicy::Never
+            | RetryPolicy::AsWaiterUntil(_) => (false, now + node.connector.response_timeout()),
         };
 
         Self {
-            resend,
+            retry_policy,
             is_waiter,
             until,
             written: now,
-            repeated: false,
+            retried: false,
             has_lost_login: false,
             outdated: 0,
         }
@@ -100,14 +100,14 @@ impl RetryState {
         let link = unconstrained(node.lanes[lane].link(self.is_waiter, self.until));
         Box::pin(link.map(|link| {
             self.written = node.connector.runtime().now();
-            link.map_err(|error| unsure(error, self.repeated))
+            link.map_err(|error| unknown_effect_if(error, self.retried))
         }))
     }
 
     /// Completes when the caller should stop waiting for the last attempt, and returns its timeout
     /// error.
     pub(crate) async fn give_up(&self, node: &Node, link: &Link) -> Error {
-        if self.repeated {
+        if self.retried {
             link.runtime().sleep_until(self.until).await;
             let message = "timed out again after reconnecting";
             return Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
@@ -116,10 +116,12 @@ impl RetryState {
         // A locker ends a wait by its own timer. So the usual, long wait is spared the cost of
         // watching for an overdue response.
         let is_long_wait = self.is_waiter && self.until.since(self.written) > SILENCE_TIMEOUT * 2;
-        if self.resend == Resend::InBackground || (is_long_wait && link.serves_a_locker()) {
+        if self.retry_policy == RetryPolicy::InBackground
+            || (is_long_wait && link.serves_a_locker())
+        {
             return pending().await;
         }
-        if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {
+        if node.connector.outwaits_stalls() && self.retry_policy.deadline().is_none() {
             node.connector.outwait_stall(link).await;
         }
 
@@ -140,18 +142,19 @@ impl RetryState {
         } else if error.code() == Some("NOAUTH") && !self.has_lost_login {
             // The next connection authenticates again, or reports why it can't.
             self.has_lost_login = true;
-        } else if !is_no_answer(&error) {
-            return Err(unsure(error, self.repeated));
+        } else if !is_no_response(&error) {
+            return Err(unknown_effect_if(error, self.retried));
         } else {
             // The connection has ended without a response, so this attempt may have taken effect.
-            if matches!(self.resend, Resend::UntilTimeout | Resend::InBackground) && !self.repeated
+            if matches!(self.retry_policy, RetryPolicy::UntilTimeout | RetryPolicy::InBackground)
+                && !self.retried
             {
                 self.until = self.written + node.connector.response_timeout();
             }
-            if self.resend == Resend::Never || now >= self.until {
+            if self.retry_policy == RetryPolicy::Never || now >= self.until {
                 return Err(error);
             }
-            self.repeated = true;
+            self.retried = true;
             self.written = now;
         }
         Ok(())
@@ -160,8 +163,8 @@ impl RetryState {
 
 /// Marks an error's effect as unknown if an earlier attempt got no response. The exception is
 /// `IdReused`, after which a release could end another acquisition.
-pub(crate) fn unsure(error: Error, repeated: bool) -> Error {
-    if repeated && error.kind() != ErrorKind::IdReused {
+pub(crate) fn unknown_effect_if(error: Error, retried: bool) -> Error {
+    if retried && error.kind() != ErrorKind::IdReused {
         return error.with_effect(Effect::Unknown);
     }
     error

@@ -17,9 +17,9 @@ impl Link {
     }
 
     /// Sends the regular heartbeat, and does all work that can wait for one.
-    pub(super) async fn beat(&self, due: Option<Timestamp>) -> Result<()> {
+    pub(super) async fn send_heartbeat(&self, due: Option<Timestamp>) -> Result<()> {
         let Some(session) = self.session() else { return Ok(()) };
-        session.beat(due).boxed().await
+        session.periodic_heartbeat(due).boxed().await
     }
 
     /// Writes the manifest.
@@ -54,7 +54,7 @@ impl Link {
 
         self.enter_epoch(&info, began).await?;
         let Some(session) = self.session() else { return Ok(()) };
-        session.notice_flush(began).await.map_err(|error| error.with_effect(Effect::None))
+        session.detect_flush(began).await.map_err(|error| error.with_effect(Effect::None))
     }
 
     /// The epoch id of a server whose `INFO` shows none: a random value, stored by the first
@@ -65,7 +65,7 @@ impl Link {
         let mut store = redis::cmd("SET");
         store.arg(&name).arg(&random[..NO_STORED_ID.len()]).arg("NX");
         // A server that rejects this write also rejects new locks, which report the error.
-        let _refused = self.command(&store).await;
+        let _rejected = self.command(&store).await;
 
         let stored = self.command(redis::cmd("GET").arg(&name)).await?;
         Ok(reply::text(&stored).unwrap_or(NO_STORED_ID).to_owned())

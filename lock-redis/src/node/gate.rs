@@ -39,14 +39,14 @@ impl Link {
                         Box::pin(session.admit(intent))
                     })
                     .await;
-                if epoch.is_over() {
+                if epoch.has_ended() {
                     return Err(RetryCause::Unsent.error());
                 }
                 admitted.map_err(|error| error.with_effect(Effect::None))?;
             }
 
-            let (answer, judging) = match send(Arc::clone(&epoch)).await {
-                Ok((answer, outcome)) => (answer, self.judge(&epoch, intent, outcome)),
+            let (response, checking) = match send(Arc::clone(&epoch)).await {
+                Ok((response, outcome)) => (response, self.check_outcome(&epoch, intent, outcome)),
                 Err(error) if RetryCause::Outdated.is_cause_of(&error) => {
                     self.refresh_in_background().await?;
                     return Err(error);
@@ -54,10 +54,10 @@ impl Link {
                 Err(error) => return Err(error),
             };
 
-            let Some(judging) = judging else { return Ok((answer, Verdict::Counts)) };
-            match judging.await {
+            let Some(checking) = checking else { return Ok((response, Verdict::Valid)) };
+            match checking.await {
                 Ok(Verdict::Outdated) => Err(RetryCause::Outdated.error()),
-                Ok(verdict) => Ok((answer, verdict)),
+                Ok(verdict) => Ok((response, verdict)),
                 Err(error) => Err(error.with_effect(Effect::Unknown)),
             }
         }
@@ -65,7 +65,7 @@ impl Link {
 
     /// Records an outcome, and returns the round that must validate it. `None` if the response can
     /// be returned immediately.
-    fn judge(
+    fn check_outcome(
         &self,
         epoch: &Arc<Epoch>,
         intent: Intent,
@@ -77,9 +77,9 @@ impl Link {
             return None;
         }
 
-        Some(
-            self.run_round(registration, epoch, intent, |session| Box::pin(session.judge(outcome))),
-        )
+        Some(self.run_round(registration, epoch, intent, |session| {
+            Box::pin(session.check_outcome(outcome))
+        }))
     }
 
     fn refresh_in_background(&self) -> BoxFuture<'_, Result<()>> {

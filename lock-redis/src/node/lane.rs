@@ -68,7 +68,7 @@ impl Lane {
 
     /// Starts to connect in the background. After a failed attempt, the next operation starts
     /// another.
-    pub(super) fn begin_to_connect(
+    pub(super) fn connect_in_background(
         connector: Connector,
         outage_log: Arc<OutageLog>,
         number: usize,
@@ -114,9 +114,10 @@ impl Lane {
                     Err(attempt) => attempt,
                 };
 
-                let until = if is_waiter { until } else { until.min(self.futile_from(began)) };
-                let hangs = attempt.hangs_from();
-                match timeout_at(runtime.clock(), until.min(hangs), attempt.end()).await.flatten() {
+                let until = if is_waiter { until } else { until.min(self.give_up_at(began)) };
+                let hung_at = attempt.hung_at();
+                match timeout_at(runtime.clock(), until.min(hung_at), attempt.end()).await.flatten()
+                {
                     Some(Ok(link)) => return Ok(link),
                     Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
                     // Another server has the keys now.
@@ -140,7 +141,7 @@ impl Lane {
     }
 
     /// When an operation that started to wait at `began` gives up because connecting keeps failing.
-    fn futile_from(&self, began: Timestamp) -> Timestamp {
+    fn give_up_at(&self, began: Timestamp) -> Timestamp {
         let timeout = self.connector.response_timeout();
         match self.failing_since() {
             Some(since) if began.since(since) > timeout => began + WAIT_WHILE_FAILING,
@@ -164,8 +165,8 @@ impl Lane {
             Progress::Ended(Ok(_broken)) => (None, Dialing::EachSecond),
             Progress::Ended(Err(cause)) => (Some(cause.clone()), Dialing::EachSecond),
             Progress::Running(pulse) => {
-                let hangs = self.connector.runtime().now() >= *pulse + PROGRESS_TIMEOUT;
-                if !hangs && attempt.progress.has_changed().is_ok() {
+                let is_hung = self.connector.runtime().now() >= *pulse + PROGRESS_TIMEOUT;
+                if !is_hung && attempt.progress.has_changed().is_ok() {
                     return Err(attempt.clone());
                 }
                 self.backoff.note_attempt(self.connector.runtime(), Outcome::Failed);
@@ -249,7 +250,7 @@ impl Attempt {
     }
 
     /// When the attempt counts as hung, unless it reports progress before then.
-    fn hangs_from(&self) -> Timestamp {
+    fn hung_at(&self) -> Timestamp {
         match *self.progress.borrow() {
             Progress::Running(pulse) => pulse + PROGRESS_TIMEOUT,
             Progress::Ended(_) => Timestamp::MAX,

@@ -21,7 +21,7 @@ mod timers;
 mod trial;
 mod watch;
 
-pub(crate) use call::{Resend, Response, RetryState, unsure};
+pub(crate) use call::{Response, RetryPolicy, RetryState, unknown_effect_if};
 pub(crate) use connector::{Connector, Dialing};
 pub(crate) use link::Link;
 pub(crate) use resolver::{Fixed, Resolver};

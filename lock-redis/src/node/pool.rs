@@ -56,7 +56,7 @@ impl ManageConnection for Connector {
         let runtime = self.runtime();
         let timeout = self.connection_timeout();
         let start = runtime.now();
-        let mut pause = INITIAL_RETRY_DELAY;
+        let mut delay = INITIAL_RETRY_DELAY;
 
         loop {
             let outcome = Self::connect(self, Dialing::Once).await;
@@ -64,8 +64,8 @@ impl ManageConnection for Connector {
                 return outcome;
             }
 
-            runtime.sleep(pause.min(timeout / 2)).await;
-            pause = pause.saturating_mul(2);
+            runtime.sleep(delay.min(timeout / 2)).await;
+            delay = delay.saturating_mul(2);
         }
     }
 

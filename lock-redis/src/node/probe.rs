@@ -52,7 +52,7 @@ impl Node {
         let overdue = pin!(link.overdue(sent + self.connector.response_timeout()).map(Err));
 
         match select(probing, overdue).await.factor_first().0 {
-            Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
+            Ok(value) if reply::number(&value).is_none() => Err(unexpected_reply(&value)),
             // If only the slot of the probe's Redis key is migrating, the server is healthy.
             Err(error) if !is_migrating(&error) => Err(error),
             Ok(_) | Err(_) => Ok(runtime.now().since(sent)),

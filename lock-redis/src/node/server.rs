@@ -42,7 +42,7 @@ impl Node {
         let has_one = attempts.iter().any(Result::is_ok);
         let lanes = attempts.into_iter().enumerate().map(|(number, attempt)| match attempt {
             Err(error) if has_one && error.is_retryable() => {
-                Ok(Lane::begin_to_connect(connector.clone(), Arc::clone(&outage_log), number))
+                Ok(Lane::connect_in_background(connector.clone(), Arc::clone(&outage_log), number))
             }
             attempt => attempt,
         });
@@ -51,10 +51,11 @@ impl Node {
     }
 
     /// Starts connecting in the background, with retries.
-    pub(crate) fn begin_to_connect(connector: &Connector, lanes: usize) -> Arc<Self> {
+    pub(crate) fn connect_in_background(connector: &Connector, lanes: usize) -> Arc<Self> {
         let outage_log = Arc::<OutageLog>::default();
-        let lane =
-            |number| Lane::begin_to_connect(connector.clone(), Arc::clone(&outage_log), number);
+        let lane = |number| {
+            Lane::connect_in_background(connector.clone(), Arc::clone(&outage_log), number)
+        };
         Self::with((0..lanes).map(lane).collect(), connector, outage_log)
     }
 
@@ -81,7 +82,7 @@ impl Node {
     }
 
     /// Records an attempt to open the pub/sub connection, with its error if it failed.
-    pub(crate) fn subscribed(&self, failed: Option<&Error>) {
+    pub(crate) fn record_subscribe_attempt(&self, failed: Option<&Error>) {
         self.outage_log.report_attempt(self.lanes.len(), &self.connector, failed);
     }
 
@@ -96,8 +97,8 @@ impl Node {
     }
 
     /// Sends a heartbeat on the first connection.
-    pub(crate) async fn beat(&self) -> Result<()> {
-        self.first_link().await?.beat(None).await
+    pub(crate) async fn send_heartbeat(&self) -> Result<()> {
+        self.first_link().await?.send_heartbeat(None).await
     }
 
     /// Writes the manifest on the first connection.

@@ -31,7 +31,7 @@ pub(super) struct Settings {
     /// Whether this user may run the commands of [`Op::GroupInBulk`](crate::scripts::Op).
     pub(super) allows_bulk: bool,
     /// The error for new locks, if the settings are unsafe.
-    pub(super) refusal: Option<Error>,
+    pub(super) rejection: Option<Error>,
     /// When the cached settings expire, in ns of the local clock.
     fresh_until: AtomicU64,
     /// The latest command that reads the settings, and when it was sent.
@@ -60,12 +60,12 @@ impl Settings {
         } else {
             u64::MAX
         };
-        let refusal = refusal(&facts, policy);
+        let rejection = rejection(&facts, policy);
         Self {
             facts,
             policy,
             allows_bulk,
-            refusal,
+            rejection,
             fresh_until: until.into(),
             reading: Mutex::default(),
         }
@@ -106,11 +106,11 @@ impl Settings {
         };
 
         match reading.await {
-            Ok(answer) => {
-                let read = Facts::read(reply::text(&answer).unwrap_or_default());
+            Ok(value) => {
+                let read = Facts::read(reply::text(&value).unwrap_or_default());
                 let read = Facts { stores: self.facts.stores, ..read };
                 if !read.evicts_like(&self.facts) {
-                    return Ok(Checked::Changed(refusal(&read, self.policy)));
+                    return Ok(Checked::Changed(rejection(&read, self.policy)));
                 }
             }
             Err(error) if error.is_retryable() => return Err(error),
@@ -122,6 +122,6 @@ impl Settings {
     }
 }
 
-fn refusal(facts: &Facts, policy: UnsafeSettings) -> Option<Error> {
+fn rejection(facts: &Facts, policy: UnsafeSettings) -> Option<Error> {
     fitness::at_connect(facts, policy).or_refuse().err()
 }

@@ -25,11 +25,11 @@ const RECORDS_PER_SCRIPT: usize = 128;
 /// Sweeps periodically, for as long as the node is in use.
 pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
-    let mut pause = INITIAL_DELAY;
+    let mut delay = INITIAL_DELAY;
     let mut cursor = None;
     loop {
-        runtime.sleep(pause).await;
-        pause = SWEEP_INTERVAL;
+        runtime.sleep(delay).await;
+        delay = SWEEP_INTERVAL;
 
         let node = weak.upgrade()?;
         match round(&node, cursor.unwrap_or(0)).await {
@@ -40,7 +40,7 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
             }
             Ok(next) => cursor = Some(next),
             Err(error) if error.kind() == ErrorKind::Denied => {
-                pause = DENIED_RETRY_DELAY;
+                delay = DENIED_RETRY_DELAY;
                 let server = node.connector.address().to_string();
                 observe::warn!(server, %error, "the records of crashed holders are not removed: they use memory until this user gets the missing permission");
             }

@@ -6,7 +6,7 @@ use leasehold::{observe, timeout_at};
 
 use super::server::Node;
 use crate::{
-    recovery::{Duty, Timer},
+    recovery::{Timer, TimerAction},
     timing::{HEARTBEAT_INTERVAL, REPLICA_HEARTBEAT_INTERVAL},
 };
 
@@ -21,16 +21,16 @@ impl Node {
     }
 }
 
-/// Fires a timer repeatedly and runs its duties, until the node is dropped.
-pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
+/// Fires a timer repeatedly and runs its actions, until the node is dropped.
+pub(super) async fn run_timer(weak: Weak<Node>, timer: Timer) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
         let node = weak.upgrade()?;
-        let (duty, next, mut change) = node.registration()?.ring(timer);
-        match duty {
-            Some(Duty::Publish) => node.update_manifest().await,
-            Some(Duty::AskMajority(until)) => {
-                timeout_at(runtime.clock(), until, node.registration()?.ask_majority()).await;
+        let (action, next, mut change) = node.registration()?.fire_timer(timer);
+        match action {
+            Some(TimerAction::Publish) => node.update_manifest().await,
+            Some(TimerAction::QueryMajority(until)) => {
+                timeout_at(runtime.clock(), until, node.registration()?.query_majority()).await;
             }
             None => {}
         }

@@ -11,7 +11,7 @@ pub(super) enum Trial {
     /// command.
     Passed { bulk: bool },
     /// A transient error prevented the test.
-    NotNow,
+    Inconclusive,
     /// The server lacks the script flags of Redis 7, regardless of the version that it reports.
     NoFlags,
     /// Its scripts can't read the epoch id from `INFO`.
@@ -43,34 +43,34 @@ pub(super) async fn trial(
         keys.extend(keyspace.cross_slot_probes());
     }
 
-    let answer = match connection.run(Op::TryCommands, &keys, &[epoch_id.as_bytes()]).await {
-        Ok(answer) => answer,
+    let value = match connection.run(Op::TryCommands, &keys, &[epoch_id.as_bytes()]).await {
+        Ok(value) => value,
         Err(error) => {
             let may_be_the_flags =
-                error.kind() == ErrorKind::Internal || error::is_unknown_refusal(&error);
+                error.kind() == ErrorKind::Internal || error::is_unknown_rejection(&error);
             return match error.kind() {
                 _ if extra_keys && error.code() == Some("CROSSSLOT") => Ok(Trial::Sharded),
-                ErrorKind::Unavailable if !may_be_the_flags => Ok(Trial::NotNow),
+                ErrorKind::Unavailable if !may_be_the_flags => Ok(Trial::Inconclusive),
                 _ if extra_keys => Ok(Trial::NoExtraKeys),
                 _ if may_be_the_flags && connection.dialect().flags => Ok(Trial::NoFlags),
-                ErrorKind::Unavailable => Ok(Trial::NotNow),
+                ErrorKind::Unavailable => Ok(Trial::Inconclusive),
                 ErrorKind::Denied => Ok(Trial::Passed { bulk: false }),
                 _ => Err(error.with_context("it does not run the scripts that locks need")),
             };
         }
     };
 
-    let Value::Array(words) = &answer else { return Err(error::unexpected_reply(&answer)) };
-    let words: Vec<_> = words.iter().filter_map(reply::text).collect();
+    let Value::Array(parts) = &value else { return Err(error::unexpected_reply(&value)) };
+    let parts: Vec<_> = parts.iter().filter_map(reply::text).collect();
     let mut bulk = true;
-    for refused in words.chunks_exact(2) {
-        match (refused[0], refused[1], error::caught(refused[1]).kind()) {
+    for rejected in parts.chunks_exact(2) {
+        match (rejected[0], rejected[1], error::caught(rejected[1]).kind()) {
             ("BULK", ..) => bulk = false,
-            (_, _, ErrorKind::Unavailable) => return Ok(Trial::NotNow),
+            (_, _, ErrorKind::Unavailable) => return Ok(Trial::Inconclusive),
             ("INFO", ..) => return Ok(Trial::NoInfo),
             ("PROXY", ..) => return Err(Error::unsupported(PROXY)),
             (command, _, ErrorKind::Denied) if command != "TIME" => {}
-            (command, why, _) => return Err(refuses(command, why)),
+            (command, why, _) => return Err(rejected_command(command, why)),
         }
     }
     Ok(Trial::Passed { bulk })
@@ -79,8 +79,8 @@ pub(super) async fn trial(
 const PROXY: &str = "its `INFO` names another server in scripts than elsewhere, as behind a proxy for several: connect to one server, or with `without_quarantine()` if none ever loses data";
 
 /// The error for a command that scripts may not run on this server.
-fn refuses(command: &str, why: &str) -> Error {
-    let means = match command {
+fn rejected_command(command: &str, why: &str) -> Error {
+    let hint = match command {
         _ if why.contains("undeclared key") => {
             "scripts need names that they don't declare: allow that on the server (`allow-undeclared-keys`)"
         }
@@ -88,5 +88,5 @@ fn refuses(command: &str, why: &str) -> Error {
         _ => "locks need it: was it renamed?",
     };
     let why = error::sanitize(why);
-    Error::unsupported(format!("its scripts can't run `{command}` ({why}); {means}"))
+    Error::unsupported(format!("its scripts can't run `{command}` ({why}); {hint}"))
 }

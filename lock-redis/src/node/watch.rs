@@ -24,7 +24,7 @@ use super::{
     link::Link,
     server::Node,
     sweep::sweep,
-    timers::{keep_confirmed, keep_ringing},
+    timers::{keep_confirmed, run_timer},
 };
 use crate::{
     connection::Ended,
@@ -68,23 +68,22 @@ impl Node {
 
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
-            let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
-            duties.extend(
+            let mut tasks = vec![watch(node()).boxed(), sweep(node()).boxed()];
+            tasks.extend(
                 has_quarantine
                     .then(|| while_holding(node(), |node| node.check_epoch().boxed()).boxed()),
             );
             if setup == Setup::Cluster && has_quarantine {
-                duties.push(while_holding(node(), |node| node.ask_voters().boxed()).boxed());
+                tasks.push(while_holding(node(), |node| node.query_voters().boxed()).boxed());
             }
             if publishes_manifest {
-                duties.extend(
-                    [Timer::Manifest, Timer::Contact]
-                        .map(|timer| keep_ringing(node(), timer).boxed()),
+                tasks.extend(
+                    [Timer::Manifest, Timer::Contact].map(|timer| run_timer(node(), timer).boxed()),
                 );
             }
-            duties.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
+            tasks.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
 
-            select_all(duties).await;
+            select_all(tasks).await;
             drop(running);
         }));
     }
@@ -132,13 +131,13 @@ impl Node {
             if let Some(registration) =
                 self.registration().filter(|_| resolver.setup() == Setup::Sentinels)
             {
-                registration.ask_majority().await;
+                registration.query_majority().await;
             }
 
             // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            link.beat(due).await?;
+            link.send_heartbeat(due).await?;
 
             // An idle process has nothing to lose, and reads the settings with its next acquire.
             if !self.is_idle() {
@@ -149,7 +148,8 @@ impl Node {
 
         let checked = pin!(checked);
         let search = self.search_while_hung().boxed();
-        let checked = self.asking_majority(pin!(select(checked, search))).await.factor_first().0;
+        let checked =
+            self.with_majority_queries(pin!(select(checked, search))).await.factor_first().0;
 
         if matches!(&checked, Err(error) if may_have_another_server(error)) {
             resolver.resolve(address).await?;
@@ -165,18 +165,18 @@ impl Node {
 
         let epoch_check = pin!(session.check_epoch());
         let search = pin!(self.search_while_silent(&link));
-        self.asking_majority(pin!(select(epoch_check, search))).await;
+        self.with_majority_queries(pin!(select(epoch_check, search))).await;
 
         // If the connection has ended, the regular check may still be waiting on it.
         drop(self.try_nth(0));
     }
 
     /// Lets a holder in a Cluster notice a failover of which its primary knows nothing.
-    async fn ask_voters(&self) {
+    async fn query_voters(&self) {
         if let Some(registration) = self.registration()
             && self.connector.resolver().has_short_window()
         {
-            registration.ask_majority().await;
+            registration.query_majority().await;
         }
     }
 
@@ -184,13 +184,13 @@ impl Node {
     /// ends. The connections to the other Cluster nodes may be dead too, and the lookup then
     /// replaces them.
     async fn search_while_silent(&self, link: &Link) {
-        let mut pause = PROBE_DELAY;
+        let mut delay = PROBE_DELAY;
         while !link.has_ended() {
-            self.connector.runtime().sleep(pause).await;
+            self.connector.runtime().sleep(delay).await;
             if link.commands().detector().is_suspicious(PROBE_DELAY) {
                 drop(self.connector.resolver().resolve(self.connector.address()).await);
             }
-            pause = RETRY_DELAY;
+            delay = RETRY_DELAY;
         }
     }
 
@@ -207,18 +207,18 @@ impl Node {
     }
 
     /// Awaits `work`, and asks the majority for the primary if that takes long.
-    async fn asking_majority<T: Send>(
+    async fn with_majority_queries<T: Send>(
         &self,
         work: Pin<&mut (impl Future<Output = T> + Send)>,
     ) -> T {
-        let asking = async {
+        let queries = async {
             let Some(registration) = self.registration() else { return pending().await };
             loop {
                 self.connector.runtime().sleep(MAJORITY_INTERVAL).await;
-                registration.ask_majority().await;
+                registration.query_majority().await;
             }
         };
-        select(work, pin!(asking)).await.factor_first().0
+        select(work, pin!(queries)).await.factor_first().0
     }
 }
 
@@ -296,22 +296,23 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut node = weak.upgrade()?;
     let runtime = node.connector.runtime().clone();
     let is_due =
-        node.registration().map(|registration| registration.beat_is_due()).unwrap_or_default();
+        node.registration().map(|registration| registration.heartbeat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
     let mut failures = None::<Failures>;
 
     loop {
-        let usual =
-            node.registration().map_or(HEARTBEAT_INTERVAL, |registration| registration.pause());
-        let pause = if failures.is_some() { RETRY_DELAY } else { usual };
+        let usual = node
+            .registration()
+            .map_or(HEARTBEAT_INTERVAL, |registration| registration.heartbeat_delay());
+        let delay = if failures.is_some() { RETRY_DELAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
 
-        let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));
+        let delay = runtime.sleep(delay.mul_f64(1.0 - jitter));
         let due = async {
             match ended.take() {
-                Some(ended) => drop(select(pin!(ended.wait()), pause).await),
-                None => pause.await,
+                Some(ended) => drop(select(pin!(ended.wait()), delay).await),
+                None => delay.await,
             }
         };
         select(pin!(is_due.notified()), pin!(due)).await;

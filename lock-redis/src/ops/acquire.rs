@@ -11,7 +11,7 @@ use super::core::Core;
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
-    node::{AcquireResult, Acquiring, Link, Priority, Resend, Response},
+    node::{AcquireResult, Acquiring, Link, Priority, Response, RetryPolicy},
     recovery::{Intent, Outcome, Verdict},
     reply::AcquireReply,
 };
@@ -30,13 +30,13 @@ impl Core {
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let args = Arc::new(AcquireArgs::new(request, &self.keyspace));
         let no_ticket = None;
-        let asking = self.acquire(&args, no_ticket, Priority::Holder, Resend::UntilTimeout);
-        let answered = asking.await?.answer;
+        let call = self.acquire(&args, no_ticket, Priority::Holder, RetryPolicy::UntilTimeout);
+        let response = call.await?.value;
 
-        match answered.acquired {
+        match response.acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 self.sent_ids.remember_delivery(request);
-                Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
+                Ok(TryAcquire::Granted(Grant { token, ttl, since: response.sent }))
             }
             AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(*held)),
             AcquireReply::Waiting { .. } => {
@@ -52,39 +52,40 @@ impl Core {
         &self,
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket>,
-        class: Priority,
-        resend: Resend,
+        priority: Priority,
+        retry_policy: RetryPolicy,
     ) -> Result<Response<AcquireResponse>> {
         let request = &args.request;
         self.check_ttl(request.ttl())
-            .inspect_err(|error| self.refusal_log.refused(request.key(), error))?;
+            .inspect_err(|error| self.rejection_log.record_rejection(request.key(), error))?;
         if request.keys().len() > 1 && self.nodes.is_cluster() {
             let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
             return Err(Error::unsupported(message));
         }
 
-        let asking = self.nodes.call(request.key(), args.record(), resend, |link| async move {
+        let call = self.nodes.call(request.key(), args.record(), retry_policy, |link| async move {
             let in_flight = self.sent_ids.sending(args);
-            let answered = self.acquire_on(&link, args, ticket, class, resend.deadline()).await;
-            self.refusal_log
-                .answered(request.key(), answered.as_ref().map(|answer| &answer.acquired));
+            let result =
+                self.acquire_on(&link, args, ticket, priority, retry_policy.deadline()).await;
+            self.rejection_log
+                .record_response(request.key(), result.as_ref().map(|value| &value.acquired));
 
             // Unless the effect is unknown, this attempt can't reach the server later.
-            if !answered.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
-                in_flight.answered();
+            if !result.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
+                in_flight.on_response();
             }
-            answered
+            result
         });
 
-        let called = asking.await?;
+        let response = call.await?;
 
         // An earlier attempt may have been granted, which the server can't confirm during a
         // quarantine.
-        if called.repeated && is_closed(&called.answer.acquired) {
+        if response.retried && is_closed(&response.value.acquired) {
             let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
-        Ok(called)
+        Ok(response)
     }
 
     /// Sends the request once on this connection, and lets recovery validate the response.
@@ -93,28 +94,28 @@ impl Core {
         link: &Link,
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket>,
-        class: Priority,
+        priority: Priority,
         deadline: Option<Timestamp>,
     ) -> Result<AcquireResponse> {
-        let asking = link.perform(Intent::Acquire, |epoch| async move {
+        let call = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
 
             // This scope lets the request and the response share memory in the future.
             let AcquireResult { sent, reply } = {
-                let asking = pin!(async {
+                let request = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
                     let args = Arc::clone(args);
                     let epoch = Arc::clone(&epoch);
                     let acquiring =
                         Acquiring { args, ticket: ticket.cloned(), deadline, epoch, quarantine };
-                    link.queue().acquire(acquiring, class).await
+                    link.queue().acquire(acquiring, priority).await
                 });
-                link.run_if_fit(now, asking).await?
+                link.run_if_fit(now, request).await?
             };
 
             let outcome = match reply {
                 AcquireReply::Granted { now, token, ttl } => {
-                    self.refusal_log.check_token(token, now);
+                    self.rejection_log.check_token(token, now);
                     Outcome::Granted(args.request.id(), Grant { token, ttl, since: sent })
                 }
                 AcquireReply::Waiting { .. } => {
@@ -128,16 +129,16 @@ impl Core {
             Ok((AcquireResponse { sent, epoch, acquired: reply }, outcome))
         });
 
-        let (mut answered, verdict) = asking.await?;
+        let (mut response, verdict) = call.await?;
 
         // The end of the quarantine in the response may be outdated.
         if let Verdict::Closed(left, awaited) = verdict
-            && let AcquireReply::Held { held, .. } = &mut answered.acquired
+            && let AcquireReply::Held { held, .. } = &mut response.acquired
         {
             held.retry_after = Some(left);
             held.holders = awaited;
         }
-        Ok(answered)
+        Ok(response)
     }
 }
 

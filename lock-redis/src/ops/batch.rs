@@ -9,7 +9,7 @@ use leasehold::{
 };
 
 use super::core::Core;
-use crate::node::Resend;
+use crate::node::RetryPolicy;
 
 /// How many leases one script extends at most. More would block the server for too long.
 const LEASES_PER_SCRIPT: usize = 256;
@@ -21,7 +21,7 @@ pub(crate) async fn extend_many(
     leases: &[ExtendRequest],
     deadline: Timestamp,
 ) -> Vec<Result<Extension>> {
-    let mut answers: Vec<Option<Result<Extension>>> = leases.iter().map(|_| None).collect();
+    let mut results: Vec<Option<Result<Extension>>> = leases.iter().map(|_| None).collect();
     let mut by_lane = BTreeMap::<usize, Vec<usize>>::new();
     for (index, lease) in leases.iter().enumerate() {
         match core.check_ttl(lease.ttl) {
@@ -31,7 +31,7 @@ pub(crate) async fn extend_many(
                 let lane = core.nodes.lane_of(&lease.key).unwrap_or(index);
                 by_lane.entry(lane).or_default().push(index);
             }
-            Err(error) => answers[index] = Some(Err(about(error, &lease.key))),
+            Err(error) => results[index] = Some(Err(add_context(error, &lease.key))),
         }
     }
 
@@ -43,19 +43,20 @@ pub(crate) async fn extend_many(
     while let Some(Some((chunk, extended))) =
         timeout_at(core.runtime.clock(), until, running.next()).await
     {
-        for (index, answer) in chunk.iter().zip(extended) {
+        for (index, result) in chunk.iter().zip(extended) {
             // The holder must learn of its extension in time, however long another server takes.
-            if matches!(answer, Ok(Extension::Extended)) {
-                let held_back = (leases[*index].ttl.get() / 6).max(core.response_timeout);
-                until = until.min(core.runtime.now() + held_back);
+            if matches!(result, Ok(Extension::Extended)) {
+                let max_delay = (leases[*index].ttl.get() / 6).max(core.response_timeout);
+                until = until.min(core.runtime.now() + max_delay);
             }
-            answers[*index] = Some(answer.map_err(|error| about(error, &leases[*index].key)));
+            results[*index] = Some(result.map_err(|error| add_context(error, &leases[*index].key)));
         }
     }
 
     let late = || Error::new(ErrorKind::Unavailable, Effect::Unknown, "no answer in time");
-    let each = answers.into_iter().zip(leases);
-    each.map(|(answer, lease)| answer.unwrap_or_else(|| Err(about(late(), &lease.key)))).collect()
+    let each = results.into_iter().zip(leases);
+    each.map(|(result, lease)| result.unwrap_or_else(|| Err(add_context(late(), &lease.key))))
+        .collect()
 }
 
 /// Extends leases that use the same connection, in one script.
@@ -66,13 +67,13 @@ async fn extend_chunk<'a>(
     deadline: Timestamp,
 ) -> (&'a [usize], Vec<Result<Extension>>) {
     let chosen: Vec<_> = chunk.iter().filter_map(|index| leases.get(*index)).cloned().collect();
-    let ran = core.extend_all(&chosen, Resend::Until(deadline)).await;
+    let outcome = core.extend_all(&chosen, RetryPolicy::Until(deadline)).await;
 
     let failed = |error: Error| chunk.iter().map(|_| Err(error.clone())).collect();
-    let answers = ran.unwrap_or_else(failed);
-    (chunk, answers)
+    let results = outcome.unwrap_or_else(failed);
+    (chunk, results)
 }
 
-fn about(error: Error, key: &LockKey) -> Error {
+fn add_context(error: Error, key: &LockKey) -> Error {
     error.with_operation("extend").with_key(key)
 }

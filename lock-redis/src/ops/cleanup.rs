@@ -6,7 +6,7 @@ use futures::{FutureExt as _, future::join_all};
 use leasehold::{__internal::is_thread_ending, Backoff, LeaseId, LockKey, Result, Ttl, observe};
 
 use super::core::Core;
-use crate::{args::ReleaseKind, node::Resend};
+use crate::{args::ReleaseKind, node::RetryPolicy};
 
 /// The backoff between attempts.
 const RETRY_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
@@ -18,7 +18,7 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
     // lease after its TTL.
     if core.runtime.can_spawn() {
         let own = Arc::clone(core);
-        let mut leaving = Box::pin(async move { until_left(&own, &key, id, ttl).await });
+        let mut leaving = Box::pin(async move { retry_abandon(&own, &key, id, ttl).await });
         if is_thread_ending() || leaving.as_mut().now_or_never().is_none() {
             core.runtime.spawn(leaving);
         }
@@ -26,16 +26,18 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
 }
 
 /// Retries until the server responds, or until the queue entry and the lease must have expired.
-async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
+async fn retry_abandon(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
-    let mut pauses = RETRY_BACKOFF.delays(core.runtime.entropy());
+    let mut delays = RETRY_BACKOFF.delays(core.runtime.entropy());
 
-    while let Err(error) = core.release(key, id, ReleaseKind::Abandon, Resend::InBackground).await {
+    while let Err(error) =
+        core.release(key, id, ReleaseKind::Abandon, RetryPolicy::InBackground).await
+    {
         if !error.is_retryable() || core.runtime.now() >= until {
             observe::debug!(%key, %error, "an id could not be given up; its ttl will end it");
             return;
         }
-        core.runtime.sleep(pauses.next().unwrap_or_default()).await;
+        core.runtime.sleep(delays.next().unwrap_or_default()).await;
     }
 }
 
@@ -50,8 +52,8 @@ pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + 
     });
 
     (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
-        let beats = nodes.iter().map(|node| node.sign_off());
-        for error in join_all(beats).await.into_iter().filter_map(Result::err) {
+        let calls = nodes.iter().map(|node| node.sign_off());
+        for error in join_all(calls).await.into_iter().filter_map(Result::err) {
             observe::debug!(%error, "not signed off: after a restart, the server waits for a moment");
         }
     })

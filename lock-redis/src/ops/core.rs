@@ -7,10 +7,10 @@ use leasehold::{
     Runtime, Ttl,
 };
 
-use super::{refusal_log::RefusalLog, sent_ids::SentIds};
+use super::{refusal_log::RejectionLog, sent_ids::SentIds};
 use crate::{
     key::Keyspace,
-    node::Resend,
+    node::RetryPolicy,
     recovery::{Intent, Outcome, Process, Verdict},
     reply,
     scripts::Op,
@@ -28,7 +28,7 @@ pub(crate) struct Core {
     pub(crate) sent_ids: SentIds,
     pub(crate) runtime: Runtime,
     /// Logs rejections that need an operator.
-    pub(crate) refusal_log: RefusalLog,
+    pub(crate) rejection_log: RejectionLog,
     /// The longest TTL that a lease can have, if there is a limit.
     pub(crate) max_ttl: Option<Duration>,
     /// How long a queue entry lasts unless the waiter renews it.
@@ -55,28 +55,31 @@ impl Core {
         // Narrow the lease in the table first, because others may get the freed permits as soon as
         // the call is sent.
         let undo = self.process.narrow(id, permits);
-        let intent = if permits.is_none() { Intent::Share(id) } else { Intent::Change };
+        let intent = if permits.is_none() { Intent::Downgrade(id) } else { Intent::Change };
 
         let downgrading =
-            self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
+            self.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
                 let link = &link;
                 link.perform(intent, |epoch| async move {
                     let quarantine = epoch.quarantine_arg();
                     let sent = self.runtime.now();
                     let args = [hex, epoch.id(), &quarantine, kept, &self.process.channel];
                     let args = args.map(str::as_bytes);
-                    let answer = link.queue().script(Op::Downgrade, record, &args).await?;
+                    let value = link.queue().script(Op::Downgrade, record, &args).await?;
 
-                    let (now, downgraded) = reply::downgraded(&answer)?;
+                    let (now, downgraded) = reply::downgraded(&value)?;
                     link.compare_clocks(sent, now);
-                    downgraded.map(|answer| {
-                        (answer, Outcome::Downgraded { id, is_missing: answer == Downgrade::Lost })
+                    downgraded.map(|downgrade| {
+                        (
+                            downgrade,
+                            Outcome::Downgraded { id, is_missing: downgrade == Downgrade::Lost },
+                        )
                     })
                 })
                 .await
             });
 
-        match downgrading.await.map(|called| called.answer) {
+        match downgrading.await.map(|response| response.value) {
             Ok((_, Verdict::Lost(_))) => Ok(Downgrade::Lost),
             Ok((downgraded, _)) => Ok(downgraded),
             // Even if this call did nothing, this process may have stored the lease with its new
@@ -92,10 +95,10 @@ impl Core {
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
         let record = &[self.keyspace.record(key)];
         let inspecting =
-            self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
+            self.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
                 reply::inspected(&link.queue().script(Op::Inspect, record, &[]).await?)
             });
-        Ok(inspecting.await?.answer)
+        Ok(inspecting.await?.value)
     }
 
     pub(crate) async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
@@ -103,13 +106,13 @@ impl Core {
         let channel = &self.keyspace.revocations();
 
         // This is never retried, since a duplicate would revoke the next holder's lease.
-        let revoking = self.nodes.call(key, &record[0], Resend::Never, |link| async move {
+        let revoking = self.nodes.call(key, &record[0], RetryPolicy::Never, |link| async move {
             let link = &link;
             link.perform(Intent::Revoke, |epoch| async move {
                 let quarantine = epoch.quarantine_arg();
                 let args = [epoch.id(), &quarantine, channel].map(str::as_bytes);
-                let answer = link.queue().script(Op::Revoke, record, &args).await?;
-                let (ids, left) = reply::revoked(&answer)?;
+                let value = link.queue().script(Op::Revoke, record, &args).await?;
+                let (ids, left) = reply::revoked(&value)?;
 
                 // Notifies the holders in this process. Others receive a message from the server.
                 ids.iter().for_each(|id| self.process.revoked_on(*id, key));
@@ -117,14 +120,14 @@ impl Core {
             })
             .await
         });
-        Ok(revoking.await?.answer.0)
+        Ok(revoking.await?.value.0)
     }
 
     /// Rejects a TTL above `max_ttl`.
     pub(crate) fn check_ttl(&self, ttl: Ttl) -> Result<()> {
         match self.max_ttl {
-            Some(most) if ttl.get() > most => {
-                let bound = format!("at most {most:?}, the max_ttl of RedisConfig");
+            Some(max) if ttl.get() > max => {
+                let bound = format!("at most {max:?}, the max_ttl of RedisConfig");
                 Err(Error::invalid("ttl", ttl, bound))
             }
             Some(_) | None => Ok(()),

@@ -10,7 +10,7 @@ use leasehold::{
 use super::{acquire::AcquireResponse, core::Core};
 use crate::{
     args::AcquireArgs,
-    node::{Priority, Resend},
+    node::{Priority, RetryPolicy},
     reply::AcquireReply,
 };
 
@@ -28,7 +28,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
     let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
     let no_ticket = None;
     let AcquireResponse { sent, acquired, .. } =
-        core.acquire(&args, no_ticket, Priority::Holder, Resend::UntilTimeout).await?.answer;
+        core.acquire(&args, no_ticket, Priority::Holder, RetryPolicy::UntilTimeout).await?.value;
 
     match acquired {
         AcquireReply::Granted { token, ttl, .. } => {

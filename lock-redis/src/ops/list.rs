@@ -14,7 +14,7 @@ use leasehold::{
 
 use super::{
     core::Core,
-    summary::{Totals, look},
+    summary::{Totals, summarize_all},
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 
@@ -36,22 +36,23 @@ const INSPECT_CONCURRENCY: usize = 64;
 /// servers are listed one by one, ordered by these ids.
 pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
     let scan_end = core.runtime.now() + SCAN_TIME;
-    let (mut cursor, of) = match request.cursor() {
-        Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
+    let (mut cursor, run_id) = match request.cursor() {
+        Some(cursor) => parse_cursor(cursor).ok_or_else(|| cursor.refused())?,
         None => (0, None),
     };
 
-    let mut asking = Vec::new();
+    let mut queries = Vec::new();
     for node in core.nodes.all() {
-        asking.push(async move {
+        queries.push(async move {
             // A clone, so that no listing keeps one pool's connection while it waits for another's.
             let link = Link::clone(&*node.pooled_link().await?);
-            process(&link).await.map(|process| (process, link))
+            process_id(&link).await.map(|process| (process, link))
         });
     }
-    let processes = by_unique_id(try_join_all(asking).await?);
+    let processes = by_unique_id(try_join_all(queries).await?);
 
-    let found = of.map_or(Some(0), |of| processes.keys().position(|process| process == of));
+    let found =
+        run_id.map_or(Some(0), |run_id| processes.keys().position(|process| process == run_id));
     if found.is_none() {
         cursor = 0;
     }
@@ -111,17 +112,17 @@ async fn page(
 
 /// Parses a cursor into the `SCAN` cursor and the server's process id, which cursors of older
 /// versions lack.
-fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
+fn parse_cursor(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
     match cursor.as_str().split_once('-') {
-        Some((place, process)) => Some((place.parse().ok()?, Some(process))),
+        Some((position, process)) => Some((position.parse().ok()?, Some(process))),
         None => Some((cursor.as_str().parse().ok()?, None)),
     }
 }
 
 /// The id of the server's process: the first digits of its `run_id`, which a restart changes.
-async fn process(link: &Link) -> Result<String> {
-    let answer = link.command(redis::cmd("INFO").arg("server")).await?;
-    let info = reply::text(&answer).unwrap_or_default();
+async fn process_id(link: &Link) -> Result<String> {
+    let value = link.command(redis::cmd("INFO").arg("server")).await?;
+    let info = reply::text(&value).unwrap_or_default();
     let id = field(info, "run_id").and_then(|id| id.get(..12));
     // Without one, a restart goes unnoticed, and the listing may miss keys.
     Ok(id.unwrap_or("0").to_owned())
@@ -133,18 +134,18 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
     let mut keys = keys.into_iter().peekable();
     let mut listed = Vec::new();
     while keys.peek().is_some() {
-        let some: Vec<_> = keys.by_ref().take(SUMMARY_BATCH_SIZE).collect();
-        let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
-        let looked = match look(link, &records).await {
+        let batch: Vec<_> = keys.by_ref().take(SUMMARY_BATCH_SIZE).collect();
+        let records: Vec<_> = batch.iter().map(|key| core.keyspace.record(key)).collect();
+        let totals = match summarize_all(link, &records).await {
             // A call with a single record declares it, so the server rejects the call if its slot
             // has moved.
             Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
-            looked => looked?,
+            totals => totals?,
         };
 
-        let states = looked.into_iter().map(|looked| looked.map(Totals::state));
+        let states = totals.into_iter().map(|totals| totals.map(Totals::state));
         let is_unused = |state: &_| matches!(state, Ok(Some(state)) if !KeyState::is_in_use(state));
-        let each = some.into_iter().zip(records).zip(states);
+        let each = batch.into_iter().zip(records).zip(states);
         let each = each.filter(|(_, state)| !is_unused(state)).map(|((key, record), state)| {
             let link = link.clone();
             async move {

@@ -19,7 +19,7 @@ pub(crate) use batch::extend_many;
 pub(crate) use cleanup::{leave, sign_off};
 pub(crate) use handover::{detach, resume};
 pub(crate) use list::list;
-pub(crate) use refusal_log::RefusalLog;
+pub(crate) use refusal_log::RejectionLog;
 pub(crate) use sent_ids::SentIds;
 pub(crate) use summary::summary;
 pub(crate) use votes::raise;

@@ -13,7 +13,7 @@ use leasehold::{
 use crate::reply::AcquireReply;
 
 /// Error codes that are not logged here, because they are transient or are logged on reconnecting.
-const PASSING: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
+const TRANSIENT_CODES: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
 
 /// The time without a rejection after which the condition counts as resolved. A server that is
 /// almost out of memory alternates between grants and rejections.
@@ -27,29 +27,29 @@ const LOG_SUPPRESSION_TIME: Duration = Duration::from_secs(3600);
 const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);
 
 /// Logs the rejections of one server.
-pub(crate) struct RefusalLog {
+pub(crate) struct RejectionLog {
     server: String,
     runtime: Runtime,
     /// Whether one of the `known` rejections concerns all locks, so that a grant may end it.
-    lasting: AtomicBool,
+    any_affects_all: AtomicBool,
     /// Whether tokens far ahead of the clock were logged.
     tokens_ahead: AtomicBool,
     /// The rejections that were logged and are not over.
-    known: Mutex<Vec<Refusal>>,
+    known: Mutex<Vec<Rejection>>,
 }
 
-struct Refusal {
+struct Rejection {
     kind: ErrorKind,
     code: Option<String>,
     last: Timestamp,
 }
 
-impl RefusalLog {
+impl RejectionLog {
     pub(crate) fn new(server: String, runtime: Runtime) -> Self {
         Self {
             server,
             runtime,
-            lasting: AtomicBool::new(false),
+            any_affects_all: AtomicBool::new(false),
             tokens_ahead: AtomicBool::new(false),
             known: Mutex::default(),
         }
@@ -69,63 +69,63 @@ impl RefusalLog {
     }
 
     /// Records the response to an acquire.
-    pub(crate) fn answered(&self, key: &LockKey, answered: Result<&AcquireReply, &Error>) {
-        match answered {
-            Ok(AcquireReply::Granted { .. }) => self.granted(),
+    pub(crate) fn record_response(&self, key: &LockKey, result: Result<&AcquireReply, &Error>) {
+        match result {
+            Ok(AcquireReply::Granted { .. }) => self.record_grant(),
             Ok(_) => {}
-            Err(error) => self.refused(key, error),
+            Err(error) => self.record_rejection(key, error),
         }
     }
 
     /// Records a rejection, and logs it if it is new. Contention does not count as a rejection.
-    pub(crate) fn refused(&self, key: &LockKey, error: &Error) {
+    pub(crate) fn record_rejection(&self, key: &LockKey, error: &Error) {
         let kind = error.kind();
         let code = error.code();
-        let passing = code.is_none_or(|code| PASSING.contains(&code));
-        let concerns_all = kind == ErrorKind::Unavailable;
-        if kind == ErrorKind::IdReused || (concerns_all && passing) {
+        let is_transient = code.is_none_or(|code| TRANSIENT_CODES.contains(&code));
+        let affects_all = kind == ErrorKind::Unavailable;
+        if kind == ErrorKind::IdReused || (affects_all && is_transient) {
             return;
         }
 
         let last = self.runtime.now();
         let mut known = self.known.lock();
-        known.retain(|refusal| last.since(refusal.last) < LOG_SUPPRESSION_TIME);
-        let same = |known: &&mut Refusal| known.kind == kind && known.code.as_deref() == code;
+        known.retain(|rejection| last.since(rejection.last) < LOG_SUPPRESSION_TIME);
+        let same = |known: &&mut Rejection| known.kind == kind && known.code.as_deref() == code;
         if let Some(known) = known.iter_mut().find(same) {
             known.last = last;
             return;
         }
 
-        known.push(Refusal { kind, code: code.map(str::to_owned), last });
-        self.lasting.fetch_or(concerns_all, Ordering::Relaxed);
+        known.push(Rejection { kind, code: code.map(str::to_owned), last });
+        self.any_affects_all.fetch_or(affects_all, Ordering::Relaxed);
         observe::warn!(server = self.server, %key, %error, "locks are refused");
     }
 
     /// Records a grant, which may resolve rejections that affected all locks. Rejections of single
     /// locks remain, since the grant may be for another key.
-    fn granted(&self) {
-        if !self.lasting.load(Ordering::Relaxed) {
+    fn record_grant(&self) {
+        if !self.any_affects_all.load(Ordering::Relaxed) {
             return;
         }
 
         let now = self.runtime.now();
         let mut known = self.known.lock();
-        let mut lasting = false;
-        known.retain(|refusal| {
-            let concerns_all = refusal.kind == ErrorKind::Unavailable;
-            let over = concerns_all && now.since(refusal.last) >= QUIET_PERIOD;
-            if over {
+        let mut any_affects_all = false;
+        known.retain(|rejection| {
+            let affects_all = rejection.kind == ErrorKind::Unavailable;
+            let is_resolved = affects_all && now.since(rejection.last) >= QUIET_PERIOD;
+            if is_resolved {
                 observe::info!(
                     server = self.server,
-                    code = refusal.code,
+                    code = rejection.code,
                     "locks are granted again"
                 );
             }
-            lasting |= concerns_all && !over;
-            !over
+            any_affects_all |= affects_all && !is_resolved;
+            !is_resolved
         });
 
-        self.lasting.store(lasting, Ordering::Relaxed);
+        self.any_affects_all.store(any_affects_all, Ordering::Relaxed);
     }
 }
 
@@ -140,17 +140,17 @@ mod tests {
 
     use super::*;
 
-    fn refusal_log() -> (RefusalLog, VirtualClock, LockKey) {
+    fn rejection_log() -> (RejectionLog, VirtualClock, LockKey) {
         let clock = VirtualClock::new();
         let runtime =
             Runtime::new(Arc::new(clock.clone()), Arc::new(OsEntropy), Arc::new(TokioSpawn));
-        (RefusalLog::new("here".to_owned(), runtime), clock, LockKey::new("k").unwrap())
+        (RejectionLog::new("here".to_owned(), runtime), clock, LockKey::new("k").unwrap())
     }
 
     #[tokio::test]
     async fn rejection_is_forgotten_after_the_suppression_time() {
-        let (log, clock, key) = refusal_log();
-        let reject = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
+        let (log, clock, key) = rejection_log();
+        let reject = |kind| log.record_rejection(&key, &Error::new(kind, Effect::None, "refused"));
 
         reject(ErrorKind::Denied);
         clock.advance(LOG_SUPPRESSION_TIME / 2).await;
@@ -165,23 +165,23 @@ mod tests {
 
     #[tokio::test]
     async fn intermittent_rejection_is_resolved_after_a_quiet_period() {
-        let (log, clock, key) = refusal_log();
+        let (log, clock, key) = rejection_log();
         let known = || log.known.lock().len();
         let out_of_memory =
             Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
 
         for _ in 0..3 {
-            log.refused(&key, &out_of_memory);
+            log.record_rejection(&key, &out_of_memory);
             clock.advance(QUIET_PERIOD / 2).await;
-            log.granted();
+            log.record_grant();
             assert_eq!(known(), 1, "logged once, and not resolved yet");
         }
 
         // A grant of another key does not end this rejection.
-        log.refused(&key, &Error::new(ErrorKind::Foreign, Effect::None, "not ours"));
+        log.record_rejection(&key, &Error::new(ErrorKind::Foreign, Effect::None, "not ours"));
         clock.advance(QUIET_PERIOD).await;
-        log.granted();
+        log.record_grant();
         assert_eq!(known(), 1);
-        assert!(!log.lasting.load(Ordering::Relaxed), "grants skip the mutex again");
+        assert!(!log.any_affects_all.load(Ordering::Relaxed), "grants skip the mutex again");
     }
 }

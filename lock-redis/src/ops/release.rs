@@ -8,7 +8,7 @@ use leasehold::{__internal::is_unawaited, Effect, LeaseId, LockKey, Release, Res
 use super::core::Core;
 use crate::{
     args::{Record, ReleaseArgs, ReleaseKind},
-    node::{Resend, Response},
+    node::{Response, RetryPolicy},
     recovery::Releasing,
     reply::ReleaseReply,
 };
@@ -20,13 +20,13 @@ impl Core {
         key: &LockKey,
         id: LeaseId,
         kind: ReleaseKind,
-        resend: Resend,
+        retry_policy: RetryPolicy,
     ) -> Result<Release> {
         if self.sent_ids.is_withdrawn(id) {
             return Ok(Release::NotHeld);
         }
 
-        let resend = if is_unawaited() { Resend::InBackground } else { resend };
+        let retry_policy = if is_unawaited() { RetryPolicy::InBackground } else { retry_policy };
         // Record the release before it is sent, so that no new epoch reclaims the lease as held.
         let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
@@ -35,9 +35,10 @@ impl Core {
         };
         let args = &ReleaseArgs { key: key.clone(), id, kind, record };
 
-        let releasing = pin!(self.nodes.call(key, args.record.name(), resend, |link| async move {
-            link.queue().release(args.clone()).await
-        }));
+        let releasing =
+            pin!(self.nodes.call(key, args.record.name(), retry_policy, |link| async move {
+                link.queue().release(args.clone()).await
+            }));
         let released = if empties_manifest {
             join(releasing, self.update_manifest(args.record.name())).await.0
         } else {
@@ -45,18 +46,18 @@ impl Core {
         };
 
         if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
-            self.sent_ids.add_unanswered_release(id);
+            self.sent_ids.add_unacknowledged_release(id);
         }
-        let Response { answer, repeated } = released?;
+        let Response { value, retried } = released?;
 
         // An earlier attempt of this release, which got no response, may have ended the lease.
         let sent_before =
-            self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;
-        Ok(match answer.reply {
-            _ if answer.ending.was_missed => Release::NotHeld,
+            self.sent_ids.take_unacknowledged_release(id) || retried || value.context.was_reclaimed;
+        Ok(match value.reply {
+            _ if value.context.was_missed => Release::NotHeld,
             ReleaseReply::Released => Release::Released,
             ReleaseReply::AlreadyReleased if sent_before => Release::Released,
-            ReleaseReply::UnknownId { .. } if sent_before && answer.ending.is_early => {
+            ReleaseReply::UnknownId { .. } if sent_before && value.context.is_early => {
                 Release::Released
             }
             ReleaseReply::AlreadyReleased | ReleaseReply::UnknownId { .. } | ReleaseReply::Lost => {
@@ -67,7 +68,7 @@ impl Core {
 
     /// Publishes this process's manifest on the server that owns `record`.
     pub(super) fn update_manifest(&self, record: &str) -> BoxFuture<'_, ()> {
-        let node = self.nodes.of(record);
+        let node = self.nodes.owner_of(record);
         Box::pin(self.runtime.run(async move {
             if let Some(node) = node {
                 node.update_manifest().await;

@@ -48,13 +48,14 @@ impl SentIds {
     }
 
     /// Call this before an acquire is sent. Its id is added here when the returned value is
-    /// dropped, unless [`OpenCall::answered`] was called. So a cancelled call adds its id, too.
-    pub(crate) fn sending<'a>(&'a self, args: &'a AcquireArgs) -> OpenCall<'a> {
+    /// dropped, unless [`InFlightAcquire::on_response`] was called. So a cancelled call adds its
+    /// id, too.
+    pub(crate) fn sending<'a>(&'a self, args: &'a AcquireArgs) -> InFlightAcquire<'a> {
         args.dispatch.reopen();
         if self.count.load(Ordering::Acquire) > 0 {
             self.ids.lock().withdrawals.remove(&args.request.id());
         }
-        OpenCall { sent_ids: self, args: Some(args) }
+        InFlightAcquire { sent_ids: self, args: Some(args) }
     }
 
     /// Whether this id was never sent to a server, and never will be.
@@ -110,7 +111,7 @@ impl SentIds {
     }
 
     /// Remembers that a release of `id` had no response.
-    pub(crate) fn add_unanswered_release(&self, id: LeaseId) {
+    pub(crate) fn add_unacknowledged_release(&self, id: LeaseId) {
         let now = self.runtime.now();
         let mut ids = self.ids(now);
         ids.releases.insert(id, now + self.max_transit);
@@ -118,7 +119,7 @@ impl SentIds {
     }
 
     /// Whether an earlier release of `id` had no response. This also forgets that release.
-    pub(crate) fn take_unanswered_release(&self, id: LeaseId) -> bool {
+    pub(crate) fn take_unacknowledged_release(&self, id: LeaseId) -> bool {
         self.count.load(Ordering::Acquire) > 0
             && self.ids(self.runtime.now()).releases.remove(&id).is_some()
     }
@@ -147,19 +148,19 @@ impl SentIds {
 
 /// An acquire in flight.
 #[derive(Debug)]
-pub(crate) struct OpenCall<'a> {
+pub(crate) struct InFlightAcquire<'a> {
     sent_ids: &'a SentIds,
     args: Option<&'a AcquireArgs>,
 }
 
-impl OpenCall<'_> {
+impl InFlightAcquire<'_> {
     /// Records that the server has responded, so that this call can't arrive later.
-    pub(crate) fn answered(mut self) {
+    pub(crate) fn on_response(mut self) {
         self.args = None;
     }
 }
 
-impl Drop for OpenCall<'_> {
+impl Drop for InFlightAcquire<'_> {
     fn drop(&mut self) {
         if let Some(args) = self.args {
             self.sent_ids.give_up(args);

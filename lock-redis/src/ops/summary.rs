@@ -7,7 +7,7 @@ use redis::Value;
 use super::core::Core;
 use crate::{
     error::{caught, unexpected_reply},
-    node::{Link, Resend},
+    node::{Link, RetryPolicy},
     reply::{self, number, text},
     scripts::{Op, constants::SUMMARY_NONE},
 };
@@ -15,21 +15,21 @@ use crate::{
 /// The summary of one key.
 pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
     let record = &[core.keyspace.record(key)];
-    let looking = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-        let looked = read_totals(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
-        looked.unwrap_or_else(|| Ok(Totals::default()))
+    let call = core.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
+        let totals = read_totals(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
+        totals.unwrap_or_else(|| Ok(Totals::default()))
     });
-    Ok(looking.await?.answer.summary())
+    Ok(call.await?.value.summary())
 }
 
 /// Reads these records in one script. Returns a result for each.
-pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
+pub(crate) async fn summarize_all(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
     read_totals(&link.run_on_each(Op::Summary, records).await?, records.len())
 }
 
 /// Reads the response of `summary.lua`, which must have one entry for each record.
-fn read_totals(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
-    read(answer).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(answer))
+fn read_totals(value: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
+    read(value).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(value))
 }
 
 /// The exclusive lease and the counts in a key's record.
@@ -53,14 +53,14 @@ impl Totals {
     /// The state of the key. `None` if it has shared leases or waiters, which are only counted
     /// here.
     pub(crate) fn state(self) -> Option<KeyState> {
-        let whole = self.permits == 0 && self.waiters == 0;
-        whole
+        let is_complete = self.permits == 0 && self.waiters == 0;
+        is_complete
             .then(|| KeyState { leases: self.exclusive.into_iter().collect(), waiters: Vec::new() })
     }
 }
 
-fn read(answer: &Value) -> Option<Vec<Result<Totals>>> {
-    let Value::Array(parts) = answer else {
+fn read(value: &Value) -> Option<Vec<Result<Totals>>> {
+    let Value::Array(parts) = value else {
         return None;
     };
     let (now, each) = parts.split_first()?;
@@ -68,9 +68,9 @@ fn read(answer: &Value) -> Option<Vec<Result<Totals>>> {
     each.iter().map(|key| read_one(key, now)).collect()
 }
 
-fn read_one(answer: &Value, now: u64) -> Option<Result<Totals>> {
-    let Value::Array(parts) = answer else {
-        return match answer {
+fn read_one(value: &Value, now: u64) -> Option<Result<Totals>> {
+    let Value::Array(parts) = value else {
+        return match value {
             Value::Int(SUMMARY_NONE) => Some(Ok(Totals::default())),
             failed => Some(Err(caught(text(failed)?))),
         };
@@ -81,7 +81,7 @@ fn read_one(answer: &Value, now: u64) -> Option<Result<Totals>> {
         lease => Some(reply::lease_info(lease, now)?),
     };
 
-    let at = |place| number(parts.get(place)?);
+    let at = |index| number(parts.get(index)?);
     let limit = u32::try_from(at(2)?).ok()?;
     Some(Ok(Totals { exclusive, permits: at(1)?, limit, waiters: at(3)? }))
 }

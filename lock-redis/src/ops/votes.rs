@@ -5,14 +5,14 @@ use leasehold::{Error, FencingToken, LeaseId, LockKey, Result, backend::Raise};
 use super::core::Core;
 use crate::{
     error::unexpected_reply,
-    node::Resend,
+    node::RetryPolicy,
     recovery::{Intent, Outcome},
     reply::number,
     scripts::{Op, constants},
 };
 
 /// The largest integer that Lua represents exactly. As a time in µs, it is in the year 2255.
-const GREATEST_TOKEN: u64 = (1 << 53) - 1;
+const MAX_TOKEN: u64 = (1 << 53) - 1;
 
 pub(crate) async fn raise(
     core: &Core,
@@ -20,8 +20,8 @@ pub(crate) async fn raise(
     id: LeaseId,
     token: FencingToken,
 ) -> Result<Raise> {
-    if token.get() > GREATEST_TOKEN {
-        let bound = format_args!("at most {GREATEST_TOKEN}").to_string();
+    if token.get() > MAX_TOKEN {
+        let bound = format_args!("at most {MAX_TOKEN}").to_string();
         return Err(Error::invalid("token", token, bound));
     }
 
@@ -29,18 +29,18 @@ pub(crate) async fn raise(
     let digits = &format!("{:0width$}", token.get(), width = constants::TIME_LEN);
     let record = &[core.keyspace.record(key)];
 
-    let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
+    let raising = core.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
         let link = &link;
         link.perform(Intent::Change, |_epoch| async move {
             let args = [hex.as_bytes(), digits.as_bytes()];
-            let answer = link.queue().script(Op::RaiseToken, record, &args).await?;
-            match number(&answer) {
+            let value = link.queue().script(Op::RaiseToken, record, &args).await?;
+            match number(&value) {
                 Some(constants::RAISE_LOST) => Ok((Raise::Lost, Outcome::Other)),
                 Some(constants::RAISE_DONE) => Ok((Raise::Raised, Outcome::Raised(id, token))),
-                _ => Err(unexpected_reply(&answer)),
+                _ => Err(unexpected_reply(&value)),
             }
         })
         .await
     });
-    Ok(raising.await?.answer.0)
+    Ok(raising.await?.value.0)
 }

@@ -24,7 +24,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The events that free a key.
-const FREES: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"rename_from"];
+const FREEING_EVENTS: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"rename_from"];
 
 /// The channels of the keys that have waiters.
 type Watched = HashMap<String, WatchedKey>;
@@ -33,7 +33,7 @@ type Watched = HashMap<String, WatchedKey>;
 #[derive(Clone, Default)]
 struct WatchedKey {
     freed: Arc<Notify>,
-    by: usize,
+    waiters: usize,
 }
 
 /// One subscription to keyspace notifications for all waiters. The first waiter starts it.
@@ -62,10 +62,10 @@ impl KeyspaceListener {
         let all = Arc::clone(&self.watched);
         let mut freed = Arc::default();
         all.send_if_modified(|watched| {
-            let awaited = watched.entry(channel.clone()).or_default();
-            awaited.by += 1;
-            freed = Arc::clone(&awaited.freed);
-            awaited.by == 1
+            let entry = watched.entry(channel.clone()).or_default();
+            entry.waiters += 1;
+            freed = Arc::clone(&entry.freed);
+            entry.waiters == 1
         });
 
         let watched = self.watched.subscribe();
@@ -93,9 +93,9 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.all.send_if_modified(|watched| {
-            let Some(awaited) = watched.get_mut(&self.channel) else { return false };
-            awaited.by -= 1;
-            let last = awaited.by == 0;
+            let Some(entry) = watched.get_mut(&self.channel) else { return false };
+            entry.waiters -= 1;
+            let last = entry.waiters == 0;
             if last {
                 watched.remove(&self.channel);
             }
@@ -114,7 +114,7 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
 
         let channels = watched.borrow_and_update().keys().cloned().collect();
         let listening = listen_once(&mut watched, &connector, channels, is_reconnect);
-        let pause = match listening.boxed().await {
+        let delay = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 observe::debug!(%error, "this user may not listen for keys that become free");
                 DENIED_RETRY_DELAY
@@ -122,7 +122,7 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
             Ok(()) | Err(_) => RECONNECT_DELAY,
         };
         is_reconnect = true;
-        runtime.sleep(pause).await;
+        runtime.sleep(delay).await;
     }
 }
 
@@ -175,7 +175,7 @@ async fn until_closed(mut watched: watch::Receiver<Watched>) {
 
 /// The channel of the key that was freed, if one was.
 fn freed(message: &Msg) -> Option<String> {
-    let frees = FREES.contains(&message.get_payload_bytes());
+    let frees = FREEING_EVENTS.contains(&message.get_payload_bytes());
     frees.then(|| message.get_channel_name().to_owned())
 }
 
@@ -184,5 +184,5 @@ fn notify_waiters(watched: &watch::Receiver<Watched>, channels: &[String]) {
     channels
         .iter()
         .filter_map(|channel| watched.get(channel))
-        .for_each(|awaited| awaited.freed.notify_one());
+        .for_each(|entry| entry.freed.notify_one());
 }

@@ -24,7 +24,7 @@ use leasehold::{
 };
 
 use crate::{
-    backend::{RedisBackend, about},
+    backend::{RedisBackend, error_context},
     config::RedisConfig,
     health::Health,
 };
@@ -126,8 +126,8 @@ impl PlainRedis {
 }
 
 /// Rejects a request that plain keys can't serve.
-fn fits(request: &AcquireRequest) -> Result<()> {
-    let lacks = if request.keys().len() > 1 {
+fn check_supported(request: &AcquireRequest) -> Result<()> {
+    let feature = if request.keys().len() > 1 {
         "several keys in one request: take them one after the other, in the same order everywhere"
     } else if !request.mode().is_exclusive() {
         "shared leases: use `RedisBackend` for readers and permits"
@@ -135,7 +135,7 @@ fn fits(request: &AcquireRequest) -> Result<()> {
         return Ok(());
     };
 
-    let error = Error::unsupported(format!("plain keys have no {lacks}"));
+    let error = Error::unsupported(format!("plain keys have no {feature}"));
     Err(error.with_operation("acquire").with_key(request.key()))
 }
 
@@ -143,10 +143,10 @@ fn fits(request: &AcquireRequest) -> Result<()> {
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for PlainRedis {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        fits(request)?;
+        check_supported(request)?;
         let connected = self.redis.connected(None).await;
-        let core = &connected.map_err(about("try_acquire", request.key()))?.core;
-        if !core.nodes.same_slot(&core.keyspace.all_of(request.key())) {
+        let core = &connected.map_err(error_context("try_acquire", request.key()))?.core;
+        if !core.nodes.same_slot(&core.keyspace.declared_names(request.key())) {
             let message = "a Cluster can't keep this key's token beside it: leave out its braces, or put text between them";
             let error = Error::unsupported(message);
             return Err(error.with_operation("acquire").with_key(request.key()));

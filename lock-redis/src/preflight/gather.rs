@@ -7,7 +7,7 @@ use redis::Value;
 
 use crate::{
     connection::Connection,
-    error::is_no_answer,
+    error::is_no_response,
     fitness::{Facts, Offset},
     reply,
 };
@@ -19,8 +19,8 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
     for section in ["server", "memory", "persistence", "replication"] {
         let sent = runtime.now();
         match connection.command(redis::cmd("INFO").arg(section)).await {
-            Ok(answer) => info.push_str(reply::text(&answer).unwrap_or_default()),
-            Err(error) if is_no_answer(&error) => return Err(error),
+            Ok(value) => info.push_str(reply::text(&value).unwrap_or_default()),
+            Err(error) if is_no_response(&error) => return Err(error),
             // The facts in this section stay unknown.
             Err(_) => {}
         }
@@ -65,8 +65,8 @@ async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<Offs
 }
 
 async fn setting(connection: &Connection, name: &str) -> Option<String> {
-    let answer = connection.command(redis::cmd("CONFIG").arg("GET").arg(name)).await.ok()?;
-    let words: Vec<_> = match &answer {
+    let response = connection.command(redis::cmd("CONFIG").arg("GET").arg(name)).await.ok()?;
+    let words: Vec<_> = match &response {
         Value::Array(words) => words.iter().filter_map(reply::text).collect(),
         Value::Map(pairs) => {
             let flat = pairs.iter().flat_map(|(name, value)| [name, value]);

@@ -6,7 +6,7 @@ use redis::Cmd;
 
 use crate::{
     connection::Connection,
-    error::{MissingPermission, is_no_answer, is_unknown_refusal, lack_of},
+    error::{MissingPermission, is_no_response, is_unknown_rejection, missing_permission},
     fitness::{Check, Finding, Severity},
     key::Keyspace,
 };
@@ -51,7 +51,7 @@ const PINNED: &[&[&str]] = &[&["scan", "0"], &["persist", "k"]];
 #[derive(Default)]
 struct Replies {
     /// The commands that are not allowed, and what each of them lacks.
-    lacks: Vec<(&'static str, MissingPermission)>,
+    missing: Vec<(&'static str, MissingPermission)>,
     /// Other findings, such as errors that prevented the check.
     others: Vec<Finding>,
 }
@@ -64,30 +64,30 @@ pub(super) async fn check(
     user: &str,
 ) -> Result<Vec<Finding>> {
     if let Err(error) = connection.command(&redis::cmd("MULTI")).await {
-        if is_no_answer(&error) {
+        if is_no_response(&error) {
             return Err(error);
         }
         let reason = format!("could not check this user's permissions without `multi`: {error}");
-        return Ok(vec![unclear(reason, "grant this user `+multi` for the check")]);
+        return Ok(vec![inconclusive(reason, "grant this user `+multi` for the check")]);
     }
 
-    let needed = ask(connection, keyspace, NEEDED).await?;
-    let counting = ask(connection, keyspace, COUNTING).await?;
+    let needed = queue_commands(connection, keyspace, NEEDED).await?;
+    let counting = queue_commands(connection, keyspace, COUNTING).await?;
     let (listing, needs) = match connection.dialect().pinned {
         true => (PINNED, "listing and the cleanup after crashed holders need"),
         false => (ADMINISTRATION, "listing needs"),
     };
-    let administration = ask(connection, keyspace, listing).await?;
+    let administration = queue_commands(connection, keyspace, listing).await?;
 
     let mut findings = Vec::new();
-    for (answers, severity, what) in [
+    for (replies, severity, what) in [
         (needed, Severity::Refuse, "locks need"),
         (counting, Severity::Warn, "queues need to skip dead waiters"),
         (administration, Severity::Warn, needs),
     ] {
-        if !answers.lacks.is_empty() {
-            let denied: Vec<_> = answers.lacks.iter().map(|(name, _)| *name).collect();
-            let rules = rules(&answers.lacks, keyspace.prefix());
+        if !replies.missing.is_empty() {
+            let denied: Vec<_> = replies.missing.iter().map(|(name, _)| *name).collect();
+            let rules = rules(&replies.missing, keyspace.prefix());
             findings.push(Finding {
                 check: Check::Permissions,
                 severity,
@@ -95,24 +95,24 @@ pub(super) async fn check(
                 remedy: format!("ACL SETUSER {user} {}", rules.join(" ")),
             });
         }
-        findings.extend(answers.others);
+        findings.extend(replies.others);
     }
     Ok(findings)
 }
 
-fn unclear(reason: String, remedy: &str) -> Finding {
+fn inconclusive(reason: String, remedy: &str) -> Finding {
     let remedy = remedy.to_owned();
     Finding { check: Check::Permissions, severity: Severity::Warn, reason, remedy }
 }
 
 /// Queues these commands, and collects what the server rejects.
-async fn ask(
+async fn queue_commands(
     connection: &Connection,
     keyspace: &Keyspace,
     commands: &[&[&'static str]],
 ) -> Result<Replies> {
     let probe = keyspace.probe();
-    let mut answers = Replies::default();
+    let mut replies = Replies::default();
     for words in commands {
         let mut command = Cmd::new();
         for word in *words {
@@ -123,27 +123,27 @@ async fn ask(
         };
 
         let name = words.first().copied().unwrap_or_default();
-        match lack_of(&error) {
-            Some(lack) => answers.lacks.push((name, lack)),
-            None if is_no_answer(&error) => return Err(error),
+        match missing_permission(&error) {
+            Some(permission) => replies.missing.push((name, permission)),
+            None if is_no_response(&error) => return Err(error),
             // The server can't run the command now, for example because it is a replica or has no
             // memory. It checks permissions first, so this user has them.
-            None if error.kind() == ErrorKind::Unavailable && !is_unknown_refusal(&error) => {}
+            None if error.kind() == ErrorKind::Unavailable && !is_unknown_rejection(&error) => {}
             None => {
                 let reason = format!("could not check whether this user may run `{name}`: {error}");
-                answers.others.push(unclear(reason, "check its rules with `ACL GETUSER`"));
+                replies.others.push(inconclusive(reason, "check its rules with `ACL GETUSER`"));
             }
         }
     }
-    Ok(answers)
+    Ok(replies)
 }
 
 /// The minimal ACL rules that grant the missing permissions. The server would reject the whole
 /// command if it added a pattern to a user with `~*` or `&*`.
-fn rules(lacks: &[(&'static str, MissingPermission)], prefix: &str) -> Vec<String> {
+fn rules(missing: &[(&'static str, MissingPermission)], prefix: &str) -> Vec<String> {
     let mut rules = Vec::new();
-    for (name, lack) in lacks {
-        let rule = match lack {
+    for (name, permission) in missing {
+        let rule = match permission {
             // The other subcommands would reveal the channels of other applications.
             MissingPermission::Command(_) if *name == "pubsub" => "+pubsub|numsub".to_owned(),
             MissingPermission::Command(_) => format!("+{name}"),

@@ -2,25 +2,26 @@
 
 use leasehold::Result;
 
-use super::report::{ServerReport, together};
+use super::report::{ServerReport, merge_findings};
 use crate::fitness::{Check, Finding, Preflight, Severity};
 
 /// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs
 /// `needed` of the nodes.
 pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) -> Preflight {
     let count = nodes.len();
-    let mut away = Vec::new();
-    let mut seen = Vec::<(usize, Vec<ServerReport>)>::new();
+    let mut unchecked = Vec::new();
+    let mut reports = Vec::<(usize, Vec<ServerReport>)>::new();
     for (number, node) in (1..).zip(nodes) {
         match node {
-            Ok(servers) => seen.push((number, servers)),
-            Err(error) => away.push(format!("node {number} can't be checked: {error}")),
+            Ok(servers) => reports.push((number, servers)),
+            Err(error) => unchecked.push(format!("node {number} can't be checked: {error}")),
         }
     }
 
-    let votes = |least| if least < needed { Severity::Refuse } else { Severity::Warn };
-    let severity = votes(seen.len());
-    let mut findings: Vec<_> = away
+    let severity_for =
+        |votes_left| if votes_left < needed { Severity::Refuse } else { Severity::Warn };
+    let severity = severity_for(reports.len());
+    let mut findings: Vec<_> = unchecked
         .into_iter()
         .map(|reason| {
             let remedy = format!("restore this node: a lock needs {needed} of {count} nodes");
@@ -29,38 +30,38 @@ pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<ServerReport>>>) ->
         .collect();
 
     // If all nodes are needed, two of them may be one server, with different kinds of keys.
-    let twice = if needed < count { same_servers(&seen) } else { Vec::new() };
-    let severity = votes(count - twice.len());
-    findings.extend(twice.into_iter().map(|(one, other)| Finding {
+    let duplicates = if needed < count { same_servers(&reports) } else { Vec::new() };
+    let severity = severity_for(count - duplicates.len());
+    findings.extend(duplicates.into_iter().map(|(one, other)| Finding {
         check: Check::Quorum,
         severity,
         reason: format!("nodes {one} and {other} are the same server: it has one vote, and both are lost with it"),
         remedy: "give each node a server of its own".to_owned(),
     }));
 
-    let servers = seen.into_iter().flat_map(|(number, servers)| {
-        let named = move |seen: ServerReport| ServerReport {
-            server: format!("node {number} at {}", seen.server),
-            ..seen
+    let servers = reports.into_iter().flat_map(|(number, servers)| {
+        let named = move |report: ServerReport| ServerReport {
+            server: format!("node {number} at {}", report.server),
+            ..report
         };
         servers.into_iter().map(named)
     });
-    findings.extend(together(&servers.collect::<Vec<_>>()));
+    findings.extend(merge_findings(&servers.collect::<Vec<_>>()));
     Preflight::new(findings)
 }
 
 /// Pairs of nodes that are the same server, the earlier one first.
-fn same_servers(seen: &[(usize, Vec<ServerReport>)]) -> Vec<(usize, usize)> {
+fn same_servers(reports: &[(usize, Vec<ServerReport>)]) -> Vec<(usize, usize)> {
     let is_of = |server: &ServerReport, node: &[ServerReport]| {
         server.process.is_some() && node.iter().any(|other| other.process == server.process)
     };
-    let twice = seen.iter().enumerate().filter_map(|(at, (number, servers))| {
+    let duplicates = reports.iter().enumerate().filter_map(|(at, (number, servers))| {
         let same = |(_, before): &&(usize, Vec<ServerReport>)| {
             servers.iter().any(|server| is_of(server, before))
         };
-        seen[..at].iter().find(same).map(|(before, _)| (*before, *number))
+        reports[..at].iter().find(same).map(|(before, _)| (*before, *number))
     });
-    twice.collect()
+    duplicates.collect()
 }
 
 #[cfg(test)]

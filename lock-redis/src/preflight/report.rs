@@ -15,10 +15,10 @@ pub(crate) struct ServerReport {
 
 /// Combines the findings of all servers. A finding that all servers have appears once. Any other
 /// finding names its server.
-pub(super) fn together(seen: &[ServerReport]) -> Vec<Finding> {
-    let on_all = |finding: &Finding| seen.iter().all(|other| other.findings.contains(finding));
+pub(super) fn merge_findings(reports: &[ServerReport]) -> Vec<Finding> {
+    let on_all = |finding: &Finding| reports.iter().all(|other| other.findings.contains(finding));
     let mut all = Vec::new();
-    for ServerReport { server, findings, .. } in seen {
+    for ServerReport { server, findings, .. } in reports {
         for finding in findings {
             if !on_all(finding) {
                 let reason = format!("{server}: {}", finding.reason);

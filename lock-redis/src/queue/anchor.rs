@@ -30,10 +30,10 @@ impl Anchor {
             return None;
         }
 
-        let passed = u128::from(grant.at - self.server) * 1_000;
-        let slow = passed * u128::from(1_000_000 - ServerClock::DRIFT_PPM) / 1_000_000;
-        let slow = Duration::from_nanos(u64::try_from(slow).unwrap_or(u64::MAX));
-        Some((self.sent + slow).min(received))
+        let elapsed = u128::from(grant.at - self.server) * 1_000;
+        let min_elapsed = elapsed * u128::from(1_000_000 - ServerClock::DRIFT_PPM) / 1_000_000;
+        let min_elapsed = Duration::from_nanos(u64::try_from(min_elapsed).unwrap_or(u64::MAX));
+        Some((self.sent + min_elapsed).min(received))
     }
 }
 

@@ -2,9 +2,9 @@
 
 mod anchor;
 mod listener;
-mod place;
 mod push;
 mod subscriptions;
+mod waiter;
 mod waiters;
 mod waiting;
 

@@ -40,7 +40,7 @@ impl Queue {
         }
 
         subscriptions
-            .retain(|(node, subscription)| node.strong_count() > 0 && !subscription.is_over());
+            .retain(|(node, subscription)| node.strong_count() > 0 && !subscription.has_ended());
         for other in self.core.nodes.all() {
             if !Arc::ptr_eq(&other, node) && subscription_at(&subscriptions, &other).is_none() {
                 subscriptions.push((Arc::downgrade(&other), self.listen(&other)));
@@ -85,5 +85,5 @@ fn subscription_at<'a>(
 ) -> Option<&'a (Weak<Node>, Subscription)> {
     subscriptions
         .iter()
-        .find(|(at, subscription)| at.as_ptr() == Arc::as_ptr(node) && !subscription.is_over())
+        .find(|(at, subscription)| at.as_ptr() == Arc::as_ptr(node) && !subscription.has_ended())
 }

@@ -25,7 +25,7 @@ struct State {
     waiting: HashMap<LeaseId, Mailbox, RandomState>,
     arrivals: u64,
     granted: BTreeMap<LeaseId, Timestamp>,
-    forget_next: Timestamp,
+    next_sweep: Timestamp,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) enum Message {
     /// A grant, with the time at which its message was received.
     Granted(Box<(Granted, Timestamp)>),
     /// The server asks the waiter to poll, for example to accept an offer.
-    Called,
+    PollNow,
     /// Messages may have been lost.
     Missed,
 }
@@ -52,7 +52,7 @@ impl Mailbox {
     fn put(&mut self, message: Message) -> Option<Waker> {
         let keeps = matches!(
             (&self.message, &message),
-            (Some(Message::Granted(_)), Message::Called) | (Some(_), Message::Missed)
+            (Some(Message::Granted(_)), Message::PollNow) | (Some(_), Message::Missed)
         );
         if !keeps {
             self.message = Some(message);
@@ -79,9 +79,9 @@ impl Waiters {
     /// Remembers that a waiter has taken its grant.
     pub(crate) fn remember_grant(&self, id: LeaseId, now: Timestamp) {
         let mut state = self.0.lock();
-        if now >= state.forget_next {
+        if now >= state.next_sweep {
             state.granted.retain(|_, until| *until > now);
-            state.forget_next = now + GRANT_DEDUP_WINDOW / 4;
+            state.next_sweep = now + GRANT_DEDUP_WINDOW / 4;
         }
 
         state.granted.insert(id, now + GRANT_DEDUP_WINDOW);
@@ -102,7 +102,7 @@ impl Waiters {
     }
 
     /// Makes all waiters poll, in their order of arrival.
-    pub(crate) fn ask_all_again(&self) {
+    pub(crate) fn wake_all(&self) {
         let mut state = self.0.lock();
         let all = state.waiting.values_mut();
         let wakers: BTreeMap<_, _> =

@@ -21,8 +21,8 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
             observe::backend::quarantine_over();
             observe::info!(server, restated, ?took, "the server grants new locks again");
         }
-        Log::Awaits { awaited, some, left } => {
-            let names: Vec<_> = some.iter().map(ToString::to_string).collect();
+        Log::Awaits { awaited, sample, left } => {
+            let names: Vec<_> = sample.iter().map(ToString::to_string).collect();
             observe::warn!(
                 server,
                 awaited,
@@ -44,9 +44,9 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
         Log::ReclaimedForAbsent { process, leases } => {
             observe::info!(server, %process, leases, "reclaimed for an absent process");
         }
-        Log::NotReclaimedForAbsent { error, is_lasting } => {
+        Log::NotReclaimedForAbsent { error, is_persistent } => {
             let error = &error as &dyn std::error::Error;
-            if is_lasting {
+            if is_persistent {
                 observe::warn!(
                     server,
                     error,

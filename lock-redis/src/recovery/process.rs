@@ -18,7 +18,7 @@ use leasehold::{
 
 use super::{
     decisions::broken_invariant,
-    leases::{Ending, Leases, Releasing},
+    leases::{Leases, ReleaseContext, Releasing},
     server::{RegistrationSettings, Server},
 };
 use crate::{
@@ -73,8 +73,8 @@ impl ProcessState {
     /// The server of the registration with this number, and the leases on all servers. A server
     /// stays for as long as its registration exists.
     pub(super) fn at(&mut self, number: u64) -> (&mut ServerSlot, &mut Leases) {
-        let place = self.servers.partition_point(|known| known.number < number);
-        (&mut self.servers[place], &mut self.leases)
+        let index = self.servers.partition_point(|slot| slot.number < number);
+        (&mut self.servers[index], &mut self.leases)
     }
 
     /// Adds a server in place of the earlier ones of its shard that are no longer used. Returns the
@@ -104,9 +104,9 @@ impl ProcessState {
 
 /// The time up to which the grants of a shard's latest server are confirmed. `None` if it has no
 /// known server.
-fn counted(servers: &[ServerSlot], shard: usize) -> Option<Timestamp> {
-    let latest = servers.iter().rfind(|known| known.server.settings.shard == shard)?;
-    Some(latest.server.counted_until().unwrap_or(Timestamp::MAX))
+fn confirmed_until(servers: &[ServerSlot], shard: usize) -> Option<Timestamp> {
+    let latest = servers.iter().rfind(|slot| slot.server.settings.shard == shard)?;
+    Some(latest.server.grants_confirmed_until().unwrap_or(Timestamp::MAX))
 }
 
 impl ServerSlot {
@@ -154,7 +154,8 @@ impl Process {
 
     fn check_invariants(&self, simulator: &dyn Machine) {
         let state = self.state.lock();
-        let broken = broken_invariant(&state.leases, |shard| counted(&state.servers, shard));
+        let broken =
+            broken_invariant(&state.leases, |shard| confirmed_until(&state.servers, shard));
         drop(state);
         broken.into_iter().for_each(|invariant| simulator.report_broken(invariant));
     }
@@ -227,7 +228,7 @@ impl Process {
         key: &LockKey,
         kind: ReleaseKind,
         reply: ReleaseReply,
-    ) -> Ending {
+    ) -> ReleaseContext {
         self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
                 // Again, since its grant may have been recorded after its caller was gone.
@@ -252,8 +253,8 @@ impl Process {
     /// Returns the shards on which leases must be reclaimed.
     pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.with(|ProcessState { leases, servers, .. }| {
-            let counted = |shard| counted(servers, shard).unwrap_or_default();
-            let moved = leases.move_to(owner, counted, self.runtime.now());
+            let confirmed_until = |shard| confirmed_until(servers, shard).unwrap_or_default();
+            let moved = leases.move_to(owner, confirmed_until, self.runtime.now());
             // No further grant of an unused server can be confirmed, so the server can be
             // forgotten.
             servers.retain(ServerSlot::is_used);
@@ -264,7 +265,7 @@ impl Process {
     /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or
     /// a message has named the key.
     pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
-        if self.lose_if(id, |announced| announced.insert(id)) {
+        if self.remove_if_new(id, |announced| announced.insert(id)) {
             self.revocations.notify_revoked_on(id, key);
         }
     }
@@ -272,24 +273,28 @@ impl Process {
     /// Handles a message without a key. It is the last one of a revocation, and the only one that
     /// older versions send.
     pub(crate) fn revoked(&self, id: LeaseId) {
-        if self.lose_if(id, |announced| !announced.remove(&id)) {
+        if self.remove_if_new(id, |announced| !announced.remove(&id)) {
             self.revocations.notify_revoked(id);
         }
     }
 
     /// Removes a lease unless its revocation was already handled, and returns whether it is new.
-    fn lose_if(&self, id: LeaseId, is_news: impl FnOnce(&mut HashSet<LeaseId>) -> bool) -> bool {
+    fn remove_if_new(
+        &self,
+        id: LeaseId,
+        is_new: impl FnOnce(&mut HashSet<LeaseId>) -> bool,
+    ) -> bool {
         self.with(|state| {
-            let is_news = is_news(state.announced());
-            if is_news {
+            let is_new = is_new(state.announced());
+            if is_new {
                 state.leases.lost(id);
             }
-            is_news
+            is_new
         })
     }
 
     /// Called when a subscription begins. Earlier messages may have been lost.
-    pub(crate) fn listens(&self) {
+    pub(crate) fn on_subscribed(&self) {
         self.with(|state| state.announced.clear());
         self.revocations.notify_may_have_missed();
     }

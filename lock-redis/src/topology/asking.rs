@@ -33,21 +33,23 @@ const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
 const DISCOVERY_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Asks one node, on a new connection that is not kept.
-    pub(super) async fn ask_once(&self, at: &ConnectionAddr) -> Result<Report> {
+    /// Queries one node, on a new connection that is not kept.
+    pub(super) async fn query_once(&self, at: &ConnectionAddr) -> Result<Report> {
         let socket = self.dialer.open(at, None).await?;
-        self.ask_on(&socket.commands, at).await
+        self.query_on(&socket.commands, at).await
     }
 
     /// The reports of those nodes that respond, as they arrive.
-    pub(super) fn ask_all<'a>(
+    pub(super) fn query_all<'a>(
         &'a self,
         addresses: &'a [ConnectionAddr],
     ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
         self.expire_discovery_connections();
-        let asking: FuturesUnordered<_> =
-            addresses.iter().map(|address| self.ask_sparingly(address).boxed()).collect();
-        let reports = asking.filter_map(|report| {
+        let queries: FuturesUnordered<_> = addresses
+            .iter()
+            .map(|address| self.query_reusing_connection(address).boxed())
+            .collect();
+        let reports = queries.filter_map(|report| {
             let failed = |error: &Error| observe::debug!(%error, "a Cluster node does not answer");
             ready(report.inspect_err(failed).ok())
         });
@@ -57,22 +59,23 @@ impl Cluster {
         Round::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
     }
 
-    /// Asks a primary on its lane, which reconnects by itself. Any other node is asked on its
+    /// Queries a primary on its lane, which reconnects by itself. Any other node is queried on its
     /// discovery connection, or on a new one if that is missing or late. The first useful report
     /// ends a discovery, usually within the head start.
-    async fn ask_sparingly(&self, at: &ConnectionAddr) -> Result<Report> {
+    async fn query_reusing_connection(&self, at: &ConnectionAddr) -> Result<Report> {
         if let Some(link) = self.link_to(at) {
-            return self.ask_on(link.commands(), at).await;
+            return self.query_on(link.commands(), at).await;
         }
 
         let connection = self.discovery_connection_to(at);
-        let on_existing = connection.iter().map(|socket| self.ask_on(&socket.commands, at).boxed());
-        let on_new = self.ask_on_new_connection(at).boxed();
+        let on_existing =
+            connection.iter().map(|socket| self.query_on(&socket.commands, at).boxed());
+        let on_new = self.query_on_new_connection(at).boxed();
         let (report, _slower) = select_ok(on_existing.chain([on_new])).await?;
         Ok(report)
     }
 
-    async fn ask_on_new_connection(&self, at: &ConnectionAddr) -> Result<Report> {
+    async fn query_on_new_connection(&self, at: &ConnectionAddr) -> Result<Report> {
         self.runtime().sleep(HEAD_START).await;
 
         // The kernel retransmits a lost knock with exponential backoff, so it gets no more time
@@ -87,7 +90,7 @@ impl Cluster {
 
         let socket = self.dialer.open(at, None).await?;
         self.keep_discovery_connection(at.clone(), socket.clone());
-        self.ask_on(&socket.commands, at).await
+        self.query_on(&socket.commands, at).await
     }
 
     /// The connection for locks to the primary at this address, if there is one.
@@ -116,7 +119,7 @@ impl Cluster {
         self.state.lock().discovery_connections.retain(|connection| now < connection.until);
     }
 
-    async fn ask_on(&self, commands: &Commands, at: &ConnectionAddr) -> Result<Report> {
-        Report::ask(commands, at, &self.config.address_map).boxed().await
+    async fn query_on(&self, commands: &Commands, at: &ConnectionAddr) -> Result<Report> {
+        Report::query(commands, at, &self.config.address_map).boxed().await
     }
 }

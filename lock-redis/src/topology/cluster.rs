@@ -50,7 +50,7 @@ pub(super) struct State {
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
     /// The latest view of a majority of the primaries, by shard number.
-    pub(super) named: BTreeMap<usize, MajorityView>,
+    pub(super) majority_views: BTreeMap<usize, MajorityView>,
     /// At most one for each address.
     pub(super) discovery_connections: Vec<DiscoveryConnection>,
 }
@@ -68,7 +68,7 @@ pub(super) struct MajorityView {
     pub(super) primary: String,
     /// How many replicas they know that have not failed.
     pub(super) replicas: usize,
-    pub(super) asked: Timestamp,
+    pub(super) sent: Timestamp,
     /// When their slot maps were read. Later queries asked only for their epochs.
     pub(super) read: Timestamp,
     /// The greatest of their epochs, and when it was first read.

@@ -38,9 +38,9 @@ impl Cluster {
     /// Reads the first slot map. If the server at `seed` does not know all slots, the most complete
     /// map among the URL's hosts is used.
     pub(super) async fn discover(&self, seed: &ConnectionAddr) -> Result<()> {
-        let mut best = self.ask_once(seed).await?;
+        let mut best = self.query_once(seed).await?;
         if !best.is_complete() {
-            let mut others = self.ask_all(&self.seeds);
+            let mut others = self.query_all(&self.seeds);
             while let Some(other) = others.next().await {
                 best = better(best, other);
             }
@@ -59,7 +59,7 @@ impl Cluster {
         }
 
         let address = moved.get();
-        if let Err(error) = self.ask_once(&address).await.and_then(|report| self.learn(&report)) {
+        if let Err(error) = self.query_once(&address).await.and_then(|report| self.learn(&report)) {
             observe::debug!(%error, "a server of the Cluster does not say who has a key");
             self.search(&mut searched, &address).boxed().await;
         }
@@ -71,17 +71,18 @@ impl Cluster {
             let now = self.runtime().now();
             let mut state = self.state.lock();
             // The primary that was asked last may be silent.
-            let is_asked = now.since(state.refreshed) < self.config.response_timeout.get();
-            if is_asked || now.since(state.updated) < MAX_MAP_AGE {
+            let was_just_queried = now.since(state.refreshed) < self.config.response_timeout.get();
+            if was_just_queried || now.since(state.updated) < MAX_MAP_AGE {
                 return;
             }
             state.refreshed = now;
             state.reads
         };
 
-        let asking =
-            async { Report::ask_on(connection).await?.translated(&self.config.address_map).await };
-        let learned = asking.await.and_then(|report| {
+        let query = async {
+            Report::query_on(connection).await?.translated(&self.config.address_map).await
+        };
+        let learned = query.await.and_then(|report| {
             if self.is_foreign(&report) {
                 // The node was reset. Connecting again begins a search.
                 connection.abandon();
@@ -96,7 +97,7 @@ impl Cluster {
         if self.unserved_slot().is_some()
             && let Ok(_one) = self.searched.try_lock()
         {
-            let mut reports = self.ask_all(&self.seeds);
+            let mut reports = self.query_all(&self.seeds);
             while let Some(report) = reports.next().await {
                 let _outdated = self.learn(&report);
             }
@@ -113,11 +114,11 @@ impl Cluster {
         }
 
         let (first, rest) = self.candidates(suspect);
-        let mut answers = 0;
-        let mut of_suspect = None;
+        let mut responses = 0;
+        let mut suspect_report = None;
         let mut foreign = None;
-        'asking: for addresses in [first, rest] {
-            let mut reports = self.ask_all(&addresses);
+        'search: for addresses in [first, rest] {
+            let mut reports = self.query_all(&addresses);
             while let Some(report) = reports.next().await {
                 if self.is_foreign(&report) {
                     if self.seeds.contains(&report.from) && report.ensure_up().is_ok() {
@@ -126,31 +127,31 @@ impl Cluster {
                     continue;
                 }
 
-                reports.note_answer();
-                answers += 1;
+                reports.note_response();
+                responses += 1;
                 // The suspect may be silent, and a holder must soon query the others again, so a
                 // majority is enough.
-                if answers * 2 > addresses.len() {
+                if responses * 2 > addresses.len() {
                     reports.note_enough();
                 }
 
                 // The suspect may be an old primary that does not know yet that it was replaced, so
                 // its report counts last.
                 if report.from == *suspect {
-                    of_suspect = Some(report);
+                    suspect_report = Some(report);
                 } else if self.learn(&report).is_ok() && report.is_complete() {
-                    of_suspect = None;
-                    break 'asking;
+                    suspect_report = None;
+                    break 'search;
                 }
             }
-            if answers > 0 {
+            if responses > 0 {
                 break;
             }
         }
 
-        let learned = match (of_suspect, foreign) {
+        let learned = match (suspect_report, foreign) {
             (Some(report), _) => self.learn(&report),
-            (None, Some(report)) if answers == 0 => {
+            (None, Some(report)) if responses == 0 => {
                 let server = report.from.to_string();
                 observe::warn!(server, "no known node answers: using the new Cluster at this host");
                 let state = &mut *self.state.lock();
@@ -236,7 +237,7 @@ impl Cluster {
                         resolver,
                     )?;
                     connector.set_hash_tag(shard.tag);
-                    Node::begin_to_connect(&connector, self.config.lanes)
+                    Node::connect_in_background(&connector, self.config.lanes)
                 }
                 (None, None) => continue,
             };
@@ -255,7 +256,7 @@ impl Cluster {
     /// before it knew of them, its replica could grant their keys to others.
     fn reclaim_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
-            if let Err(error) = node.beat().await {
+            if let Err(error) = node.send_heartbeat().await {
                 observe::debug!(%error, "leases that moved to a server are reclaimed there later");
             }
         }));

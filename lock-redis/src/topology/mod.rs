@@ -16,8 +16,8 @@ pub(crate) use nodes::Nodes;
 
 /// Parses a response to `CLUSTER SLOTS` into a slot map, if it is valid.
 #[cfg(feature = "__fuzzing")]
-pub(crate) fn learn_slots(answer: &redis::Value) {
-    if let Some(ranges) = slots::read(answer) {
+pub(crate) fn learn_slots(value: &redis::Value) {
+    if let Some(ranges) = slots::read(value) {
         slots::Map::default().learn(&ranges, leasehold::Timestamp::ORIGIN);
     }
 }

@@ -42,9 +42,9 @@ impl Nodes {
             return connect(config, dialer, process, &connector).await;
         }
 
-        let several = hosts.len() > 1;
-        if several {
-            let first = first_to_answer(dialer, &hosts).await?;
+        let has_many_hosts = hosts.len() > 1;
+        if has_many_hosts {
+            let first = first_to_respond(dialer, &hosts).await?;
             hosts.rotate_left(first);
         }
 
@@ -52,8 +52,10 @@ impl Nodes {
         for host in &hosts {
             let connector = Connector::new(config, dialer, process, host.clone(), Fixed)?;
             match connect(config, dialer, process, &connector).await {
-                Ok(Self::One(_)) if several => return Err(no_cluster(&hosts)),
-                Err(error) if several && error.is_retryable() => failed = failed.or(Some(error)),
+                Ok(Self::One(_)) if has_many_hosts => return Err(no_cluster(&hosts)),
+                Err(error) if has_many_hosts && error.is_retryable() => {
+                    failed = failed.or(Some(error));
+                }
                 connected => return connected,
             }
         }
@@ -74,7 +76,7 @@ impl Nodes {
     }
 
     /// The server that owns this record, according to the current slot map.
-    pub(crate) fn of(&self, record: &str) -> Option<Arc<Node>> {
+    pub(crate) fn owner_of(&self, record: &str) -> Option<Arc<Node>> {
         match self {
             Self::One(node) => Some(Arc::clone(node)),
             Self::Cluster(cluster) => cluster.owner_of(slot(record)),
@@ -116,19 +118,19 @@ impl Nodes {
 
 /// The index of the host that responds first. Each is tried shortly after the previous one, or as
 /// soon as that has failed. If all fail, returns the first host's error.
-async fn first_to_answer(dialer: &Dialer, hosts: &[ConnectionAddr]) -> Result<usize> {
+async fn first_to_respond(dialer: &Dialer, hosts: &[ConnectionAddr]) -> Result<usize> {
     let mut rest = hosts.iter().enumerate();
     let mut dials = FuturesUnordered::new();
     let mut errors = BTreeMap::new();
     loop {
         dials.extend(
-            rest.next().map(|(place, host)| async move { (place, dialer.open(host, None).await) }),
+            rest.next().map(|(index, host)| async move { (index, dialer.open(host, None).await) }),
         );
         match timeout(dialer.runtime.clock(), HEAD_START, dials.next()).await {
-            Some(Some((place, Err(error)))) if error.is_retryable() => {
-                errors.insert(place, error::connecting_to(&hosts[place].to_string(), error));
+            Some(Some((index, Err(error)))) if error.is_retryable() => {
+                errors.insert(index, error::connecting_to(&hosts[index].to_string(), error));
             }
-            Some(Some((place, _))) => return Ok(place),
+            Some(Some((index, _))) => return Ok(index),
             Some(None) => return errors.into_values().next().map_or(Ok(0), Err),
             None => {}
         }

@@ -28,23 +28,22 @@ pub(super) struct Report {
 
 impl Report {
     /// Queries the server at this address, through `commands`.
-    pub(super) async fn ask(
+    pub(super) async fn query(
         commands: &Commands,
         at: &ConnectionAddr,
         map: &AddressMap,
     ) -> Result<Self> {
-        let questions = [command("INFO"), command("SLOTS")];
-        let answers = try_join_all(questions.iter().map(|question| commands.ask(question))).await;
-        Self::read(&answers.map_err(error::command)?, at)?.translated(map).await
+        let queries = [command("INFO"), command("SLOTS")];
+        let values = try_join_all(queries.iter().map(|query| commands.query(query))).await;
+        Self::read(&values.map_err(error::command)?, at)?.translated(map).await
     }
 
-    /// Asks on a connection for locks. The report has the addresses as the server has announced
-    /// them.
-    pub(super) async fn ask_on(connection: &Connection) -> Result<Self> {
-        let questions = [command("INFO"), command("SLOTS")];
-        let answers =
-            try_join_all(questions.iter().map(|question| connection.command(question))).await?;
-        Self::read(&answers, connection.address())
+    /// Queries a node on a connection for locks. The report has the addresses as the server has
+    /// announced them.
+    pub(super) async fn query_on(connection: &Connection) -> Result<Self> {
+        let queries = [command("INFO"), command("SLOTS")];
+        let values = try_join_all(queries.iter().map(|query| connection.command(query))).await?;
+        Self::read(&values, connection.address())
     }
 
     /// The same report with the addresses that this process can reach.
@@ -53,8 +52,8 @@ impl Report {
         Ok(self)
     }
 
-    fn read(answers: &[Value], from: &ConnectionAddr) -> Result<Self> {
-        let [info, ranges] = answers else { return Err(unexpected_reply(&Value::Nil)) };
+    fn read(values: &[Value], from: &ConnectionAddr) -> Result<Self> {
+        let [info, ranges] = values else { return Err(unexpected_reply(&Value::Nil)) };
         let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
         let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
 
@@ -85,9 +84,9 @@ impl Report {
     }
 }
 
-/// Asks only for the Cluster's epoch. Unlike a report, that response does not grow with the
+/// Queries only the Cluster's epoch. Unlike a report, that response does not grow with the
 /// Cluster.
-pub(super) async fn ask_epoch(connection: &Connection) -> Result<u64> {
+pub(super) async fn query_epoch(connection: &Connection) -> Result<u64> {
     let info = connection.command(&command("INFO")).await?;
     reply::text(&info).map(epoch_in).ok_or_else(|| unexpected_reply(&info))
 }
@@ -97,8 +96,8 @@ fn epoch_in(info: &str) -> u64 {
 }
 
 /// A subcommand of `CLUSTER`.
-pub(super) fn command(what: &str) -> Cmd {
+pub(super) fn command(subcommand: &str) -> Cmd {
     let mut command = redis::cmd("CLUSTER");
-    command.arg(what);
+    command.arg(subcommand);
     command
 }

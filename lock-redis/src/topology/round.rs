@@ -11,7 +11,7 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Collects the servers' responses until a deadline. New connections wait for a round, so it must
 /// end before a silent server would count as dead.
 pub(super) struct Round<'a, S> {
-    answers: S,
+    responses: S,
     runtime: &'a Runtime,
     until: Timestamp,
     /// The deadline that applies once any server has responded.
@@ -21,7 +21,7 @@ pub(super) struct Round<'a, S> {
 impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
     /// Starts a round that lasts up to `at_most`, and usually up to two `response_timeout`s.
     pub(super) fn new(
-        answers: S,
+        responses: S,
         runtime: &'a Runtime,
         response_timeout: Duration,
         at_most: Duration,
@@ -29,16 +29,16 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
         let now = runtime.now();
         let until = now + at_most;
         let usual_end = now + response_timeout * 2;
-        Self { answers, runtime, until, usual_end }
+        Self { responses, runtime, until, usual_end }
     }
 
     /// `None` if all have responded, or the round is over.
     pub(super) async fn next(&mut self) -> Option<S::Item> {
-        timeout_at(self.runtime.clock(), self.until, self.answers.next()).await.flatten()
+        timeout_at(self.runtime.clock(), self.until, self.responses.next()).await.flatten()
     }
 
     /// Shortens the deadline after a response, which shows that not all servers are slow.
-    pub(super) fn note_answer(&mut self) {
+    pub(super) fn note_response(&mut self) {
         self.until = self.until.min(self.usual_end.max(self.runtime.now() + STRAGGLER_TIMEOUT));
     }
 

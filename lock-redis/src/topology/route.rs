@@ -9,7 +9,7 @@ use super::{cluster::Cluster, nodes::Nodes};
 use crate::{
     error::may_have_another_server,
     key::slot,
-    node::{Link, Node, Resend, Response, RetryState, unsure},
+    node::{Link, Node, Response, RetryPolicy, RetryState, unknown_effect_if},
 };
 
 /// The backoff while an operation's slot is being migrated, or while no server has it.
@@ -32,7 +32,7 @@ struct InCluster<'a> {
     moves: u32,
     until: Option<Timestamp>,
     /// Whether an attempt on an earlier server may have taken effect.
-    repeated: bool,
+    retried: bool,
 }
 
 impl Nodes {
@@ -46,12 +46,12 @@ impl Nodes {
         &self,
         key: &LockKey,
         record: &str,
-        resend: Resend,
+        retry_policy: RetryPolicy,
         send: impl Fn(Link) -> F,
     ) -> impl Future<Output = Result<Response<T>>> {
         async move {
             let mut route = Route::to(self, record)?;
-            let mut tries = RetryState::begin(route.node(), resend);
+            let mut retries = RetryState::begin(route.node(), retry_policy);
 
             loop {
                 let node = route.node();
@@ -59,33 +59,33 @@ impl Nodes {
                 let failed = 'sent: {
                     let link = match node.try_nth(lane) {
                         Some(link) => link,
-                        None => match tries.link(node, lane).await {
+                        None => match retries.link(node, lane).await {
                             Ok(link) => link,
                             Err(error) => break 'sent Err(error),
                         },
                     };
 
                     let error =
-                        match select(pin!(send(link.clone())), pin!(tries.give_up(node, &link)))
+                        match select(pin!(send(link.clone())), pin!(retries.give_up(node, &link)))
                             .await
                         {
-                            Either::Left((Ok(answer), _)) => {
+                            Either::Left((Ok(value), _)) => {
                                 return Ok(Response {
-                                    answer,
-                                    repeated: tries.repeated || route.repeated(),
+                                    value,
+                                    retried: retries.retried || route.retried(),
                                 });
                             }
                             Either::Left((Err(error), _)) | Either::Right((error, _)) => error,
                         };
-                    tries.failed(node, error)
+                    retries.failed(node, error)
                 };
 
                 // An error here ends the retries on this server. In a Cluster, another one may own
                 // the key.
                 if let Err(error) = failed {
                     let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
-                    in_cluster.follow(error, resend).await?;
-                    tries = RetryState::begin(route.node(), resend);
+                    in_cluster.follow(error, retry_policy).await?;
+                    retries = RetryState::begin(route.node(), retry_policy);
                 }
             }
         }
@@ -108,7 +108,7 @@ impl<'a> Route<'a> {
             reads,
             moves: 0,
             until: None,
-            repeated: false,
+            retried: false,
         })))
     }
 
@@ -119,23 +119,23 @@ impl<'a> Route<'a> {
         }
     }
 
-    fn repeated(&self) -> bool {
-        matches!(self, Self::Cluster(route) if route.repeated)
+    fn retried(&self) -> bool {
+        matches!(self, Self::Cluster(route) if route.retried)
     }
 }
 
 impl InCluster<'_> {
     /// Chooses the server again after this error, or returns the error if that can't help.
-    fn follow(&mut self, error: Error, resend: Resend) -> BoxFuture<'_, Result<()>> {
+    fn follow(&mut self, error: Error, retry_policy: RetryPolicy) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let cluster = self.cluster;
             let runtime = self.cluster.runtime();
             let maybe_done = error.effect() != Effect::None;
             let now = runtime.now();
             let until = *self.until.get_or_insert(now + cluster.config.response_timeout.get());
-            let is_late = now >= until || (maybe_done && resend == Resend::Never);
+            let is_late = now >= until || (maybe_done && retry_policy == RetryPolicy::Never);
             if is_late || !may_have_another_server(&error) {
-                return Err(unsure(error, self.repeated));
+                return Err(unknown_effect_if(error, self.retried));
             }
 
             // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
@@ -155,9 +155,10 @@ impl InCluster<'_> {
             }
 
             self.moves = self.moves.saturating_add(1);
-            self.repeated |= maybe_done;
+            self.retried |= maybe_done;
             let located = locate(cluster, self.slot);
-            (self.reads, self.node) = located.map_err(|error| unsure(error, self.repeated))?;
+            (self.reads, self.node) =
+                located.map_err(|error| unknown_effect_if(error, self.retried))?;
             Ok(())
         })
     }

@@ -50,14 +50,14 @@ impl State {
     }
 
     /// The majority's view of a shard, if it refers to the current primary.
-    fn named(&self, number: usize) -> Option<&MajorityView> {
+    fn majority_view(&self, number: usize) -> Option<&MajorityView> {
         let primary = &self.map.shard(number)?.primary.id;
-        self.named.get(&number).filter(|named| named.primary == *primary)
+        self.majority_views.get(&number).filter(|view| view.primary == *primary)
     }
 
     /// Records each shard whose primary is named in the reports of most primaries.
-    fn count(&mut self, reports: &[Report], asked: Timestamp) {
-        self.named.retain(|number, _| self.map.shard(*number).is_some());
+    fn record_views(&mut self, reports: &[Report], sent: Timestamp) {
+        self.majority_views.retain(|number, _| self.map.shard(*number).is_some());
         let epoch = reports.iter().map(|report| report.epoch).max().unwrap_or_default();
 
         for shard in &self.map.shards {
@@ -66,12 +66,11 @@ impl State {
                 reports.iter().filter_map(|report| report.replicas_of(primary)).collect();
             if counts.len() >= self.majority() {
                 let replicas = counts.into_iter().max().unwrap_or_default();
-                let before = self.named(shard.number).filter(|named| named.epoch == epoch);
-                let epoch_since = before.map_or(asked, |named| named.epoch_since);
+                let before = self.majority_view(shard.number).filter(|view| view.epoch == epoch);
+                let epoch_since = before.map_or(sent, |view| view.epoch_since);
                 let primary = primary.clone();
-                let named =
-                    MajorityView { primary, replicas, asked, read: asked, epoch, epoch_since };
-                self.named.insert(shard.number, named);
+                let view = MajorityView { primary, replicas, sent, read: sent, epoch, epoch_since };
+                self.majority_views.insert(shard.number, view);
             }
         }
     }
@@ -80,54 +79,56 @@ impl State {
 impl Cluster {
     /// Waits for the responses of the primaries for as long as those can still confirm anything. A
     /// primary that hangs must not keep the others from being asked again.
-    fn round_of<F: Future + Send>(
+    fn start_round<F: Future + Send>(
         &self,
-        questions: impl Iterator<Item = F>,
+        queries: impl Iterator<Item = F>,
     ) -> Round<'_, FuturesUnordered<F>> {
         let response_timeout = self.config.response_timeout.get();
-        Round::new(questions.collect(), self.runtime(), response_timeout, CONFIRMATION_TTL)
+        Round::new(queries.collect(), self.runtime(), response_timeout, CONFIRMATION_TTL)
     }
 
     /// Asks the primaries for their epochs, and returns whether one has left this epoch. If most
     /// have not, they have voted in no failover, and their confirmations from this epoch are
     /// renewed.
-    async fn poll_for_new_epoch(&self, epoch: u64, asked: Timestamp) -> bool {
+    async fn poll_for_new_epoch(&self, epoch: u64, sent: Timestamp) -> bool {
         let nodes = self.nodes();
         let mut missing = self.state.lock().majority();
-        let each =
-            nodes.iter().map(|node| async { report::ask_epoch(&*node.first_link().await?).await });
-        let mut asking = self.round_of(each);
+        let each = nodes
+            .iter()
+            .map(|node| async { report::query_epoch(&*node.first_link().await?).await });
+        let mut round = self.start_round(each);
 
         while missing > 0 {
-            match asking.next().await {
-                Some(Ok(answered)) if answered == epoch => missing -= 1,
+            match round.next().await {
+                Some(Ok(reported)) if reported == epoch => missing -= 1,
                 Some(Ok(_)) => return true,
                 Some(Err(_)) => {}
                 None => return false,
             }
         }
 
-        let all = &mut self.state.lock().named;
-        for named in all.values_mut().filter(|named| named.settled_epoch(asked) == Some(epoch)) {
-            named.asked = named.asked.max(asked);
+        let all = &mut self.state.lock().majority_views;
+        for view in all.values_mut().filter(|view| view.settled_epoch(sent) == Some(epoch)) {
+            view.sent = view.sent.max(sent);
         }
         false
     }
 
-    /// Asks all primaries on the connections that exist, until most of them have named this one, or
-    /// one has named its successor. The count is by node ids, and does not wait for `address_map`.
-    async fn ask_primaries(&self, primary: &str) {
-        let asked = self.runtime().now();
+    /// Queries all primaries on the connections that exist, until most of them have named this one,
+    /// or one has named its successor. The count is by node ids, and does not wait for
+    /// `address_map`.
+    async fn query_primaries(&self, primary: &str) {
+        let sent = self.runtime().now();
         let nodes = self.nodes();
         let mut missing = self.state.lock().majority();
         let each =
-            nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
-        let mut asking = self.round_of(each);
+            nodes.iter().map(|node| async { Report::query_on(&*node.first_link().await?).await });
+        let mut round = self.start_round(each);
         let mut reports = Vec::new();
 
         while missing > 0 {
-            let Some(answer) = asking.next().await else { return };
-            let Ok(report) = answer else { continue };
+            let Some(result) = round.next().await else { return };
+            let Ok(report) = result else { continue };
             if report.replicas_of(primary).is_some() {
                 missing -= 1;
                 reports.push(report);
@@ -139,7 +140,7 @@ impl Cluster {
             }
         }
 
-        self.state.lock().count(&reports, asked);
+        self.state.lock().record_views(&reports, sent);
     }
 }
 
@@ -157,23 +158,26 @@ impl Majority for Shard {
             shard.primary.id.clone()
         };
 
-        let last_asked = || {
+        let last_sent = || {
             let state = cluster.state.lock();
-            state.named(self.number).filter(|named| named.primary == id).map(|named| named.asked)
+            state.majority_view(self.number).filter(|view| view.primary == id).map(|view| view.sent)
         };
 
         let now = cluster.runtime().now();
-        if last_asked().is_none_or(|asked| now.since(asked) >= MAX_REPLY_AGE) {
-            let epoch =
-                cluster.state.lock().named(self.number).and_then(|named| named.settled_epoch(now));
+        if last_sent().is_none_or(|sent| now.since(sent) >= MAX_REPLY_AGE) {
+            let epoch = cluster
+                .state
+                .lock()
+                .majority_view(self.number)
+                .and_then(|view| view.settled_epoch(now));
             match epoch {
                 // A new connection may have discarded the earlier response meanwhile.
                 Some(epoch)
-                    if !cluster.poll_for_new_epoch(epoch, now).await && last_asked().is_some() => {}
-                _ => cluster.ask_primaries(&id).await,
+                    if !cluster.poll_for_new_epoch(epoch, now).await && last_sent().is_some() => {}
+                _ => cluster.query_primaries(&id).await,
             }
         }
-        last_asked().map(|asked| Confirmation { asked, age: Duration::ZERO })
+        last_sent().map(|sent| Confirmation { sent, age: Duration::ZERO })
     }
 
     fn has_short_window(&self) -> bool {
@@ -185,7 +189,7 @@ impl Majority for Shard {
         let known = self.cluster.upgrade().and_then(|cluster| {
             let state = cluster.state.lock();
             let in_map = state.map.shard(self.number)?.replicas.len();
-            Some(state.named(self.number)?.replicas.max(in_map))
+            Some(state.majority_view(self.number)?.replicas.max(in_map))
         });
         known.unwrap_or(usize::MAX)
     }
@@ -222,17 +226,17 @@ impl Resolver for Shard {
     }
 
     async fn verify(&self, socket: &Commands, info: &ServerInfo, _is_holder: bool) -> Result<()> {
-        if !info.is_of_a_cluster() {
+        if !info.is_cluster_node() {
             return Err(foreign_node());
         }
 
-        let answer = socket.ask(&report::command("SLOTS")).await;
-        let ranges = slots::read(&answer.map_err(error::connecting)?).unwrap_or_default();
+        let result = socket.query(&report::command("SLOTS")).await;
+        let ranges = slots::read(&result.map_err(error::connecting)?).unwrap_or_default();
 
         let cluster = self.cluster.upgrade().ok_or_else(foreign_node)?;
         let mut state = cluster.state.lock();
         // The server may have restarted, and then it does not know how many replicas it had.
-        state.named.remove(&self.number);
+        state.majority_views.remove(&self.number);
         state.map.shares_a_node(&ranges).then_some(()).ok_or_else(foreign_node)
     }
 
@@ -250,7 +254,7 @@ impl Resolver for Shard {
     fn move_registry(&self, stuck_slot: usize) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let state = &mut *cluster.state.lock();
-        state.map.pass_over(self.number, stuck_slot, cluster.runtime().now());
+        state.map.skip_stuck_tag(self.number, stuck_slot, cluster.runtime().now());
         for shard in &state.map.shards {
             if let Some(node) = state.primaries.get(&shard.number) {
                 node.connector().set_hash_tag(shard.tag);

@@ -19,7 +19,7 @@ use crate::{
 
 /// How many numbers are tried as tags: enough to find one for each server, even if it has a single
 /// slot.
-const MOST_TAGS: usize = 1 << 20;
+const MAX_TAGS: usize = 1 << 20;
 
 /// How long a number is not used as a hash tag after the migration of its slot got stuck.
 const TAG_COOLDOWN: Duration = Duration::from_secs(60);
@@ -42,13 +42,14 @@ enum Host {
 }
 
 impl Member {
-    /// The member's address, if known. `by` is the server that announced it.
-    pub(super) fn address(&self, by: &ConnectionAddr) -> Option<ConnectionAddr> {
-        self.named(by).map(|(host, port)| AddressMap::reached_as(by, host, port))
+    /// The member's address, if known. `announcer` is the server that announced it.
+    pub(super) fn address(&self, announcer: &ConnectionAddr) -> Option<ConnectionAddr> {
+        self.host_and_port(announcer)
+            .map(|(host, port)| AddressMap::with_tls_of(announcer, host, port))
     }
 
-    fn named(&self, by: &ConnectionAddr) -> Option<(String, u16)> {
-        let host = match (&self.host, by) {
+    fn host_and_port(&self, announcer: &ConnectionAddr) -> Option<(String, u16)> {
+        let host = match (&self.host, announcer) {
             (Host::Unknown, _) => return None,
             (Host::Named(host), _)
             | (Host::Same, ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. }) => {
@@ -60,10 +61,11 @@ impl Member {
     }
 }
 
-/// Translates the addresses in `ranges`, which the server at `by` has announced, through `map`.
+/// Translates the addresses in `ranges`, which the server at `announcer` has announced, through
+/// `map`.
 pub(super) async fn translate(
     ranges: &mut [SlotRange],
-    by: &ConnectionAddr,
+    announcer: &ConnectionAddr,
     map: &AddressMap,
 ) -> leasehold::Result<()> {
     if map.is_empty() {
@@ -74,7 +76,7 @@ pub(super) async fn translate(
     let mut named = Vec::new();
     for SlotRange { primary, replicas, .. } in ranges {
         for member in iter::once(primary).chain(replicas) {
-            if let Some(address) = member.named(by) {
+            if let Some(address) = member.host_and_port(announcer) {
                 named.push(address);
                 members.push(member);
             }
@@ -103,8 +105,8 @@ impl SlotRange {
 }
 
 /// Reads a response to `CLUSTER SLOTS`.
-pub(super) fn read(answer: &Value) -> Option<Vec<SlotRange>> {
-    let Value::Array(ranges) = answer else {
+pub(super) fn read(response: &Value) -> Option<Vec<SlotRange>> {
+    let Value::Array(ranges) = response else {
         return None;
     };
 
@@ -118,8 +120,8 @@ pub(super) fn read(answer: &Value) -> Option<Vec<SlotRange>> {
         let mut members = parts.get(2..)?.iter().map(member);
         let primary = members.next()??;
         let replicas = members.collect::<Option<_>>()?;
-        let fits = first <= last && last < SLOTS;
-        fits.then_some(SlotRange { slots: first..=last, primary, replicas })
+        let is_valid = first <= last && last < SLOTS;
+        is_valid.then_some(SlotRange { slots: first..=last, primary, replicas })
     };
     ranges.iter().map(range).collect()
 }
@@ -169,13 +171,13 @@ pub(super) struct Map {
     next: usize,
     /// Numbers whose slots are being migrated: from which shard, and until when they are not used
     /// as tags.
-    passed_over: BTreeMap<usize, (usize, Timestamp)>,
+    skipped_tags: BTreeMap<usize, (usize, Timestamp)>,
 }
 
 impl Default for Map {
     fn default() -> Self {
-        let passed_over = BTreeMap::new();
-        Self { owners: vec![None; SLOTS], shards: Vec::new(), next: 0, passed_over }
+        let skipped_tags = BTreeMap::new();
+        Self { owners: vec![None; SLOTS], shards: Vec::new(), next: 0, skipped_tags }
     }
 }
 
@@ -215,7 +217,7 @@ impl Map {
 
         // Once a slot has migrated, a new process uses its number again, and all processes must use
         // the same registry.
-        self.passed_over.retain(|tag, (from, until)| {
+        self.skipped_tags.retain(|tag, (from, until)| {
             *until > now && self.owners[slot(&tag.to_string())] == Some(*from)
         });
         self.choose_tags();
@@ -225,10 +227,10 @@ impl Map {
     ///
     /// The shard may have a new tag already. Skipping that one too would leave this process with
     /// another registry than the others.
-    pub(super) fn pass_over(&mut self, number: usize, stuck_slot: usize, now: Timestamp) {
+    pub(super) fn skip_stuck_tag(&mut self, number: usize, stuck_slot: usize, now: Timestamp) {
         let tag = self.shard(number).map(|shard| shard.tag);
         let stuck_tag = tag.filter(|tag| slot(&tag.to_string()) == stuck_slot);
-        self.passed_over.extend(stuck_tag.map(|tag| (tag, (number, now + TAG_COOLDOWN))));
+        self.skipped_tags.extend(stuck_tag.map(|tag| (tag, (number, now + TAG_COOLDOWN))));
         self.choose_tags();
     }
 
@@ -243,8 +245,8 @@ impl Map {
         };
 
         let same = self.shards.iter().position(|shard| shard.primary.id == primary.id);
-        let place = same.or_else(|| self.shards.iter().position(has_taken_over));
-        if let Some(shard) = place.and_then(|place| self.shards.get_mut(place)) {
+        let index = same.or_else(|| self.shards.iter().position(has_taken_over));
+        if let Some(shard) = index.and_then(|index| self.shards.get_mut(index)) {
             shard.primary = primary.clone();
             shard.replicas = replicas.clone();
             return shard.number;
@@ -262,11 +264,11 @@ impl Map {
     /// skipped.
     fn choose_tags(&mut self) {
         let mut missing: BTreeSet<_> = self.shards.iter().map(|shard| shard.number).collect();
-        for tag in 0..MOST_TAGS {
+        for tag in 0..MAX_TAGS {
             if missing.is_empty() {
                 return;
             }
-            if self.passed_over.contains_key(&tag) {
+            if self.skipped_tags.contains_key(&tag) {
                 continue;
             }
 
@@ -367,7 +369,7 @@ mod tests {
         let mut map = map(&slot_map);
         assert_eq!(map.shards[0].tag, 0);
 
-        map.pass_over(0, slot("0"), Timestamp::ORIGIN);
+        map.skip_stuck_tag(0, slot("0"), Timestamp::ORIGIN);
         for (elapsed, tag) in [(TAG_COOLDOWN - Duration::from_secs(1), 1), (TAG_COOLDOWN, 0)] {
             map.learn(&slot_map, Timestamp::ORIGIN + elapsed);
             assert_eq!(map.shards[0].tag, tag, "after {elapsed:?}");
@@ -378,7 +380,7 @@ mod tests {
     fn skipped_tag_is_reused_once_its_slot_has_migrated() {
         let mut old = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "b", &[])]);
         assert_eq!(old.shards[1].tag, 0);
-        old.pass_over(1, slot("0"), Timestamp::ORIGIN);
+        old.skip_stuck_tag(1, slot("0"), Timestamp::ORIGIN);
 
         let moved = [range(0..=14_000, "a", &[]), range(14_001..=16_383, "b", &[])];
         old.learn(&moved, Timestamp::ORIGIN);
@@ -403,8 +405,8 @@ mod tests {
             let names = Value::Array(names.iter().map(|name| text(name)).collect());
             let node =
                 super::member(&Value::Array(vec![host, Value::Int(port), text("id"), names]));
-            let by = ConnectionAddr::Tcp("asked".to_owned(), 1);
-            node.unwrap().address(&by).map(|address| address.to_string())
+            let announcer = ConnectionAddr::Tcp("asked".to_owned(), 1);
+            node.unwrap().address(&announcer).map(|address| address.to_string())
         };
 
         assert_eq!(address(text("named"), 2, &[]).as_deref(), Some("named:2"));

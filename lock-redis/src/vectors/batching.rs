@@ -9,39 +9,40 @@ use super::*;
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct Step {
     key: usize,
     id: u8,
-    what: What,
+    action: Action,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum Action {
     Release,
     Acquire { ttl: u64, hold: u64, waits: bool },
 }
 
 /// The operations of one moment, and how many µs it comes after the last one.
-type Instant = (u64, Vec<Asked>);
+type Instant = (u64, Vec<Step>);
 
 fn instant() -> impl Strategy<Value = Instant> {
     let ttl = prop_oneof![3 => Just(30_000_000), 1 => 1_000..2_000_000u64];
     let hold = prop_oneof![8 => Just(0), 1 => 1..1_000u64];
     let acquire = (ttl, hold, any::<bool>());
-    let what = prop_oneof![
-        1 => Just(What::Release),
-        1 => acquire.prop_map(|(ttl, hold, waits)| What::Acquire { ttl, hold, waits }),
+    let action = prop_oneof![
+        1 => Just(Action::Release),
+        1 => acquire.prop_map(|(ttl, hold, waits)| Action::Acquire { ttl, hold, waits }),
     ];
-    let asked = (0..KEYS.len(), 0..12u8, what).prop_map(|(key, id, what)| Asked { key, id, what });
-    (prop_oneof![Just(0), 1..3_000_000u64], vec(asked, 1..8))
+    let step =
+        (0..KEYS.len(), 0..12u8, action).prop_map(|(key, id, action)| Step { key, id, action });
+    (prop_oneof![Just(0), 1..3_000_000u64], vec(step, 1..8))
 }
 
-impl Asked {
+impl Step {
     fn request(&self) -> AcquireRequest {
         let id = LeaseId::from_hex(&format!("{:016x}{:016x}", self.id + 1, 0)).unwrap();
-        let (ttl, hold) = match self.what {
-            What::Release => (1_000, 0),
-            What::Acquire { ttl, hold, .. } => (ttl, hold),
+        let (ttl, hold) = match self.action {
+            Action::Release => (1_000, 0),
+            Action::Acquire { ttl, hold, .. } => (ttl, hold),
         };
         let ttl = Ttl::new(Duration::from_micros(ttl)).unwrap();
         AcquireRequest::new(LockKey::new(KEYS[self.key]).unwrap(), id, ttl)
@@ -50,17 +51,21 @@ impl Asked {
     }
 
     fn ticket(&self) -> Option<Ticket> {
-        matches!(self.what, What::Acquire { waits: true, .. })
+        matches!(self.action, Action::Acquire { waits: true, .. })
             .then(|| ticket(Duration::from_secs(5)))
     }
 
     /// Its response. A token is compared with the state of its key.
-    async fn answer(&self, machine: &Scripted) -> String {
+    async fn run(&self, machine: &Scripted) -> String {
         let core = machine.backend.core();
         let request = self.request();
-        if matches!(self.what, What::Release) {
-            let released =
-                core.release(request.key(), request.id(), ReleaseKind::Plain, Resend::UntilTimeout);
+        if matches!(self.action, Action::Release) {
+            let released = core.release(
+                request.key(),
+                request.id(),
+                ReleaseKind::Plain,
+                RetryPolicy::UntilTimeout,
+            );
             return format!("{:?}", released.await);
         }
         match machine.call(&request, self.ticket().as_ref()).await {
@@ -71,22 +76,22 @@ impl Asked {
 }
 
 /// The responses to all operations, which are one script: the sender runs on the caller's thread.
-async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
+async fn batched(machine: &Scripted, all: &[Step]) -> Vec<String> {
     let server = &machine.server;
     let scripts = || server.calls("eval") + server.calls("evalsha") - server.refusals("NOSCRIPT");
     let before = scripts();
-    let answers = join_all(all.iter().map(|asked| asked.answer(machine))).await;
+    let responses = join_all(all.iter().map(|step| step.run(machine))).await;
     assert_eq!(scripts(), before + 1);
-    answers
+    responses
 }
 
 /// The responses if each operation has a script of its own.
-async fn in_turn(machine: &Scripted, all: &[Asked]) -> Vec<String> {
-    let mut answers = Vec::new();
-    for asked in all {
-        answers.push(asked.answer(machine).await);
+async fn sequential(machine: &Scripted, all: &[Step]) -> Vec<String> {
+    let mut responses = Vec::new();
+    for step in all {
+        responses.push(step.run(machine).await);
     }
-    answers
+    responses
 }
 
 /// To whom each message goes, and of what kind it is.
@@ -113,7 +118,7 @@ async fn states(machine: &Scripted) -> (Vec<KeyState>, Vec<u64>) {
 fn batched_operations_match_sequential_execution() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
-        [Scripted::start(ScriptPath::Usual).await, Scripted::start(ScriptPath::General).await]
+        [Scripted::start(ScriptPath::Batched).await, Scripted::start(ScriptPath::General).await]
     });
     let machines = std::sync::Mutex::new(machines);
     let mut runner = TestRunner::new(ProptestConfig {
@@ -129,18 +134,18 @@ fn batched_operations_match_sequential_execution() {
             machine.now = 0;
         }
         for (after, mut all) in instants {
-            all.sort_by_key(|asked| !matches!(asked.what, What::Release));
+            all.sort_by_key(|step| !matches!(step.action, Action::Release));
             for machine in [&mut *group, &mut *single] {
                 machine.now += after;
                 machine.set_clock();
             }
-            let (at_once, in_turn) = executor
-                .block_on(async { (at_once(group, &all).await, in_turn(single, &all).await) });
-            prop_assert_eq!(at_once, in_turn, "{:?}", all);
+            let (batched, sequential) = executor
+                .block_on(async { (batched(group, &all).await, sequential(single, &all).await) });
+            prop_assert_eq!(batched, sequential, "{:?}", all);
             prop_assert_eq!(messages(group), messages(single));
             let states = executor.block_on(async { (states(group).await, states(single).await) });
-            let ((at_once, tokens), (in_turn, other_tokens)) = states;
-            prop_assert_eq!(at_once, in_turn, "{:?}", all);
+            let ((batched, tokens), (sequential, other_tokens)) = states;
+            prop_assert_eq!(batched, sequential, "{:?}", all);
             // A group raises the floor to the time, which stands still here. So a key's first token
             // can be one above that time.
             prop_assert!(

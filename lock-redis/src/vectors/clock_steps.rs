@@ -18,7 +18,7 @@ async fn granted(machine: &Scripted, request: &AcquireRequest) -> bool {
 
 #[tokio::test]
 async fn release_frees_the_key_after_a_backward_clock_step() {
-    let mut machine = Scripted::start(ScriptPath::Usual).await;
+    let mut machine = Scripted::start(ScriptPath::Batched).await;
     for mode in [Mode::Exclusive, Mode::READ] {
         machine.now += HOUR;
         machine.set_clock();
@@ -28,7 +28,7 @@ async fn release_frees_the_key_after_a_backward_clock_step() {
         machine
             .backend
             .core()
-            .release(other.key(), other.id(), ReleaseKind::Abandon, Resend::UntilTimeout)
+            .release(other.key(), other.id(), ReleaseKind::Abandon, RetryPolicy::UntilTimeout)
             .await
             .unwrap();
         assert!(granted(&machine, &late).await);
@@ -44,7 +44,7 @@ async fn release_frees_the_key_after_a_backward_clock_step() {
 
 #[tokio::test]
 async fn backward_clock_step_does_not_revive_a_replaced_writer() {
-    let mut machine = Scripted::start(ScriptPath::Usual).await;
+    let mut machine = Scripted::start(ScriptPath::Batched).await;
     let writer = request(&machine, Mode::Exclusive);
     let reader = request(&machine, Mode::READ);
     assert!(granted(&machine, &writer).await);

@@ -14,11 +14,11 @@ struct Step {
     after: u64,
     key: usize,
     id: u8,
-    what: What,
+    action: Action,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum Action {
     Try { terms: Terms, both_keys: bool },
     Wait { terms: Terms, timeout: u64 },
     Extend { ttl: u64 },
@@ -37,24 +37,24 @@ struct Terms {
 
 fn step() -> impl Strategy<Value = Step> {
     let after = prop_oneof![4 => Just(0), 2 => 1..2_000u64, 2 => 1..2_000_000u64];
-    (after, 0..KEYS.len(), 0..8u8, what()).prop_map(|(after, key, id, what)| Step {
+    (after, 0..KEYS.len(), 0..8u8, action()).prop_map(|(after, key, id, action)| Step {
         after,
         key,
         id,
-        what,
+        action,
     })
 }
 
-fn what() -> impl Strategy<Value = What> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
         6 => (terms(), prop::bool::weighted(0.1))
-            .prop_map(|(terms, both_keys)| What::Try { terms, both_keys }),
-        6 => (terms(), 0..5_000_000u64).prop_map(|(terms, timeout)| What::Wait { terms, timeout }),
-        1 => (1_000..3_000_000u64).prop_map(|ttl| What::Extend { ttl }),
-        1 => Just(What::Downgrade),
-        8 => Just(What::Release),
-        1 => Just(What::Revoke),
-        1 => Just(What::Cancel),
+            .prop_map(|(terms, both_keys)| Action::Try { terms, both_keys }),
+        6 => (terms(), 0..5_000_000u64).prop_map(|(terms, timeout)| Action::Wait { terms, timeout }),
+        1 => (1_000..3_000_000u64).prop_map(|ttl| Action::Extend { ttl }),
+        1 => Just(Action::Downgrade),
+        8 => Just(Action::Release),
+        1 => Just(Action::Revoke),
+        1 => Just(Action::Cancel),
     ]
 }
 
@@ -83,42 +83,42 @@ impl Step {
             let request = request.with_mode(terms.mode, 1).unwrap();
             request.with_min_hold(Duration::from_micros(terms.hold.min(terms.ttl))).unwrap()
         };
-        match &self.what {
-            What::Try { terms, both_keys: true } => Operation::TryAcquire(request(terms, &KEYS)),
-            What::Try { terms, .. } => Operation::TryAcquire(request(terms, &[KEYS[self.key]])),
-            What::Wait { terms, timeout } => Operation::Acquire {
+        match &self.action {
+            Action::Try { terms, both_keys: true } => Operation::TryAcquire(request(terms, &KEYS)),
+            Action::Try { terms, .. } => Operation::TryAcquire(request(terms, &[KEYS[self.key]])),
+            Action::Wait { terms, timeout } => Operation::Acquire {
                 request: request(terms, &[KEYS[self.key]]),
                 deadline: Duration::from_micros(now + timeout),
             },
-            What::Extend { ttl: micros } => Operation::Extend { key, id, ttl: ttl(*micros) },
-            What::Downgrade => Operation::Downgrade { key, id },
-            What::Release => Operation::Release { key, id },
-            What::Revoke => Operation::Revoke { key },
-            What::Cancel => Operation::Cancel { key, id },
+            Action::Extend { ttl: micros } => Operation::Extend { key, id, ttl: ttl(*micros) },
+            Action::Downgrade => Operation::Downgrade { key, id },
+            Action::Release => Operation::Release { key, id },
+            Action::Revoke => Operation::Revoke { key },
+            Action::Cancel => Operation::Cancel { key, id },
         }
     }
 }
 
 /// The response to each step, and the states of the keys after it.
-async fn answers(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<KeyState>)> {
+async fn run_steps(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<KeyState>)> {
     machine.server.command(&["FLUSHDB"]);
     machine.now = 0;
     machine.waiting = Vec::new();
     machine.set_clock();
     let mut now = 0;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for step in steps {
         now += step.after;
-        let answer = machine.apply(Duration::from_micros(now), &step.operation(now)).await;
+        let response = machine.apply(Duration::from_micros(now), &step.operation(now)).await;
         // The fast paths raise it sooner, which shows in tokens while the clock stands still.
         machine.server.command(&["DEL", "lh:floor"]);
         let mut seen = Vec::new();
         for key in KEYS {
             seen.push(machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap());
         }
-        answers.push((answer, seen));
+        responses.push((response, seen));
     }
-    answers
+    responses
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn fast_paths_match_general_scripts_on_random_programs() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
         Arc::new(Mutex::new([
-            Scripted::start(ScriptPath::Usual).await,
+            Scripted::start(ScriptPath::Batched).await,
             Scripted::start(ScriptPath::General).await,
         ]))
     });
@@ -139,7 +139,7 @@ fn fast_paths_match_general_scripts_on_random_programs() {
         let [fast, general] = executor.block_on(async {
             let mut machines = machines.lock().await;
             let [fast, general] = &mut *machines;
-            [answers(fast, &steps).await, answers(general, &steps).await]
+            [run_steps(fast, &steps).await, run_steps(general, &steps).await]
         });
         prop_assert_eq!(fast, general);
         Ok(())

@@ -14,7 +14,7 @@ use crate::{
     args::{AcquireArgs, ReleaseKind, Ticket},
     backend::RedisBackend,
     config::ScriptPath,
-    node::{Priority, Resend},
+    node::{Priority, RetryPolicy},
     reply::AcquireReply,
 };
 
@@ -58,7 +58,7 @@ impl Scripted {
         self.server.command(&["SET", "now", &now]);
     }
 
-    async fn ask(&self, request: &AcquireRequest, deadline: u64) -> Result<AcquireReply> {
+    async fn poll(&self, request: &AcquireRequest, deadline: u64) -> Result<AcquireReply> {
         let left = Duration::from_micros(deadline.saturating_sub(self.now));
         let ttl = left.clamp(Duration::from_micros(1), Duration::from_secs(3_600));
         let ticket = ticket(ttl);
@@ -73,9 +73,9 @@ impl Scripted {
         let core = self.backend.core();
         let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
         Ok(core
-            .acquire(&args, ticket, Priority::Holder, Resend::UntilTimeout)
+            .acquire(&args, ticket, Priority::Holder, RetryPolicy::UntilTimeout)
             .await?
-            .answer
+            .value
             .acquired)
     }
 
@@ -103,7 +103,7 @@ impl Scripted {
             let waiter = self.waiting.iter().find(|(request, _)| request.id() == id);
             let token = match waiter {
                 _ if words[0] == "grant" => FencingToken::new(words[2].parse().unwrap()),
-                Some((request, deadline)) => match self.ask(request, *deadline).await {
+                Some((request, deadline)) => match self.poll(request, *deadline).await {
                     Ok(AcquireReply::Granted { token, .. }) => Some(token),
                     _ => None,
                 },
@@ -119,7 +119,7 @@ impl Scripted {
     }
 
     /// Makes every waiter do what it does by itself at this instant: ask, or give up.
-    async fn look(&mut self) -> Vec<Event> {
+    async fn poll_waiters(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         for (request, deadline) in self.waiting.clone() {
             let id = request.id();
@@ -129,13 +129,13 @@ impl Scripted {
             if self.now >= deadline {
                 self.backend
                     .core()
-                    .release(request.key(), id, ReleaseKind::Abandon, Resend::UntilTimeout)
+                    .release(request.key(), id, ReleaseKind::Abandon, RetryPolicy::UntilTimeout)
                     .await
                     .unwrap();
                 self.waiting.retain(|(waiting, _)| waiting.id() != id);
                 events.push(Event::TimedOut { id });
             } else {
-                match self.ask(&request, deadline).await {
+                match self.poll(&request, deadline).await {
                     Ok(AcquireReply::Granted { token, .. }) => {
                         self.waiting.retain(|(waiting, _)| waiting.id() != id);
                         events.push(Event::Granted { id, token });
@@ -167,11 +167,16 @@ impl Scripted {
             if let AcquireReply::Granted { token, .. } = self.call(request, None).await? {
                 return Ok(Outcome::Granted(token));
             }
-            core.release(request.key(), request.id(), ReleaseKind::Abandon, Resend::UntilTimeout)
-                .await?;
+            core.release(
+                request.key(),
+                request.id(),
+                ReleaseKind::Abandon,
+                RetryPolicy::UntilTimeout,
+            )
+            .await?;
             return Ok(Outcome::TimedOut);
         }
-        match self.ask(request, deadline).await? {
+        match self.poll(request, deadline).await? {
             AcquireReply::Granted { token, .. } => Ok(Outcome::Granted(token)),
             _ => {
                 if self.waiting.iter().all(|(waiting, _)| waiting.id() != request.id()) {
@@ -202,14 +207,14 @@ impl Scripted {
                 Downgrade::Lost => Outcome::Lost,
             },
             Operation::Release { key, id } => {
-                match core.release(key, *id, ReleaseKind::Plain, Resend::UntilTimeout).await? {
+                match core.release(key, *id, ReleaseKind::Plain, RetryPolicy::UntilTimeout).await? {
                     Release::Released => Outcome::Released,
                     Release::NotHeld => Outcome::NotHeld,
                 }
             }
             Operation::Revoke { key } => Outcome::Revoked(core.revoke(key).await?.leases),
             Operation::Cancel { key, id } => {
-                core.release(key, *id, ReleaseKind::Abandon, Resend::UntilTimeout).await?;
+                core.release(key, *id, ReleaseKind::Abandon, RetryPolicy::UntilTimeout).await?;
                 self.waiting.retain(|(request, _)| request.id() != *id);
                 Outcome::Nothing
             }
@@ -226,7 +231,7 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn refused(error: &Error) -> Outcome {
+fn rejected(error: &Error) -> Outcome {
     assert_eq!(error.effect(), Effect::None, "the backend failed: {error:?}");
     Outcome::Refused(error.kind())
 }
@@ -242,9 +247,9 @@ impl Machine for Scripted {
         while self.now < micros(at) {
             self.now = self.next_instant(micros(at)).await;
             self.set_clock();
-            events.extend(self.look().await);
+            events.extend(self.poll_waiters().await);
         }
-        let outcome = self.operate(operation).await.unwrap_or_else(|error| refused(&error));
+        let outcome = self.operate(operation).await.unwrap_or_else(|error| rejected(&error));
         events.extend(self.pushed().await);
         Answer { outcome, events }
     }
@@ -256,39 +261,39 @@ impl Machine for Scripted {
 
 #[tokio::test]
 async fn fast_paths_pass_every_outcome_vector() {
-    answer_every_vector(ScriptPath::Usual).await;
+    run_every_vector(ScriptPath::Batched).await;
 }
 
 #[tokio::test]
 async fn general_scripts_pass_every_outcome_vector() {
-    answer_every_vector(ScriptPath::General).await;
+    run_every_vector(ScriptPath::General).await;
 }
 
-async fn answer_every_vector(script_path: ScriptPath) {
+async fn run_every_vector(script_path: ScriptPath) {
     let mut ran = 0;
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for vector in Vector::specification() {
         let mut machine = Scripted::start(script_path).await;
         match run(vector, &mut machine).await {
             Ok(did) => ran += usize::from(did),
-            Err(mismatch) => wrong.push(mismatch.to_string()),
+            Err(mismatch) => mismatches.push(mismatch.to_string()),
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     assert!(ran > 50, "{ran}");
 }
 
 /// Each operation is copied to the heap once, so it must be small.
 #[tokio::test]
 async fn operation_futures_stay_small() {
-    let machine = Scripted::start(ScriptPath::Usual).await;
+    let machine = Scripted::start(ScriptPath::Batched).await;
     let core = machine.backend.core();
     let id = LeaseId::from_bytes([1; 16]);
     let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
     let request = AcquireRequest::new(LockKey::new("a").unwrap(), id, ttl);
     let args = Arc::new(AcquireArgs::new(&request, &core.keyspace));
-    let acquiring = core.acquire(&args, None, Priority::Holder, Resend::UntilTimeout);
+    let acquiring = core.acquire(&args, None, Priority::Holder, RetryPolicy::UntilTimeout);
     assert!(size_of_val(&acquiring) < 1_600, "{}", size_of_val(&acquiring));
-    let releasing = core.release(request.key(), id, ReleaseKind::Plain, Resend::UntilTimeout);
+    let releasing = core.release(request.key(), id, ReleaseKind::Plain, RetryPolicy::UntilTimeout);
     assert!(size_of_val(&releasing) < 1_200, "{}", size_of_val(&releasing));
 }

@@ -30,7 +30,7 @@ async fn received(machine: &mut Scripted, channel: &str, reads: bool) -> (String
 
 #[tokio::test]
 async fn only_a_waiter_in_the_releasing_process_skips_the_offer() {
-    for path in [ScriptPath::Usual, ScriptPath::General] {
+    for path in [ScriptPath::Batched, ScriptPath::General] {
         let mut machine = Scripted::start(path).await;
         let own = Arc::clone(&machine.backend.core().process.channel);
         machine.pushes.call(&["SUBSCRIBE", &own]).unwrap();

@@ -90,7 +90,9 @@ impl State {
     fn excuses_silence(&self, now: Timestamp) -> bool {
         match self.diagnosis {
             Diagnosis::ServerIsSilent => self.is_established,
-            Diagnosis::PassedOver { until } | Diagnosis::WaitsForServer { until } => now < until,
+            Diagnosis::KnockAcknowledged { until } | Diagnosis::WaitsForServer { until } => {
+                now < until
+            }
             Diagnosis::None | Diagnosis::Dead => false,
         }
     }
@@ -192,8 +194,8 @@ impl FailureDetector {
             // The connection to a silent server is kept beyond the limit, but no caller waits for
             // longer because of that.
             let is_late = steps >= self.timeout.steps();
-            let is_hopeless = silence >= limit && state.diagnosis == Diagnosis::ServerIsSilent;
-            if is_hopeless || (is_late && !self.makes_allowance(clock.now())) {
+            let is_unresponsive = silence >= limit && state.diagnosis == Diagnosis::ServerIsSilent;
+            if is_unresponsive || (is_late && !self.extends_timeout(clock.now())) {
                 overdue.get_or_insert_with(|| self.overdue.raise());
             }
 
@@ -287,7 +289,7 @@ impl FailureDetector {
 
     /// Whether callers wait beyond the timeout, because it is the default and the server is slow.
     /// Without that allowance, every attempt on such a server would give up before its response.
-    fn makes_allowance(&self, now: Timestamp) -> bool {
+    fn extends_timeout(&self, now: Timestamp) -> bool {
         matches!(self.timeout, Timeout::Default(_)) && self.is_slow(now)
     }
 

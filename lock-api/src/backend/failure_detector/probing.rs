@@ -47,7 +47,7 @@ pub(super) enum Diagnosis {
     ServerIsSilent,
     /// A knock got a response, and this connection has stayed silent. Its server may still be
     /// catching up with a stall.
-    PassedOver { until: Timestamp },
+    KnockAcknowledged { until: Timestamp },
     /// A probe has shown that the server is delaying or still executing this connection's command.
     WaitsForServer { until: Timestamp },
     /// A probe has received the response that this connection should have received first. That is
@@ -147,7 +147,7 @@ impl FailureDetector {
         let began = clock.now();
         let responses = {
             let mut state = self.state.lock();
-            if !matches!(state.diagnosis, Diagnosis::PassedOver { .. }) {
+            if !matches!(state.diagnosis, Diagnosis::KnockAcknowledged { .. }) {
                 state.diagnosis.change_to(Diagnosis::ServerIsSilent);
             }
             state.responses
@@ -165,7 +165,7 @@ impl FailureDetector {
         state.latency = state.latency.min(reaction);
         let is_silent = state.responses == responses;
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
-            state.diagnosis = Diagnosis::PassedOver { until };
+            state.diagnosis = Diagnosis::KnockAcknowledged { until };
         }
 
         is_silent && reaction <= limit

@@ -159,7 +159,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
 impl Election {
     fn claim_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
-            let _changing = self.owner.change().await;
+            let _changing = self.owner.lock_for_change().await;
             if self.is_owner() {
                 return Ok(true);
             }
@@ -179,7 +179,7 @@ impl Election {
 
     fn resign_ownership_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
-            let _changing = self.owner.change().await;
+            let _changing = self.owner.lock_for_change().await;
             let leadership = self.owner.leadership.lock().take();
             match leadership {
                 Some(leadership) => Ok(leadership.resign().await? == Release::Released),
@@ -190,7 +190,7 @@ impl Election {
 }
 
 impl Owner {
-    async fn change(&self) -> sync::MutexGuard<'_, ()> {
+    async fn lock_for_change(&self) -> sync::MutexGuard<'_, ()> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(self.changing.lock()).await
     }

@@ -38,7 +38,7 @@ impl Terms {
                     self.report_end(&error.to_string());
                 }
             });
-            let guard = result.map_err(|error| error.unknown_if(self.has_led))?;
+            let guard = result.map_err(|error| error.unknown_effect_if(self.has_led))?;
             self.has_led = true;
 
             let lease = guard.lease().clone();
@@ -120,8 +120,8 @@ async fn campaign(election: &Election) -> Result<Guard> {
         let error = match election.candidacy().wait_forever().acquire().await {
             // The lease was revoked before its grant arrived.
             Ok(guard) if guard.loss().is_some() => continue,
-            Err(error) if error.may_pass() => error,
-            answer => return answer,
+            Err(error) if error.is_retryable_with_new_id() => error,
+            result => return result,
         };
 
         let now = runtime.now();

@@ -76,7 +76,7 @@ impl Settings {
 
     pub(super) fn with_offset(self, offset: Duration) -> Result<Self> {
         if matches!(self.calendar, Calendar::Custom(_)) {
-            return Err(self.offset_beside_calendar(offset));
+            return Err(self.offset_with_calendar_error(offset));
         }
         if offset >= self.period || offset.subsec_nanos() > 0 {
             let bound = format!("a whole number of seconds below the period of {:?}", self.period);
@@ -88,7 +88,7 @@ impl Settings {
     pub(super) fn with_calendar(self, next_start: Box<NextStart>) -> Result<Self> {
         match self.calendar {
             Calendar::Regular { offset } if !offset.is_zero() => {
-                Err(self.offset_beside_calendar(offset))
+                Err(self.offset_with_calendar_error(offset))
             }
             _ => {
                 let custom = CustomCalendar::new(self.name.clone(), next_start);
@@ -97,7 +97,7 @@ impl Settings {
         }
     }
 
-    fn offset_beside_calendar(&self, offset: Duration) -> Error {
+    fn offset_with_calendar_error(&self, offset: Duration) -> Error {
         invalid_time("offset", offset, "unset for a job with a calendar").with_key(&self.name)
     }
 
@@ -148,7 +148,7 @@ impl Settings {
     }
 
     /// Sleeps, but not beyond a stop.
-    pub(super) async fn pause(&self, time: Duration) {
+    pub(super) async fn sleep_unless_stopped(&self, time: Duration) {
         futures::future::select(self.stopped(), self.locker.runtime().sleep(time)).await;
     }
 }

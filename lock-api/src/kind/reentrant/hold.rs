@@ -23,7 +23,7 @@ impl Hold {
     /// Enters the lease into the scope, so that others in the scope who take the key join it.
     pub(super) fn new(guard: Guard, slot: SlotRef, share: (Mode, u32)) -> Arc<Self> {
         let hold = Arc::new(Self { guard, slot, share: Mutex::new(share) });
-        hold.slot.occupy(Occupant::One(Arc::downgrade(&hold)));
+        hold.slot.occupy(Occupant::SingleKey(Arc::downgrade(&hold)));
         hold
     }
 
@@ -88,7 +88,7 @@ impl Hold {
     fn finish(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             match Arc::into_inner(self) {
-                Some(Self { guard, slot: _stays, .. }) => guard.finish().await,
+                Some(Self { guard, slot: _slot, .. }) => guard.finish().await,
                 None => Ok(()),
             }
         })
@@ -97,7 +97,7 @@ impl Hold {
     fn release(self: Arc<Self>) -> BoxFuture<'static, Result<Option<Release>>> {
         Box::pin(async move {
             match Arc::into_inner(self) {
-                Some(Self { guard, slot: _stays, .. }) => guard.release().await.map(Some),
+                Some(Self { guard, slot: _slot, .. }) => guard.release().await.map(Some),
                 None => Ok(None),
             }
         })

@@ -37,9 +37,9 @@ pub(super) type SlotLock = OwnedMutexGuard<()>;
 pub(super) enum Occupant {
     Nobody,
     /// A lease that can be joined.
-    One(Weak<Hold>),
+    SingleKey(Weak<Hold>),
     /// A lease on several keys, which can't be joined.
-    OneOfSeveral(Weak<Vec<SlotRef>>),
+    MultiKey(Weak<Vec<SlotRef>>),
 }
 
 /// A use of a slot, by a lease or by a task that takes the key. Dropping the last one removes the
@@ -89,9 +89,9 @@ impl SlotRef {
     /// The lease to join, if there is one; `Err` if there is one that can't be joined.
     pub(super) fn hold(&self) -> Result<Option<Arc<Hold>>, ()> {
         match &*self.slot.occupant.lock() {
-            Occupant::One(hold) => Ok(hold.upgrade()),
+            Occupant::SingleKey(hold) => Ok(hold.upgrade()),
             occupant if occupant.is_alive() => Err(()),
-            Occupant::Nobody | Occupant::OneOfSeveral(_) => Ok(None),
+            Occupant::Nobody | Occupant::MultiKey(_) => Ok(None),
         }
     }
 
@@ -108,8 +108,8 @@ impl Occupant {
     fn is_alive(&self) -> bool {
         match self {
             Self::Nobody => false,
-            Self::One(hold) => hold.strong_count() > 0,
-            Self::OneOfSeveral(refs) => refs.strong_count() > 0,
+            Self::SingleKey(hold) => hold.strong_count() > 0,
+            Self::MultiKey(refs) => refs.strong_count() > 0,
         }
     }
 }

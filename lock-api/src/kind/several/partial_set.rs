@@ -17,7 +17,7 @@ pub(super) struct PartialSet {
     /// waits would put off the renewal each time.
     renew_at: Timestamp,
     /// Whether an earlier request may still hold something, because its effect is unknown.
-    unsure: bool,
+    unknown_effect: bool,
 }
 
 impl PartialSet {
@@ -25,7 +25,7 @@ impl PartialSet {
     pub(super) fn new(runtime: &Runtime, ttl: Duration) -> Self {
         let now = runtime.now();
         let runtime = runtime.clone();
-        Self { guards: Vec::new(), runtime, ttl, since: now, renew_at: now, unsure: false }
+        Self { guards: Vec::new(), runtime, ttl, since: now, renew_at: now, unknown_effect: false }
     }
 
     pub(super) fn holds(&self, key: &LockKey) -> bool {
@@ -71,7 +71,7 @@ impl PartialSet {
             Either::Left(((loss, index, _), _)) => {
                 Err(lost_early(&keys[index], loss, Effect::Unknown))
             }
-            Either::Right((answer, _)) => answer.factor_first().0,
+            Either::Right((result, _)) => result.factor_first().0,
         }
     }
 
@@ -79,8 +79,8 @@ impl PartialSet {
     /// with the next renewal.
     async fn renew(&mut self) {
         let extensions = self.guards.iter().map(|guard| guard.extend(self.ttl));
-        for answer in join_all(extensions).await {
-            if let Err(error) = answer {
+        for result in join_all(extensions).await {
+            if let Err(error) = result {
                 tracing::debug!(%error, "renewal failed while waiting for the next key");
             }
         }
@@ -96,49 +96,51 @@ impl PartialSet {
 
         let lost = self.guards.iter().find_map(|guard| Some((guard.key().clone(), guard.loss()?)));
         match lost {
-            Some((key, loss)) => self.give_back(Err(lost_early(&key, loss, Effect::None))).await,
+            Some((key, loss)) => self.roll_back(Err(lost_early(&key, loss, Effect::None))).await,
             None => Ok(self.guards),
         }
     }
 
     /// Records the error of a wait. If its effect is unknown, so is that of the whole request.
     pub(super) fn record_error(&mut self, error: &Error) {
-        self.unsure |= error.effect() == Effect::Unknown;
+        self.unknown_effect |= error.effect() == Effect::Unknown;
     }
 
-    /// Whether one of the kept leases was lost. The request can then begin again.
+    /// Whether one of the kept leases was lost. The request can then restart.
     pub(super) fn has_lost_lease(&self) -> bool {
         self.guards.iter().any(|guard| guard.loss().is_some())
     }
 
-    /// Releases everything, so that the request can begin again. Releases that do not reach the
+    /// Releases everything, so that the request can restart. Releases that do not reach the
     /// server now are repeated in the background.
-    pub(super) async fn begin_again(&mut self) -> Result<()> {
-        match self.give_back(Ok(())).await {
+    pub(super) async fn restart(&mut self) -> Result<()> {
+        match self.roll_back(Ok(())).await {
             Err(error) if error.is_retryable() => {
-                self.unsure = true;
+                self.unknown_effect = true;
                 Ok(())
             }
-            given_back => given_back,
+            result => result,
         }
     }
 
-    /// Releases everything, then returns `answer`, or an error with an unknown effect if a release
+    /// Releases everything, then returns `result`, or an error with an unknown effect if a release
     /// failed.
-    pub(super) async fn give_back<T>(&mut self, answer: Result<T>) -> Result<T> {
-        let mut answer = answer;
+    pub(super) async fn roll_back<T>(&mut self, result: Result<T>) -> Result<T> {
+        let mut result = result;
         for released in join_all(self.guards.drain(..).map(Guard::release)).await {
             if let Err(error) = released {
-                let reported = match answer {
+                let reported = match result {
                     Err(first) if first.source().is_none() => first.with_source(error),
                     Err(first) => first,
                     Ok(_) => error,
                 };
-                answer = Err(reported.with_effect(Effect::Unknown));
+                result = Err(reported.with_effect(Effect::Unknown));
             }
         }
 
-        answer.map_err(|error| if self.unsure { error.with_effect(Effect::Unknown) } else { error })
+        result.map_err(
+            |error| if self.unknown_effect { error.with_effect(Effect::Unknown) } else { error },
+        )
     }
 }
 

@@ -107,9 +107,9 @@ impl GuardSet {
 
     fn release_boxed(mut self) -> BoxFuture<'static, Result<Release>> {
         Box::pin(async move {
-            let answers = join_all(self.take_guards().map(Guard::release)).await;
-            let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
-            let all_released = answers.iter().all(|answer| *answer == Release::Released);
+            let results = join_all(self.take_guards().map(Guard::release)).await;
+            let results = results.into_iter().collect::<Result<Vec<_>>>()?;
+            let all_released = results.iter().all(|result| *result == Release::Released);
             Ok(if all_released { Release::Released } else { Release::NotHeld })
         })
     }
@@ -266,25 +266,25 @@ impl<B: ?Sized> LeaseSet<B> {
 impl LeaseSet {
     fn extend_boxed(self, ttl: Duration) -> BoxFuture<'static, Result<Extension>> {
         Box::pin(async move {
-            let answers = join_all(self.0.iter().map(|lease| lease.extend(ttl))).await;
-            let lost = answers.iter().any(|answer| matches!(answer, Ok(Extension::Lost)));
+            let results = join_all(self.0.iter().map(|lease| lease.extend(ttl))).await;
+            let lost = results.iter().any(|result| matches!(result, Ok(Extension::Lost)));
             if lost {
                 return Ok(Extension::Lost);
             }
 
-            answers.into_iter().collect::<Result<Vec<_>>>()?;
+            results.into_iter().collect::<Result<Vec<_>>>()?;
             Ok(Extension::Extended)
         })
     }
 
     fn downgrade_boxed(self) -> BoxFuture<'static, Result<Downgrade>> {
         Box::pin(async move {
-            let answers = join_all(self.0.into_iter().map(Lease::downgrade_boxed)).await;
-            if answers.iter().any(|answer| matches!(answer, Ok(Downgrade::Lost))) {
+            let results = join_all(self.0.into_iter().map(Lease::downgrade_boxed)).await;
+            if results.iter().any(|result| matches!(result, Ok(Downgrade::Lost))) {
                 return Ok(Downgrade::Lost);
             }
 
-            answers.into_iter().collect::<Result<Vec<_>>>()?;
+            results.into_iter().collect::<Result<Vec<_>>>()?;
             Ok(Downgrade::Downgraded)
         })
     }

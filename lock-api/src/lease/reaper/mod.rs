@@ -1,8 +1,8 @@
 //! Releases the leases of dropped guards and cancelled acquisitions in the background.
 
 mod count;
+mod pending_index;
 mod releases;
-mod unanswered;
 mod wake_signal;
 
 use std::{
@@ -23,8 +23,8 @@ use tokio::task::unconstrained;
 
 pub(crate) use self::{
     count::CountedRelease,
+    pending_index::{Earlier, Keys, PendingIndex},
     releases::PendingRelease,
-    unanswered::{Earlier, Keys, Unanswered},
 };
 
 use self::releases::{Releases, Releasing, Sending};
@@ -37,7 +37,7 @@ use crate::{
 
 /// How many releases are sent at once. There are so many that a part of the backend that does not
 /// respond does not delay releases to the other parts.
-const IN_FLIGHT: usize = 1024;
+const MAX_IN_FLIGHT: usize = 1024;
 
 /// Releases leases and ids that were dropped. While the backend can't be reached, it tries again,
 /// until the lease has run out.
@@ -120,30 +120,36 @@ impl Reaper {
         match select(releasing, operation).await {
             Either::Left((_, operation)) => operation.await,
             // Releases without a response go back to the queue, and the task sends them once more.
-            Either::Right((answer, _)) => answer,
+            Either::Right((output, _)) => output,
         }
     }
 
     /// Sends the releases that are left, once, and drops those that get no immediate response.
     pub(crate) fn finish(&self, runtime: &Runtime) {
         for sending in self.releases.take_all_new() {
-            let _unanswered = begin(runtime, sending);
+            let _pending = begin(runtime, sending);
         }
         self.releases.forget();
         self.drop_exit_guards();
     }
 
     /// Waits until every release has completed or been abandoned. If nobody held the lease, or it
-    /// has expired, one attempt is enough, and that is awaited only until `first_tries`.
-    pub(crate) async fn drained(&self, runtime: &Runtime, first_tries: Option<Timestamp>) {
+    /// has expired, one attempt is enough, and that is awaited only until `first_try_deadline`.
+    pub(crate) async fn drained(&self, runtime: &Runtime, first_try_deadline: Option<Timestamp>) {
         loop {
             let one_ended = self.releases.count.next_end();
             let now = runtime.now();
-            if !self.releases.are_worth_waiting_for(now, first_tries.unwrap_or(Timestamp::MAX)) {
+            if !self
+                .releases
+                .are_worth_waiting_for(now, first_try_deadline.unwrap_or(Timestamp::MAX))
+            {
                 return;
             }
-            select(pin!(one_ended), pin!(alarm(runtime, first_tries.filter(|end| now < *end))))
-                .await;
+            select(
+                pin!(one_ended),
+                pin!(alarm(runtime, first_try_deadline.filter(|end| now < *end))),
+            )
+            .await;
         }
     }
 
@@ -184,24 +190,24 @@ async fn run(state: TaskState, runtime: Runtime) {
         // Read before the queue: if the reaper is closed, every release that was handed over is in
         // the queue by now.
         let closed = releases.is_closed();
-        while in_flight.len() < IN_FLIGHT
+        while in_flight.len() < MAX_IN_FLIGHT
             && let Some(sending) = releases.next(&runtime)
         {
             in_flight.extend(begin(&runtime, sending));
         }
 
-        let next_tries = releases.due();
-        if closed && in_flight.is_empty() && next_tries.is_none() {
+        let next_retry = releases.due();
+        if closed && in_flight.is_empty() && next_retry.is_none() {
             return;
         }
 
         // With no room for another attempt, there is nothing to wake for but a response.
-        let next_tries = next_tries.filter(|_| in_flight.len() < IN_FLIGHT);
+        let next_retry = next_retry.filter(|_| in_flight.len() < MAX_IN_FLIGHT);
         tokio::select! {
             biased;
             () = releases.wake_signal.notified() => {}
             Some(()) = in_flight.next() => {}
-            () = alarm(&runtime, next_tries) => {}
+            () = alarm(&runtime, next_retry) => {}
         }
     }
 }
@@ -217,7 +223,7 @@ impl Drop for TaskState {
     fn drop(&mut self) {
         let left = self.releases.queued();
         if left > 0 && self.worker.is_last() {
-            observe::left_behind(left);
+            observe::left_locked(left);
         }
     }
 }
@@ -227,8 +233,8 @@ impl Drop for TaskState {
 fn begin<'a>(runtime: &'a Runtime, mut sending: Sending<'a>) -> Option<BoxFuture<'a, ()>> {
     let _starting = sending.starting.take();
     let mut reaping = reap(runtime, sending).boxed();
-    let answered = reaping.as_mut().now_or_never();
-    answered.is_none().then_some(reaping)
+    let completed = reaping.as_mut().now_or_never();
+    completed.is_none().then_some(reaping)
 }
 
 /// Sends a release once, and plans another try if that may help.
@@ -240,20 +246,21 @@ async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
     let PendingRelease { keys, until, tried, .. } = &*release;
     if !tried {
         // Only the first try is reported here. `observe::reaped` reports the last.
-        released = released.map(|answer| observe::report_error("release", keys.first(), answer));
+        released =
+            released.map(|response| observe::report_error("release", keys.first(), response));
     }
 
     match released {
         Some(Err(error)) if error.is_transient() && runtime.now() < *until => {
             sending.retry(runtime.now());
         }
-        Some(Ok(answer)) => sending.done(Some(answer), runtime),
+        Some(Ok(response)) => sending.done(Some(response), runtime),
         Some(Err(_)) | None => sending.done(None, runtime),
     }
 }
 
 /// Releases an id on each of its keys, within one `timeout` for all. The result is
-/// [`Release::Released`] if the lease was live on every key. `one_not_held` is called as soon as
+/// [`Release::Released`] if the lease was live on every key. `on_not_held` is called as soon as
 /// one of several keys says that it was not, since the others may fail or respond late. A caller
 /// that polls late gets `extra_time`.
 pub(crate) async fn release_all(
@@ -263,16 +270,16 @@ pub(crate) async fn release_all(
     id: LeaseId,
     timeout: Duration,
     extra_time: Duration,
-    one_not_held: impl Fn() + Send + Sync,
+    on_not_held: impl Fn() + Send + Sync,
 ) -> Result<Release> {
     runtime.ready()?;
     let releasing = match keys {
         [key] => backend.release(key, id),
         // In a box, this does not make the future of every release larger.
-        _ => Box::pin(release_each(backend, keys, id, one_not_held)),
+        _ => Box::pin(release_each(backend, keys, id, on_not_held)),
     };
 
-    let released = runtime.answer_within(timeout, extra_time, releasing).await;
+    let released = runtime.response_timeout(timeout, extra_time, releasing).await;
     released.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }
 
@@ -280,24 +287,24 @@ async fn release_each(
     backend: &dyn LockBackend,
     keys: &[LockKey],
     id: LeaseId,
-    one_not_held: impl Fn() + Send + Sync,
+    on_not_held: impl Fn() + Send + Sync,
 ) -> Result<Release> {
     let each = keys.iter().map(async |key| {
-        let answer = backend.release(key, id).await;
-        if matches!(answer, Ok(Release::NotHeld)) {
-            one_not_held();
+        let result = backend.release(key, id).await;
+        if matches!(result, Ok(Release::NotHeld)) {
+            on_not_held();
         }
-        answer.map_err(|error| error.with_key_if_missing(key))
+        result.map_err(|error| error.with_key_if_missing(key))
     });
-    let answers = join_all(each).await;
+    let results = join_all(each).await;
 
     // The error decides whether the release is repeated, so a transient one goes first.
-    let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
     if let Some(error) = errors.min_by_key(|error| !error.is_transient()) {
         return Err(error.clone());
     }
 
-    let all_released = answers.iter().all(|answer| matches!(answer, Ok(Release::Released)));
+    let all_released = results.iter().all(|result| matches!(result, Ok(Release::Released)));
     Ok(if all_released { Release::Released } else { Release::NotHeld })
 }
 

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 
 use super::{
     count::Count,
-    unanswered::{Entry, Keys},
+    pending_index::{Entry, Keys},
     wake_signal::WakeSignal,
 };
 use crate::{
@@ -70,7 +70,7 @@ pub(crate) struct PendingRelease {
     /// Whether an earlier try may have released the lease.
     pub(crate) tried: bool,
     /// Lets later requests for its keys wait for it, if they could pass it.
-    pub(crate) _unanswered: Option<Entry>,
+    pub(crate) _index_entry: Option<Entry>,
     /// Its first try, if that was sent when it was handed over.
     pub(crate) started: Option<Exclusive<Releasing>>,
 }
@@ -183,14 +183,18 @@ impl Releases {
         elsewhere + self.queue.lock().len()
     }
 
-    /// Whether a release could still free its key before the lease runs out. Until `first_tries`,
-    /// any release that is under way counts.
-    pub(super) fn are_worth_waiting_for(&self, now: Timestamp, first_tries: Timestamp) -> bool {
+    /// Whether a release could still free its key before the lease runs out. Until
+    /// `first_try_deadline`, any release that is under way counts.
+    pub(super) fn are_worth_waiting_for(
+        &self,
+        now: Timestamp,
+        first_try_deadline: Timestamp,
+    ) -> bool {
         let elsewhere = self.count.elsewhere();
         let queue = self.queue.lock();
-        let under_way = queue.ready.len() + queue.running > 0;
+        let in_flight = queue.ready.len() + queue.running > 0;
         elsewhere > 0
-            || (under_way && now < first_tries)
+            || (in_flight && now < first_try_deadline)
             || (queue.running > 0 && now < queue.running_until)
             || queue
                 .ready
@@ -263,21 +267,23 @@ pub(super) struct Sending<'a> {
 
 impl Sending<'_> {
     /// Ends the release, with the backend's response, or with `None` if the release is given up.
-    pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
+    pub(super) fn done(mut self, response: Option<Release>, runtime: &Runtime) {
         let Some(release) = self.release.take() else { return };
         let exit_guard = {
             let mut queue = self.releases.queue.lock();
-            queue.retries.answered();
+            queue.retries.on_response();
             queue.exit_guards.as_mut().and_then(|exit_guards| exit_guards.remove(&self.id))
         };
 
-        if answer.is_none() {
+        if response.is_none() {
             self.releases.count.note_unconfirmed();
         }
-        observe::reaped(&release.keys[0], answer, release.valid_until > Timestamp::ORIGIN);
-        if answer == Some(Release::NotHeld) && !release.tried && runtime.now() < release.valid_until
+        observe::reaped(&release.keys[0], response, release.valid_until > Timestamp::ORIGIN);
+        if response == Some(Release::NotHeld)
+            && !release.tried
+            && runtime.now() < release.valid_until
         {
-            observe::over_before_released(&release.keys[0]);
+            observe::lost_before_release(&release.keys[0]);
         }
 
         ExitGuard::end_after_drop(exit_guard, release);
@@ -296,12 +302,13 @@ impl Sending<'_> {
 
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
-        let cut_off = self.release.take().map(|release| PendingRelease { tried: true, ..release });
-        let wake = cut_off.is_some();
+        let interrupted =
+            self.release.take().map(|release| PendingRelease { tried: true, ..release });
+        let wake = interrupted.is_some();
 
         let mut queue = self.releases.queue.lock();
         queue.running -= 1;
-        if let Some(release) = cut_off {
+        if let Some(release) = interrupted {
             queue.ready.push_back(release);
         } else if let Some(exit_guards) = &mut queue.exit_guards {
             exit_guards.remove(&self.id);

@@ -37,7 +37,7 @@ impl Backlog {
     }
 
     /// Takes some votes out. `None` if there are none: the next vote starts a new task.
-    pub(super) fn next_batch(&self, most: usize) -> Option<Vec<Arc<Vote>>> {
+    pub(super) fn next_batch(&self, max: usize) -> Option<Vec<Arc<Vote>>> {
         let mut votes = self.0.lock();
         if votes.open.is_empty() {
             votes.worker = Weak::new();
@@ -45,7 +45,7 @@ impl Backlog {
         }
 
         let next = || votes.open.pop_first().map(|(_, vote)| vote);
-        Some(std::iter::from_fn(next).take(most).collect())
+        Some(std::iter::from_fn(next).take(max).collect())
     }
 
     pub(super) fn put_back(&self, failed: Vec<Arc<Vote>>) {

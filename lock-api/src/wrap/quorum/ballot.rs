@@ -42,41 +42,41 @@ impl<'a> Ballot<'a> {
 
     /// Asks all nodes for their votes, then writes the token back to them. The lease is granted if
     /// a majority voted, and a majority has the token.
-    pub(super) async fn hold(self) -> Result<TryAcquire> {
+    pub(super) async fn run(self) -> Result<TryAcquire> {
         let Self { quorum, ref vote, ttl, .. } = self;
         let since = quorum.runtime.now();
 
         // First round: collect the votes.
-        let mut asked = quorum.ask(|node| node.vote(Arc::clone(vote), ttl));
+        let mut calls = quorum.broadcast(|node| node.vote(Arc::clone(vote), ttl));
         let mut votes = Tally::default();
-        let granted = |answer| match answer {
+        let granted = |response| match response {
             TryAcquire::Granted(grant) => Ok(grant.token),
             TryAcquire::Held(held) => Err(held),
         };
         // Rivals may have split the votes. Then each must give its own back soon, so an unreachable
         // node is not waited for.
-        let answered =
-            quorum.count_majority(&mut votes, &mut asked, node_timeout(ttl), granted).await;
+        let has_quorum =
+            quorum.count_majority(&mut votes, &mut calls, node_timeout(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
             // The other responses still show whether there is anything to release.
-            asked.in_background(&quorum.runtime, ttl.get());
-            return self.too_few_votes(votes, answered).await;
+            calls.in_background(&quorum.runtime, ttl.get());
+            return self.too_few_votes(votes, has_quorum).await;
         }
 
         // Second round: write the greatest token back. Every later majority then has a node that
         // grants only greater ones.
         let greatest = votes.yes.iter().map(|(_, token)| *token).max();
-        let token = greatest.unwrap_or(FencingToken::LEAST);
+        let token = greatest.unwrap_or(FencingToken::MIN);
         let node_and_vote = |number: usize| (Arc::clone(&quorum.nodes[number]), Arc::clone(vote));
         let early = votes.yes.iter().map(|(number, own)| {
             let (node, vote) = node_and_vote(*number);
             (*number, node.raise(vote, Some(*own), token).boxed())
         });
         // Nodes that vote late get the token, too.
-        let late = asked.rest().into_iter().map(|(number, answer)| {
+        let late = calls.rest().into_iter().map(|(number, voting)| {
             let (node, vote) = node_and_vote(number);
             let call = async move {
-                match answer.await? {
+                match voting.await? {
                     TryAcquire::Granted(grant) => node.raise(vote, Some(grant.token), token).await,
                     TryAcquire::Held(_) => Ok(Raise::Lost),
                 }
@@ -91,12 +91,12 @@ impl<'a> Ballot<'a> {
         raising.in_background(&quorum.runtime, ttl.get());
 
         if raised.yes.len() < quorum.needed {
-            let effect = self.give_back(|node| raised.said_yes(node)).await;
-            return Err(quorum.unanswered(raised, effect));
+            let effect = self.roll_back(|node| raised.has_accepted(node)).await;
+            return Err(quorum.no_quorum(raised, effect));
         }
 
         if self.win(token, raised.yes.iter().map(|(node, ())| *node)).is_none() {
-            return Err(given_up(self.give_back(|node| raised.said_yes(node)).await));
+            return Err(given_up(self.roll_back(|node| raised.has_accepted(node)).await));
         }
         Ok(TryAcquire::Granted(Grant { token, ttl, since }))
     }
@@ -113,15 +113,15 @@ impl<'a> Ballot<'a> {
         self.quorum.leases.record_win(self.acquisition_id, lease.clone()).then_some(lease)
     }
 
-    /// Gives the votes back, because they are too few, and returns who has the others.
+    /// Releases the votes, because they are too few, and returns who has the others.
     async fn too_few_votes(
         &self,
         votes: Tally<FencingToken, Contention>,
-        answered: bool,
+        has_quorum: bool,
     ) -> Result<TryAcquire> {
-        let effect = self.give_back(|node| votes.said_yes(node)).await;
-        if !answered {
-            return Err(self.quorum.unanswered(votes, effect));
+        let effect = self.roll_back(|node| votes.has_accepted(node)).await;
+        if !has_quorum {
+            return Err(self.quorum.no_quorum(votes, effect));
         }
 
         let missing = self.quorum.needed - votes.yes.len();
@@ -129,9 +129,9 @@ impl<'a> Ballot<'a> {
         Ok(TryAcquire::Held(contention(held, missing)))
     }
 
-    /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the attempt
+    /// Releases the votes, and waits for the nodes that are `awaited`. The effect of the attempt
     /// is unknown unless every node that may have voted has responded by then.
-    pub(super) async fn give_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
+    pub(super) async fn roll_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
         let Self { quorum, acquisition_id, vote, ttl } = self;
         let mut releasing = quorum.withdraw(&[Arc::clone(vote)]);
         let mut released = 0;
@@ -141,11 +141,11 @@ impl<'a> Ballot<'a> {
             // The releases are sent even if no response is awaited.
             let waits = releasing.pending().any(&awaited);
             let deadline = if waits { now + node_timeout(*ttl) } else { now };
-            let answers = releasing.answers(&quorum.runtime, deadline).await;
-            if answers.is_empty() {
+            let responses = releasing.responses(&quorum.runtime, deadline).await;
+            if responses.is_empty() {
                 break;
             }
-            released += answers.iter().filter(|(_, answer)| answer.is_ok()).count();
+            released += responses.iter().filter(|(_, response)| response.is_ok()).count();
         }
         quorum.finish_releasing(releasing);
 
@@ -164,8 +164,8 @@ impl Drop for Ballot<'_> {
     }
 }
 
-pub(super) const fn raised_or_lost(answer: Raise) -> Result<(), ()> {
-    match answer {
+pub(super) const fn raised_or_lost(response: Raise) -> Result<(), ()> {
+    match response {
         Raise::Raised => Ok(()),
         Raise::Lost => Err(()),
     }

@@ -33,19 +33,19 @@ impl Quorum {
     ) -> Result<Extension> {
         let vote = &lease.vote;
         let since = self.runtime.now();
-        let mut asked = self.ask(|node| extend_at(node, Arc::clone(vote), ttl));
+        let mut calls = self.broadcast(|node| extend_at(node, Arc::clone(vote), ttl));
         let mut tally = Tally::default();
-        let extended_or_lost = |answer| match answer {
+        let extended_or_lost = |response| match response {
             Extension::Extended => Ok(()),
             Extension::Lost => Err(()),
         };
-        self.count(&mut tally, &mut asked, node_timeout(ttl), extended_or_lost).await;
+        self.count(&mut tally, &mut calls, node_timeout(ttl), extended_or_lost).await;
 
-        if tally.no.len() > self.dispensable() {
+        if tally.no.len() > self.tolerated_failures() {
             // The releases are sent from here: the holder's next request must not pass them, and
             // its own release no longer finds the vote.
             let mut releasing = self.withdraw(&[Arc::clone(vote)]);
-            let _answered_at_once = releasing.next_answers().now_or_never();
+            let _ready = releasing.next_responses().now_or_never();
             self.finish_releasing(releasing);
             self.leases.remove_vote(acquisition_id, vote);
             return Ok(Extension::Lost);
@@ -54,7 +54,7 @@ impl Quorum {
         let now = self.runtime.now();
         if tally.yes.len() >= self.needed {
             vote.record_majority_ttl(since, ttl);
-            let regaining = self.regain(lease, ttl, &tally, asked.rest(), now);
+            let regaining = self.regain(lease, ttl, &tally, calls.rest(), now);
             regaining.in_background(&self.runtime, ttl.get());
             return Ok(Extension::Extended);
         }
@@ -63,16 +63,16 @@ impl Quorum {
         // again while it is still valid.
         let deadline = vote.valid_until().min(now + node_timeout(ttl));
         if tally.yes.len() + tally.no.len() < self.needed || now >= deadline {
-            return Err(self.unanswered(tally, Effect::Unknown));
+            return Err(self.no_quorum(tally, Effect::Unknown));
         }
 
-        let mut regaining = self.regain(lease, ttl, &tally, asked.rest(), deadline);
+        let mut regaining = self.regain(lease, ttl, &tally, calls.rest(), deadline);
         let mut regained = Tally { failed: tally.failed, ..Tally::default() };
         self.count(&mut regained, &mut regaining, deadline.since(now), raised_or_lost).await;
         regaining.in_background(&self.runtime, ttl.get());
 
         if regained.yes.len() < self.needed || self.runtime.now() >= vote.valid_until() {
-            return Err(self.unanswered(regained, Effect::Unknown));
+            return Err(self.no_quorum(regained, Effect::Unknown));
         }
         vote.record_majority_ttl(since, ttl);
         Ok(Extension::Extended)
@@ -90,10 +90,10 @@ impl Quorum {
     ) -> FanOut<Raise> {
         let extended = tally.yes.iter().map(|(node, ())| (*node, ok(Extension::Extended).boxed()));
         let lost = tally.no.iter().map(|(node, ())| (*node, ok(Extension::Lost).boxed()));
-        FanOut::new(extended.chain(lost).chain(rest).map(|(number, answer)| {
+        FanOut::new(extended.chain(lost).chain(rest).map(|(number, extending)| {
             let node = Arc::clone(&self.nodes[number]);
             let lease = lease.clone();
-            let call = async move { regain_at(node, answer.await?, lease, ttl, deadline).await };
+            let call = async move { regain_at(node, extending.await?, lease, ttl, deadline).await };
             (number, call.boxed())
         }))
     }
@@ -102,30 +102,32 @@ impl Quorum {
 /// Extends the vote at one node. A vote that came too late does not count: before it, another
 /// holder may have had a majority.
 async fn extend_at(node: Arc<Node>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extension> {
-    let answer = Arc::clone(&node).extend(Arc::clone(&vote), ttl).await?;
-    if answer == Extension::Lost {
+    let response = Arc::clone(&node).extend(Arc::clone(&vote), ttl).await?;
+    if response == Extension::Lost {
         vote.set_confirmed_at(node.number(), false);
     }
 
     let counts = vote.is_confirmed_at(node.number()) || node.runtime.now() < vote.valid_until();
-    Ok(if counts { answer } else { Extension::Lost })
+    Ok(if counts { response } else { Extension::Lost })
 }
 
-/// Asks a node for its vote if its `answer` says that it has none, then writes the token to it. It
-/// is asked until the deadline, because each attempt of a rival takes its vote for a moment.
+/// Asks a node for its vote if its `response` says that it has none, then writes the token to it.
+/// It is asked until the deadline, because each attempt of a rival takes its vote for a moment.
 async fn regain_at(
     node: Arc<Node>,
-    answer: Extension,
+    response: Extension,
     Lease { vote, token }: Lease,
     ttl: Ttl,
     deadline: Timestamp,
 ) -> Result<Raise> {
-    let own = match answer {
+    let own = match response {
         Extension::Extended if vote.is_confirmed_at(node.number()) => return Ok(Raise::Raised),
         Extension::Extended => None,
         Extension::Lost => {
-            let ask = || Arc::clone(&node).vote(Arc::clone(&vote), ttl);
-            match try_until(&node.runtime, deadline, &POLL_BACKOFF, pending::<()>, ask).await.last?
+            let send = || Arc::clone(&node).vote(Arc::clone(&vote), ttl);
+            match try_until(&node.runtime, deadline, &POLL_BACKOFF, pending::<()>, send)
+                .await
+                .last?
             {
                 TryAcquire::Granted(grant) => Some(grant.token),
                 TryAcquire::Held(_) => return Ok(Raise::Lost),

@@ -26,16 +26,16 @@ impl<T: Send + 'static> FanOut<T> {
     /// the deadline, or once every node has responded.
     ///
     /// The first call sends all the requests, even if one completes immediately.
-    pub(super) async fn answers(
+    pub(super) async fn responses(
         &mut self,
         runtime: &Runtime,
         deadline: Timestamp,
     ) -> Vec<(usize, Result<T>)> {
-        timeout_at(runtime.clock(), deadline, self.next_answers()).await.unwrap_or_default()
+        timeout_at(runtime.clock(), deadline, self.next_responses()).await.unwrap_or_default()
     }
 
-    /// As [`answers`](Self::answers), but a caller that polls late gives the nodes extra time.
-    pub(super) async fn answers_with_extra_time(
+    /// As [`responses`](Self::responses), but a caller that polls late gives the nodes extra time.
+    pub(super) async fn responses_with_extra_time(
         &mut self,
         runtime: &Runtime,
         deadline: Timestamp,
@@ -43,30 +43,30 @@ impl<T: Send + 'static> FanOut<T> {
         let deadline = self.end_of_extra_time.map_or(deadline, |end| end.max(deadline));
         let timeout = deadline.since(runtime.now());
 
-        let (answers, end) = {
+        let (responses, end) = {
             let mut waiting =
-                pin!(runtime.answer_within(timeout, MAX_NODE_TIMEOUT, self.next_answers()));
+                pin!(runtime.response_timeout(timeout, MAX_NODE_TIMEOUT, self.next_responses()));
             (waiting.as_mut().await, waiting.end_of_extra_time())
         };
         self.end_of_extra_time = self.end_of_extra_time.max(end);
-        answers.unwrap_or_default()
+        responses.unwrap_or_default()
     }
 
-    /// As [`answers`](Self::answers), without a deadline.
-    pub(super) async fn next_answers(&mut self) -> Vec<(usize, Result<T>)> {
+    /// As [`responses`](Self::responses), without a deadline.
+    pub(super) async fn next_responses(&mut self) -> Vec<(usize, Result<T>)> {
         poll_fn(|context| {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             self.calls.retain_mut(|(node, call)| match call.as_mut().poll(context) {
-                Poll::Ready(answer) => {
-                    answers.push((*node, answer));
+                Poll::Ready(response) => {
+                    responses.push((*node, response));
                     false
                 }
                 Poll::Pending => true,
             });
-            if answers.is_empty() && !self.calls.is_empty() {
+            if responses.is_empty() && !self.calls.is_empty() {
                 return Poll::Pending;
             }
-            Poll::Ready(answers)
+            Poll::Ready(responses)
         })
         .await
     }
@@ -91,7 +91,7 @@ impl<T: Send + 'static> FanOut<T> {
         let background = runtime.clone();
         let deadline = runtime.now() + within;
         runtime.spawn(Box::pin(async move {
-            while !self.answers(&background, deadline).await.is_empty() {}
+            while !self.responses(&background, deadline).await.is_empty() {}
         }));
     }
 }

@@ -9,14 +9,14 @@ impl Quorum {
     /// How long it took until enough nodes had responded, and how long until enough of them grant
     /// new locks. The other nodes are waited for only if they can shorten that.
     pub(super) async fn health(&self) -> Result<HealthReport> {
-        let mut asked = self.ask(|node| async move { node.server.check_health().await });
+        let mut calls = self.broadcast(|node| async move { node.server.check_health().await });
         let mut tally = Tally::default();
         let deadline = self.runtime.now() + MAX_NODE_TIMEOUT;
         let grants = |report: HealthReport| {
             if report.quarantine.is_zero() { Ok(report) } else { Err(report) }
         };
         while tally.yes.len() < self.needed
-            && self.count_next(&mut tally, &mut asked, deadline, grants).await
+            && self.count_next(&mut tally, &mut calls, deadline, grants).await
         {}
 
         // The least value that enough nodes stay within.
@@ -29,7 +29,7 @@ impl Quorum {
         match among_needed(|report| report.round_trip).zip(among_needed(|report| report.quarantine))
         {
             Some((round_trip, quarantine)) => Ok(HealthReport::new(round_trip, quarantine)),
-            None => Err(self.unanswered(tally, Effect::None)),
+            None => Err(self.no_quorum(tally, Effect::None)),
         }
     }
 

@@ -13,7 +13,7 @@ use super::{
     MAX_NODE_TIMEOUT, QuorumBackend,
     fan_out::FanOut,
     majority,
-    tally::{Tally, unanswered},
+    tally::{Tally, no_quorum},
 };
 use crate::{
     Capabilities, Effect, Error, ErrorKind, Extension, FencingToken, HealthReport, KeyState,
@@ -76,24 +76,24 @@ impl QuorumBackend {
         Box::pin(async move {
             let count = connects.len();
             let needed = majority(connects.len())?;
-            let mut asked = FanOut::new(connects.iter().map(|connect| connect()).enumerate());
+            let mut calls = FanOut::new(connects.iter().map(|connect| connect()).enumerate());
             let mut tally: Tally<Arc<dyn LockBackend>> = Tally::default();
 
             // Once enough servers are connected, the others have only a moment.
             let mut straggler_deadline = None;
             while tally.yes.len() + tally.failed.len() < count {
-                let answers = match (&straggler_deadline, tally.yes.first()) {
+                let responses = match (&straggler_deadline, tally.yes.first()) {
                     (Some(straggler_deadline), Some((_, server))) => {
-                        asked.answers(server.runtime(), *straggler_deadline).await
+                        calls.responses(server.runtime(), *straggler_deadline).await
                     }
-                    _ => asked.next_answers().await,
+                    _ => calls.next_responses().await,
                 };
-                if answers.is_empty() {
+                if responses.is_empty() {
                     break;
                 }
 
-                for (node, answer) in answers {
-                    match answer {
+                for (node, result) in responses {
+                    match result {
                         Ok(server) => tally.yes.push((node, server)),
                         Err(error) if error.is_retryable() => tally.failed.push((node, error)),
                         Err(error) => {
@@ -108,7 +108,7 @@ impl QuorumBackend {
             }
 
             let Some((_, peer)) = tally.yes.get(needed - 1) else {
-                return Err(unanswered(needed, count, tally, Effect::None));
+                return Err(no_quorum(needed, count, tally, Effect::None));
             };
 
             // A server that is not connected gets a placeholder, which goes on trying.
@@ -118,9 +118,10 @@ impl QuorumBackend {
                 connects.into_iter().enumerate().map(|(node, connect)| match connected(node) {
                     Some((_, server)) => Arc::clone(server),
                     None => {
-                        let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
-                        let why = failure(node).map_or_else(slow, |(_, error)| error.clone());
-                        Absent::start_connecting(connect, why, &**peer)
+                        let timed_out = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
+                        let cause =
+                            failure(node).map_or_else(timed_out, |(_, error)| error.clone());
+                        Absent::start_connecting(connect, cause, &**peer)
                     }
                 });
             Self::of(nodes.collect())
@@ -145,7 +146,7 @@ pub(super) struct Absent {
     /// The server, once it is connected.
     server: OnceLock<Arc<dyn LockBackend>>,
     /// Why the last attempt to connect failed.
-    why: Mutex<Error>,
+    last_error: Mutex<Error>,
     /// The capabilities of another server, which are assumed to be the same.
     capabilities: Capabilities,
     runtime: Runtime,
@@ -155,13 +156,13 @@ impl Absent {
     /// Tries to connect again and again, until the returned value is dropped.
     fn start_connecting(
         connect: Connect,
-        why: Error,
+        last_error: Error,
         peer: &dyn LockBackend,
     ) -> Arc<dyn LockBackend> {
         let runtime = peer.runtime().clone();
         let absent = Arc::new(Self {
             server: OnceLock::new(),
-            why: Mutex::new(why),
+            last_error: Mutex::new(last_error),
             capabilities: peer.capabilities(),
             runtime: runtime.clone(),
         });
@@ -174,9 +175,9 @@ impl Absent {
     /// The server, or the reason why it is not connected yet.
     pub(super) fn reach(&self) -> Result<&dyn LockBackend> {
         self.server.get().map(|server| &**server).ok_or_else(|| {
-            let why = self.why.lock().clone();
-            Error::new(ErrorKind::Unavailable, Effect::None, why.message().to_owned())
-                .with_source(why)
+            let last_error = self.last_error.lock().clone();
+            Error::new(ErrorKind::Unavailable, Effect::None, last_error.message().to_owned())
+                .with_source(last_error)
         })
     }
 }
@@ -196,12 +197,12 @@ async fn keep_connecting(absent: Weak<Absent>, connect: Connect, runtime: Runtim
                 return;
             }
             Err(error) => {
-                let mut why = absent.why.lock();
+                let mut last_error = absent.last_error.lock();
                 // Logged once for each cause.
-                if !error.is_retryable() && error.message() != why.message() {
+                if !error.is_retryable() && error.message() != last_error.message() {
                     crate::observe::warn!(%error, "a server of the quorum can't be used");
                 }
-                *why = error;
+                *last_error = error;
             }
         }
     }

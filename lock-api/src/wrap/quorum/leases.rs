@@ -44,7 +44,7 @@ struct Acquisition {
 }
 
 impl Acquisition {
-    fn matters(&self, now: Timestamp) -> bool {
+    fn is_needed(&self, now: Timestamp) -> bool {
         let mut ends = self.votes.iter().map(|vote| vote.expires()).chain(self.given_up);
         ends.any(|end| now < end + ID_RETENTION)
     }
@@ -92,7 +92,7 @@ impl Leases {
     pub(super) fn left_over(&self, acquisition_id: &AcquisitionId) -> Vec<Arc<Vote>> {
         match self.known().acquisitions.get(acquisition_id) {
             Some(Acquisition { votes, lease: None, given_up: None }) => {
-                votes.iter().filter(|vote| vote.is_try_over()).cloned().collect()
+                votes.iter().filter(|vote| vote.has_try_ended()).cloned().collect()
             }
             Some(_) | None => Vec::new(),
         }
@@ -144,7 +144,7 @@ impl Leases {
         let now = self.runtime.now();
         let mut known = self.known.lock();
         if now >= known.sweep {
-            known.acquisitions.retain(|_, acquisition| acquisition.matters(now));
+            known.acquisitions.retain(|_, acquisition| acquisition.is_needed(now));
             known.sweep = now + ID_RETENTION / 4;
         }
         known

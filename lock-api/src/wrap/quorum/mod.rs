@@ -5,12 +5,12 @@ mod ballot;
 mod extend;
 mod fan_out;
 mod health;
-mod in_turn;
 mod join;
 mod leases;
 mod node;
 mod nodes;
 mod release;
+mod sequential;
 mod summary;
 mod tally;
 mod vote;
@@ -36,7 +36,7 @@ use crate::{
     },
 };
 
-const MOST_NODES: usize = 9;
+const MAX_NODES: usize = 9;
 
 /// The backoff between a waiter's attempts.
 const POLL_BACKOFF: Backoff =
@@ -103,7 +103,7 @@ struct Quorum {
     /// How many votes make a lease.
     needed: usize,
     /// Whether the nodes are asked one after the other.
-    in_turn: bool,
+    sequential: bool,
     runtime: Runtime,
     leases: Leases,
 }
@@ -127,23 +127,23 @@ impl QuorumBackend {
 
     fn of(nodes: Vec<Arc<dyn LockBackend>>) -> Result<Self> {
         let needed = majority(nodes.len())?;
-        if let Some(mute) = nodes.iter().position(|node| node.voter().is_none()) {
-            let message = format!("node {} can't vote: {:?}", mute + 1, nodes[mute]);
+        if let Some(non_voter) = nodes.iter().position(|node| node.voter().is_none()) {
+            let message = format!("node {} can't vote: {:?}", non_voter + 1, nodes[non_voter]);
             return Err(Error::unsupported(message));
         }
         Ok(Self::with(nodes, needed, false))
     }
 
-    fn with(nodes: Vec<Arc<dyn LockBackend>>, needed: usize, in_turn: bool) -> Self {
+    fn with(nodes: Vec<Arc<dyn LockBackend>>, needed: usize, sequential: bool) -> Self {
         let runtime = nodes[0].runtime().clone();
         let leases = Leases::new(runtime.clone());
         let node = |(number, server)| Arc::new(Node::new(server, number, runtime.clone()));
         let nodes = (0..).zip(nodes).map(node).collect();
-        Self(Arc::new(Quorum { nodes, needed, in_turn, runtime, leases }))
+        Self(Arc::new(Quorum { nodes, needed, sequential, runtime, leases }))
     }
 
-    /// Tries once; if the nodes are asked in turn and there is a deadline, waits at each.
-    async fn ask_for(
+    /// Tries once; if the quorum is sequential and there is a deadline, waits at each.
+    async fn attempt(
         &self,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
@@ -167,18 +167,18 @@ impl QuorumBackend {
                         return Ok(TryAcquire::Granted(grant));
                     }
                 }
-                State::Open if quorum.in_turn => {
-                    return quorum.try_in_turn(&acquisition_id, request, deadline).await;
+                State::Open if quorum.sequential => {
+                    return quorum.try_sequentially(&acquisition_id, request, deadline).await;
                 }
-                State::Open => return Ballot::new(quorum, &acquisition_id, request).hold().await,
+                State::Open => return Ballot::new(quorum, &acquisition_id, request).run().await,
             }
         }
     }
 }
 
 impl Quorum {
-    /// Asks all nodes at once.
-    fn ask<T, F>(&self, call: impl Fn(Arc<Node>) -> F) -> FanOut<T>
+    /// Sends a call to all nodes at once.
+    fn broadcast<T, F>(&self, call: impl Fn(Arc<Node>) -> F) -> FanOut<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
@@ -187,7 +187,7 @@ impl Quorum {
     }
 
     /// How many nodes can refuse while the others are still enough.
-    fn dispensable(&self) -> usize {
+    fn tolerated_failures(&self) -> usize {
         self.nodes.len() - self.needed
     }
 }
@@ -210,7 +210,7 @@ const MAX_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Refuses a request that a quorum can't serve, and says why.
 fn check(request: &AcquireRequest) -> Result<()> {
-    let lacks = if request.keys().len() > 1 {
+    let message = if request.keys().len() > 1 {
         "a quorum takes one key at a time"
     } else if !request.mode().is_exclusive() {
         "a quorum has exclusive leases only"
@@ -219,20 +219,20 @@ fn check(request: &AcquireRequest) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::unsupported(lacks))
+    Err(Error::unsupported(message))
 }
 
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for QuorumBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let asked = self.ask_for(request, None).await;
-        asked.map_err(|error| error.with_operation("try_acquire").with_key(request.key()))
+        let result = self.attempt(request, None).await;
+        result.map_err(|error| error.with_operation("try_acquire").with_key(request.key()))
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        let asked = self.wait(request, deadline).await;
-        asked.map_err(|error| error.with_operation("acquire").with_key(request.key()))
+        let result = self.wait(request, deadline).await;
+        result.map_err(|error| error.with_operation("acquire").with_key(request.key()))
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
@@ -256,15 +256,15 @@ impl LockBackend for QuorumBackend {
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        let shown = self.0.summary(key).await;
-        shown.map_err(|error| error.with_operation("inspect").with_key(key))
+        let result = self.0.summary(key).await;
+        result.map_err(|error| error.with_operation("inspect").with_key(key))
     }
 
     fn capabilities(&self) -> Capabilities {
         let nodes: Vec<_> = self.0.nodes.iter().map(|node| node.server.capabilities()).collect();
         let resolution = nodes.iter().map(Capabilities::expiry_resolution).max();
         let plain = Capabilities::new(resolution.unwrap_or_default())
-            .reordering(nodes.iter().any(Capabilities::may_reorder));
+            .with_reordering(nodes.iter().any(Capabilities::may_reorder));
 
         let longest = nodes.iter().filter_map(Capabilities::longest_ttl).min();
         longest.map_or(plain.clone(), |longest| plain.with_longest_ttl(longest))
@@ -293,7 +293,7 @@ impl LockBackend for QuorumBackend {
     fn fence_name(&self, key: &LockKey) -> String {
         let mut names: Vec<_> =
             self.0.nodes.iter().map(|node| node.server.fence_name(key)).collect();
-        if self.0.in_turn {
+        if self.0.sequential {
             return names.swap_remove(0);
         }
 
@@ -309,13 +309,13 @@ impl LockBackend for QuorumBackend {
 
     async fn sign_off(&self) {
         let quorum = &self.0;
-        let mut leaving = quorum.ask(|node| async move {
+        let mut leaving = quorum.broadcast(|node| async move {
             node.server.sign_off().await;
             Ok(())
         });
 
         let deadline = quorum.runtime.now() + MAX_NODE_TIMEOUT;
-        while !leaving.answers(&quorum.runtime, deadline).await.is_empty() {}
+        while !leaving.responses(&quorum.runtime, deadline).await.is_empty() {}
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {

@@ -90,10 +90,10 @@ impl Node {
         }
 
         vote.record_sent_ttl(self.runtime.now(), ttl);
-        let answer = request.await;
+        let result = request.await;
 
-        let may_have_voted = match &answer {
-            Ok(answer) => matches!(answer, TryAcquire::Granted(_)),
+        let may_have_voted = match &result {
+            Ok(response) => matches!(response, TryAcquire::Granted(_)),
             Err(error) => error.effect() == Effect::Unknown,
         };
         if !may_have_voted {
@@ -103,7 +103,7 @@ impl Node {
             vote.record_sent_ttl(self.runtime.now(), ttl);
             self.release_later(Arc::clone(vote));
         }
-        answer
+        result
     }
 
     /// Has the node grant greater tokens than `token` from now on. `own` is the token of its vote,
@@ -134,9 +134,9 @@ impl Node {
 
     pub(super) async fn release(&self, vote: &Vote) -> Result<()> {
         let releasing = self.timed(self.server.release(&vote.key, self.id(vote)));
-        let answer = timeout(self.runtime.clock(), RELEASE_TIMEOUT, releasing).await;
-        let silent = || Err(Error::no_answer("release", RELEASE_TIMEOUT));
-        if answer.unwrap_or_else(silent)? == Release::Released {
+        let result = timeout(self.runtime.clock(), RELEASE_TIMEOUT, releasing).await;
+        let timed_out = || Err(Error::no_answer("release", RELEASE_TIMEOUT));
+        if result.unwrap_or_else(timed_out)? == Release::Released {
             vote.set_released_at(self.number());
         }
         Ok(())
@@ -152,19 +152,19 @@ impl Node {
         let Some(alive) = self.backlog.push(vote) else { return };
         let node = Arc::clone(self);
         self.runtime.spawn(Box::pin(async move {
-            node.work_off_backlog().await;
+            node.drain_backlog().await;
             drop(alive);
         }));
     }
 
     /// Releases the votes of the backlog until none is left, with growing pauses after failures.
-    async fn work_off_backlog(&self) {
+    async fn drain_backlog(&self) {
         let mut failures = 0;
         while let Some(batch) = self.backlog.next_batch(if failures == 0 { BATCH } else { 1 }) {
-            let answers = join_all(batch.iter().map(|vote| self.release(vote))).await;
+            let results = join_all(batch.iter().map(|vote| self.release(vote))).await;
             let is_transient =
-                |answer: &Result<()>| answer.as_ref().is_err_and(Error::is_transient);
-            let failed = batch.into_iter().zip(answers).filter(|(_, answer)| is_transient(answer));
+                |result: &Result<()>| result.as_ref().is_err_and(Error::is_transient);
+            let failed = batch.into_iter().zip(results).filter(|(_, result)| is_transient(result));
             let failed: Vec<_> = failed.map(|(vote, _)| vote).collect();
             if failed.is_empty() {
                 failures = 0;
@@ -188,10 +188,10 @@ impl Node {
     /// Awaits `call`, and records its [round trip](Self::round_trip).
     async fn timed<T>(&self, call: impl Future<Output = Result<T>> + Send) -> Result<T> {
         let sent = self.runtime.now();
-        let answer = call.await;
+        let result = call.await;
         let took = self.runtime.now().since(sent);
-        self.set_round_trip(if answer.is_ok() { took } else { Duration::ZERO });
-        answer
+        self.set_round_trip(if result.is_ok() { took } else { Duration::ZERO });
+        result
     }
 
     fn request(&self, vote: &Vote, ttl: Ttl) -> AcquireRequest {

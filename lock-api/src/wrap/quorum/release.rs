@@ -28,22 +28,22 @@ impl Quorum {
 
         let mut releasing = self.withdraw(&votes);
         let mut tally = Tally::default();
-        let was_held = |answer| match answer {
+        let was_held = |response| match response {
             Release::Released => Ok(()),
             Release::NotHeld => Err(()),
         };
-        let answered =
+        let has_quorum =
             self.count_majority(&mut tally, &mut releasing, MAX_NODE_TIMEOUT, was_held).await;
         self.finish_releasing(releasing);
-        if !answered {
-            return Err(self.unanswered(tally, Effect::Unknown));
+        if !has_quorum {
+            return Err(self.no_quorum(tally, Effect::Unknown));
         }
 
         self.leases.record_release(acquisition_id);
 
         // Nodes that did not respond are taken to have had the other votes, but only of a lease
         // that was still valid. Later they may have voted for another.
-        let was_likely_held = was_valid && tally.no.len() <= self.dispensable();
+        let was_likely_held = was_valid && tally.no.len() <= self.tolerated_failures();
         Ok(if tally.yes.len() >= self.needed || was_likely_held {
             Release::Released
         } else {
@@ -68,7 +68,7 @@ impl Quorum {
         self.count(&mut tally, &mut releasing, node_timeout(ttl), |_| Ok(())).await;
         self.finish_releasing(releasing);
         if tally.yes.len() < self.needed {
-            return Err(self.unanswered(tally, Effect::Unknown));
+            return Err(self.no_quorum(tally, Effect::Unknown));
         }
 
         votes.iter().for_each(|vote| self.leases.remove_vote(acquisition_id, vote));
@@ -80,7 +80,7 @@ impl Quorum {
     pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> FanOut<Release> {
         votes.iter().for_each(|vote| vote.withdraw());
         let now = self.runtime.now();
-        self.ask(|node| release_at(node, votes.to_vec(), now))
+        self.broadcast(|node| release_at(node, votes.to_vec(), now))
     }
 
     /// Lets releases go on in the background, until each has completed or is in its node's backlog.
@@ -96,11 +96,11 @@ async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>, began: Timestamp) ->
     let number = node.number();
     let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));
     let releases = open.map(|vote| async {
-        let answer = node.release(vote).await;
-        if answer.as_ref().is_err_and(Error::is_transient) && vote.may_be_at(number) {
+        let result = node.release(vote).await;
+        if result.as_ref().is_err_and(Error::is_transient) && vote.may_be_at(number) {
             node.release_later(Arc::clone(vote));
         }
-        answer
+        result
     });
     join_all(releases).await.into_iter().collect::<Result<()>>()?;
 

@@ -6,20 +6,20 @@ use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};
 impl Quorum {
     /// Returns the key's holder. The key counts as free if enough nodes could grant it.
     pub(super) async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        let mut asked = self.ask(|node| node.summary(key.clone()));
+        let mut calls = self.broadcast(|node| node.summary(key.clone()));
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
-        if !self.count_majority(&mut tally, &mut asked, MAX_NODE_TIMEOUT, is_free).await {
-            return Err(self.unanswered(tally, Effect::None));
+        if !self.count_majority(&mut tally, &mut calls, MAX_NODE_TIMEOUT, is_free).await {
+            return Err(self.no_quorum(tally, Effect::None));
         }
 
         if tally.yes.len() >= self.needed {
             return Ok(KeySummary::default());
         }
-        if self.is_open(&tally) {
+        if self.is_undecided(&tally) {
             // A node that could decide was not waited for. Only its response shows that it is back,
             // and how long the next look must wait for it.
-            asked.in_background(&self.runtime, MAX_NODE_TIMEOUT);
+            calls.in_background(&self.runtime, MAX_NODE_TIMEOUT);
         }
 
         let shown: Vec<_> = tally.no.into_iter().map(|(_, shown)| shown).collect();

@@ -1,6 +1,6 @@
 //! The votes of one try, and what is known of them at each node.
 
-use super::MOST_NODES;
+use super::MAX_NODES;
 use crate::{
     DriftAllowance, Holder, LeaseId, LockKey, Timestamp, Ttl, backend::AcquireRequest, mutex::Mutex,
 };
@@ -17,11 +17,11 @@ pub(super) struct Vote {
 
 #[derive(Debug, Default)]
 struct State {
-    nodes: [AtNode; MOST_NODES],
+    nodes: [AtNode; MAX_NODES],
     /// Whether the vote is being released. No node is asked for it from then on.
     withdrawn: bool,
     /// Whether the try that asked for the vote has returned, or was dropped.
-    try_is_over: bool,
+    try_has_ended: bool,
     /// When the longest ttl that was sent to a node runs out.
     expires: Timestamp,
     /// Until when a majority, if there was one, certainly has the vote.
@@ -99,11 +99,11 @@ impl Vote {
     }
 
     pub(super) fn end_try(&self) {
-        self.state.lock().try_is_over = true;
+        self.state.lock().try_has_ended = true;
     }
 
-    pub(super) fn is_try_over(&self) -> bool {
-        self.state.lock().try_is_over
+    pub(super) fn has_try_ended(&self) -> bool {
+        self.state.lock().try_has_ended
     }
 
     pub(super) fn withdraw(&self) {

@@ -8,7 +8,7 @@ use std::{
 use super::{POLL_BACKOFF, QuorumBackend, leases::State};
 use crate::{
     Contention, ContentionReason, Result, Timestamp,
-    backend::{Acquire, AcquireRequest, TryAcquire, wait_by_trying},
+    backend::{Acquire, AcquireRequest, TryAcquire, poll_with_backoff},
 };
 
 impl QuorumBackend {
@@ -26,16 +26,16 @@ impl QuorumBackend {
         let try_once = || async {
             let seen =
                 if was_held.swap(false, Relaxed) { self.holder(request).await? } else { None };
-            let answer = match seen {
+            let response = match seen {
                 Some(held) => TryAcquire::Held(held),
-                None => self.ask_for(request, Some(deadline)).await?,
+                None => self.attempt(request, Some(deadline)).await?,
             };
 
-            was_held.store(!self.0.in_turn, Relaxed);
-            Ok(answer)
+            was_held.store(!self.0.sequential, Relaxed);
+            Ok(response)
         };
 
-        wait_by_trying(self, request, deadline, &POLL_BACKOFF, pending::<()>, try_once).await
+        poll_with_backoff(self, request, deadline, &POLL_BACKOFF, pending::<()>, try_once).await
     }
 
     /// Who is in the way of the request, if a look at the key shows that.

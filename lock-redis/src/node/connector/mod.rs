@@ -120,7 +120,7 @@ impl Connector {
             let ended = Ended::new(&socket, moved);
             let keyspace = server.keyspace.lock().clone();
             let declared = resolver.shard().map(|_| keyspace.clone());
-            if info.is_of_a_cluster() && declared.is_none() {
+            if info.is_cluster_node() && declared.is_none() {
                 return Err(error::node_of_a_cluster());
             }
 
@@ -158,7 +158,7 @@ impl Connector {
     /// bursts, so `LOADING` itself can be prompt. A slow dial alone may be due to a proxy, and only
     /// a slow response shows that the first promise no longer applies.
     fn is_backlogged(&self, link: &Link, dial_time: Duration) -> bool {
-        self.dialer().is_patient()
+        self.dialer().keeps_slow_handshake()
             && dial_time > PROBE_DELAY
             && link.commands().detector().max_latency() > PROMPT_ROUND_TRIP
     }
@@ -174,7 +174,7 @@ impl Connector {
         let runtime = self.runtime();
         let until = runtime.now() + CONFIRMATION_TIME;
         loop {
-            let refusal = match link.enter_epoch(info, Timestamp::MAX).await {
+            let rejection = match link.enter_epoch(info, Timestamp::MAX).await {
                 Err(error) if error.code() == Some(error::UNCONFIRMED) => error,
                 entered => return entered,
             };
@@ -182,7 +182,7 @@ impl Connector {
             runtime.sleep(PROMPT_ROUND_TRIP).await;
             self.find_server().await?;
             if link.has_ended() || runtime.now() >= until {
-                return Err(refusal);
+                return Err(rejection);
             }
         }
     }
@@ -197,10 +197,11 @@ impl Connector {
         on_timeout: Option<OnTimeout<'_>>,
     ) -> Result<(Socket, Messages, Moved)> {
         let (sender, messages) = mpsc::unbounded_channel();
-        let (_address, moved, socket) = match on_timeout.filter(|_| self.dialer().is_patient()) {
-            Some(on_timeout) => Redial::new(self, Some(sender), on_timeout).run().await?,
-            None => self.dial(Some(sender)).await?,
-        };
+        let (_address, moved, socket) =
+            match on_timeout.filter(|_| self.dialer().keeps_slow_handshake()) {
+                Some(on_timeout) => Redial::new(self, Some(sender), on_timeout).run().await?,
+                None => self.dial(Some(sender)).await?,
+            };
 
         self.verify(&socket).await?;
         socket.commands.subscribe(channels).await.map_err(error::connecting)?;
@@ -288,7 +289,7 @@ impl Connector {
 
     /// Reads the server's `INFO`, and fails if the resolver expects another server or role.
     async fn verify(&self, socket: &Socket) -> Result<ServerInfo> {
-        let info = self.0.dialer.introduce(socket).await?;
+        let info = self.0.dialer.set_name_and_read_info(socket).await?;
         self.0.resolver.verify(&socket.commands, &info, self.is_holder()).await?;
         Ok(info)
     }

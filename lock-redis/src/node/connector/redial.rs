@@ -4,7 +4,7 @@
 //! server may be busy with a fleet's TLS handshakes. Redis also performs those of clients that have
 //! left, so retries would keep it unavailable. Knocks are cheap, and tell the two cases apart.
 //!
-//! A *patient* reconnection (see [`Dialer::is_patient`]) therefore reports a timeout, but keeps its
+//! With [`Dialer::keeps_slow_handshake`], a reconnection therefore reports a timeout, but keeps its
 //! handshake. It begins another one only if a knock overtakes it, if the address is known to have
 //! changed, if knocks may be ignored, or before a default lease would expire.
 
@@ -32,8 +32,8 @@ use crate::{
     timing::PROMPT_ROUND_TRIP,
 };
 
-/// After this time, the next timeout ends a patient reconnection.
-const MAX_PATIENCE: Duration = Duration::from_secs(60);
+/// After this time, the next timeout ends a reconnection that keeps its slow handshakes.
+const MAX_REDIAL_TIME: Duration = Duration::from_secs(60);
 
 /// The default TTL. A later dial saves no such lease, and only adds to a slow server's backlog.
 const RESCUE_PERIOD: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ pub(super) struct Redial<'a> {
     /// Set if the connection is for a subscription.
     messages: Option<mpsc::UnboundedSender<Msg>>,
     on_timeout: OnTimeout<'a>,
-    is_patient: bool,
+    keeps_slow_handshake: bool,
     began: Timestamp,
     state: Mutex<State>,
 }
@@ -94,7 +94,7 @@ impl<'a> Redial<'a> {
             dialer,
             messages,
             on_timeout,
-            is_patient: dialer.is_patient(),
+            keeps_slow_handshake: dialer.keeps_slow_handshake(),
             began: dialer.runtime.now(),
             state: Mutex::default(),
         }
@@ -116,7 +116,7 @@ impl<'a> Redial<'a> {
     /// The time until the next knock, after this many. The second comes early by a random amount,
     /// so that a fleet does not knock in step and then dial all at once.
     fn knock_delay(&self, knocks: u32) -> Duration {
-        if self.is_patient && knocks == 1 {
+        if self.keeps_slow_handshake && knocks == 1 {
             return self.knock_interval().mul_f64(self.dialer.runtime.entropy().unit());
         }
         self.knock_interval()
@@ -145,7 +145,7 @@ impl<'a> Redial<'a> {
     /// Dials without waiting for a knock.
     fn dial(&self) -> BoxFuture<'_, Result<Dialed>> {
         Box::pin(async {
-            if !self.is_patient {
+            if !self.keeps_slow_handshake {
                 return self.connector.dial(self.messages.clone()).await;
             }
             self.connector.find_server().await?;
@@ -173,7 +173,7 @@ impl<'a> Redial<'a> {
                 Ok(dialed) => return dialed,
                 Err(error) => error,
             };
-            if self.dialer.runtime.now().since(self.began) >= MAX_PATIENCE {
+            if self.dialer.runtime.now().since(self.began) >= MAX_REDIAL_TIME {
                 // The address may have moved behind a proxy that ignores knocks.
                 self.dialer.knocks.forget(&self.connector.address().get());
                 return Err(error);
@@ -215,7 +215,7 @@ impl<'a> Redial<'a> {
     /// Dials if a knock gets a reaction while the earlier dials hang, and otherwise never ends.
     async fn dial_if_overtaken(&self) -> Result<Dialed> {
         self.connector.find_server().await?;
-        if self.is_patient {
+        if self.keeps_slow_handshake {
             if self.knock_overtakes_dials().await {
                 return self.begin_handshake().await?.await;
             }

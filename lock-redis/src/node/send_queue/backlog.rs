@@ -5,7 +5,7 @@ use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 use leasehold::{__internal::Mutex, Timestamp};
 use tokio::runtime::Handle;
 
-use super::{delivery::WORTH_A_TASK, operation::Operation};
+use super::{delivery::MIN_BATCH_FOR_TASK, operation::Operation};
 use crate::{config::ScriptPath, error::RetryCause};
 
 /// The maximum number of operations per script call, so that it does not block the server for long.
@@ -71,7 +71,7 @@ struct State {
     executor: Option<Handle>,
     is_closed: bool,
     /// Whether the sender's task has ended, for example because its executor has shut down.
-    is_over: bool,
+    has_ended: bool,
 }
 
 impl State {
@@ -114,9 +114,9 @@ impl Backlog {
             sender: None,
             executor: None,
             is_closed: false,
-            is_over: false,
+            has_ended: false,
         };
-        let group = if script_path == ScriptPath::Alone { 1 } else { MAX_GROUP_SIZE };
+        let group = if script_path == ScriptPath::Unbatched { 1 } else { MAX_GROUP_SIZE };
         Self { state: Mutex::new(state), timeout, tolerance: timeout / 3, group }
     }
 
@@ -124,7 +124,7 @@ impl Backlog {
     /// operation is dropped, which its caller notices.
     pub(super) fn add(&self, class: Priority, operation: Operation, grouped: bool) {
         let mut state = self.state.lock();
-        if state.is_over {
+        if state.has_ended {
             return;
         }
         if operation.is_try() && state.is_overloaded(class, self.timeout) {
@@ -134,7 +134,7 @@ impl Backlog {
 
         state.is_urgent |= !grouped || self.group == 1;
         state.classes[class as usize].push_back(Entry { operation, grouped });
-        if state.executor.is_none() && state.waiting() + state.in_flight >= WORTH_A_TASK {
+        if state.executor.is_none() && state.waiting() + state.in_flight >= MIN_BATCH_FOR_TASK {
             state.executor = Handle::try_current().ok();
         }
 
@@ -144,7 +144,7 @@ impl Backlog {
     }
 
     /// Requeues operations that their batch could not execute, to be sent individually and first.
-    pub(super) fn add_alone(&self, operations: Vec<Operation>) {
+    pub(super) fn requeue_ungrouped(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
             state.classes[Priority::Holder as usize]
@@ -201,7 +201,12 @@ impl Backlog {
     /// Records that a script call with `count` operations has completed. `was_light` means that it
     /// was sent under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose
     /// responses would come too late.
-    pub(super) fn answered(&self, count: usize, [sent, now]: [Timestamp; 2], was_light: bool) {
+    pub(super) fn record_response(
+        &self,
+        count: usize,
+        [sent, now]: [Timestamp; 2],
+        was_light: bool,
+    ) {
         let took = now.since(sent);
         let mut state = self.state.lock();
         state.has_lost_caller &= state.in_flight + state.waiting() > LIGHT_LOAD;
@@ -220,10 +225,12 @@ impl Backlog {
 
         if state.is_overloaded(Priority::Waiter, self.timeout) {
             // A grant may need a heartbeat too.
-            let answer = now + took * 2;
+            let response_at = now + took * 2;
             let waiters = &mut state.classes[Priority::Waiter as usize];
-            let late =
-                waiters.iter().take_while(|entry| entry.operation.expires_before(answer)).count();
+            let late = waiters
+                .iter()
+                .take_while(|entry| entry.operation.expires_before(response_at))
+                .count();
             let late: Vec<_> = waiters.drain(..late).collect();
             drop(state);
             late.into_iter().for_each(|entry| entry.operation.fail(RetryCause::Overloaded.error()));
@@ -246,7 +253,7 @@ impl Backlog {
 
     /// Drops all queued and future operations, once the sender has ended.
     pub(super) fn end(&self) {
-        self.state.lock().is_over = true;
+        self.state.lock().has_ended = true;
         self.take_all().for_each(drop);
     }
 }
@@ -281,7 +288,7 @@ mod tests {
 
     #[test]
     fn waiters_and_holders_do_not_starve_each_other() {
-        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Batched);
 
         // Waiters fill only half of the initial window of 128.
         add(&backlog, Priority::Waiter, Op::Acquire, 10_000);
@@ -297,9 +304,9 @@ mod tests {
 
     #[tokio::test]
     async fn executor_is_recorded_only_for_a_batch_and_taken_once() {
-        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Batched);
 
-        add(&backlog, Priority::Holder, Op::Release, WORTH_A_TASK - 1);
+        add(&backlog, Priority::Holder, Op::Release, MIN_BATCH_FOR_TASK - 1);
         assert!(backlog.take_executor().is_none());
 
         add(&backlog, Priority::Holder, Op::Release, 1);
@@ -308,7 +315,7 @@ mod tests {
 
     #[test]
     fn window_shrinks_on_a_busy_server_but_not_on_a_distant_one() {
-        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Batched);
         add(&backlog, Priority::Holder, Op::Release, 10_000);
 
         // The window after eight rounds, given the latency for each number of operations.
@@ -316,7 +323,7 @@ mod tests {
             let round = || {
                 let count = take(&backlog).len();
                 let received = Timestamp::ORIGIN + latency(u32::try_from(count).unwrap());
-                backlog.answered(count, [Timestamp::ORIGIN, received], count <= LIGHT_LOAD);
+                backlog.record_response(count, [Timestamp::ORIGIN, received], count <= LIGHT_LOAD);
                 count
             };
             std::iter::repeat_with(round).nth(8).unwrap()

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::operation::Delivery;
 
 /// The minimum number of responses for which a helper task pays off.
-pub(super) const WORTH_A_TASK: usize = 4;
+pub(super) const MIN_BATCH_FOR_TASK: usize = 4;
 
 /// The undelivered responses of a batch. Only the helper task has a clone.
 #[derive(Clone, Default)]
@@ -20,23 +20,27 @@ pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
 
 impl Outbox {
     /// Passes all responses to their callers, with the help of `executor` if there is one.
-    pub(super) fn pass(&self, answers: impl Iterator<Item = Delivery>, executor: Option<Handle>) {
+    pub(super) fn deliver(
+        &self,
+        deliveries: impl Iterator<Item = Delivery>,
+        executor: Option<Handle>,
+    ) {
         // Only one helper task runs at a time, since they would pile up on a blocked executor.
         let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {
-            return answers.for_each(Delivery::pass);
+            return deliveries.for_each(Delivery::deliver);
         };
 
-        let mut all = Vec::with_capacity(answers.size_hint().1.unwrap_or_default());
-        all.extend(answers);
+        let mut all = Vec::with_capacity(deliveries.size_hint().1.unwrap_or_default());
+        all.extend(deliveries);
         *self.0.lock() = all.into_iter();
 
         let outbox = self.clone();
-        executor.spawn(async move { outbox.pass_rest() });
-        self.pass_rest();
+        executor.spawn(async move { outbox.deliver_rest() });
+        self.deliver_rest();
     }
 
-    fn pass_rest(&self) {
-        iter::from_fn(|| self.0.lock().next()).for_each(Delivery::pass);
+    fn deliver_rest(&self) {
+        iter::from_fn(|| self.0.lock().next()).for_each(Delivery::deliver);
     }
 }
 
@@ -55,7 +59,7 @@ mod tests {
     use super::*;
 
     fn batch() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
-        let channels = iter::repeat_with(channel).take(WORTH_A_TASK);
+        let channels = iter::repeat_with(channel).take(MIN_BATCH_FOR_TASK);
         channels
             .map(|(caller, response)| (Delivery::Script(caller, Ok(Value::Okay)), response))
             .unzip()
@@ -74,7 +78,7 @@ mod tests {
 
         for _ in 0..3 {
             let (deliveries, mut responses) = batch();
-            outbox.pass(deliveries.into_iter(), Some(blocked.handle().clone()));
+            outbox.deliver(deliveries.into_iter(), Some(blocked.handle().clone()));
             assert!(have_arrived(&mut responses));
         }
 
@@ -103,7 +107,7 @@ mod tests {
             *worker.1.lock() = responses.split_off(1);
             assert!(responses[0].poll_unpin(&mut Context::from_waker(&waker)).is_pending());
 
-            outbox.pass(deliveries.into_iter(), Some(worker.0.handle().clone()));
+            outbox.deliver(deliveries.into_iter(), Some(worker.0.handle().clone()));
             assert!(worker.1.lock().is_empty() && have_arrived(&mut responses));
         }
     }

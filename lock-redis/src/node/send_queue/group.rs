@@ -3,7 +3,7 @@
 use leasehold::{Result, Timestamp};
 use redis::Value;
 
-use super::operation::{Acquiring, Answer, Operation};
+use super::operation::{Acquiring, Operation, ResponseFuture};
 use crate::{
     args::{Record, micros, push_number},
     connection::Connection,
@@ -21,7 +21,7 @@ pub(super) fn send<'a>(
     connection: &'a Connection,
     [head, channel]: [&str; 2],
     now: Timestamp,
-) -> Answer<'a> {
+) -> ResponseFuture<'a> {
     // One argument per operation is formatted into this buffer, and `parts` has their ranges.
     let mut text = String::with_capacity(96 + operations.len() * 224);
     text.extend([head, channel]);
@@ -83,14 +83,14 @@ pub(super) struct Replies<'a> {
 }
 
 impl<'a> Replies<'a> {
-    pub(super) fn read(answer: &'a Value) -> Result<Self> {
-        let (now, others) = match answer {
+    pub(super) fn read(value: &'a Value) -> Result<Self> {
+        let (now, others) = match value {
             Value::Array(parts) => parts.split_first().unwrap_or((&Value::Nil, &[])),
             now => (now, [].as_slice()),
         };
         match reply::number(now).and_then(|now| i64::try_from(now).ok()) {
             Some(now) if others.len() % 2 == 0 => Ok(Self { now: Value::Int(now), others }),
-            _ => Err(unexpected_reply(answer)),
+            _ => Err(unexpected_reply(value)),
         }
     }
 
@@ -98,9 +98,9 @@ impl<'a> Replies<'a> {
     /// if the script skipped the operation, which must then be sent individually.
     pub(super) fn of(&mut self, number: u64) -> Option<&Value> {
         match self.others {
-            [answered, answer, rest @ ..] if reply::number(answered) == Some(number) => {
+            [reply_number, value, rest @ ..] if reply::number(reply_number) == Some(number) => {
                 self.others = rest;
-                (*answer != Value::Nil).then_some(answer)
+                (*value != Value::Nil).then_some(value)
             }
             _ => Some(&self.now),
         }

@@ -103,35 +103,35 @@ impl SendQueue {
         grouped: bool,
         operation: F,
     ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
-        let (caller, mut answer) = oneshot::channel();
+        let (caller, mut response) = oneshot::channel();
         let grouped = grouped && self.script_path != ScriptPath::General;
         self.backlog.add(class, operation(caller), grouped);
 
         async move {
             if self.connection.runtime().is_background() {
-                return answer.await.unwrap_or_else(|_ended| Err(silent()));
+                return response.await.unwrap_or_else(|_ended| Err(no_response()));
             }
-            Box::pin(self.watch_sender(&mut answer)).await
+            Box::pin(self.watch_sender(&mut response)).await
         }
     }
 
     /// Awaits a response from a sender on the application's executor, which may be blocked. A
     /// running sender makes progress once per `response_timeout`, so the connection is abandoned
     /// after two without any.
-    async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
+    async fn watch_sender<T>(&self, response: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {
-            let answered = Some(self.connection.commands().detector().signs_of_life());
-            if seen == [answered; 2] {
+            let signs_of_life = Some(self.connection.commands().detector().signs_of_life());
+            if seen == [signs_of_life; 2] {
                 self.connection.abandon();
-                return Err(silent());
+                return Err(no_response());
             }
-            seen = [seen[1], answered];
+            seen = [seen[1], signs_of_life];
 
-            if let Some(answer) =
-                timeout(self.real_time.clock(), self.backlog.timeout, &mut *answer).await
+            if let Some(response) =
+                timeout(self.real_time.clock(), self.backlog.timeout, &mut *response).await
             {
-                return answer.unwrap_or_else(|_ended| Err(silent()));
+                return response.unwrap_or_else(|_ended| Err(no_response()));
             }
         }
     }
@@ -143,7 +143,7 @@ impl Drop for SendQueue {
     }
 }
 
-fn silent() -> Error {
+fn no_response() -> Error {
     let message = "the connection ended before the answer";
     Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
 }

@@ -11,13 +11,13 @@ use crate::{
     args::{AcquireArgs, Record, ReleaseArgs, Ticket, micros, mode},
     connection::{Connection, Epoch},
     error::RetryCause,
-    recovery::Ending,
+    recovery::ReleaseContext,
     reply::{self, AcquireReply, ReleaseReply},
     scripts::Op,
 };
 
 /// The response to a script. Its first poll adds the script to the socket's queue.
-pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
+pub(super) type ResponseFuture<'a> = BoxFuture<'a, Result<Value>>;
 
 /// An operation, with the channel for its response.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub(crate) struct AcquireResult {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Released {
     pub(crate) reply: ReleaseReply,
-    pub(crate) ending: Ending,
+    pub(crate) context: ReleaseContext,
 }
 
 #[derive(Debug)]
@@ -72,11 +72,11 @@ pub(super) enum Delivery {
 }
 
 impl Delivery {
-    pub(super) fn pass(self) {
+    pub(super) fn deliver(self) {
         match self {
-            Self::Acquire(caller, answer) => drop(caller.send(answer)),
-            Self::Release(caller, answer) => drop(caller.send(answer)),
-            Self::Script(caller, answer) => drop(caller.send(answer)),
+            Self::Acquire(caller, result) => drop(caller.send(result)),
+            Self::Release(caller, result) => drop(caller.send(result)),
+            Self::Script(caller, result) => drop(caller.send(result)),
         }
     }
 }
@@ -89,7 +89,7 @@ impl Acquiring {
             && self.ticket.as_ref().is_none_or(only_joins)
     }
 
-    fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> Answer<'a> {
+    fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> ResponseFuture<'a> {
         let request = &self.args.request;
         let resumes = self.args.resumes;
         let mut ticket_arg = resumes.map(|id| id.expose_hex()).unwrap_or_default();
@@ -119,11 +119,11 @@ impl Acquiring {
     /// Reads the response, and puts a granted lease into the table.
     fn record(
         &self,
-        answer: &Value,
+        value: &Value,
         sent: Timestamp,
         server: &ServerState,
     ) -> Result<AcquireResult> {
-        let reply = reply::acquired(answer, self.args.request.ttl())?;
+        let reply = reply::acquired(value, self.args.request.ttl())?;
         let reply = reply.ok_or_else(|| RetryCause::Outdated.error())?;
         server.compare_clocks(sent, reply.now());
 
@@ -131,7 +131,7 @@ impl Acquiring {
             && let Some(registration) = &server.registration
         {
             // Only the fast paths reply with the time alone.
-            let by_fast_path = !matches!(answer, Value::Array(_));
+            let by_fast_path = !matches!(value, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
             registration.granted(&self.epoch, (&self.args, &grant), by_fast_path)?;
         }
@@ -143,7 +143,7 @@ fn send_release<'a>(
     release: &ReleaseArgs,
     connection: &'a Connection,
     channel: &str,
-) -> Answer<'a> {
+) -> ResponseFuture<'a> {
     let epoch = connection.epoch().release_arg();
     let mut id = String::new();
     release.push_id(&mut id);
@@ -185,7 +185,7 @@ impl Operation {
         connection: &'a Connection,
         server: &ServerState,
         now: Timestamp,
-    ) -> Answer<'a> {
+    ) -> ResponseFuture<'a> {
         match self {
             Self::Acquire(acquiring, _) => acquiring.send(connection, now),
             Self::Release(release, _) => send_release(release, connection, &server.process.channel),
@@ -198,24 +198,24 @@ impl Operation {
 
     /// Records the response in the table of leases. The sender does this, so that a lease is
     /// published and reclaimed even while its caller is blocked.
-    pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
+    pub(super) fn record(self, value: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
             // The caller has cancelled and will abandon the id, so the grant is not recorded.
             Self::Acquire(_, caller) if caller.is_canceled() => {
                 Delivery::Acquire(caller, Err(RetryCause::Unsent.error()))
             }
             Self::Acquire(acquiring, caller) => {
-                Delivery::Acquire(caller, acquiring.record(answer, sent, server))
+                Delivery::Acquire(caller, acquiring.record(value, sent, server))
             }
             Self::Release(release, caller) => {
                 let ReleaseArgs { id, key, kind, .. } = &release;
-                let released = reply::released(answer).map(|reply| Released {
+                let released = reply::released(value).map(|reply| Released {
                     reply,
-                    ending: server.process.released(*id, key, *kind, reply),
+                    context: server.process.released(*id, key, *kind, reply),
                 });
                 Delivery::Release(caller, released)
             }
-            Self::Script(_, caller) => Delivery::Script(caller, Ok(answer.clone())),
+            Self::Script(_, caller) => Delivery::Script(caller, Ok(value.clone())),
         }
     }
 

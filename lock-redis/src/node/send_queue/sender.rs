@@ -19,19 +19,19 @@ use tokio::task::unconstrained;
 use super::super::state::ServerState;
 use super::{
     backlog::{Backlog, Entry, LIGHT_LOAD},
-    delivery::{Outbox, WORTH_A_TASK},
+    delivery::{MIN_BATCH_FOR_TASK, Outbox},
     group::{self, Replies},
-    operation::{Answer, Operation},
+    operation::{Operation, ResponseFuture},
 };
 use crate::{
     args::Record,
     connection::Connection,
-    error::{RetryCause, is_no_answer, lacks_script},
+    error::{RetryCause, is_no_response, lacks_script},
     scripts::Op,
 };
 
 /// From this size on, a batch for an idle server is split into two script calls.
-const WORTH_HALVING: usize = 48;
+const MIN_BATCH_TO_SPLIT: usize = 48;
 
 pub(super) struct Sender {
     pub(super) backlog: Arc<Backlog>,
@@ -46,10 +46,10 @@ struct InFlight<'a> {
     operations: Vec<Operation>,
     grouped: bool,
     sent: Timestamp,
-    answer: MaybeDone<Answer<'a>>,
+    response: MaybeDone<ResponseFuture<'a>>,
     /// Whether the call contains a release and may fail with `NOSCRIPT`. Nothing is sent after it,
     /// since a cached script would overtake the release.
-    goes_alone: bool,
+    is_barrier: bool,
     /// Whether it was sent under a [light load](LIGHT_LOAD).
     is_light: bool,
 }
@@ -63,7 +63,7 @@ struct Progress<'a> {
     rest: Option<Vec<Entry>>,
     /// Operations that failed with `NOSCRIPT`. An acquire is resent only if its caller still waits,
     /// so it can't follow the release that abandons it.
-    refused: Vec<Entry>,
+    rejected: Vec<Entry>,
 }
 
 impl Sender {
@@ -74,44 +74,44 @@ impl Sender {
     }
 
     fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
-        let Progress { in_flight, rest, refused } = progress;
+        let Progress { in_flight, rest, rejected } = progress;
 
         // Record the responses that have come, in the order in which their scripts were sent.
         while in_flight
             .front_mut()
-            .is_some_and(|script| script.answer.poll_unpin(context).is_ready())
+            .is_some_and(|script| script.response.poll_unpin(context).is_ready())
         {
             if let Some(InFlight {
                 operations,
                 grouped,
                 sent,
                 is_light,
-                answer: MaybeDone::Done(answer),
+                response: MaybeDone::Done(result),
                 ..
             }) = in_flight.pop_front()
             {
-                if answer.as_ref().is_err_and(lacks_script) {
-                    refused.extend(
+                if result.as_ref().is_err_and(lacks_script) {
+                    rejected.extend(
                         operations.into_iter().map(|operation| Entry { operation, grouped }),
                     );
                 } else {
                     let now = self.connection.runtime().now();
-                    self.backlog.answered(operations.len(), [sent, now], is_light);
-                    self.record(operations, grouped, sent, answer);
+                    self.backlog.record_response(operations.len(), [sent, now], is_light);
+                    self.record(operations, grouped, sent, result);
                 }
             }
         }
 
-        if in_flight.back().is_some_and(|script| script.goes_alone) {
+        if in_flight.back().is_some_and(|script| script.is_barrier) {
             return Poll::Pending;
         }
 
         // After `NOSCRIPT`, operations are resent only when nothing is in flight. The calls in
         // flight may fail in the same way, and no new operation may overtake any of them.
-        let taken = match (refused.is_empty(), in_flight.is_empty()) {
+        let taken = match (rejected.is_empty(), in_flight.is_empty()) {
             (true, _) => rest.take().or_else(|| self.backlog.take(context.waker())),
             (false, true) => Some(
-                mem::take(refused).into_iter().chain(rest.take().unwrap_or_default()).collect(),
+                mem::take(rejected).into_iter().chain(rest.take().unwrap_or_default()).collect(),
             ),
             (false, false) => return Poll::Pending,
         };
@@ -122,12 +122,12 @@ impl Sender {
 
         // Callers that get their responses together also return together, so client and server
         // would take turns being idle. Writing two halves separately keeps both busy.
-        if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
+        if entries.len() >= MIN_BATCH_TO_SPLIT && in_flight.is_empty() && self.has_own_thread() {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
 
         let unsent = self.send_all(entries, |mut script| {
-            let _sent_by_its_first_poll = script.answer.poll_unpin(context);
+            let _sent_by_its_first_poll = script.response.poll_unpin(context);
             let ahead: usize =
                 in_flight.iter().take(LIGHT_LOAD).map(|earlier| earlier.operations.len()).sum();
             script.is_light = ahead + script.operations.len() <= LIGHT_LOAD;
@@ -196,23 +196,23 @@ impl Sender {
                 }
             };
 
-            let goes_alone = script.goes_alone;
+            let is_barrier = script.is_barrier;
             start(script);
-            if goes_alone {
+            if is_barrier {
                 return entries.collect();
             }
         }
     }
 
     fn send_one(&self, operation: Operation, sent: Timestamp) -> InFlight<'_> {
-        let goes_alone = operation.is_release() && !self.connection.has_script(Op::Release);
-        let answer = maybe_done(operation.send(&self.connection, &self.server, sent));
+        let is_barrier = operation.is_release() && !self.connection.has_script(Op::Release);
+        let response = maybe_done(operation.send(&self.connection, &self.server, sent));
         InFlight {
             operations: vec![operation],
             grouped: false,
             sent,
-            answer,
-            goes_alone,
+            response,
+            is_barrier,
             is_light: false,
         }
     }
@@ -227,28 +227,28 @@ impl Sender {
         move_to_end(&mut operations, |operation| !operation.is_release());
 
         // Bulk writes pay off only if most records are deleted on release.
-        let mostly_leaves_nothing = || {
+        let mostly_leaves_no_record = || {
             let deletes = self
                 .server
                 .registration
                 .as_ref()
                 .is_some_and(|registration| registration.deletes_records(sent));
-            let leaves_nothing = |operation: &&Operation| match operation {
+            let leaves_no_record = |operation: &&Operation| match operation {
                 Operation::Acquire(acquiring, _) => deletes && acquiring.args.needs_no_record(),
                 Operation::Release(release, _) => matches!(release.record, Record::AsGranted(_)),
                 Operation::Script(..) => false,
             };
-            operations.iter().filter(leaves_nothing).count() * 2 > operations.len()
+            operations.iter().filter(leaves_no_record).count() * 2 > operations.len()
         };
-        let in_bulk = self.allows_bulk && operations.len() > 1 && mostly_leaves_nothing();
+        let in_bulk = self.allows_bulk && operations.len() > 1 && mostly_leaves_no_record();
         self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
 
         let first = [head, &self.server.process.channel];
-        let answer = maybe_done(group::send(&operations, op, &self.connection, first, sent));
-        let goes_alone =
+        let response = maybe_done(group::send(&operations, op, &self.connection, first, sent));
+        let is_barrier =
             !self.connection.has_script(op) && operations.iter().any(Operation::is_release);
-        InFlight { operations, grouped: true, sent, answer, goes_alone, is_light: false }
+        InFlight { operations, grouped: true, sent, response, is_barrier, is_light: false }
     }
 
     /// Records the response to one script, and passes it to the callers of its operations.
@@ -257,28 +257,28 @@ impl Sender {
         operations: Vec<Operation>,
         grouped: bool,
         sent: Timestamp,
-        answer: Result<Value>,
+        result: Result<Value>,
     ) {
-        let error = match answer {
-            Ok(answer) if !grouped => {
+        let error = match result {
+            Ok(value) if !grouped => {
                 return operations
                     .into_iter()
-                    .for_each(|operation| operation.record(&answer, sent, &self.server).pass());
+                    .for_each(|operation| operation.record(&value, sent, &self.server).deliver());
             }
-            Ok(answer) => match Replies::read(&answer) {
-                Ok(answers) => return self.record_group(operations, answers, sent),
+            Ok(value) => match Replies::read(&value) {
+                Ok(replies) => return self.record_group(operations, replies, sent),
                 Err(error) => error,
             },
             // The server rejected the batch. Sent individually, each operation succeeds or gets its
             // own error.
             Err(error) if grouped && error.effect() == Effect::None => {
-                return self.backlog.add_alone(operations);
+                return self.backlog.requeue_ungrouped(operations);
             }
             Err(error) => error,
         };
 
         // If the connection is unresponsive, fail the queued operations now.
-        if is_no_answer(&error) {
+        if is_no_response(&error) {
             self.backlog
                 .take_all()
                 .for_each(|entry| entry.operation.fail(RetryCause::Unsent.error()));
@@ -287,22 +287,22 @@ impl Sender {
     }
 
     /// Records each response of a batch, and requeues the operations that the script skipped.
-    fn record_group(&self, operations: Vec<Operation>, mut answers: Replies<'_>, sent: Timestamp) {
+    fn record_group(&self, operations: Vec<Operation>, mut replies: Replies<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
-        let wants_help = operations.len() >= WORTH_A_TASK && self.has_own_thread();
+        let wants_help = operations.len() >= MIN_BATCH_FOR_TASK && self.has_own_thread();
         let executor = wants_help.then(|| self.backlog.take_executor()).flatten();
 
         let recorded = (1..).zip(operations).filter_map(|(number, operation)| {
-            let Some(answer) = answers.of(number) else {
+            let Some(value) = replies.of(number) else {
                 undecided.push(operation);
                 return None;
             };
-            Some(operation.record(answer, sent, &self.server))
+            Some(operation.record(value, sent, &self.server))
         });
-        self.outbox.pass(recorded, executor);
+        self.outbox.deliver(recorded, executor);
 
         if !undecided.is_empty() {
-            self.backlog.add_alone(undecided);
+            self.backlog.requeue_ungrouped(undecided);
         }
     }
 }

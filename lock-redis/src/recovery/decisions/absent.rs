@@ -9,13 +9,13 @@ use redis::Value;
 use super::{
     context::{Call, Context},
     copying, heartbeat,
+    heartbeat_payload::{Heartbeat, Reason},
     notice::Log,
     reclaim::{self, CLAIMS_PER_SCRIPT, Reclaims, SCRIPT_WINDOW},
-    statement::{Heartbeat, Reason},
 };
 use crate::recovery::{
     leases::{Claim, Claimed},
-    server::{Server, who},
+    server::{Server, decode_holder},
 };
 
 /// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
@@ -30,7 +30,7 @@ pub(crate) struct AbsentReclaim {
     /// Keeps other rounds from starting an attempt until it is dropped.
     _exclusion: Arc<()>,
     /// The claims of the current slice that the server could not store.
-    refusals: Vec<Claim>,
+    rejected: Vec<Claim>,
     /// Why some leases were not reclaimed.
     failure: Option<Error>,
 }
@@ -46,11 +46,11 @@ pub(crate) enum AbsentReclaimStep {
 impl AbsentReclaim {
     /// Begins an attempt. `None` if another round has one in progress.
     pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
-        Some(Self { _exclusion: cx.server.absent.begin()?, refusals: Vec::new(), failure: None })
+        Some(Self { _exclusion: cx.server.absent.begin()?, rejected: Vec::new(), failure: None })
     }
 
     /// Reads the manifests that are still unread, or else takes the next slice of leases.
-    pub(crate) fn go_on(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
+    pub(crate) fn next_step(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
         let names = cx.server.absent.unread();
         if cx.is_current() && !names.is_empty() {
             return Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names)));
@@ -62,9 +62,9 @@ impl AbsentReclaim {
         &mut self,
         cx: &mut Context<'_>,
         names: Vec<String>,
-        answer: &Value,
+        value: &Value,
     ) -> Result<Option<AbsentReclaimStep>> {
-        if copying::answered(cx, &names, answer)? {
+        if copying::record_response(cx, &names, value)? {
             return Ok(Some(AbsentReclaimStep::Manifests((copying::request(cx, &names), names))));
         }
         Ok(self.next_slice(cx))
@@ -76,7 +76,7 @@ impl AbsentReclaim {
         }
 
         let Server { absent, copies, revoked, epoch, .. } = &mut *cx.server;
-        let slice = absent.next_slice(RECLAIM_BATCH_SIZE, copies, revoked, epoch.answer.at);
+        let slice = absent.next_slice(RECLAIM_BATCH_SIZE, copies, revoked, epoch.status.at);
         if slice.is_empty() {
             return self.progress(cx).or_else(|| self.end(cx));
         }
@@ -88,12 +88,12 @@ impl AbsentReclaim {
     pub(crate) fn record_claims(
         &mut self,
         claims: Vec<Claim>,
-        answer: Result<Value>,
+        response: Result<Value>,
     ) -> Result<()> {
-        let answers = reclaim::read(answer, claims.len())?;
-        for (claim, answer) in claims.into_iter().zip(answers) {
-            if let Err(error) = answer {
-                self.refusals.push(claim);
+        let replies = reclaim::read(response, claims.len())?;
+        for (claim, reply) in claims.into_iter().zip(replies) {
+            if let Err(error) = reply {
+                self.rejected.push(claim);
                 self.failure.get_or_insert(error);
             }
         }
@@ -109,7 +109,7 @@ impl AbsentReclaim {
     ) -> Option<AbsentReclaimStep> {
         match sent {
             _ if !cx.is_current() => self.end(cx),
-            Ok(()) => self.progress(cx).or_else(|| self.go_on(cx)),
+            Ok(()) => self.progress(cx).or_else(|| self.next_step(cx)),
             Err(error) => {
                 self.failure = Some(error);
                 self.end(cx)
@@ -119,12 +119,12 @@ impl AbsentReclaim {
 
     /// Prepares a heartbeat that reports the progress, if there is any.
     fn progress(&mut self, cx: &mut Context<'_>) -> Option<AbsentReclaimStep> {
-        for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.refusals)) {
-            cx.log(Log::ReclaimedForAbsent { process: who(&name), leases });
+        for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.rejected)) {
+            cx.log(Log::ReclaimedForAbsent { process: decode_holder(&name), leases });
         }
 
-        let has_news = cx.server.absent.has_news();
-        has_news.then(|| AbsentReclaimStep::Progress(heartbeat::prepare(cx, Reason::Update)))
+        let has_progress = cx.server.absent.has_progress();
+        has_progress.then(|| AbsentReclaimStep::Progress(heartbeat::prepare(cx, Reason::Update)))
     }
 
     /// Ends the attempt, and logs its failure if it had one.
@@ -132,8 +132,8 @@ impl AbsentReclaim {
         let absent = &mut cx.server.absent;
         absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };
         if let Some(error) = self.failure.take() {
-            let is_lasting = absent.failures == FAILURES_BEFORE_WARNING;
-            cx.log(Log::NotReclaimedForAbsent { error, is_lasting });
+            let is_persistent = absent.failures == FAILURES_BEFORE_WARNING;
+            cx.log(Log::NotReclaimedForAbsent { error, is_persistent });
         }
         None
     }
@@ -141,8 +141,8 @@ impl AbsentReclaim {
 
 /// The scripts for a slice. There are none if the epoch is over.
 pub(crate) fn scripts(cx: &Context<'_>, slice: &[Claim]) -> Reclaims<Vec<Claim>> {
-    let scripts = slice.chunks(reclaim::per_script(cx)).filter(|_| cx.is_current()).map(|some| {
-        (reclaim::request(cx, some.iter().map(|claim| (claim, Claimed::Held))), some.to_vec())
+    let scripts = slice.chunks(reclaim::per_script(cx)).filter(|_| cx.is_current()).map(|chunk| {
+        (reclaim::request(cx, chunk.iter().map(|claim| (claim, Claimed::Held))), chunk.to_vec())
     });
     Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }

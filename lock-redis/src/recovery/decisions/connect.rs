@@ -6,10 +6,10 @@ use redis::Value;
 
 use super::{
     context::{Context, Request, get},
+    heartbeat_payload::Reason,
     notice::Notice,
     reliance,
     report::{self, ReportPart},
-    statement::Reason,
 };
 use crate::{
     error::{UNCONFIRMED, unavailable},
@@ -36,8 +36,8 @@ pub(crate) struct Joined {
 /// An epoch that began before this process's last one belongs to a replaced primary. With Sentinel
 /// and Cluster, the failover numbers are compared instead, since a replaced primary that restarts
 /// has the later epoch. Behind one address, the epoch's start time is read from the server.
-pub(crate) fn meet(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<EpochLookup> {
-    if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
+pub(crate) fn enter_epoch(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<EpochLookup> {
+    if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Ended {
         return join(cx, since).map(EpochLookup::Joined);
     }
     if cx.environment.has_ended {
@@ -54,45 +54,50 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str, since: Timestamp) -> Result<E
 }
 
 /// Completes an [`EpochLookup::Undecided`] with the response to its request.
-pub(crate) fn decide(
+pub(crate) fn finish_lookup(
     cx: &mut Context<'_>,
     id: &str,
     stem: &str,
-    met: Timestamp,
-    answer: &Value,
+    joined_at: Timestamp,
+    value: &Value,
 ) -> Result<Joined> {
-    let mut words = reply::text(answer).unwrap_or_default().split(' ');
-    let is_recorded = words.next().is_some_and(|recorded| recorded.starts_with(stem));
-    let began = words.next().and_then(|since| since.parse::<u64>().ok());
+    let mut fields = reply::text(value).unwrap_or_default().split(' ');
+    let is_recorded = fields.next().is_some_and(|recorded| recorded.starts_with(stem));
+    let began = fields.next().and_then(|since| since.parse::<u64>().ok());
     let is_earlier = is_recorded && began.is_some_and(|began| began < cx.server.last.since);
 
-    switch_to(cx, id, met, is_earlier)
+    switch_to(cx, id, joined_at, is_earlier)
 }
 
 /// Switches to the epoch with this id. The responses of the last one no longer count, and the new
 /// one knows no lease yet. An epoch that `is_earlier` is rejected until the margin has passed.
-fn switch_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
+fn switch_to(
+    cx: &mut Context<'_>,
+    id: &str,
+    joined_at: Timestamp,
+    is_earlier: bool,
+) -> Result<Joined> {
     let shard = cx.shard();
     let server = &mut *cx.server;
     let origin = if is_earlier {
-        if met < server.last.sent + server.settings.margin {
+        if joined_at < server.last.sent + server.settings.margin {
             let message = "this address leads to a server that another one took over from";
             return Err(unavailable(message));
         }
         Origin::Back
     } else if server.epoch.id == id && server.epoch.is_open() {
-        Origin::Again
+        Origin::SameServer
     } else {
         Origin::New
     };
 
     // Unconfirmed grants must be forgotten before anything is reclaimed: their tokens could end
     // leases of the new primary (invariant 4).
-    if let Some(counted) = server.counted_until() {
-        cx.leases.forget_unconfirmed(shard, counted);
+    if let Some(confirmed_until) = server.grants_confirmed_until() {
+        cx.leases.forget_unconfirmed(shard, confirmed_until);
     }
     cx.leases.begin_epoch(shard);
-    server.epoch = KnownEpoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
+    server.epoch = KnownEpoch::new(server.epoch.number + 1, id.to_owned(), origin, joined_at);
     server.epoch.elected = cx.environment.elected;
     join(cx, Timestamp::MAX)
 }
@@ -114,14 +119,14 @@ fn join(cx: &mut Context<'_>, since: Timestamp) -> Result<Joined> {
     // assume that its first attempt had removed the missing lease.
     let lacks_heartbeat = reliance::lacks_heartbeat_since(cx, since);
     let must_report = !cx.server.epoch.is_settled() || (cx.has_leases() && lacks_heartbeat);
-    let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
+    let report = must_report.then(|| report::begin(cx, Reason::Periodic)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })
 }
 
 /// Whether to keep a new connection although its report has failed. A server that rejects the
 /// report also rejects new locks, which report the error. But one that is merely unconfirmed would
 /// execute a release before its lease is reclaimed, and report that lease as lost.
-pub(crate) fn outlives(cx: &Context<'_>, error: &Error) -> bool {
+pub(crate) fn keeps_connection(cx: &Context<'_>, error: &Error) -> bool {
     error.effect() == Effect::None
         && error.code().is_some_and(|code| code != UNCONFIRMED || !cx.has_leases())
 }

@@ -62,12 +62,12 @@ impl Context<'_> {
 
     /// Whether this round's connection is in the current epoch, so that its responses count.
     pub(super) fn is_current(&self) -> bool {
-        self.server.epoch.counts(self.epoch)
+        self.server.epoch.is_current(self.epoch)
     }
 
     /// Fails if the epoch of this round's connection is over.
     pub(crate) fn ensure_current(&self) -> Result<()> {
-        if self.is_current() { Ok(()) } else { Err(epoch_over()) }
+        if self.is_current() { Ok(()) } else { Err(epoch_ended()) }
     }
 
     /// Whether this process holds a lease here, or is releasing one.
@@ -89,7 +89,7 @@ pub(super) fn get(name: String) -> Request {
     Request::Command("GET", vec![name])
 }
 
-/// The error for a response from an epoch that is over.
-pub(super) fn epoch_over() -> Error {
+/// The error for a response from an epoch that has ended.
+pub(super) fn epoch_ended() -> Error {
     unavailable("another server took over before the answer came").with_effect(Effect::Unknown)
 }

@@ -11,7 +11,7 @@ use crate::{reply, scripts::Op};
 
 /// Requests the next pieces and revocations that are missing according to the last heartbeat, if
 /// any.
-pub(crate) fn what_is_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
+pub(crate) fn request_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
     let names = cx.server.copies.incomplete();
     (!names.is_empty() || cx.server.revoked.has_unread()).then(|| (request(cx, &names), names))
 }
@@ -26,14 +26,18 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
 
     Request::Script {
         op: Op::ReadPieces,
-        keys: vec![keyspace.manifests(), keyspace.lasting()],
+        keys: vec![keyspace.manifests(), keyspace.manifest_expiries()],
         args,
     }
 }
 
 /// Records the response to a [`request`]. Returns whether any piece came.
-pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
-    let read = reply::pieces(answer)?;
+pub(crate) fn record_response(
+    cx: &mut Context<'_>,
+    names: &[String],
+    value: &Value,
+) -> Result<bool> {
+    let read = reply::pieces(value)?;
     let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
     for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
         cx.server.copies.add(name, manifest, first, pieces);
@@ -51,7 +55,7 @@ pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -
         }
     }
 
-    cx.server.revoked.last_there.clone_from(&read.last_revocation);
+    cx.server.revoked.last_on_server.clone_from(&read.last_revocation);
     cx.server.revoked.last_read = read.last_revocation;
     Ok(any)
 }

@@ -17,12 +17,12 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
 }
 
 /// Whether the response shows the epoch as this process knows it.
-pub(crate) fn is_as_known(cx: &Context<'_>, length: &Value) -> bool {
+pub(crate) fn is_unchanged(cx: &Context<'_>, length: &Value) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.
-    let mut stored = format!("{} {} {}", epoch.id, epoch.answer.since, epoch.answer.closed);
+    let mut stored = format!("{} {} {}", epoch.id, epoch.status.since, epoch.status.closed);
     if cx.server.settings.setup == Setup::Cluster {
-        stored = format!("{stored} {}", epoch.answer.at);
+        stored = format!("{stored} {}", epoch.status.at);
     }
     reply::number(length) == Some(stored.len() as u64)
 }

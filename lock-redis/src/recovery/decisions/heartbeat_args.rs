@@ -4,7 +4,7 @@ use std::mem;
 
 use super::{
     context::Context,
-    statement::{Heartbeat, Reason},
+    heartbeat_payload::{Heartbeat, Reason},
 };
 use crate::{
     args::{LEAST_QUARANTINE_INDEX, micros},
@@ -20,7 +20,7 @@ pub(super) const MAX_PIECE_BYTES: usize = 512 * 1024;
 const ASSIGNMENT_ROUND_TRIPS: u32 = 4;
 
 pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
-    let Heartbeat { statement, name, reads_registry, .. } = heartbeat;
+    let Heartbeat { payload, name, reads_registry, .. } = heartbeat;
     let now = cx.now;
     let [setup, setup_with_replicas] = setups(cx.server);
     let has_failed_over = cx.server.settings.setup == Setup::Sentinels
@@ -29,13 +29,16 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
 
     // If the registry has moved to another slot, or the epoch is new, the heartbeat carries this
     // process's whole copy of it.
-    let has_moved = last.had_another_name(name);
-    let brings_all = has_moved || !epoch.has_answer();
+    let has_moved = last.has_moved_keys(name);
+    let uploads_registry = has_moved || !epoch.has_response();
     let knows = match has_moved {
-        true if !epoch.has_answer() && last.grants == Grants::All && last.epoch_id != epoch.id => {
+        true if !epoch.has_response()
+            && last.grants == Grants::All
+            && last.epoch_id != epoch.id =>
+        {
             format!("kept {} as {} after {}", last.since, last.epoch_id, last.flushes)
         }
-        true if !epoch.has_answer() => "new".to_owned(),
+        true if !epoch.has_response() => "new".to_owned(),
         true if epoch.is_open() => format!("kept {} after {}", epoch.knows(), last.flushes),
         true => format!("new after {}", last.flushes),
         false => epoch.knows(),
@@ -47,20 +50,24 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         epoch.id.clone(),
         knows,
         settings.name.clone(),
-        if statement.is_beat() { stored_end } else { String::new() },
-        micros(statement.term).to_string(),
-        micros(statement.term_beside_replicas).to_string(),
+        if payload.is_periodic() { stored_end } else { String::new() },
+        micros(payload.entry_ttl).to_string(),
+        micros(payload.entry_ttl_with_replicas).to_string(),
         last.latest_time(now).to_string(),
-        micros(settings.older).to_string(),
-        if *reads_registry { copies.draw(cx.environment.entropy) } else { String::new() },
-        statement.head.clone(),
+        micros(settings.older_versions_hold_for).to_string(),
+        if *reads_registry {
+            copies.pick_read_limit(cx.environment.entropy)
+        } else {
+            String::new()
+        },
+        payload.head.clone(),
         setup,
         setup_with_replicas,
         reclaimed_for,
-        if statement.reason == Reason::Announce { "reclaiming" } else { "" }.to_owned(),
-        revoked.arg(brings_all, now),
+        if payload.reason == Reason::Announce { "reclaiming" } else { "" }.to_owned(),
+        revoked.arg(uploads_registry, now),
         copies.origin.clone(),
-        if brings_all { copies.fleet_arg(now) } else { String::new() },
+        if uploads_registry { copies.fleet_arg(now) } else { String::new() },
         micros(RENEWAL_PAUSE + last.round_trip * ASSIGNMENT_ROUND_TRIPS).to_string(),
         if has_progressed { "1" } else { "" }.to_owned(),
         if cx.environment.is_named { 0 } else { cx.environment.replicas }.to_string(),
@@ -69,13 +76,13 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     ];
     args.insert(
         LEAST_QUARANTINE_INDEX,
-        micros(settings.quarantine.max(epoch.least_quarantine())).to_string(),
+        micros(settings.quarantine.max(epoch.min_quarantine())).to_string(),
     );
 
-    let mut pieces = pieces(cx.server, &statement.uploads);
+    let mut pieces = pieces(cx.server, &payload.uploads);
     args.push((pieces.len() / 3).to_string());
     args.append(&mut pieces);
-    if brings_all {
+    if uploads_registry {
         args.extend(cx.server.copies.args(now));
     }
     args

@@ -12,8 +12,8 @@ use redis::Value;
 use super::{
     context::{Context, Request, get},
     copying,
+    heartbeat_payload::Reason,
     report::{self, ReportPart},
-    statement::Reason,
 };
 use crate::{
     recovery::{leases::Leases, server::Server},
@@ -61,11 +61,11 @@ pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
 
     if !is_idle(server, cx.leases, now)
         || now.since(server.last.sent) >= IDLE_HEARTBEAT_INTERVAL
-        || server.last.had_another_name(&cx.environment.keyspace.epoch())
+        || server.last.has_moved_keys(&cx.environment.keyspace.epoch())
         || server.revoked.has_unsent()
         || (is_due && server.copies.count() > MAX_IDLE_READS)
     {
-        beat(cx)
+        heartbeat(cx)
     } else if is_due {
         let registry = cx.environment.keyspace.registry();
         let from = server.last.server_time(now);
@@ -76,15 +76,15 @@ pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
     }
 }
 
-fn beat(cx: &mut Context<'_>) -> IdlePart {
-    IdlePart::Report(report::begin(cx, Reason::Beat))
+fn heartbeat(cx: &mut Context<'_>) -> IdlePart {
+    IdlePart::Report(report::begin(cx, Reason::Periodic))
 }
 
 impl IdleRead {
-    pub(crate) fn record_registry(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
-        match answer.ok().and_then(|answer| redis::from_redis_value(answer).ok()) {
+    pub(crate) fn record_registry(self, cx: &mut Context<'_>, response: Result<Value>) -> IdlePart {
+        match response.ok().and_then(|response| redis::from_redis_value(response).ok()) {
             Some(others) => Self { others: Some(others), ..self }.check_epoch(cx),
-            None => beat(cx),
+            None => heartbeat(cx),
         }
     }
 
@@ -96,18 +96,23 @@ impl IdleRead {
 
         // If an entry is gone before its expiry, its process has deregistered or the server was
         // flushed.
-        let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
-        let has_news = server.last_epoch_check <= server.last_announcement;
-        if one_is_gone || has_news || now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL {
+        let one_is_gone =
+            self.others.as_ref().is_some_and(|all| server.copies.has_unlisted_process(all, now));
+        let has_announcement = server.last_epoch_check <= server.last_announcement;
+        if one_is_gone
+            || has_announcement
+            || now.since(server.last_epoch_check) >= FLUSH_CHECK_INTERVAL
+        {
             return IdlePart::Epoch(get(cx.environment.keyspace.epoch()), self);
         }
         self.read_manifests(cx)
     }
 
-    pub(crate) fn record_epoch(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
-        if !answer.is_ok_and(|value| cx.server.last.was_in(reply::text(&value).unwrap_or_default()))
+    pub(crate) fn record_epoch(self, cx: &mut Context<'_>, response: Result<Value>) -> IdlePart {
+        if !response
+            .is_ok_and(|value| cx.server.last.was_in(reply::text(&value).unwrap_or_default()))
         {
-            return beat(cx);
+            return heartbeat(cx);
         }
 
         cx.server.last_epoch_check = self.start;
@@ -119,14 +124,18 @@ impl IdleRead {
         match names.len() {
             0 => self.keep(cx),
             1..=MAX_IDLE_READS => IdlePart::Manifests(copying::request(cx, &names), self),
-            _ => beat(cx),
+            _ => heartbeat(cx),
         }
     }
 
-    pub(crate) fn record_manifests(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
-        match answer.and_then(|answer| copying::answered(cx, &self.names(), &answer)) {
+    pub(crate) fn record_manifests(
+        self,
+        cx: &mut Context<'_>,
+        response: Result<Value>,
+    ) -> IdlePart {
+        match response.and_then(|response| copying::record_response(cx, &self.names(), &response)) {
             Ok(_) => self.keep(cx),
-            Err(_) => beat(cx),
+            Err(_) => heartbeat(cx),
         }
     }
 

@@ -8,17 +8,18 @@ use leasehold::Timestamp;
 
 use crate::recovery::leases::{Lease, Leases, Storage};
 
-/// Returns the first violated invariant. `counted` gives, for each shard, the time after which its
-/// grants are unconfirmed.
+/// Returns the first violated invariant. `confirmed_until` gives, for each shard, the time after
+/// which its grants are unconfirmed.
 pub(crate) fn broken_invariant(
     leases: &Leases,
-    counted: impl Fn(usize) -> Option<Timestamp>,
+    confirmed_until: impl Fn(usize) -> Option<Timestamp>,
 ) -> Option<&'static str> {
-    let is_forgotten =
-        |lease: &Lease| lease.storage != Storage::Stored && !leases.is_unaware(lease.shard);
+    let is_forgotten = |lease: &Lease| {
+        lease.storage != Storage::Stored && !leases.may_have_unreclaimed(lease.shard)
+    };
     let is_published_too_soon = |lease: &Lease| {
         lease.coverage.sent
-            && counted(lease.shard).is_some_and(|end| lease.began_after(lease.shard, end))
+            && confirmed_until(lease.shard).is_some_and(|end| lease.began_after(lease.shard, end))
     };
     if !leases.are_consistent() {
         Some("1: a key of a lease is either held or released")

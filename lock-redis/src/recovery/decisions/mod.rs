@@ -11,16 +11,16 @@ pub(super) mod copying;
 pub(super) mod epoch_check;
 pub(super) mod heartbeat;
 mod heartbeat_args;
+mod heartbeat_payload;
 pub(super) mod idle;
 mod invariants;
 mod notice;
 pub(super) mod reclaim;
 pub(super) mod reliance;
 pub(super) mod report;
-mod statement;
 pub(super) mod timers;
 
 pub(super) use context::{Call, Context, Environment, Request};
+pub(super) use heartbeat_payload::{Heartbeat, Reason};
 pub(super) use invariants::broken_invariant;
 pub(super) use notice::{Log, Notice};
-pub(super) use statement::{Heartbeat, Reason};

@@ -11,14 +11,14 @@ pub(crate) enum Notice {
     /// The connection is in the current epoch from now on.
     Entered,
     /// A heartbeat got its response. Callers that wait for the end of a quarantine check again.
-    Answered(Grants),
+    Responded(Grants),
     /// The next heartbeat is due immediately.
-    BeatIsDue,
+    HeartbeatIsDue,
     /// The holder of this lease must stop.
     Lost(LeaseId),
     /// This lease was reclaimed on this record although it has no holder, and must be released
     /// again.
-    TakeBack(LeaseId, String),
+    ReleaseOrphan(LeaseId, String),
     Log(Log),
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Log {
     /// The quarantine may need an operator.
     Awaits {
         awaited: usize,
-        some: Vec<Holder>,
+        sample: Vec<Holder>,
         left: Duration,
     },
     /// The server has rejected the reclaim of a lease on this record.
@@ -48,6 +48,6 @@ pub(crate) enum Log {
     },
     NotReclaimedForAbsent {
         error: Error,
-        is_lasting: bool,
+        is_persistent: bool,
     },
 }

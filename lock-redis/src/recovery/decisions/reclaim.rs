@@ -39,7 +39,7 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
         // A first replica or changed settings end an epoch only for this client, and lose no data.
-        let lost_at = (epoch.answer.since != cx.server.settled_since).then(|| epoch.began());
+        let lost_at = (epoch.status.since != cx.server.settled_since).then(|| epoch.began());
         claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
     }
 
@@ -61,19 +61,19 @@ fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[Ow
 }
 
 /// Records the response to one script of [`own`].
-pub(crate) fn own_answered(
+pub(crate) fn record_own(
     cx: &mut Context<'_>,
     claims: &[OwnClaim],
-    answer: Result<Value>,
+    response: Result<Value>,
 ) -> Result<()> {
-    let answers = read(answer, claims.len())?;
-    if answers.is_empty() {
+    let replies = read(response, claims.len())?;
+    if replies.is_empty() {
         return Ok(());
     }
 
-    for (own, answer) in claims.iter().zip(answers).filter(|(own, _)| own.claimed.was_used()) {
+    for (own, reply) in claims.iter().zip(replies).filter(|(own, _)| own.claimed.was_used()) {
         // An error means that another lease has taken its place, or that it could not be stored.
-        judge(cx, own, answer.unwrap_or(ReclaimReply::Lost));
+        check_reply(cx, own, reply.unwrap_or(ReclaimReply::Lost));
     }
 
     if cx.is_current() {
@@ -84,7 +84,7 @@ pub(crate) fn own_answered(
 }
 
 /// Notifies the holder of a reclaimed lease if its key may have been granted to another.
-fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
+fn check_reply(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
     let is_held = own.claimed.is_held();
     if is_held && restored == ReclaimReply::Lost {
         cx.leases.lost(own.id);
@@ -101,8 +101,8 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: ReclaimReply) {
 
     // A lease that was released during its reclaim must be released again. An expired one needs no
     // release, and its id may be granted again.
-    if is_held && own.until > cx.now && cx.leases.decide_take_back(own.id, cx.now) {
-        cx.notify(Notice::TakeBack(own.id, own.claim.key.clone()));
+    if is_held && own.until > cx.now && cx.leases.decide_orphan_release(own.id, cx.now) {
+        cx.notify(Notice::ReleaseOrphan(own.id, own.claim.key.clone()));
     }
 }
 
@@ -158,15 +158,15 @@ pub(super) fn request<'a>(
     }
 
     let is_open = if epoch.is_open() { "1" } else { "" };
-    args.extend([epoch.answer.since.to_string(), is_open.to_owned(), epoch.id.clone()]);
+    args.extend([epoch.status.since.to_string(), is_open.to_owned(), epoch.id.clone()]);
     Request::Script { op: Op::ReclaimLeases, keys, args }
 }
 
 /// Parses the results of `count` claims. Returns an empty list if their key has moved to another
 /// server.
-pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
-    match answer {
-        Ok(answer) => reply::reclaimed(&answer, count),
+pub(crate) fn read(response: Result<Value>, count: usize) -> Result<Vec<Result<ReclaimReply>>> {
+    match response {
+        Ok(value) => reply::reclaimed(&value, count),
         Err(error) if has_moved(&error) => Ok(Vec::new()),
         Err(error) => Err(error),
     }

@@ -7,8 +7,8 @@ use leasehold::{Error, LeaseId, Result, Timestamp, Ttl, backend::Grant};
 
 use super::{
     admission::{GRANT_DELAY, Intent, Verdict},
-    context::{Context, epoch_over},
-    statement::Reason,
+    context::{Context, epoch_ended},
+    heartbeat_payload::Reason,
 };
 use crate::{
     error::{RetryCause, unavailable},
@@ -47,7 +47,9 @@ pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<
                 Vec::new(),
             )))
         }
-        Intent::Share(id) if cx.leases.may_be_published_as_exclusive(id) => Ok(Need::Downgrade(id)),
+        Intent::Downgrade(id) if cx.leases.may_be_published_as_exclusive(id) => {
+            Ok(Need::Downgrade(id))
+        }
         _ => purpose.check(cx).map(|()| Need::Nothing),
     }
 }
@@ -77,11 +79,11 @@ pub(crate) fn lacks_heartbeat_since(cx: &Context<'_>, instant: Timestamp) -> boo
 }
 
 /// The verdict on an acquire that the quarantine has rejected.
-pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
+pub(crate) fn rejected(cx: &mut Context<'_>) -> Verdict {
     if cx.server.epoch.is_open() {
         return Verdict::Outdated;
     }
-    Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.answer.some_awaited.clone())
+    Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.status.awaited_sample.clone())
 }
 
 /// The work needed before a caller gets this grant. `None` if it can be returned immediately.
@@ -91,7 +93,7 @@ pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result
 
 /// The work needed before a waiter can accept a grant from a message, if any.
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
-    Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + GRANT_DELAY, Vec::new())
+    Reliance::if_needed(cx, Purpose::QueueEntry, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
 
 /// Records a renewal. A lease that the server lacked for a while counts as lost.
@@ -134,7 +136,7 @@ enum Purpose {
     Admission(Intent),
     Grant(LeaseId),
     /// A queue entry.
-    Place,
+    QueueEntry,
     Renewal,
 }
 
@@ -148,9 +150,9 @@ impl Purpose {
                 Err(RetryCause::TooEarly.error())
             }
             // The next epoch may have rejected the lease while its caller was blocked.
-            Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_over()),
+            Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_ended()),
             Self::Renewal => cx.ensure_current(),
-            Self::Admission(_) | Self::Grant(_) | Self::Place => Ok(()),
+            Self::Admission(_) | Self::Grant(_) | Self::QueueEntry => Ok(()),
         }
     }
 
@@ -173,7 +175,7 @@ pub(crate) struct Reliance {
     start: Timestamp,
     /// Whether the manifest must name the leases before their holders get them.
     needs_manifest: bool,
-    is_last_try: bool,
+    is_last_attempt: bool,
 }
 
 impl Reliance {
@@ -208,7 +210,15 @@ impl Reliance {
         // The heartbeat of an earlier round can already publish these leases.
         cx.server.writer.wanted.extend(&ids);
         let needs_manifest = cx.server.needs_manifest_first(cx.now, ttl);
-        Self { purpose, write_time, ttl, ids, start: cx.now, needs_manifest, is_last_try: false }
+        Self {
+            purpose,
+            write_time,
+            ttl,
+            ids,
+            start: cx.now,
+            needs_manifest,
+            is_last_attempt: false,
+        }
     }
 
     /// The reason for the heartbeat that these leases need. `None` if earlier rounds have done what
@@ -253,7 +263,7 @@ impl Reliance {
 
     /// Ends an attempt, and returns whether holders may now rely on the leases. If not, another
     /// attempt is needed.
-    pub(crate) fn end_try(&mut self, cx: &mut Context<'_>) -> Result<bool> {
+    pub(crate) fn end_attempt(&mut self, cx: &mut Context<'_>) -> Result<bool> {
         cx.server.is_unconfirmed = !self.record_contact_if_confirmed(cx);
         if cx.server.is_unconfirmed {
             self.fail(cx);
@@ -261,8 +271,8 @@ impl Reliance {
         }
 
         // A grant is published only once it is confirmed, which may have happened in this attempt.
-        if !self.is_last_try && self.lacks_manifest(cx) {
-            self.is_last_try = true;
+        if !self.is_last_attempt && self.lacks_manifest(cx) {
+            self.is_last_attempt = true;
             cx.server.writer.wanted.extend(&self.ids);
             return Ok(false);
         }

@@ -7,9 +7,9 @@ use leasehold::Result;
 use super::{
     context::{Call, Context, Request},
     copying, heartbeat,
+    heartbeat_payload::{Heartbeat, Reason},
     notice::Log,
     reclaim::{self, Reclaims},
-    statement::{Heartbeat, Reason},
 };
 use crate::{
     recovery::{
@@ -38,7 +38,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> 
     // A server knows a lease that has moved there with its slot only once it is reclaimed.
     Ok(if cx.server.epoch.is_settled() && !cx.leases.recheck_unreclaimed(cx.shard()) {
         ReportPart::Heartbeat(heartbeat::prepare(cx, reason))
-    } else if !cx.server.epoch.has_answer() && cx.has_leases() {
+    } else if !cx.server.epoch.has_response() && cx.has_leases() {
         ReportPart::Announcement(heartbeat::prepare(cx, Reason::Announce), reason)
     } else {
         leases(cx, reason)
@@ -73,10 +73,10 @@ pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
 pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
     cx.server.epoch.settlement.get_or_insert(cx.now);
-    cx.server.settled_since = cx.server.epoch.answer.since;
+    cx.server.settled_since = cx.server.epoch.status.since;
 
     warn_of_awaited(cx);
-    copying::what_is_missing(cx)
+    copying::request_missing(cx)
 }
 
 /// Warns once per epoch of a quarantine that needs an operator. One that ends by reclaiming from
@@ -84,16 +84,16 @@ pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
 pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
     let margin = cx.server.settings.margin;
-    let answer = &epoch.answer;
-    let left = epoch.answer.left();
+    let status = &epoch.status;
+    let left = epoch.status.left();
 
     let needs_operator =
-        answer.grants() == Grants::Awaits && is_unusual(answer.age(), left, margin);
+        status.grants() == Grants::Awaits && is_unusual(status.age(), left, margin);
     if needs_operator && !epoch.has_logged_awaited {
         epoch.has_logged_awaited = true;
-        let awaited = answer.awaited;
-        let some = answer.some_awaited.clone();
-        cx.log(Log::Awaits { awaited, some, left });
+        let awaited = status.awaited;
+        let sample = status.awaited_sample.clone();
+        cx.log(Log::Awaits { awaited, sample, left });
     }
 }
 

@@ -32,7 +32,7 @@ struct KeyRelease {
     claim: Range<usize>,
     shard: usize,
     token: u64,
-    share: (Mode, u32),
+    mode_and_permits: (Mode, u32),
     since: Timestamp,
     recorded: Option<Timestamp>,
     hold_ends: Timestamp,
@@ -54,7 +54,7 @@ impl RecentReleases {
                 claim: claim.clone(),
                 shard: lease.shard,
                 token: lease.token.get(),
-                share: lease.share(),
+                mode_and_permits: lease.mode_and_permits(),
                 since: lease.since,
                 recorded: lease.recorded,
                 hold_ends: lease.since + hold,
@@ -66,25 +66,27 @@ impl RecentReleases {
     /// The releases to reclaim on this server, except those still within their minimum hold.
     pub(super) fn claims(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
         self.compact(now);
-        let over = self
+        let ended = self
             .releases
             .iter()
             .filter(|release| release.shard == shard && release.hold_ends <= now);
-        over.map(|release| Claim {
-            key: self.text[release.record.clone()].to_owned(),
-            holder: self.text[release.claim.clone()].to_owned(),
-            token: release.token,
-            left: Duration::ZERO,
-            age: now.since(release.since),
-            mode: mode(release.share.0, release.share.1),
-        })
-        .collect()
+        ended
+            .map(|release| Claim {
+                key: self.text[release.record.clone()].to_owned(),
+                holder: self.text[release.claim.clone()].to_owned(),
+                token: release.token,
+                left: Duration::ZERO,
+                age: now.since(release.since),
+                mode: mode(release.mode_and_permits.0, release.mode_and_permits.1),
+            })
+            .collect()
     }
 
-    /// Forgets the releases of leases that this server has first granted after `counted`.
-    pub(super) fn forget(&mut self, shard: usize, counted: Timestamp) {
-        self.releases
-            .retain(|release| !(release.shard == shard && release.recorded > Some(counted)));
+    /// Forgets the releases of leases that this server has first granted after `confirmed_until`.
+    pub(super) fn forget(&mut self, shard: usize, confirmed_until: Timestamp) {
+        self.releases.retain(|release| {
+            !(release.shard == shard && release.recorded > Some(confirmed_until))
+        });
     }
 
     /// Forgets the releases of leases that were requested from this server after `instant`.
@@ -106,7 +108,7 @@ impl RecentReleases {
         let is_uncovered = |release: &&KeyRelease| {
             let until = covered.entry(&self.text[release.record.clone()]).or_default();
             let is_uncovered = release.until > *until;
-            if is_uncovered && release.share.0.is_exclusive() {
+            if is_uncovered && release.mode_and_permits.0.is_exclusive() {
                 *until = release.until;
             }
             is_uncovered

@@ -23,7 +23,7 @@ pub(crate) struct OwnClaim {
 impl Leases {
     /// Marks this server's leases as unknown to it, when this process switches to another epoch.
     pub(crate) fn begin_epoch(&mut self, shard: usize) {
-        self.unaware.insert(shard);
+        self.unreclaimed.insert(shard);
         for lease in self.all.values_mut().filter(|lease| lease.shard == shard) {
             if lease.storage == Storage::Stored {
                 lease.storage = Storage::Unknown;
@@ -32,16 +32,16 @@ impl Leases {
         }
     }
 
-    /// Forgets the leases that this server has first granted after `counted`, and their releases.
-    /// No caller has received them, and their tokens would end leases that the next primary has
-    /// extended.
-    pub(crate) fn forget_unconfirmed(&mut self, shard: usize, counted: Timestamp) {
-        let gone = self
-            .all
-            .extract_if(|_, lease| !lease.is_set_aside() && lease.began_after(shard, counted));
+    /// Forgets the leases that this server has first granted after `confirmed_until`, and their
+    /// releases. No caller has received them, and their tokens would end leases that the next
+    /// primary has extended.
+    pub(crate) fn forget_unconfirmed(&mut self, shard: usize, confirmed_until: Timestamp) {
+        let gone = self.all.extract_if(|_, lease| {
+            !lease.is_set_aside() && lease.began_after(shard, confirmed_until)
+        });
         let published = gone.filter(|(_, lease)| lease.is_held() && lease.coverage.sent);
         self.outdated.extend(published.map(|_| shard));
-        self.recent_releases.forget(shard, counted);
+        self.recent_releases.forget(shard, confirmed_until);
     }
 
     /// Forgets the acknowledged releases of leases that were requested from this server after
@@ -53,13 +53,13 @@ impl Leases {
     /// Reassigns leases after slots have migrated. `owner` returns a record's current shard.
     /// Returns the shards on which leases must be reclaimed.
     ///
-    /// A grant that arrived after its shard's `counted` time is unconfirmed, and stays there with
-    /// its release. A later call moves it if it gets confirmed. Otherwise it is forgotten when that
-    /// epoch ends.
+    /// A grant that arrived after its shard's `confirmed_until` time is unconfirmed, and stays
+    /// there with its release. A later call moves it if it gets confirmed. Otherwise it is
+    /// forgotten when that epoch ends.
     pub(crate) fn move_to(
         &mut self,
         owner: impl Fn(&str) -> Option<usize>,
-        counted: impl Fn(usize) -> Timestamp,
+        confirmed_until: impl Fn(usize) -> Timestamp,
         now: Timestamp,
     ) -> BTreeSet<usize> {
         self.has_changed = true;
@@ -67,7 +67,7 @@ impl Leases {
         let own = self.all.values_mut().filter(|lease| !lease.is_set_aside());
         let moved = own.filter_map(|lease| {
             let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
-            if lease.began_after(lease.shard, counted(lease.shard)) {
+            if lease.began_after(lease.shard, confirmed_until(lease.shard)) {
                 return None;
             }
 
@@ -80,27 +80,27 @@ impl Leases {
         });
 
         let moved: BTreeSet<_> = moved.collect();
-        self.unaware.extend(&moved);
+        self.unreclaimed.extend(&moved);
         moved
     }
 
     /// Returns whether any held lease must still be reclaimed on this server, and clears the
     /// server's flag if not. A released lease does not count, since its release is sent anyway.
     pub(crate) fn recheck_unreclaimed(&mut self, shard: usize) -> bool {
-        let has_any = self.is_unaware(shard)
+        let has_any = self.may_have_unreclaimed(shard)
             && self
                 .all_held()
                 .any(|lease| lease.shard == shard && lease.storage != Storage::Stored);
         if !has_any {
-            self.unaware.remove(&shard);
+            self.unreclaimed.remove(&shard);
         }
         has_any
     }
 
     /// Whether [`recheck_unreclaimed`](Self::recheck_unreclaimed) will look at the leases of this
     /// server.
-    pub(crate) fn is_unaware(&self, shard: usize) -> bool {
-        self.unaware.contains(&shard)
+    pub(crate) fn may_have_unreclaimed(&self, shard: usize) -> bool {
+        self.unreclaimed.contains(&shard)
     }
 
     /// The held leases to reclaim in this server's current epoch.
@@ -135,14 +135,14 @@ impl Leases {
             let lasts = lease.lasts_until() > now;
             let Some(release) = lease.state.release_mut() else { continue };
 
-            let is_unanswered = release.unanswered != 0;
-            let was_used = is_unanswered && lost_at.is_some_and(|lost| release.began >= lost);
-            let matters = lasts && (is_unanswered || hold_ends.is_some());
+            let is_pending = release.pending != 0;
+            let was_used = is_pending && lost_at.is_some_and(|lost| release.began >= lost);
+            let matters = lasts && (is_pending || hold_ends.is_some());
             let is_claimed = matters && lease.shard == shard && !release.is_stored;
 
             // If the slot has migrated, this server will not acknowledge the claim, whether or not
             // this process knows of the migration.
-            let has_moved = release.began_at == shard && lease.shard != shard;
+            let has_moved = release.began_on_shard == shard && lease.shard != shard;
             release.may_be_lost |= was_used && (is_claimed || has_moved);
 
             if is_claimed {
@@ -183,11 +183,11 @@ impl Leases {
 
     /// Returns whether a lease that was just reclaimed must be released again, because its release
     /// may have arrived first. If that release is still in flight, it is marked as possibly done.
-    pub(crate) fn decide_take_back(&mut self, id: LeaseId, now: Timestamp) -> bool {
+    pub(crate) fn decide_orphan_release(&mut self, id: LeaseId, now: Timestamp) -> bool {
         let Some(lease) = self.all.get_mut(&id) else { return true };
-        let hold_is_over = lease.hold_ends(now).is_none();
+        let hold_has_ended = lease.hold_ends(now).is_none();
         match &mut lease.state {
-            LeaseState::Releasing(release) if hold_is_over => {
+            LeaseState::Releasing(release) if hold_has_ended => {
                 release.was_reclaimed = true;
                 true
             }

@@ -26,7 +26,7 @@ pub(crate) struct Releasing {
 
 /// Local knowledge that is needed to interpret the response to a release.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ending {
+pub(crate) struct ReleaseContext {
     /// Whether the release may have taken effect by being reclaimed.
     pub(crate) was_reclaimed: bool,
     /// Whether the server lacked the lease for a while, so that it counts as lost.
@@ -69,35 +69,35 @@ impl Leases {
         key: &LockKey,
         reply: ReleaseReply,
         now: impl Fn() -> Timestamp,
-    ) -> Ending {
-        let Entry::Occupied(mut row) = self.all.entry(id) else { return Ending::default() };
+    ) -> ReleaseContext {
+        let Entry::Occupied(mut row) = self.all.entry(id) else { return ReleaseContext::default() };
         let lease = row.get_mut();
         let key = lease.bit(key);
         let is_early =
             matches!(reply, ReleaseReply::UnknownId { at } if lease.would_last(now(), at));
-        let Some(release) = lease.state.release_mut() else { return Ending::default() };
+        let Some(release) = lease.state.release_mut() else { return ReleaseContext::default() };
 
-        let is_first_answer = release.unanswered & key != 0;
-        let ending = Ending {
-            was_reclaimed: is_first_answer && release.was_reclaimed,
+        let is_first_response = release.pending & key != 0;
+        let context = ReleaseContext {
+            was_reclaimed: is_first_response && release.was_reclaimed,
             was_missed: lease.loss == Some(Loss::Missed),
-            is_early: is_first_answer && is_early && !release.may_be_lost,
+            is_early: is_first_response && is_early && !release.may_be_lost,
         };
 
-        release.unanswered &= !key;
-        if is_first_answer && release.unanswered == 0 {
+        release.pending &= !key;
+        if is_first_response && release.pending == 0 {
             let keys = release.keys;
             let hold = lease.hold();
             self.recent_releases.push(lease, keys, hold);
             if !hold.is_zero() && lease.hold_ends(now()).is_some() {
-                return ending;
+                return context;
             }
             match lease.is_held() {
                 true => lease.state = LeaseState::Held,
                 false => drop(row.remove()),
             }
         }
-        ending
+        context
     }
 
     /// Ends a lease that no caller has received, with its minimum hold.
@@ -114,16 +114,16 @@ impl Lease {
     fn begin_release(&mut self, key: Keys, now: Timestamp) {
         let mut release = self.state.release().copied().unwrap_or(Release {
             keys: 0,
-            unanswered: 0,
+            pending: 0,
             began: now,
-            began_at: self.shard,
+            began_on_shard: self.shard,
             is_stored: false,
             was_reclaimed: false,
             may_be_lost: false,
         });
 
         release.keys |= key;
-        release.unanswered |= key;
+        release.pending |= key;
         release.began = now;
 
         self.keys &= !key;

@@ -34,11 +34,11 @@ struct Work {
     /// Whether the server waits for the process. Otherwise it had opened without knowing of it.
     is_awaited: bool,
     /// `None` until the manifest was read.
-    left: Option<Left>,
+    remaining: Option<Remaining>,
 }
 
 #[derive(Debug, Default)]
-struct Left {
+struct Remaining {
     /// The number of the manifest.
     number: u64,
     claims: Vec<Claim>,
@@ -49,21 +49,24 @@ struct Left {
     /// How many of the last claims are in the current slice.
     in_slice: usize,
     /// How many of the first claims the server could not store in this attempt.
-    refused: usize,
+    rejected: usize,
 }
 
 impl Absent {
     /// Records the response to a heartbeat. Nothing more is reclaimed for a process that is back,
     /// or for which another has finished.
-    pub(crate) fn answered(&mut self, reply: &Registered) {
+    pub(crate) fn record_heartbeat(&mut self, reply: &Registered) {
         let is_still_awaited =
             |name: &String| reply.awaited.iter().any(|(awaited, _)| awaited == name);
         self.all.retain(|name, work| !work.is_awaited || is_still_awaited(name));
 
         for (name, manifest) in &reply.absent {
             if self.all.get(name).is_none_or(|work| work.manifest != *manifest) {
-                let work =
-                    Work { manifest: manifest.clone(), is_awaited: reply.closed != 0, left: None };
+                let work = Work {
+                    manifest: manifest.clone(),
+                    is_awaited: reply.closed != 0,
+                    remaining: None,
+                };
                 self.all.insert(name.clone(), work);
             }
         }
@@ -76,7 +79,7 @@ impl Absent {
     }
 
     /// Whether the next heartbeat has progress to report.
-    pub(crate) const fn has_news(&self) -> bool {
+    pub(crate) const fn has_progress(&self) -> bool {
         self.has_progressed
     }
 
@@ -87,8 +90,8 @@ impl Absent {
         self.attempt = Arc::downgrade(&attempt);
         self.all
             .values_mut()
-            .filter_map(|work| work.left.as_mut())
-            .for_each(|left| left.refused = 0);
+            .filter_map(|work| work.remaining.as_mut())
+            .for_each(|remaining| remaining.rejected = 0);
         Some(attempt)
     }
 
@@ -96,72 +99,76 @@ impl Absent {
     pub(crate) fn unread(&self) -> Vec<String> {
         self.all
             .iter()
-            .filter(|(_, work)| work.left.is_none())
+            .filter(|(_, work)| work.remaining.is_none())
             .map(|(name, _)| name.clone())
             .collect()
     }
 
-    /// The next leases to reclaim, up to `most`. `now` is a time that the server's clock has
+    /// The next leases to reclaim, up to `max`. `now` is a time that the server's clock has
     /// already reached, so no lease expires early. A process whose leases are unknown is left to
     /// others.
     pub(crate) fn next_slice(
         &mut self,
-        most: usize,
+        max: usize,
         copies: &Copies,
         revoked: &Revoked,
         now: u64,
     ) -> Vec<Claim> {
         let mut slice = Vec::new();
         self.all.retain(|name, work| {
-            work.left = work.left.take().or_else(|| read(copies, name, &work.manifest, now));
-            let Some(left) = &mut work.left else { return false };
+            work.remaining =
+                work.remaining.take().or_else(|| read(copies, name, &work.manifest, now));
+            let Some(remaining) = &mut work.remaining else { return false };
 
-            left.age_to(now, revoked);
-            left.in_slice = (left.claims.len() - left.refused).min(most - slice.len());
-            slice.extend_from_slice(&left.claims[left.claims.len() - left.in_slice..]);
+            remaining.age_to(now, revoked);
+            remaining.in_slice =
+                (remaining.claims.len() - remaining.rejected).min(max - slice.len());
+            slice.extend_from_slice(
+                &remaining.claims[remaining.claims.len() - remaining.in_slice..],
+            );
             true
         });
         slice
     }
 
-    /// Records the responses to a slice, of which the server could not store `refused`. Returns the
-    /// completed processes, each with its number of leases.
-    pub(crate) fn reclaimed(&mut self, refused: &[Claim]) -> Vec<(String, usize)> {
+    /// Records the responses to a slice, of which the server could not store `rejected`. Returns
+    /// the completed processes, each with its number of leases.
+    pub(crate) fn reclaimed(&mut self, rejected: &[Claim]) -> Vec<(String, usize)> {
         let mut completed = Vec::new();
         self.all.retain(|name, work| {
-            let Some(left) = &mut work.left else { return true };
-            let mut slice = left.claims.split_off(left.claims.len() - left.in_slice);
-            slice.retain(|claim| refused.contains(claim));
-            self.has_progressed |= slice.len() < mem::take(&mut left.in_slice);
-            left.refused += slice.len();
-            left.claims.splice(..0, slice);
+            let Some(remaining) = &mut work.remaining else { return true };
+            let mut slice = remaining.claims.split_off(remaining.claims.len() - remaining.in_slice);
+            slice.retain(|claim| rejected.contains(claim));
+            self.has_progressed |= slice.len() < mem::take(&mut remaining.in_slice);
+            remaining.rejected += slice.len();
+            remaining.claims.splice(..0, slice);
 
-            if left.claims.is_empty() {
-                let _infallible = writeln!(self.done, "{} {name}", left.number);
+            if remaining.claims.is_empty() {
+                let _infallible = writeln!(self.done, "{} {name}", remaining.number);
                 self.has_progressed = true;
-                completed.push((name.clone(), left.all));
+                completed.push((name.clone(), remaining.all));
             }
 
             // Rejected leases are tried again only while the server awaits their process.
-            left.claims.len() > if work.is_awaited { 0 } else { left.refused }
+            remaining.claims.len() > if work.is_awaited { 0 } else { remaining.rejected }
         });
         completed
     }
 }
 
-impl Left {
+impl Remaining {
     /// Makes the claims' durations relative to `now`, and drops expired and revoked leases.
     fn age_to(&mut self, now: u64, revoked: &Revoked) {
         let passed = Duration::from_micros(now.saturating_sub(self.at));
-        let mut place = 0;
-        let refused = mem::take(&mut self.refused);
+        let mut index = 0;
+        let rejected = mem::take(&mut self.rejected);
 
         self.claims.retain_mut(|claim| {
             claim.left = claim.left.saturating_sub(passed);
             claim.age += passed;
             let lasts = !claim.left.is_zero() && !revoked.contains(claim.id());
-            self.refused += usize::from(lasts && place < refused);
-            place += 1;
+            self.rejected += usize::from(lasts && index < rejected);
+            index += 1;
             lasts
         });
 
@@ -171,7 +178,7 @@ impl Left {
 
 /// The leases in a manifest at `now` on the server's clock. `None` if they are not known: pieces
 /// are missing, and the leases may still last.
-fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
+fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Remaining> {
     let manifest = Manifest::read(text)?;
     let copy = copies.pieces(name)?;
     let claims = match manifest.pieces.clone() {
@@ -180,8 +187,14 @@ fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
                 copy.from(*numbers.start()).take_while(|(number, _)| numbers.contains(number));
             manifest.claims(pieces.map(|(_, text)| text), now)?
         }
-        Some(_) => manifest.is_over(now).then(Vec::new)?,
+        Some(_) => manifest.has_expired(now).then(Vec::new)?,
         None => manifest.claims(std::iter::empty(), now)?,
     };
-    Some(Left { number: manifest.number, all: claims.len(), claims, at: now, ..Left::default() })
+    Some(Remaining {
+        number: manifest.number,
+        all: claims.len(),
+        claims,
+        at: now,
+        ..Remaining::default()
+    })
 }

@@ -16,7 +16,7 @@ pub(crate) struct Revoked {
     /// The server's timestamps of the last revocation that was read, and of the last one that it
     /// has.
     pub(crate) last_read: String,
-    pub(crate) last_there: String,
+    pub(crate) last_on_server: String,
 }
 
 impl Revoked {
@@ -40,7 +40,7 @@ impl Revoked {
     }
 
     pub(crate) fn has_unread(&self) -> bool {
-        self.last_read != self.last_there
+        self.last_read != self.last_on_server
     }
 
     /// Encodes all revocations, or only the unsent ones, as an argument of the heartbeat script.
@@ -54,8 +54,8 @@ impl Revoked {
     }
 
     /// Records the response to a heartbeat.
-    pub(crate) fn answered(&mut self, last_there: String) {
+    pub(crate) fn record_heartbeat(&mut self, last_on_server: String) {
         self.unsent.clear();
-        self.last_there = last_there;
+        self.last_on_server = last_on_server;
     }
 }

@@ -80,7 +80,7 @@ impl<'a> Manifest<'a> {
     }
 
     /// Whether `rest` has elapsed at the server time `now`.
-    pub(crate) const fn is_over(&self, now: u64) -> bool {
+    pub(crate) const fn has_expired(&self, now: u64) -> bool {
         now >= self.written.saturating_add(self.rest)
     }
 

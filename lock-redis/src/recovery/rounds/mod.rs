@@ -5,7 +5,7 @@
 //! its next request in one call of [`Session::with`], and what it has checked still holds for that
 //! request. The simulator has one thread, and would not notice a gap between two calls.
 
-mod beat;
+mod heartbeat;
 mod operation;
 mod report;
 mod session;

@@ -17,8 +17,10 @@ impl Session<'_> {
         let mut need = self.with(|cx| reliance::need(cx, intent))?;
         if let Need::Settlement = need {
             let guard = self.lock_round().await?;
-            self.report_if(&guard, |cx| (!cx.server.epoch.is_settled()).then_some(Reason::Beat))
-                .await?;
+            self.report_if(&guard, |cx| {
+                (!cx.server.epoch.is_settled()).then_some(Reason::Periodic)
+            })
+            .await?;
             drop(guard);
             need = self.with(|cx| reliance::need_once_settled(cx, intent))?;
         }
@@ -34,7 +36,7 @@ impl Session<'_> {
     }
 
     /// Does the recovery work that a response requires, and returns the verdict on it.
-    pub(crate) async fn judge(self, outcome: Outcome) -> Result<Verdict> {
+    pub(crate) async fn check_outcome(self, outcome: Outcome) -> Result<Verdict> {
         match outcome {
             Outcome::Other => {}
             Outcome::Granted(id, grant) => {
@@ -46,7 +48,7 @@ impl Session<'_> {
                     observe::debug!(%error, "a waiter will ask for its lease itself");
                 }
             }
-            Outcome::Closed => return Ok(self.judge_refusal().await),
+            Outcome::Closed => return Ok(self.check_rejection().await),
             Outcome::Extended { sent, extended, missing } => {
                 let recording = self.unless_flushed(&missing, |cx| {
                     reliance::renewed(cx, sent, &extended, &missing)
@@ -68,7 +70,7 @@ impl Session<'_> {
                 }
             }
         }
-        Ok(Verdict::Counts)
+        Ok(Verdict::Valid)
     }
 
     /// Establishes what a holder needs to rely on its leases: this process's registration
@@ -86,16 +88,19 @@ impl Session<'_> {
 
             // Ask the majority, unless the primary is confirmed already.
             let ended = self.with(|cx| {
-                reliance.record_contact_if_confirmed(cx).then(|| reliance.end_try(cx)).transpose()
+                reliance
+                    .record_contact_if_confirmed(cx)
+                    .then(|| reliance.end_attempt(cx))
+                    .transpose()
             })?;
             let is_reliable = match ended {
                 Some(is_reliable) => is_reliable,
                 None => {
-                    self.registration.ask_majority().await;
+                    self.registration.query_majority().await;
                     if self.with(|cx| reliance.has_missed_window(cx)) {
-                        self.registration.ask_majority().await;
+                        self.registration.query_majority().await;
                     }
-                    self.with(|cx| reliance.end_try(cx))?
+                    self.with(|cx| reliance.end_attempt(cx))?
                 }
             };
             if is_reliable {
@@ -105,21 +110,21 @@ impl Session<'_> {
     }
 
     /// Determines whether the quarantine that rejected an acquire is still in effect.
-    async fn judge_refusal(self) -> Verdict {
+    async fn check_rejection(self) -> Verdict {
         let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
-        if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::refused(cx))) {
+        if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::rejected(cx))) {
             return verdict;
         }
 
-        let asking = async {
+        let query = async {
             let guard = self.lock_round().await?;
             self.report_if(&guard, |cx| (!is_known(cx)).then_some(Reason::Update)).await
         };
-        if let Err(error) = asking.await {
+        if let Err(error) = query.await {
             observe::debug!(%error, "the server does not say whether it grants by now");
         }
 
-        self.with(reliance::refused)
+        self.with(reliance::rejected)
     }
 
     /// Records a response in which the server lacks the `missing` leases. After a flush this fails,
@@ -135,7 +140,7 @@ impl Session<'_> {
             return Ok(recorded);
         }
 
-        self.notice_flush(now).await?;
+        self.detect_flush(now).await?;
         Ok(self.with(record))
     }
 

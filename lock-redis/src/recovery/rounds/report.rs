@@ -18,11 +18,11 @@ impl<'a> Session<'a> {
     /// successful heartbeat that was sent after `since` is not repeated.
     pub(crate) async fn connect(mut self, id: &str, stem: &str, since: Timestamp) -> Result<()> {
         let guard = self.lock_round().await?;
-        let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id, since))? {
+        let Joined { epoch, report } = match self.with(|cx| connect::enter_epoch(cx, id, since))? {
             EpochLookup::Joined(joined) => joined,
-            EpochLookup::Undecided(question, met) => {
-                let answer = self.send(question).await?;
-                self.with(|cx| connect::decide(cx, id, stem, met, &answer))?
+            EpochLookup::Undecided(request, joined_at) => {
+                let response = self.send(request).await?;
+                self.with(|cx| connect::finish_lookup(cx, id, stem, joined_at, &response))?
             }
         };
         self.epoch = epoch;
@@ -37,7 +37,7 @@ impl<'a> Session<'a> {
         };
 
         match reporting.await {
-            Err(error) if self.with(|cx| connect::outlives(cx, &error)) => Ok(()),
+            Err(error) if self.with(|cx| connect::keeps_connection(cx, &error)) => Ok(()),
             result => result,
         }
     }
@@ -48,7 +48,7 @@ impl<'a> Session<'a> {
     }
 
     /// Ends the epoch if the server was flushed before this instant.
-    pub(crate) async fn notice_flush(self, before: Timestamp) -> Result<()> {
+    pub(crate) async fn detect_flush(self, before: Timestamp) -> Result<()> {
         let guard = self.lock_round().await?;
         self.report_if(&guard, |cx| {
             reliance::lacks_heartbeat_since(cx, before).then_some(Reason::Update)
@@ -90,16 +90,16 @@ impl<'a> Session<'a> {
             }
 
             if let ReportPart::Revocations(request, reason) = next {
-                let answer = self.send(request).await?;
+                let response = self.send(request).await?;
                 next = self.with(|cx| {
-                    copying::answered(cx, &[], &answer).map(|_| report::leases(cx, reason))
+                    copying::record_response(cx, &[], &response).map(|_| report::leases(cx, reason))
                 })?;
             }
 
             if let ReportPart::Leases(reclaims, reason) = next {
                 let reclaiming = self.reclaim(
                     reclaims,
-                    |cx, claims, answer| reclaim::own_answered(cx, &claims, answer),
+                    |cx, claims, response| reclaim::record_own(cx, &claims, response),
                     |cx| report::settlement(cx, reason),
                 );
                 next = reclaiming.await?;
@@ -121,7 +121,7 @@ impl<'a> Session<'a> {
         _guard: &RoundGuard<'_>,
         (request, names): Call<Vec<String>>,
     ) -> Result<bool> {
-        let answer = self.send(request).await?;
-        self.with(|cx| copying::answered(cx, &names, &answer))
+        let response = self.send(request).await?;
+        self.with(|cx| copying::record_response(cx, &names, &response))
     }
 }

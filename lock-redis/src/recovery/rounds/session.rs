@@ -79,32 +79,32 @@ impl<'a> Session<'a> {
                 entropy: process.runtime.entropy(),
             };
 
-            let (known, leases) = state.at(*number);
+            let (slot, leases) = state.at(*number);
             let decision = decide(&mut Context {
                 // Read under the lock, the time is later than that of every grant in the table.
                 now: process.runtime.now(),
-                server: &mut known.server,
+                server: &mut slot.server,
                 leases,
                 epoch: self.epoch,
                 notices: &mut notices,
                 environment,
             });
-            (decision, show_epoch(known))
+            (decision, publish_epoch(slot))
         });
 
-        self.carry_out(notices, &epoch, &keyspace);
+        self.apply_notices(notices, &epoch, &keyspace);
         decision
     }
 
-    fn carry_out(self, notices: Vec<Notice>, epoch: &Arc<Epoch>, keyspace: &Keyspace) {
+    fn apply_notices(self, notices: Vec<Notice>, epoch: &Arc<Epoch>, keyspace: &Keyspace) {
         let Self { registration, connection, .. } = self;
         for notice in notices {
             match notice {
                 Notice::Entered => connection.set_epoch(Arc::clone(epoch)),
-                Notice::Answered(grants) => registration.grants.send_replace(grants),
-                Notice::BeatIsDue => registration.beat_is_due.notify_one(),
+                Notice::Responded(grants) => registration.grants.send_replace(grants),
+                Notice::HeartbeatIsDue => registration.heartbeat_is_due.notify_one(),
                 Notice::Lost(id) => registration.process.revocations.notify_revoked(id),
-                Notice::TakeBack(id, record) => take_back(connection.clone(), id, record),
+                Notice::ReleaseOrphan(id, record) => release_orphan(connection.clone(), id, record),
                 Notice::Log(log) => {
                     log::write(log, connection.address(), registration.database, keyspace);
                 }
@@ -118,7 +118,7 @@ impl<'a> Session<'a> {
     }
 
     /// Takes the round lock without interrupting its holder.
-    pub(super) async fn lock_round_at_leisure(self) -> Result<RoundGuard<'a>> {
+    pub(super) async fn lock_round_without_preempting(self) -> Result<RoundGuard<'a>> {
         self.lock_round_or(|_| {}).await
     }
 
@@ -150,13 +150,13 @@ impl<'a> Session<'a> {
         mut then: impl FnMut(&mut Context<'_>) -> T + Send,
     ) -> Result<T> {
         loop {
-            let answer = self.send(request).await;
+            let response = self.send(request).await;
             let next = self.with(|cx| {
-                let sequel = heartbeat::answered(cx, *sent, answer);
-                sequel.map(|sequel| sequel.map_or_else(|| Break(then(cx)), Continue))
+                let follow_up = heartbeat::record_response(cx, *sent, response);
+                follow_up.map(|follow_up| follow_up.map_or_else(|| Break(then(cx)), Continue))
             });
             match next? {
-                Continue(sequel) => (request, sent) = sequel,
+                Continue(follow_up) => (request, sent) = follow_up,
                 Break(decision) => return Ok(decision),
             }
         }
@@ -172,34 +172,34 @@ impl<'a> Session<'a> {
     ) -> Result<T> {
         let (requests, subjects): (Vec<_>, Vec<_>) = reclaims.calls.into_iter().unzip();
         let each = stream::iter(requests).map(move |request| self.send(request));
-        let mut answers = each.buffered(reclaims.window).boxed();
+        let mut responses = each.buffered(reclaims.window).boxed();
 
         let mut subjects = subjects.into_iter();
-        while let Some((answer, subject)) = answers.next().await.zip(subjects.next()) {
+        while let Some((response, subject)) = responses.next().await.zip(subjects.next()) {
             if subjects.len() == 0 {
-                return self.with(|cx| record(cx, subject, answer).map(|()| then(cx)));
+                return self.with(|cx| record(cx, subject, response).map(|()| then(cx)));
             }
-            self.with(|cx| record(cx, subject, answer))?;
+            self.with(|cx| record(cx, subject, response))?;
         }
         Ok(self.with(then))
     }
 }
 
 /// Publishes the current epoch state to the connections, and returns their view of it.
-fn show_epoch(ServerSlot { server, epoch: shown, .. }: &mut ServerSlot) -> Arc<Epoch> {
+fn publish_epoch(ServerSlot { server, epoch: shared, .. }: &mut ServerSlot) -> Arc<Epoch> {
     let epoch = &server.epoch;
-    if shown.number() != epoch.number {
-        shown.end();
-        *shown = Arc::new(Epoch::new(epoch.number, &epoch.id));
+    if shared.number() != epoch.number {
+        shared.end();
+        *shared = Arc::new(Epoch::new(epoch.number, &epoch.id));
     }
 
-    if epoch.has_answer() {
-        shown.update(epoch.answer.closed, &epoch.answer.name);
+    if epoch.has_response() {
+        shared.update(epoch.status.closed, &epoch.status.name);
     }
-    if epoch.phase() == Phase::Over {
-        shown.end();
+    if epoch.phase() == Phase::Ended {
+        shared.end();
     }
-    Arc::clone(shown)
+    Arc::clone(shared)
 }
 
 fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value>> {
@@ -215,7 +215,7 @@ fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value
 }
 
 /// Releases an orphaned lease in the background.
-fn take_back(connection: Connection, id: LeaseId, record: String) {
+fn release_orphan(connection: Connection, id: LeaseId, record: String) {
     connection.runtime().clone().spawn(Box::pin(async move {
         connection.runtime().sleep(ORPHAN_RELEASE_DELAY).await;
         let args = vec![[&id.expose_hex(), " leave "].concat(), connection.epoch().release_arg()];

@@ -25,10 +25,10 @@ pub(crate) struct KnownEpoch {
     pub(crate) elected: Option<u64>,
     /// When this process sent its first acknowledged heartbeat in the epoch. Until then, when it
     /// first connected.
-    pub(crate) met: Timestamp,
+    pub(crate) joined_at: Timestamp,
     phase: Phase,
     /// The response to the epoch's last heartbeat.
-    pub(crate) answer: EpochStatus,
+    pub(crate) status: EpochStatus,
     /// When the epoch first became [settled](Phase::Settled). All later grants come from this
     /// epoch.
     pub(crate) settlement: Option<Timestamp>,
@@ -52,7 +52,7 @@ pub(crate) enum Phase {
     /// The latest releases were reclaimed too.
     Complete,
     /// No response from this epoch counts any more, and its connections are replaced.
-    Over,
+    Ended,
 }
 
 /// How an epoch relates to the process's previous one.
@@ -60,7 +60,7 @@ pub(crate) enum Phase {
 pub(crate) enum Origin {
     New,
     /// The server is the same, and may have been flushed.
-    Again,
+    SameServer,
     /// The previous epoch began later than this one. Other holders are returning from it too.
     Back,
 }
@@ -93,7 +93,7 @@ pub(crate) struct EpochStatus {
     pub(crate) earliest_end: Timestamp,
     /// How many processes may hold leases and have not reconnected, and a sample of them.
     pub(crate) awaited: usize,
-    pub(crate) some_awaited: Vec<Holder>,
+    pub(crate) awaited_sample: Vec<Holder>,
     /// The time after which no replaced primary serves an awaited process, if known.
     pub(crate) extends_from: Option<Timestamp>,
 }
@@ -103,7 +103,8 @@ impl EpochStatus {
     pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
-        let some_awaited = reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| who(name));
+        let awaited_sample =
+            reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| decode_holder(name));
 
         // The clock of this process may be the faster one.
         let wait = from_now(reply.extends_from);
@@ -117,7 +118,7 @@ impl EpochStatus {
             closed: if reply.closed == 0 { 0 } else { reply.closed.max(latest) },
             earliest_end: sent + from_now(reply.closed),
             awaited: reply.awaited.len(),
-            some_awaited: some_awaited.collect(),
+            awaited_sample: awaited_sample.collect(),
             extends_from: (reply.extends_from != 0).then_some(extends_from),
         }
     }
@@ -142,7 +143,7 @@ impl EpochStatus {
 }
 
 /// Decodes a process's registry name into a holder.
-pub(crate) fn who(name: &str) -> Holder {
+pub(crate) fn decode_holder(name: &str) -> Holder {
     match name.split_once(' ') {
         Some((_id, holder)) => Holder::decode(holder),
         // An entry for older versions, which do not register.
@@ -151,15 +152,15 @@ pub(crate) fn who(name: &str) -> Holder {
 }
 
 impl KnownEpoch {
-    pub(crate) fn new(number: u64, id: String, origin: Origin, met: Timestamp) -> Self {
+    pub(crate) fn new(number: u64, id: String, origin: Origin, joined_at: Timestamp) -> Self {
         Self {
             number,
             id,
             origin,
             elected: None,
-            met,
+            joined_at,
             phase: Phase::Reclaiming,
-            answer: EpochStatus::default(),
+            status: EpochStatus::default(),
             settlement: None,
             followed_from: None,
             reclaimed: 0,
@@ -177,8 +178,8 @@ impl KnownEpoch {
     }
 
     /// Whether the responses from the epoch with this number count.
-    pub(crate) fn counts(&self, number: u64) -> bool {
-        self.number == number && self.phase != Phase::Over
+    pub(crate) fn is_current(&self, number: u64) -> bool {
+        self.number == number && self.phase != Phase::Ended
     }
 
     pub(crate) const fn is_settled(&self) -> bool {
@@ -192,28 +193,28 @@ impl KnownEpoch {
     }
 
     /// Whether the server has responded to a heartbeat of this process in this epoch.
-    pub(crate) const fn has_answer(&self) -> bool {
-        self.answer.at != 0
+    pub(crate) const fn has_response(&self) -> bool {
+        self.status.at != 0
     }
 
     /// Whether the server grants new locks.
     pub(crate) const fn is_open(&self) -> bool {
-        self.has_answer() && self.answer.closed == 0
+        self.has_response() && self.status.closed == 0
     }
 
     /// Since when this process knows the epoch, as an argument of the heartbeat script.
     pub(crate) fn knows(&self) -> String {
         match self.origin {
-            _ if self.has_answer() => self.answer.since.to_string(),
-            Origin::New | Origin::Again => "new".to_owned(),
+            _ if self.has_response() => self.status.since.to_string(),
+            Origin::New | Origin::SameServer => "new".to_owned(),
             Origin::Back => "back".to_owned(),
         }
     }
 
     /// How long this epoch must stay closed if it is also new to the server. A flush closes no
     /// connection, so a holder without a subscription notices it only at its next heartbeat.
-    pub(crate) fn least_quarantine(&self) -> Duration {
-        if self.origin == Origin::Again {
+    pub(crate) fn min_quarantine(&self) -> Duration {
+        if self.origin == Origin::SameServer {
             HEARTBEAT_INTERVAL + RENEWAL_PAUSE
         } else {
             Duration::ZERO
@@ -223,12 +224,12 @@ impl KnownEpoch {
     /// When the epoch was first recorded, on the local clock. This can be up to a round trip too
     /// early.
     pub(crate) fn began(&self) -> Timestamp {
-        self.answer.sent.before(self.answer.age())
+        self.status.sent.before(self.status.age())
     }
 
     /// How much longer its quarantine lasts at most.
     pub(crate) fn remaining_quarantine(&self, now: Timestamp) -> Duration {
-        self.answer.left().saturating_sub(now.since(self.answer.sent))
+        self.status.left().saturating_sub(now.since(self.status.sent))
     }
 }
 

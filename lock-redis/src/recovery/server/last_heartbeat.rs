@@ -47,7 +47,7 @@ impl LastHeartbeat {
 
     /// Whether the epoch's state and the registry have moved to other Redis keys since this
     /// heartbeat.
-    pub(crate) fn had_another_name(&self, name: &str) -> bool {
+    pub(crate) fn has_moved_keys(&self, name: &str) -> bool {
         !self.name.is_empty() && self.name != name
     }
 

@@ -7,7 +7,7 @@ mod replicas;
 mod state;
 mod trust;
 
-pub(super) use epoch::{EpochStatus, Grants, KnownEpoch, Origin, Phase, who};
+pub(super) use epoch::{EpochStatus, Grants, KnownEpoch, Origin, Phase, decode_holder};
 pub(super) use last_heartbeat::LastHeartbeat;
 pub(super) use quarantine::TYPICAL_RECONNECT_TIME;
 pub(super) use replicas::Replication;

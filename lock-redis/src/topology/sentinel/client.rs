@@ -10,7 +10,7 @@ use futures::{
 use leasehold::{__internal::Mutex, Result};
 use redis::ConnectionAddr;
 
-use super::response::{SentinelResponse, about_the_primary};
+use super::response::{SentinelResponse, master_command};
 use crate::{
     config::AddressMap,
     connection::{Dialer, Socket},
@@ -44,23 +44,26 @@ impl SentinelClient {
 
     /// Queries the Sentinel in a separate task, so that a slow query is not cancelled when the
     /// others have responded, and a silent Sentinel is detected.
-    pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<SentinelResponse>> + use<> {
-        let (sender, answer) = oneshot::channel();
-        let contact = Arc::clone(self);
+    pub(super) fn query(
+        self: &Arc<Self>,
+    ) -> impl Future<Output = Result<SentinelResponse>> + use<> {
+        let (sender, response) = oneshot::channel();
+        let client = Arc::clone(self);
         self.dialer.runtime.spawn(Box::pin(async move {
-            let is_kept = contact
+            let is_reused = client
                 .connection
                 .lock()
                 .as_ref()
                 .is_some_and(|connecting| connecting.peek().is_some());
-            let mut answer = contact.ask_once().await;
+            let mut response = client.query_once().await;
             // The connection may have ended long ago.
-            if is_kept && answer.is_err() && !sender.is_canceled() {
-                answer = contact.ask_once().await;
+            if is_reused && response.is_err() && !sender.is_canceled() {
+                response = client.query_once().await;
             }
-            drop(sender.send(answer));
+            drop(sender.send(response));
         }));
-        answer.map(|answer| answer.unwrap_or_else(|_| Err(unavailable("its executor has ended"))))
+        response
+            .map(|response| response.unwrap_or_else(|_| Err(unavailable("its executor has ended"))))
     }
 
     /// Makes the next query use a new connection.
@@ -68,26 +71,26 @@ impl SentinelClient {
         self.connection.lock().take_if(|connecting| connecting.peek().is_some());
     }
 
-    async fn ask_once(&self) -> Result<SentinelResponse> {
+    async fn query_once(&self) -> Result<SentinelResponse> {
         let connecting = self.connection.lock().get_or_insert_with(|| self.connect()).clone();
-        let answer = match connecting.clone().await {
+        let response = match connecting.clone().await {
             Ok(socket) => {
-                SentinelResponse::ask(&socket.commands, &self.at, &self.name, &self.address_map)
+                SentinelResponse::query(&socket.commands, &self.at, &self.name, &self.address_map)
                     .boxed()
                     .await
             }
             Err(error) => Err(error),
         };
-        if answer.is_err() {
+        if response.is_err() {
             self.connection.lock().take_if(|current| current.ptr_eq(&connecting));
         }
-        answer
+        response
     }
 
     fn connect(&self) -> Connecting {
         let dialer = Arc::clone(&self.dialer);
         let at = self.at.clone();
-        let question = about_the_primary(&self.name);
-        async move { dialer.open_sentinel(&at, &question).await }.boxed().shared()
+        let command = master_command(&self.name);
+        async move { dialer.open_sentinel(&at, &command).await }.boxed().shared()
     }
 }

@@ -30,7 +30,7 @@ const DISCOVERY_CACHE_TIME: Duration = Duration::from_millis(400);
 /// The Sentinels that watch a primary and its replicas, and choose the next primary.
 pub(super) struct Sentinels {
     dialer: Arc<Dialer>,
-    contacts: Vec<Arc<SentinelClient>>,
+    clients: Vec<Arc<SentinelClient>>,
     /// Their name for the primary.
     name: String,
     /// How long a replaced primary may keep serving after a failover.
@@ -160,12 +160,12 @@ impl Sentinels {
         at: Vec<ConnectionAddr>,
         name: String,
     ) -> Self {
-        let contact = |at| SentinelClient::new(dialer, at, &name, &config.address_map);
-        let contacts = at.into_iter().map(contact).collect();
+        let client = |at| SentinelClient::new(dialer, at, &name, &config.address_map);
+        let clients = at.into_iter().map(client).collect();
         let dialer = Arc::clone(dialer);
         Self {
             dialer,
-            contacts,
+            clients,
             name,
             margin: config.quarantine_margin,
             known: Mutex::default(),
@@ -185,18 +185,18 @@ impl Sentinels {
 
     /// Asks the Sentinels where the primary is.
     async fn search(&self) -> Result<ConnectionAddr> {
-        let asked = self.dialer.runtime.now();
-        let (tally, failed) = self.ask_all().await;
+        let sent = self.dialer.runtime.now();
+        let (tally, failed) = self.query_all().await;
         self.report(&tally);
-        if tally.others_may_know_better() {
-            self.contacts.iter().for_each(|contact| contact.disconnect());
+        if tally.may_reach_other_sentinels() {
+            self.clients.iter().for_each(|client| client.disconnect());
         }
 
-        if let Some(primary) = self.learn(&tally, asked) {
+        if let Some(primary) = self.learn(&tally, sent) {
             return Ok(primary);
         }
 
-        let error = failed.unwrap_or_else(|| match tally.answers.is_empty() {
+        let error = failed.unwrap_or_else(|| match tally.responses.is_empty() {
             true => unavailable("none answers in time"),
             false => unavailable("none knows of the latest failover"),
         });
@@ -206,19 +206,19 @@ impl Sentinels {
         Err(error)
     }
 
-    /// Asks all Sentinels at once, until a majority names the primary of the latest failover.
-    async fn ask_all(&self) -> (Tally, Option<Error>) {
+    /// Queries all Sentinels at once, until a majority names the primary of the latest failover.
+    async fn query_all(&self) -> (Tally, Option<Error>) {
         let Dialer { runtime, response_timeout, .. } = &*self.dialer;
-        let asking: FuturesUnordered<_> = self.contacts.iter().map(SentinelClient::ask).collect();
-        let mut round = Round::new(asking, runtime, response_timeout.get(), self.longest_search());
-        let mut tally = Tally { answers: Vec::new(), asked: self.contacts.len() };
+        let queries: FuturesUnordered<_> = self.clients.iter().map(SentinelClient::query).collect();
+        let mut round = Round::new(queries, runtime, response_timeout.get(), self.longest_search());
+        let mut tally = Tally { responses: Vec::new(), address_count: self.clients.len() };
         let mut failed = None;
 
-        while let Some(answer) = round.next().await {
-            match answer {
-                Ok(answer) => {
-                    tally.answers.push(answer);
-                    round.note_answer();
+        while let Some(response) = round.next().await {
+            match response {
+                Ok(response) => {
+                    tally.responses.push(response);
+                    round.note_response();
                 }
                 // Prefer a permanent error, which names its remedy, to that of a Sentinel that is
                 // down.
@@ -228,7 +228,7 @@ impl Sentinels {
                 Err(_) => {}
             }
 
-            if tally.is_most_of_the_url(tally.answers.len()) {
+            if tally.is_url_majority(tally.responses.len()) {
                 let age = tally.newest().and_then(|newest| tally.age_of_majority(&newest.primary));
                 if age == Some(Duration::ZERO) {
                     break;
@@ -241,7 +241,7 @@ impl Sentinels {
 
     /// Keeps what the preflight needs, and warns once if the URL is unsafe.
     fn report(&self, tally: &Tally) {
-        let Some(last) = tally.answers.last() else { return };
+        let Some(last) = tally.responses.last() else { return };
         let known = &mut *self.known.lock();
         known.down_after = last.down_after;
         known.finding = tally.finding(&self.name);
@@ -258,27 +258,27 @@ impl Sentinels {
     /// know only an earlier failover may be partitioned with the old primary. They are believed
     /// only if they are a majority and none has reported the later failover for the margin, which
     /// means that the Sentinels were set up again.
-    fn learn(&self, tally: &Tally, asked: Timestamp) -> Option<ConnectionAddr> {
+    fn learn(&self, tally: &Tally, sent: Timestamp) -> Option<ConnectionAddr> {
         let newest = tally.newest()?;
         let mut known = self.known.lock();
         let age = tally.age_of_majority(&newest.primary);
-        let replicas = tally.answers.iter().map(|answer| answer.replicas).max()?;
+        let replicas = tally.responses.iter().map(|response| response.replicas).max()?;
         known.replicas = if age.is_some() { replicas } else { replicas.max(known.replicas) };
 
         match &known.latest {
-            Some((latest, given))
+            Some((latest, reported_at))
                 if newest.failover < latest.failover
-                    && !(age.is_some() && asked.since(*given) >= self.margin) =>
+                    && !(age.is_some() && sent.since(*reported_at) >= self.margin) =>
             {
                 if newest.primary != latest.primary {
                     return None;
                 }
             }
-            _ => known.latest = Some((newest.clone(), asked)),
+            _ => known.latest = Some((newest.clone(), sent)),
         }
 
         if let Some(age) = age {
-            known.confirmed = Some((newest.primary.clone(), Confirmation { asked, age }));
+            known.confirmed = Some((newest.primary.clone(), Confirmation { sent, age }));
         }
         Some(newest.primary.clone())
     }

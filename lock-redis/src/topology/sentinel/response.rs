@@ -44,7 +44,7 @@ pub(super) struct SentinelResponse {
 pub(super) enum Peers {
     /// The age of each peer's last hello, newest first. A hello is sent every 2 s and names the
     /// primary, so that peer knew of no later failover at the time.
-    Heard(Vec<Duration>),
+    Hellos(Vec<Duration>),
     /// Listing the peers is denied. The value is whether most are reachable, according to `SENTINEL
     /// CKQUORUM`.
     Reached(bool),
@@ -53,36 +53,37 @@ pub(super) enum Peers {
 }
 
 impl SentinelResponse {
-    /// Asks the Sentinel at `at` about the primary with this name, in one round trip if it accepts
-    /// all commands.
-    pub(super) async fn ask(
+    /// Queries the Sentinel at `at` about the primary with this name, in one round trip if it
+    /// accepts all commands.
+    pub(super) async fn query(
         sentinel: &Commands,
         at: &ConnectionAddr,
         name: &str,
         map: &AddressMap,
     ) -> Result<Self> {
-        let ask = async |question: Cmd| sentinel.ask(&question).await;
+        let query = async |command: Cmd| sentinel.query(&command).await;
         // The address comes last, so it is no older than any hello. Besides, during a failover the
         // first response already has the new number, but still the old address.
-        let ask_address = || ask(question(&["GET-MASTER-ADDR-BY-NAME", name]));
+        let query_address = || query(sentinel_command(&["GET-MASTER-ADDR-BY-NAME", name]));
         let (master, id, list, info, mut address) = join5(
-            ask(about_the_primary(name)),
-            ask(question(&["MYID"])),
-            ask(question(&["SENTINELS", name])),
-            ask(redis::cmd("INFO").arg("sentinel").clone()),
-            ask_address(),
+            query(master_command(name)),
+            query(sentinel_command(&["MYID"])),
+            query(sentinel_command(&["SENTINELS", name])),
+            query(redis::cmd("INFO").arg("sentinel").clone()),
+            query_address(),
         )
         .await;
 
         let master = master.map_err(error::command)?;
-        let id = unless_refused(id)?;
+        let id = unless_rejected(id)?;
         let fields: Fields = from_redis_value_ref(&master).unwrap_or_default();
         let watched_for = millis(&fields, "role-reported-time").unwrap_or_default();
-        let peers = if let Some(list) = unless_refused(list)? {
-            Peers::heard(&list, watched_for.min(awake_for(unless_refused(info)?.as_ref())))
+        let peers = if let Some(list) = unless_rejected(list)? {
+            Peers::hellos(&list, watched_for.min(awake_for(unless_rejected(info)?.as_ref())))
         } else {
             let reached;
-            (reached, address) = join(ask(question(&["CKQUORUM", name])), ask_address()).await;
+            (reached, address) =
+                join(query(sentinel_command(&["CKQUORUM", name])), query_address()).await;
             Peers::reached(reached)?
         };
 
@@ -114,18 +115,18 @@ impl SentinelResponse {
 impl Peers {
     /// Parses the response to `SENTINEL SENTINELS`. `watched_for` is how long the Sentinel has
     /// known this primary, and older hellos don't count.
-    fn heard(list: &Value, watched_for: Duration) -> Self {
+    fn hellos(list: &Value, watched_for: Duration) -> Self {
         let peers: Vec<Fields> = from_redis_value_ref(list).unwrap_or_default();
-        let ages = peers.iter().filter_map(last_heard);
+        let ages = peers.iter().filter_map(last_contact);
         let mut ages: Vec<_> =
             ages.filter(|age| *age + SENTINEL_STARTUP_TIME < watched_for).collect();
         ages.sort_unstable();
-        Self::Heard(ages)
+        Self::Hellos(ages)
     }
 
     /// Reads the response to `SENTINEL CKQUORUM`.
-    fn reached(answer: RedisResult<Value>) -> Result<Self> {
-        match answer {
+    fn reached(result: RedisResult<Value>) -> Result<Self> {
+        match result {
             Ok(_) => Ok(Self::Reached(true)),
             Err(error) => match error.code() {
                 Some("NOQUORUM") => Ok(Self::Reached(false)),
@@ -138,12 +139,12 @@ impl Peers {
 
 /// How long ago a peer was certainly in contact. A hello alone does not prove that, since a
 /// Sentinel that was paused treats old hellos as new. The peer must also have responded to a ping.
-fn last_heard(peer: &Fields) -> Option<Duration> {
+fn last_contact(peer: &Fields) -> Option<Duration> {
     let pong = millis(peer, "last-ok-ping-reply")?;
-    let open_ping = millis(peer, "last-ping-sent")?;
+    let pending_ping = millis(peer, "last-ping-sent")?;
     // For a peer that has never responded, both count from when the Sentinel has learned of it.
-    let has_answered = open_ping.is_zero() || open_ping + MIN_PING_INTERVAL < pong;
-    has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
+    let has_responded = pending_ping.is_zero() || pending_ping + MIN_PING_INTERVAL < pong;
+    has_responded.then_some(millis(peer, "last-hello-message")?.max(pong))
 }
 
 /// How long a Sentinel has run since it was last paused (TILT mode). It read old hellos then, and a
@@ -161,21 +162,21 @@ fn awake_for(info: Option<&Value>) -> Duration {
 
 /// Maps an error reply to `None`, since the user may lack the permission or the Sentinel may be too
 /// old.
-fn unless_refused(answer: RedisResult<Value>) -> Result<Option<Value>> {
-    match answer {
+fn unless_rejected(result: RedisResult<Value>) -> Result<Option<Value>> {
+    match result {
         Err(error) if error.code().is_some() => Ok(None),
-        answer => answer.map(Some).map_err(error::command),
+        result => result.map(Some).map_err(error::command),
     }
 }
 
 /// The command that every Sentinel must accept.
-pub(super) fn about_the_primary(name: &str) -> Cmd {
-    question(&["MASTER", name])
+pub(super) fn master_command(name: &str) -> Cmd {
+    sentinel_command(&["MASTER", name])
 }
 
-fn question(words: &[&str]) -> Cmd {
+fn sentinel_command(args: &[&str]) -> Cmd {
     let mut command = redis::cmd("SENTINEL");
-    command.arg(words);
+    command.arg(args);
     command
 }
 
@@ -192,14 +193,14 @@ mod tests {
     use super::*;
 
     /// The age of a peer's last contact, given those of its hello, pong and pending ping in ms.
-    fn contact_age(hello: u64, pong: u64, open_ping: u64) -> Option<u128> {
+    fn contact_age(hello: u64, pong: u64, pending_ping: u64) -> Option<u128> {
         let fields = [
             ("last-hello-message", hello),
             ("last-ok-ping-reply", pong),
-            ("last-ping-sent", open_ping),
+            ("last-ping-sent", pending_ping),
         ];
         let peer = fields.map(|(name, age)| (name.to_owned(), age.to_string())).into();
-        last_heard(&peer).map(|age| age.as_millis())
+        last_contact(&peer).map(|age| age.as_millis())
     }
 
     #[test]

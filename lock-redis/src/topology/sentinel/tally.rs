@@ -16,36 +16,36 @@ use crate::{
 
 /// The responses of one search.
 pub(super) struct Tally {
-    pub(super) answers: Vec<SentinelResponse>,
+    pub(super) responses: Vec<SentinelResponse>,
     /// How many addresses the URL has.
-    pub(super) asked: usize,
+    pub(super) address_count: usize,
 }
 
 impl Tally {
     /// The response with the latest failover.
     pub(super) fn newest(&self) -> Option<&SentinelResponse> {
-        self.answers.iter().max_by_key(|answer| answer.failover)
+        self.responses.iter().max_by_key(|response| response.failover)
     }
 
     /// Whether `count` is a majority of the addresses in the URL.
-    pub(super) const fn is_most_of_the_url(&self, count: usize) -> bool {
-        count * 2 > self.asked
+    pub(super) const fn is_url_majority(&self, count: usize) -> bool {
+        count * 2 > self.address_count
     }
 
     /// How long ago a majority named this primary. `None` if that is too old for a confirmation.
     pub(super) fn age_of_majority(&self, primary: &ConnectionAddr) -> Option<Duration> {
-        let naming = || self.answers.iter().filter(|answer| answer.primary == *primary);
+        let naming = || self.responses.iter().filter(|response| response.primary == *primary);
         let needed = self.needed();
-        if voices(naming()) >= needed
-            || (self.is_blind() && self.is_most_of_the_url(naming().count()))
+        if distinct_sentinels(naming()) >= needed
+            || (self.is_peer_query_denied() && self.is_url_majority(naming().count()))
         {
             return Some(Duration::ZERO);
         }
 
-        let ages = naming().filter_map(|answer| match &answer.peers {
+        let ages = naming().filter_map(|response| match &response.peers {
             // The Sentinel that responds counts too.
-            Peers::Heard(ages) => ages.get(needed.checked_sub(2)?).copied(),
-            Peers::Reached(true) if answer.sentinels / 2 + 1 >= needed => Some(Duration::ZERO),
+            Peers::Hellos(ages) => ages.get(needed.checked_sub(2)?).copied(),
+            Peers::Reached(true) if response.sentinels / 2 + 1 >= needed => Some(Duration::ZERO),
             Peers::Reached(_) | Peers::Unknown => None,
         });
         ages.min().filter(|age| *age < CONFIRMATION_TTL)
@@ -53,8 +53,8 @@ impl Tally {
 
     /// Whether these responses lack a majority, and an address in the URL may also lead to other
     /// Sentinels, as a Kubernetes Service does.
-    pub(super) fn others_may_know_better(&self) -> bool {
-        self.asked < self.existing()
+    pub(super) fn may_reach_other_sentinels(&self) -> bool {
+        self.address_count < self.existing()
             && self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_none())
     }
 
@@ -63,38 +63,40 @@ impl Tally {
     /// majority of the URL's addresses.
     fn needed(&self) -> usize {
         let mut seen = BTreeSet::new();
-        let ids = self.answers.iter().filter_map(|answer| answer.id.as_ref());
-        let repeated = ids.filter(|id| !seen.insert(*id)).count();
-        let least = self.answers.iter().map(SentinelResponse::needed).min().unwrap_or_default();
-        least.max((self.asked - repeated) / 2 + 1)
+        let ids = self.responses.iter().filter_map(|response| response.id.as_ref());
+        let duplicates = ids.filter(|id| !seen.insert(*id)).count();
+        let min_needed =
+            self.responses.iter().map(SentinelResponse::needed).min().unwrap_or_default();
+        min_needed.max((self.address_count - duplicates) / 2 + 1)
     }
 
     /// How many Sentinels exist, by the response that knows the fewest.
     fn existing(&self) -> usize {
-        self.answers.iter().map(|answer| answer.sentinels).min().unwrap_or_default()
+        self.responses.iter().map(|response| response.sentinels).min().unwrap_or_default()
     }
 
-    /// Whether the URL omits some Sentinels, and `is_so` holds for the peers in every response.
-    fn knows_others_only_as(&self, is_so: impl Fn(&Peers) -> bool) -> bool {
-        self.asked < self.existing() && self.answers.iter().all(|answer| is_so(&answer.peers))
+    /// Whether the URL omits some Sentinels, and `predicate` holds for the peers in every response.
+    fn omits_sentinels_and(&self, predicate: impl Fn(&Peers) -> bool) -> bool {
+        self.address_count < self.existing()
+            && self.responses.iter().all(|response| predicate(&response.peers))
     }
 
     /// Whether all queries about the Sentinels that the URL omits are denied. A majority of the
     /// URL's addresses must then suffice.
-    fn is_blind(&self) -> bool {
-        self.knows_others_only_as(|peers| matches!(peers, Peers::Unknown))
+    fn is_peer_query_denied(&self) -> bool {
+        self.omits_sentinels_and(|peers| matches!(peers, Peers::Unknown))
     }
 
     /// Whether these responses confirm the primary, although this user may not list the Sentinels
     /// that the URL omits.
     pub(super) fn is_url_unsafe(&self) -> bool {
         self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_some())
-            && self.knows_others_only_as(|peers| !matches!(peers, Peers::Heard(_)))
+            && self.omits_sentinels_and(|peers| !matches!(peers, Peers::Hellos(_)))
     }
 
     /// The preflight's finding if these Sentinels can't safely confirm the primary with this name.
     pub(super) fn finding(&self, name: &str) -> Option<Finding> {
-        let asked = self.asked;
+        let address_count = self.address_count;
         let existing = self.existing();
         let needed = self.needed();
         let (reason, remedy) = if self.age_of_majority(&self.newest()?.primary).is_none() {
@@ -107,10 +109,11 @@ impl Tally {
                 ),
             )
         } else if self.is_url_unsafe() {
-            let when = if self.is_blind() { "" } else { " until `CKQUORUM` notices that" };
+            let when =
+                if self.is_peer_query_denied() { "" } else { " until `CKQUORUM` notices that" };
             (
                 format!(
-                    "the url names {asked} of {existing} Sentinels, and this user may not list the others: if those in the url are cut off with the primary, two processes can hold one lock{when}"
+                    "the url names {address_count} of {existing} Sentinels, and this user may not list the others: if those in the url are cut off with the primary, two processes can hold one lock{when}"
                 ),
                 "name all Sentinels in the url, or allow `+sentinel|sentinels` and `+sentinel|myid` on each".to_owned(),
             )
@@ -123,29 +126,29 @@ impl Tally {
 
 /// The number of distinct Sentinels behind these responses. A response without a run id counts as
 /// distinct only if it lists no hellos, which are the better evidence.
-fn voices<'a>(answers: impl Iterator<Item = &'a SentinelResponse>) -> usize {
+fn distinct_sentinels<'a>(responses: impl Iterator<Item = &'a SentinelResponse>) -> usize {
     let mut seen = BTreeSet::new();
-    let is_new = |answer: &&'a SentinelResponse| match (&answer.id, &answer.peers) {
+    let is_new = |response: &&'a SentinelResponse| match (&response.id, &response.peers) {
         (Some(id), _) => seen.insert(id.as_str()),
-        (None, Peers::Heard(_)) => seen.is_empty() && seen.insert(""),
+        (None, Peers::Hellos(_)) => seen.is_empty() && seen.insert(""),
         (None, Peers::Reached(_) | Peers::Unknown) => true,
     };
-    answers.filter(is_new).count()
+    responses.filter(is_new).count()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn age(asked: usize, responses: &[(&str, usize, Peers)]) -> Option<u64> {
-        age_with_quorum(1, asked, responses)
+    fn age(address_count: usize, responses: &[(&str, usize, Peers)]) -> Option<u64> {
+        age_with_quorum(1, address_count, responses)
     }
 
-    /// The age of the majority's confirmation in seconds, for a URL with `asked` addresses. Each
-    /// response consists of a run id, the number of known Sentinels, and the peers.
+    /// The age of the majority's confirmation in seconds, for a URL with `address_count` addresses.
+    /// Each response consists of a run id, the number of known Sentinels, and the peers.
     fn age_with_quorum(
         quorum: usize,
-        asked: usize,
+        address_count: usize,
         responses: &[(&str, usize, Peers)],
     ) -> Option<u64> {
         let primary = ConnectionAddr::Tcp("primary".to_owned(), 1);
@@ -160,13 +163,13 @@ mod tests {
             down_after: None,
         };
 
-        let tally = Tally { answers: responses.iter().map(response).collect(), asked };
+        let tally = Tally { responses: responses.iter().map(response).collect(), address_count };
         tally.age_of_majority(&primary).map(|age| age.as_secs())
     }
 
     /// Peers whose last hellos are this many seconds old.
     fn hellos(seconds: &[u64]) -> Peers {
-        Peers::Heard(seconds.iter().copied().map(Duration::from_secs).collect())
+        Peers::Hellos(seconds.iter().copied().map(Duration::from_secs).collect())
     }
 
     #[test]

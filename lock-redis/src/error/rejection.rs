@@ -7,17 +7,17 @@ use leasehold::{Effect, Error, ErrorKind};
 
 /// An error reply that is recognized by a part of its text, or by its code.
 struct KnownError {
-    by: &'static str,
+    pattern: &'static str,
     kind: ErrorKind,
     message: &'static str,
 }
 
-const fn known(by: &'static str, kind: ErrorKind, message: &'static str) -> KnownError {
-    KnownError { by, kind, message }
+const fn known(pattern: &'static str, kind: ErrorKind, message: &'static str) -> KnownError {
+    KnownError { pattern, kind, message }
 }
 
 /// Error replies that share the code `ERR`, and are recognized by their text.
-const BY_WORDS: [KnownError; 7] = [
+const BY_TEXT: [KnownError; 7] = [
     known(
         "No such master with that name",
         ErrorKind::Invalid,
@@ -148,12 +148,12 @@ pub(crate) enum MissingPermission {
 
 impl MissingPermission {
     /// Finds the missing permission in a server's text.
-    pub(crate) fn read(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         // These texts are for a client, for a script on Redis 6.2 and 7.0, and for a script on
         // newer servers.
         let denied =
             ["o permissions to ", "The user executing the script can't ", "ACL failure in script"];
-        if !text.contains("NOPERM") && !denied.iter().any(|words| text.contains(words)) {
+        if !text.contains("NOPERM") && !denied.iter().any(|phrase| text.contains(phrase)) {
             return None;
         }
 
@@ -189,12 +189,12 @@ impl MissingPermission {
 }
 
 /// Parses a known error reply into its code and error.
-pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
+pub(super) fn parse(text: &str) -> Option<(&'static str, Error)> {
     let plain = |kind, message| Error::new(kind, Effect::None, message);
-    if let Some(lack) = MissingPermission::read(text) {
-        return Some(("NOPERM", plain(ErrorKind::Denied, lack.message())));
+    if let Some(missing) = MissingPermission::parse(text) {
+        return Some(("NOPERM", plain(ErrorKind::Denied, missing.message())));
     }
-    if let Some(known) = BY_WORDS.iter().find(|known| text.contains(known.by)) {
+    if let Some(known) = BY_TEXT.iter().find(|known| text.contains(known.pattern)) {
         return Some(("ERR", plain(known.kind, known.message.into())));
     }
     if text.contains("non local key") {
@@ -204,7 +204,7 @@ pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
     }
     if text.contains("while the cluster is down") {
         // A script that declares no keys gets this text in place of the code.
-        return read("CLUSTERDOWN");
+        return parse("CLUSTERDOWN");
     }
     if let Some(error) = unknown_command(text) {
         return Some(("ERR", error));
@@ -212,8 +212,8 @@ pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
 
     // The error of a script has the code somewhere within its text.
     let mut words = text.split_whitespace().map(|word| word.trim_start_matches('-'));
-    let known = words.find_map(|word| BY_CODE.iter().find(|known| known.by == word))?;
-    Some((known.by, plain(known.kind, known.message.into())))
+    let known = words.find_map(|word| BY_CODE.iter().find(|known| known.pattern == word))?;
+    Some((known.pattern, plain(known.kind, known.message.into())))
 }
 
 /// The error for a command that the server does not know. It was renamed or disabled

@@ -11,7 +11,7 @@ use crate::recovery::leases::Covered;
 pub(crate) enum Reason {
     /// The periodic heartbeat. Only this one may shorten the registry entry, and reads the whole
     /// registry.
-    Beat,
+    Periodic,
     /// Publishes a change of this process's leases, or polls the quarantine.
     Update,
     /// A caller is about to receive a lease with this TTL.
@@ -22,19 +22,19 @@ pub(crate) enum Reason {
 
 /// The data that a heartbeat publishes about this process.
 #[derive(Debug)]
-pub(super) struct Statement {
+pub(super) struct HeartbeatPayload {
     pub(super) reason: Reason,
     /// Whether this is a follow-up heartbeat, which only uploads more pieces.
-    pub(super) is_sequel: bool,
+    pub(super) is_follow_up: bool,
     /// The TTL of the registry entry: without replicas, and where a replaced primary may keep
     /// serving.
-    pub(super) term: Duration,
-    pub(super) term_beside_replicas: Duration,
+    pub(super) entry_ttl: Duration,
+    pub(super) entry_ttl_with_replicas: Duration,
     /// The head of the process's manifest. Empty if it publishes none.
     pub(super) head: String,
     /// The leases that the manifest covers, and whether it names them.
     pub(super) covers: Vec<Covered>,
-    pub(super) names_leases: bool,
+    pub(super) lists_leases: bool,
     /// The processes whose pieces are uploaded, each with the last piece that the server has.
     pub(super) uploads: Vec<(String, u64)>,
 }
@@ -42,7 +42,7 @@ pub(super) struct Statement {
 /// A heartbeat in flight, with the state at the time of sending.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
-    pub(super) statement: Statement,
+    pub(super) payload: HeartbeatPayload,
     pub(super) sent: Timestamp,
     /// The Redis key that stores the epoch's state.
     pub(super) name: String,
@@ -51,9 +51,9 @@ pub(crate) struct Heartbeat {
     pub(super) reads_registry: bool,
 }
 
-impl Statement {
-    /// Whether this is the first heartbeat for [`Reason::Beat`].
-    pub(super) fn is_beat(&self) -> bool {
-        self.reason == Reason::Beat && !self.is_sequel
+impl HeartbeatPayload {
+    /// Whether this is the first heartbeat for [`Reason::Periodic`].
+    pub(super) fn is_periodic(&self) -> bool {
+        self.reason == Reason::Periodic && !self.is_follow_up
     }
 }

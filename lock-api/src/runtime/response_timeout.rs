@@ -27,12 +27,12 @@ const LATE_AFTER: Duration = Duration::from_millis(100);
 impl Runtime {
     /// Runs `future` for `timeout`, counted from when it first has to wait, and for `extra_time`
     /// from a late poll. The output is `None` if the time is over.
-    pub(crate) fn answer_within<F: Future>(
+    pub(crate) fn response_timeout<F: Future>(
         &self,
         timeout: Duration,
         extra_time: Duration,
         future: F,
-    ) -> AnswerTimeout<'_, F> {
+    ) -> ResponseTimeout<'_, F> {
         let timer = Timer {
             runtime: self,
             timeout,
@@ -40,13 +40,13 @@ impl Runtime {
             alarm: None,
             progress: None,
         };
-        AnswerTimeout { future, timer }
+        ResponseTimeout { future, timer }
     }
 }
 
 pin_project! {
-    /// The future of [`Runtime::answer_within`].
-    pub(crate) struct AnswerTimeout<'a, F> {
+    /// The future of [`Runtime::response_timeout`].
+    pub(crate) struct ResponseTimeout<'a, F> {
         #[pin]
         future: F,
         timer: Timer<'a>,
@@ -77,7 +77,7 @@ struct Progress {
     caller: AtomicWaker,
 }
 
-impl<F> AnswerTimeout<'_, F> {
+impl<F> ResponseTimeout<'_, F> {
     /// When the extra time ends, if the last poll or an earlier one was late.
     pub(crate) fn end_of_extra_time(&self) -> Option<Timestamp> {
         let Timer { runtime, extra_time, alarm, progress, .. } = &self.timer;
@@ -91,7 +91,7 @@ impl<F> AnswerTimeout<'_, F> {
     }
 }
 
-impl<F: Future> Future for AnswerTimeout<'_, F> {
+impl<F: Future> Future for ResponseTimeout<'_, F> {
     type Output = Option<F::Output>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {

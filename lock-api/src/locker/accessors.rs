@@ -29,10 +29,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
         // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.
         let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
-        Self::over(erased.unwrap_or_else(|| Arc::new(backend)), config)
+        Self::from_erased(erased.unwrap_or_else(|| Arc::new(backend)), config)
     }
 
-    pub(super) fn over(backend: Arc<dyn LockBackend>, config: Config) -> Self {
+    pub(super) fn from_erased(backend: Arc<dyn LockBackend>, config: Config) -> Self {
         Self { core: Arc::new(Core::new(backend, config)), backend: PhantomData }
     }
 }

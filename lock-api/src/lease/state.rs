@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Loss;
 use crate::{DriftAllowance, FencingToken, Timestamp, Ttl, backend::Grant};
 
-/// How a lease's life ended.
+/// How a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Released,
@@ -42,9 +42,9 @@ impl KeepAlive {
     }
 }
 
-/// One lease's life.
+/// The state of one lease.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct LeaseState {
     terms: Terms,
     phase: Phase,
     /// When the last forward step of the backend's clock was seen, and the sum of all steps. If
@@ -90,7 +90,7 @@ pub(crate) struct Due {
     pub(crate) lost: bool,
 }
 
-impl Life {
+impl LeaseState {
     pub(crate) const fn new(terms: Terms) -> Self {
         Self { terms, phase: Phase::Registered, stepped: None }
     }
@@ -99,17 +99,19 @@ impl Life {
         &self.terms
     }
 
-    /// Notes that the lease was granted. `early` returns the share of the first interval by which
+    /// Notes that the lease was granted. `jitter` returns the share of the first interval by which
     /// the first renewal comes sooner, so that leases granted together are not renewed together.
-    pub(crate) fn granted(&mut self, grant: &Grant, early: impl FnOnce() -> f64) {
+    pub(crate) fn granted(&mut self, grant: &Grant, jitter: impl FnOnce() -> f64) {
         if !matches!(self.phase, Phase::Registered) {
             return;
         }
 
         let renewal = self.terms.keep_alive.map(|keep_alive| Renewing {
-            next: self.renewal_due(grant.since, keep_alive.interval.mul_f64(1.0 - early())),
+            next: self.renewal_due(grant.since, keep_alive.interval.mul_f64(1.0 - jitter())),
             in_flight: false,
-            until: keep_alive.max_lifetime.map_or(Timestamp::MAX, |life| grant.since + life),
+            until: keep_alive
+                .max_lifetime
+                .map_or(Timestamp::MAX, |lifetime| grant.since + lifetime),
         });
         self.phase = Phase::Held(Holding {
             token: grant.token,
@@ -155,10 +157,10 @@ impl Life {
         self.step_after(since).map_or(end, |(_, by)| end.before(by))
     }
 
-    /// When to renew, `pause` after a request that was sent at `since`. It comes sooner by the same
-    /// steps as the [`certain_end`](Self::certain_end).
-    fn renewal_due(&self, since: Timestamp, pause: Duration) -> Timestamp {
-        let planned = since + pause;
+    /// When to renew, `interval` after a request that was sent at `since`. It comes sooner by the
+    /// same steps as the [`certain_end`](Self::certain_end).
+    fn renewal_due(&self, since: Timestamp, interval: Duration) -> Timestamp {
+        let planned = since + interval;
         self.step_after(since).map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
     }
 
@@ -174,7 +176,7 @@ impl Life {
         let Phase::Held(Holding { since, .. }) = self.phase else {
             return;
         };
-        let until = keep_alive.max_lifetime.map_or(Timestamp::MAX, |life| now + life);
+        let until = keep_alive.max_lifetime.map_or(Timestamp::MAX, |lifetime| now + lifetime);
         // Counted from the last grant or extension, because little of the lease may be left.
         let next = self.renewal_due(since, keep_alive.interval).max(now);
 
@@ -193,13 +195,13 @@ impl Life {
     /// Notes that a renewal by the keep-alive succeeded. It was sent at `since`.
     pub(crate) fn renewed(&mut self, since: Timestamp) {
         self.extended(since, self.terms.ttl);
-        self.next_try(|life, keep_alive| life.renewal_due(since, keep_alive.interval));
+        self.schedule_renewal(|state, keep_alive| state.renewal_due(since, keep_alive.interval));
     }
 
     /// Notes that a renewal by the keep-alive failed, and its effect is unknown: the next one comes
     /// soon.
     pub(crate) fn renewal_failed(&mut self, now: Timestamp) {
-        self.next_try(|_, keep_alive| now + keep_alive.retry);
+        self.schedule_renewal(|_, keep_alive| now + keep_alive.retry);
     }
 
     /// Notes that the renewal under way will get no response, because the task that sent it has
@@ -210,7 +212,7 @@ impl Life {
         }
     }
 
-    fn next_try(&mut self, at: impl FnOnce(&Self, &KeepAlive) -> Timestamp) {
+    fn schedule_renewal(&mut self, at: impl FnOnce(&Self, &KeepAlive) -> Timestamp) {
         let Some(next) = self.terms.keep_alive.map(|keep_alive| at(self, &keep_alive)) else {
             return;
         };
@@ -245,9 +247,9 @@ impl Life {
         holding.warned |= expiring;
 
         holding.renewal.take_if(|renewal| now >= renewal.until);
-        let early = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.max_lead());
+        let max_lead = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.max_lead());
         let renew = holding.renewal.as_mut().is_some_and(|renewal| {
-            let due = renewal.next <= now + early.min(window);
+            let due = renewal.next <= now + max_lead.min(window);
             let first = due && !renewal.in_flight;
             renewal.in_flight |= due;
             first
@@ -258,11 +260,11 @@ impl Life {
 
     /// Ends a lease that is past its end; `true` if this call did.
     pub(crate) fn tick_loss(&mut self, now: Timestamp) -> bool {
-        let over = matches!(&self.phase, Phase::Held(holding) if now >= holding.valid_until);
-        if over {
+        let expired = matches!(&self.phase, Phase::Held(holding) if now >= holding.valid_until);
+        if expired {
             self.phase = Phase::Ended(End::Lost(Loss::Expired));
         }
-        over
+        expired
     }
 
     /// The next instant at which [`tick`](Self::tick) finds something due.
@@ -330,65 +332,65 @@ mod tests {
         KeepAlive { interval: SECOND * 10, retry: SECOND, timeout: SECOND, max_lifetime: None }
     }
 
-    fn requested(keep_alive: Option<KeepAlive>) -> Life {
+    fn requested(keep_alive: Option<KeepAlive>) -> LeaseState {
         let ttl = Ttl::saturating(SECOND * 30);
         let drift = DriftAllowance::default();
-        Life::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive })
+        LeaseState::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive })
     }
 
     /// Grants a lease from 100 s to 130 s.
-    fn grant(life: &mut Life) {
-        let grant = Grant { token: FencingToken::LEAST, ttl: life.terms.ttl, since: at_secs(100) };
-        life.granted(&grant, || 0.0);
+    fn grant(state: &mut LeaseState) {
+        let grant = Grant { token: FencingToken::MIN, ttl: state.terms.ttl, since: at_secs(100) };
+        state.granted(&grant, || 0.0);
     }
 
-    fn kept_alive() -> Life {
-        let mut life = requested(Some(every_ten_seconds()));
-        grant(&mut life);
-        life
+    fn kept_alive() -> LeaseState {
+        let mut state = requested(Some(every_ten_seconds()));
+        grant(&mut state);
+        state
     }
 
     #[test]
     fn clock_step_during_acquire_triggers_early_renewal() {
-        let mut life = requested(Some(every_ten_seconds()));
+        let mut state = requested(Some(every_ten_seconds()));
 
-        life.clock_stepped(SECOND * 25, at_secs(101));
-        grant(&mut life);
-        assert_eq!(life.next_event(), Some(at_secs(101)));
-        assert!(life.tick(at_secs(101), Duration::ZERO).renew);
+        state.clock_stepped(SECOND * 25, at_secs(101));
+        grant(&mut state);
+        assert_eq!(state.next_event(), Some(at_secs(101)));
+        assert!(state.tick(at_secs(101), Duration::ZERO).renew);
     }
 
     #[test]
     fn keep_alive_renews_early_after_a_clock_step() {
-        let mut life = requested(None);
-        grant(&mut life);
+        let mut state = requested(None);
+        grant(&mut state);
 
-        life.clock_stepped(SECOND * 25, at_secs(101));
-        life.keep_alive(every_ten_seconds(), at_secs(102));
-        assert_eq!(life.next_event(), Some(at_secs(102)));
-        assert!(life.tick(at_secs(102), Duration::ZERO).renew);
+        state.clock_stepped(SECOND * 25, at_secs(101));
+        state.keep_alive(every_ten_seconds(), at_secs(102));
+        assert_eq!(state.next_event(), Some(at_secs(102)));
+        assert!(state.tick(at_secs(102), Duration::ZERO).renew);
     }
 
     #[test]
     fn clock_step_triggers_one_early_renewal() {
-        let mut life = kept_alive();
+        let mut state = kept_alive();
 
-        life.clock_stepped(SECOND * 25, at_secs(101));
-        assert_eq!(life.next_event(), Some(at_secs(101)));
-        assert!(life.tick(at_secs(101), Duration::ZERO).renew);
+        state.clock_stepped(SECOND * 25, at_secs(101));
+        assert_eq!(state.next_event(), Some(at_secs(101)));
+        assert!(state.tick(at_secs(101), Duration::ZERO).renew);
 
-        life.renewed(at_secs(101));
-        assert_eq!(life.next_event(), Some(at_secs(111)));
+        state.renewed(at_secs(101));
+        assert_eq!(state.next_event(), Some(at_secs(111)));
     }
 
     #[test]
     fn clock_step_during_renewal_triggers_another_renewal() {
-        let mut life = kept_alive();
-        assert!(life.tick(at_secs(110), Duration::ZERO).renew);
+        let mut state = kept_alive();
+        assert!(state.tick(at_secs(110), Duration::ZERO).renew);
 
-        life.clock_stepped(SECOND * 25, at_secs(111));
-        life.renewed(at_secs(110));
-        assert_eq!(life.next_event(), Some(at_secs(111)));
-        assert!(life.tick(at_secs(111), Duration::ZERO).renew);
+        state.clock_stepped(SECOND * 25, at_secs(111));
+        state.renewed(at_secs(110));
+        assert_eq!(state.next_event(), Some(at_secs(111)));
+        assert!(state.tick(at_secs(111), Duration::ZERO).renew);
     }
 }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::partial_set::PartialSet;
-use crate::{Guard, Result, Timestamp, backend::AcquireRequest, locker::SeveralRequest};
+use crate::{Guard, Result, Timestamp, backend::AcquireRequest, locker::MultiKeyRequest};
 
 /// How long the request polls for all keys at once before it joins a queue. This is capped at a
 /// quarter of the total wait.
@@ -21,20 +21,20 @@ const INITIAL_HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before
 /// that key in the canonical order. So two requests never wait for each other.
-pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard>> {
+pub(super) async fn acquire_by_queueing(request: MultiKeyRequest) -> Result<Vec<Guard>> {
     let runtime = request.runtime().clone();
     let deadline = request.deadline();
     let after_wait = request.time_wait();
     let poll_phase = POLL_PHASE_TIMEOUT.min(deadline.since(runtime.now()) / 4);
 
-    let keys = AcquireRequest::in_order(request.target()?.clone())?;
+    let keys = AcquireRequest::canonical_keys(request.target()?.clone())?;
     let template = request.map_target(|_| Ok(()));
     let mut kept = PartialSet::new(&runtime, template.effective_ttl());
     let mut timeout = INITIAL_HOLD_TIMEOUT;
 
     // Whether `error` only means that a wait until `until` is over, with time left for another.
     // Before `until`, the error is the backend's own decision, and the request ends.
-    let goes_on = |error: &crate::Error, until: Timestamp| {
+    let can_continue = |error: &crate::Error, until: Timestamp| {
         error.is_retryable() && runtime.now() >= until && until < deadline
     };
 
@@ -60,20 +60,20 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
             }
             Err(error) => {
                 kept.record_error(&error);
-                if !kept.has_lost_lease() && !goes_on(&error, until) {
-                    return kept.give_back(Err(after_wait(error))).await;
+                if !kept.has_lost_lease() && !can_continue(&error, until) {
+                    return kept.roll_back(Err(after_wait(error))).await;
                 }
                 error.key().filter(|_| error.is_contended()).cloned()
             }
         };
         let Some(key) = contended_key else {
-            kept.begin_again().await?;
+            kept.restart().await?;
             continue;
         };
 
         // No request waits for a key while it holds a later one. That rules out a deadlock.
         if kept.guards.iter().any(|guard| *guard.key() > key) {
-            kept.begin_again().await?;
+            kept.restart().await?;
         }
 
         // Wait in the queue of the busy key.
@@ -84,10 +84,10 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
             Ok(guard) => kept.push(guard).await,
             Err(error) => {
                 kept.record_error(&error);
-                if !kept.has_lost_lease() && !goes_on(&error, until) {
-                    return kept.give_back(Err(after_wait(error))).await;
+                if !kept.has_lost_lease() && !can_continue(&error, until) {
+                    return kept.roll_back(Err(after_wait(error))).await;
                 }
-                kept.begin_again().await?;
+                kept.restart().await?;
                 timeout *= 2;
             }
         }

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc};
 use futures::future::{Either, join_all, select};
 
 use super::{
-    MOST_NODES, Quorum, QuorumBackend,
+    MAX_NODES, Quorum, QuorumBackend,
     ballot::Ballot,
     leases::{AcquisitionId, given_up},
     node_timeout,
@@ -45,7 +45,7 @@ impl QuorumBackend {
     pub fn all<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let nodes: Vec<_> =
             nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>).collect();
-        if !(2..=MOST_NODES).contains(&nodes.len()) {
+        if !(2..=MAX_NODES).contains(&nodes.len()) {
             return Err(Error::invalid("nodes", nodes.len(), "2 to 9"));
         }
 
@@ -56,30 +56,30 @@ impl QuorumBackend {
 
 impl Quorum {
     /// One try. If there is a deadline, it waits at each node.
-    pub(super) async fn try_in_turn(
+    pub(super) async fn try_sequentially(
         &self,
         acquisition_id: &AcquisitionId,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
     ) -> Result<TryAcquire> {
         let ballot = Ballot::new(self, acquisition_id, request);
-        let answer = self.ask_in_turn(&ballot, deadline).await;
-        if matches!(answer, Ok(TryAcquire::Granted(_))) {
-            return answer;
+        let result = self.collect_votes(&ballot, deadline).await;
+        if matches!(result, Ok(TryAcquire::Granted(_))) {
+            return result;
         }
 
-        let effect = ballot.give_back(|_| true).await;
-        answer.map_err(|error| error.with_effect(effect))
+        let effect = ballot.roll_back(|_| true).await;
+        result.map_err(|error| error.with_effect(effect))
     }
 
-    async fn ask_in_turn(
+    async fn collect_votes(
         &self,
         ballot: &Ballot<'_>,
         deadline: Option<Timestamp>,
     ) -> Result<TryAcquire> {
-        let mut token = FencingToken::LEAST;
+        let mut token = FencingToken::MIN;
         for node in 0..self.nodes.len() {
-            match self.ask_next(node, ballot, deadline).await? {
+            match self.request_vote(node, ballot, deadline).await? {
                 TryAcquire::Granted(own) => token = token.max(own.token),
                 held @ TryAcquire::Held(_) => return Ok(held),
             }
@@ -87,8 +87,8 @@ impl Quorum {
         self.complete(ballot, token).await.map(TryAcquire::Granted)
     }
 
-    /// Asks this node. While it waits, it extends the votes of the nodes before.
-    async fn ask_next(
+    /// Requests this node's vote. While it waits, it extends the votes of the nodes before.
+    async fn request_vote(
         &self,
         number: usize,
         ballot: &Ballot<'_>,
@@ -104,7 +104,7 @@ impl Quorum {
 
         let waiting = pin!(node.wait_for_vote(vote, ballot.ttl, deadline));
         match select(waiting, pin!(self.extend_until_lost(number, ballot))).await {
-            Either::Left((answer, _)) => answer,
+            Either::Left((result, _)) => result,
             Either::Right(((), _)) => Err(lost_meanwhile()),
         }
     }
@@ -119,8 +119,8 @@ impl Quorum {
 
             let voters = self.nodes[..nodes].iter();
             let extensions = voters.map(|node| Arc::clone(node).extend(Arc::clone(vote), *ttl));
-            let answers = join_all(extensions).await;
-            if answers.iter().any(|answer| matches!(answer, Ok(Extension::Lost))) {
+            let results = join_all(extensions).await;
+            if results.iter().any(|result| matches!(result, Ok(Extension::Lost))) {
                 return;
             }
         }

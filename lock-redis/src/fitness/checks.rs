@@ -26,7 +26,7 @@ const MIN_REPLICAS_COST: &str =
 const SYNC_CLOCKS: &str = "synchronize the clocks of all servers with NTP, gradually or while no lock is held, because a forward jump expires leases early";
 
 /// The findings that `INFO` alone shows.
-pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
+pub(crate) fn check_info(facts: &Facts) -> Vec<Finding> {
     let all = [version(facts), role(facts), eviction(facts), replicas(facts)];
     all.into_iter().flatten().collect()
 }
@@ -35,8 +35,8 @@ pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
 /// faults that would silently lose a lock or grant it twice. Other faults cause errors by
 /// themselves.
 pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
-    let twice = role(facts).filter(|_| facts.replica != Some(Replica::Refuses));
-    let found = [twice, eviction(facts)]
+    let writable_replica = role(facts).filter(|_| facts.replica != Some(Replica::ReadOnly));
+    let found = [writable_replica, eviction(facts)]
         .into_iter()
         .flatten()
         .filter(|finding| finding.severity > Severity::Note);
@@ -51,10 +51,10 @@ pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
 }
 
 /// The findings that depend on the server's settings, its clock or the network.
-pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
+pub(crate) fn check_settings(facts: &Facts) -> Vec<Finding> {
     let all = [
         sharding(facts),
-        unread(facts),
+        unreadable_settings(facts),
         persistence(facts),
         failover(facts),
         stored_epoch_id(facts),
@@ -71,7 +71,7 @@ pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn version(facts: &Facts) -> Option<Finding> {
-    let reason = facts.unserved.as_ref()?;
+    let reason = facts.unsupported.as_ref()?;
     Some(finding(
         Check::Version,
         Severity::Refuse,
@@ -86,15 +86,15 @@ fn role(facts: &Facts) -> Option<Finding> {
             "the server is a Sentinel: it keeps no data, but knows where the primary is",
             "connect with `redis+sentinel://HOST:26379/NAME`",
         ),
-        Some(Replica::Refuses) => (
+        Some(Replica::ReadOnly) => (
             "the server is a replica: it refuses every lock until it is promoted",
             "connect to its primary",
         ),
-        Some(Replica::Takes) => (
+        Some(Replica::Writable) => (
             "the server is a replica that takes writes: it grants locks that its primary grants too",
             "connect to its primary",
         ),
-        Some(Replica::Mutual) => (
+        Some(Replica::Active) => (
             "the server is an active replica: it and its other primary grant the same locks, and the last write wins",
             "keep the locks on a server without `active-replica`",
         ),
@@ -172,7 +172,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
         true => ", and a server that lets scripts write without them",
         false => " and no `min-replicas-to-write`",
     };
-    let (severity, goes_on) = if facts.watched {
+    let (severity, activity) = if facts.sentinel_confirms {
         (Severity::Note, "accepting the writes of `FencedRedis`, and the locks of older versions")
     } else {
         (
@@ -187,7 +187,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     Some(finding(
         Check::Replicas,
         severity,
-        format!("{count} replica(s){lacks}: a partitioned primary keeps {goes_on}"),
+        format!("{count} replica(s){lacks}: a partitioned primary keeps {activity}"),
         format!(
             "{upgrade}{second}set `min-replicas-to-write {}` and `min-replicas-max-lag 3` on all servers. {MIN_REPLICAS_COST}",
             count.div_ceil(2)
@@ -199,8 +199,9 @@ fn replicas(facts: &Facts) -> Option<Finding> {
 /// replica is the primary, and needs the minimum for itself. Those that are left must be too few
 /// for the old primary.
 fn low_minimum(facts: &Facts) -> Option<Finding> {
-    let needed =
-        facts.needed_replicas.filter(|_| facts.min_replicas && !facts.cluster && !facts.watched)?;
+    let needed = facts
+        .needed_replicas
+        .filter(|_| facts.min_replicas && !facts.cluster && !facts.sentinel_confirms)?;
     let safe = facts.replicas.div_ceil(2);
     (needed < safe).then(|| {
         let reason = format!(
@@ -292,7 +293,7 @@ pub(crate) fn stored_epoch_id(facts: &Facts) -> Option<Finding> {
     })
 }
 
-fn unread(facts: &Facts) -> Option<Finding> {
+fn unreadable_settings(facts: &Facts) -> Option<Finding> {
     (facts.append_sync.is_none() || facts.snapshots.is_none()).then(|| {
         finding(
             Check::Persistence,
@@ -331,7 +332,7 @@ mod tests {
         Facts {
             maxmemory: Some(1),
             maxmemory_policy: Some("noeviction".to_owned()),
-            appends: Some(true),
+            aof_enabled: Some(true),
             append_sync: Some("always".to_owned()),
             snapshots: Some(String::new()),
             scripts_need_replicas: true,
@@ -341,7 +342,7 @@ mod tests {
     }
 
     fn findings(facts: &Facts) -> Vec<(Check, Severity)> {
-        let all = [by_info(facts), by_settings(facts)].concat();
+        let all = [check_info(facts), check_settings(facts)].concat();
         assert!(all.iter().all(|finding| !finding.reason.is_empty() && !finding.remedy.is_empty()));
         all.into_iter().map(|finding| (finding.check, finding.severity)).collect()
     }
@@ -353,7 +354,7 @@ mod tests {
 
     #[test]
     fn unsupported_version_is_rejected() {
-        let facts = Facts { unserved: Some("Redis 6.0 is older".to_owned()), ..safe_server() };
+        let facts = Facts { unsupported: Some("Redis 6.0 is older".to_owned()), ..safe_server() };
         assert_eq!(findings(&facts), [(Check::Version, Severity::Refuse)]);
     }
 
@@ -440,9 +441,9 @@ mod tests {
 
     #[test]
     fn weak_persistence_is_a_warning_only_without_quarantine() {
-        let persistence = |appends, sync: &str, save: &str, quarantine| {
+        let persistence = |aof_enabled, sync: &str, save: &str, quarantine| {
             let facts = Facts {
-                appends: Some(appends),
+                aof_enabled: Some(aof_enabled),
                 append_sync: Some(sync.to_owned()),
                 snapshots: Some(save.to_owned()),
                 quarantine,

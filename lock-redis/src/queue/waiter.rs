@@ -12,7 +12,7 @@ use super::{anchor::Anchor, push::Granted, subscriptions::Queue};
 use crate::{
     args::{AcquireArgs, ReleaseKind, Ticket},
     error::may_have_another_server,
-    node::{Node, Priority, Resend},
+    node::{Node, Priority, RetryPolicy},
     ops::{self, AcquireResponse},
     reply::AcquireReply,
 };
@@ -32,7 +32,7 @@ pub(super) enum Response {
 
 /// A waiter, with its queue entry if it has one. If this is dropped before the caller has the
 /// outcome, the id is released in the background.
-pub(super) struct Place {
+pub(super) struct Waiter {
     pub(super) queue: Arc<Queue>,
     pub(super) args: Arc<AcquireArgs>,
     pub(super) deadline: Timestamp,
@@ -47,25 +47,25 @@ pub(super) struct Place {
     /// entry or a lease for it.
     needs_release: bool,
     /// Whether the server has responded to this waiter.
-    answered: bool,
+    has_response: bool,
     /// Whether the waiter may have been in the queue. Then a message about its grant can still
     /// arrive.
     maybe_queued: bool,
 }
 
-impl Place {
+impl Waiter {
     pub(super) fn new(queue: &Arc<Queue>, request: &AcquireRequest, deadline: Timestamp) -> Self {
         let args = Arc::new(AcquireArgs::new(request, &queue.core.keyspace));
         queue.waiters.enter(request.id());
         Self {
             queue: Arc::clone(queue),
-            node: queue.core.nodes.of(args.record()),
+            node: queue.core.nodes.owner_of(args.record()),
             args,
             deadline,
             anchor: None,
             may_join: false,
             needs_release: false,
-            answered: false,
+            has_response: false,
             maybe_queued: false,
         }
     }
@@ -87,22 +87,23 @@ impl Place {
     }
 
     /// Sends one acquire. See [`Ticket`] for `line_until`.
-    pub(super) async fn ask(
+    pub(super) async fn send_acquire(
         &mut self,
-        class: Priority,
+        priority: Priority,
         line_until: Option<Timestamp>,
     ) -> Result<Response> {
         self.needs_release = true;
         let ticket = self.ticket(line_until);
-        let resend = Resend::AsWaiterUntil(self.deadline);
-        let called = self.queue.core.acquire(&self.args, ticket.as_ref(), class, resend).await;
-        let called = called.map_err(|error| self.failed(error))?;
+        let retry_policy = RetryPolicy::AsWaiterUntil(self.deadline);
+        let response =
+            self.queue.core.acquire(&self.args, ticket.as_ref(), priority, retry_policy).await;
+        let response = response.map_err(|error| self.on_error(error))?;
 
-        self.answered = true;
+        self.has_response = true;
         // An earlier attempt that got no response may have joined the queue.
-        self.maybe_queued |= called.repeated;
+        self.maybe_queued |= response.retried;
 
-        let AcquireResponse { sent, epoch, acquired } = called.answer;
+        let AcquireResponse { sent, epoch, acquired } = response.value;
         let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 return Ok(Response::Granted(Grant { token, ttl, since: sent }));
@@ -120,16 +121,16 @@ impl Place {
         };
 
         // If the key's slot has migrated, so has the waiter's queue entry.
-        self.node = self.queue.core.nodes.of(self.args.record());
-        let ask_again = self.queue.core.runtime.now() + self.pause(&held, ahead);
-        Ok(Response::NotYet(standing(*held), ask_again))
+        self.node = self.queue.core.nodes.owner_of(self.args.record());
+        let next_poll = self.queue.core.runtime.now() + self.poll_delay(&held, ahead);
+        Ok(Response::NotYet(standing(*held), next_poll))
     }
 
     /// Records whether a failed call leaves an id to release, and returns the error for the caller.
-    fn failed(&mut self, error: Error) -> Error {
+    fn on_error(&mut self, error: Error) -> Error {
         // Once a call's effect is unknown, so is the request's, whatever later calls return.
         self.maybe_queued |= error.effect() == Effect::Unknown;
-        let server_may_know_id = self.maybe_queued || self.answered;
+        let server_may_know_id = self.maybe_queued || self.has_response;
         // After `IdReused`, the id may belong to another acquisition, which must not be released
         // here.
         self.needs_release = server_may_know_id && error.kind() != ErrorKind::IdReused;
@@ -140,7 +141,7 @@ impl Place {
 
     /// The delay before the next poll: a third of the ticket's TTL with jitter, or less if a lease
     /// expires sooner.
-    fn pause(&self, held: &Held, ahead: u64) -> Duration {
+    fn poll_delay(&self, held: &Held, ahead: u64) -> Duration {
         let third = self.queue.core.ticket_ttl / 3;
         let jitter = self.queue.core.runtime.entropy().unit() * 0.2;
         let longest = third.mul_f64(0.9 + jitter);
@@ -218,10 +219,11 @@ impl Place {
     async fn last_call(&self) -> Result<Option<Grant>> {
         let core = &self.queue.core;
         let ticket = Ticket::last(Arc::clone(&core.process.channel));
-        let resend = self.no_retry();
+        let retry_policy = self.no_retry();
 
-        let response = core.acquire(&self.args, Some(&ticket), Priority::Holder, resend).await;
-        match response.map(|response| (response.answer.acquired, response.answer.sent)) {
+        let response =
+            core.acquire(&self.args, Some(&ticket), Priority::Holder, retry_policy).await;
+        match response.map(|response| (response.value.acquired, response.value.sent)) {
             Ok((AcquireReply::Granted { token, ttl, .. }, since)) => {
                 observe::backend::handed_over(core.runtime.now().since(since));
                 return Ok(Some(Grant { token, ttl, since }));
@@ -248,12 +250,12 @@ impl Place {
     }
 
     /// After the deadline, a call waits for its response, but not for a new connection.
-    fn no_retry(&self) -> Resend {
-        Resend::Until(self.queue.core.runtime.now())
+    fn no_retry(&self) -> RetryPolicy {
+        RetryPolicy::Until(self.queue.core.runtime.now())
     }
 }
 
-impl Drop for Place {
+impl Drop for Waiter {
     fn drop(&mut self) {
         let request = &self.args.request;
         let Queue { core, waiters, .. } = &*self.queue;

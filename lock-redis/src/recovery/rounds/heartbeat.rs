@@ -16,7 +16,7 @@ use crate::recovery::decisions::{
 impl Session<'_> {
     /// Sends the regular heartbeat, and then does the work that can wait. The heartbeat is left out
     /// if this process has reported to a new epoch after `due`.
-    pub(crate) async fn beat(self, due: Option<Timestamp>) -> Result<()> {
+    pub(crate) async fn periodic_heartbeat(self, due: Option<Timestamp>) -> Result<()> {
         if !due.is_some_and(|due| self.with(|cx| cx.server.epoch.has_just_settled(due))) {
             self.renew_entry().await?;
         }
@@ -28,16 +28,16 @@ impl Session<'_> {
 
     /// Checks that the server is still there, is still a primary, and has kept its data.
     pub(crate) async fn check_epoch(self) {
-        let is_well = match self.send(self.with(epoch_check::request)).await {
-            Ok(length) if self.with(|cx| epoch_check::is_as_known(cx, &length)) => true,
+        let is_healthy = match self.send(self.with(epoch_check::request)).await {
+            Ok(length) if self.with(|cx| epoch_check::is_unchanged(cx, &length)) => true,
             // The epoch looks different: send a heartbeat now. The regular check would ask the
             // Sentinels first, which may be silent.
             Ok(_) => self.renew_entry().await.is_ok(),
             Err(_) => false,
         };
 
-        if !is_well {
-            self.registration.beat_is_due.notify_one();
+        if !is_healthy {
+            self.registration.heartbeat_is_due.notify_one();
         }
     }
 
@@ -46,7 +46,7 @@ impl Session<'_> {
         loop {
             // Wait for the lock without interrupting: two idle reads would interrupt each other for
             // ever.
-            let guard = self.lock_round_at_leisure().await?;
+            let guard = self.lock_round_without_preempting().await?;
             let interruption = self.registration.round_lock_is_wanted.notified();
             let last = match select(pin!(self.read_while_idle(&guard)), pin!(interruption)).await {
                 Either::Left((last, _)) => last,
@@ -62,31 +62,31 @@ impl Session<'_> {
     async fn read_while_idle(self, _guard: &RoundGuard<'_>) -> IdlePart {
         let mut next = self.with(idle::begin);
         if let IdlePart::Registry(request, read) = next {
-            let answer = self.send(request).await;
-            next = self.with(|cx| read.record_registry(cx, answer));
+            let response = self.send(request).await;
+            next = self.with(|cx| read.record_registry(cx, response));
         }
         if let IdlePart::Epoch(request, read) = next {
-            let answer = self.send(request).await;
-            next = self.with(|cx| read.record_epoch(cx, answer));
+            let response = self.send(request).await;
+            next = self.with(|cx| read.record_epoch(cx, response));
         }
         if let IdlePart::Manifests(request, read) = next {
-            let answer = self.send(request).await;
-            next = self.with(|cx| read.record_manifests(cx, answer));
+            let response = self.send(request).await;
+            next = self.with(|cx| read.record_manifests(cx, response));
         }
         next
     }
 
     /// Reclaims the leases of the absent processes that the server has named, in slices.
     pub(super) async fn reclaim_for_absent(self) -> Result<()> {
-        let Some(mut rescue) = self.with(AbsentReclaim::begin) else { return Ok(()) };
+        let Some(mut attempt) = self.with(AbsentReclaim::begin) else { return Ok(()) };
         let mut guard = self.lock_round().await?;
-        let mut next = self.with(|cx| rescue.go_on(cx));
+        let mut next = self.with(|cx| attempt.next_step(cx));
 
         while let Some(part) = next {
             next = match part {
                 AbsentReclaimStep::Manifests((request, names)) => {
-                    let answer = self.send(request).await?;
-                    self.with(|cx| rescue.record_manifests(cx, names, &answer))?
+                    let response = self.send(request).await?;
+                    self.with(|cx| attempt.record_manifests(cx, names, &response))?
                 }
                 AbsentReclaimStep::Slice(slice) => {
                     // A slice may take long, so other rounds get the lock meanwhile.
@@ -94,22 +94,22 @@ impl Session<'_> {
                     let scripts = self.with(|cx| absent::scripts(cx, &slice));
                     let sending = self.reclaim(
                         scripts,
-                        |_, claims, answer| rescue.record_claims(claims, answer),
+                        |_, claims, response| attempt.record_claims(claims, response),
                         |_| {},
                     );
                     let sent = sending.await;
                     guard = self.lock_round().await?;
-                    self.with(|cx| rescue.record_slice(cx, sent))
+                    self.with(|cx| attempt.record_slice(cx, sent))
                 }
                 AbsentReclaimStep::Progress(call) => {
-                    self.heartbeat(&guard, call, |cx| rescue.go_on(cx)).await?
+                    self.heartbeat(&guard, call, |cx| attempt.next_step(cx)).await?
                 }
             };
         }
 
         // End the attempt before the round lock is free. The round that gets the lock next may
         // learn of further absent processes, and must be able to begin its own attempt.
-        drop(rescue);
+        drop(attempt);
         Ok(())
     }
 
@@ -120,7 +120,7 @@ impl Session<'_> {
         // A release that fails on its key leaves only that key taken.
         self.reclaim(
             scripts,
-            |_, count, answer| reclaim::read(answer, count).map(drop),
+            |_, count, response| reclaim::read(response, count).map(drop),
             reclaim::complete,
         )
         .await
@@ -130,7 +130,7 @@ impl Session<'_> {
     async fn copy_manifests(self) -> Result<()> {
         loop {
             let guard = self.lock_round().await?;
-            let Some(missing) = self.with(|cx| copying::what_is_missing(cx)) else { return Ok(()) };
+            let Some(missing) = self.with(|cx| copying::request_missing(cx)) else { return Ok(()) };
             if !self.copy(&guard, missing).await? {
                 return Ok(());
             }

@@ -31,7 +31,7 @@ impl Keys<'_> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Unanswered {
+pub(crate) struct PendingIndex {
     releases: Mutex<Releases>,
     /// How many keys have such releases. Mostly none, and then a request takes no lock.
     count: AtomicUsize,
@@ -48,19 +48,19 @@ struct Releases {
 /// Counts one release as pending, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    all: Arc<Unanswered>,
+    index: Arc<PendingIndex>,
     keys: KeyList,
     number: u64,
 }
 
 /// The pending releases that are older than a request, and on its keys.
 pub(crate) struct Earlier<'a> {
-    all: &'a Unanswered,
+    index: &'a PendingIndex,
     keys: Keys<'a>,
     below: u64,
 }
 
-impl Unanswered {
+impl PendingIndex {
     pub(crate) fn add(self: &Arc<Self>, keys: &KeyList) -> Entry {
         let Releases { by_key, next } = &mut *self.releases.lock();
         let number = *next;
@@ -68,7 +68,7 @@ impl Unanswered {
 
         keys.iter().for_each(|key| by_key.entry(key.clone()).or_default().push(number));
         self.count.store(by_key.len(), Ordering::Relaxed);
-        Entry { all: Arc::clone(self), keys: keys.clone(), number }
+        Entry { index: Arc::clone(self), keys: keys.clone(), number }
     }
 
     /// The releases on these keys that have no response now; `None` if there are none.
@@ -78,7 +78,7 @@ impl Unanswered {
         }
 
         let releases = self.releases.lock();
-        let earlier = Earlier { all: self, keys, below: releases.next };
+        let earlier = Earlier { index: self, keys, below: releases.next };
         earlier.are_among(&releases).then_some(earlier)
     }
 }
@@ -99,8 +99,8 @@ impl Earlier<'_> {
     /// Waits until all have completed or been abandoned.
     pub(crate) async fn ended(self) {
         loop {
-            let one_ended = self.all.ended.notified();
-            if !self.are_among(&self.all.releases.lock()) {
+            let one_ended = self.index.ended.notified();
+            if !self.are_among(&self.index.releases.lock()) {
                 return;
             }
             one_ended.await;
@@ -110,7 +110,7 @@ impl Earlier<'_> {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let mut releases = self.all.releases.lock();
+        let mut releases = self.index.releases.lock();
         for key in &self.keys {
             if let Some((key, mut numbers)) = releases.by_key.remove_entry(key) {
                 numbers.retain(|number| *number != self.number);
@@ -119,9 +119,9 @@ impl Drop for Entry {
                 }
             }
         }
-        self.all.count.store(releases.by_key.len(), Ordering::Relaxed);
+        self.index.count.store(releases.by_key.len(), Ordering::Relaxed);
         drop(releases);
 
-        self.all.ended.notify_waiters();
+        self.index.ended.notify_waiters();
     }
 }

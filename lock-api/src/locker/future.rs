@@ -29,15 +29,15 @@ impl Sent {
 
 impl<B: ?Sized, T: Clone> LockRequest<B, T> {
     /// Polls the future that `send` makes. Requests of one type always pass the same `send`.
-    pub(crate) fn poll_answer<F: Future + Unpin + Send + 'static>(
+    pub(crate) fn poll_response<F: Future + Unpin + Send + 'static>(
         &mut self,
         context: &mut Context<'_>,
         send: fn(Self) -> F,
     ) -> Poll<F::Output> {
         loop {
             let sent = self.sent.0.as_mut();
-            if let Some(answer) = sent.and_then(|sent| sent.downcast_mut::<Exclusive<F>>()) {
-                return answer.get_mut().poll_unpin(context);
+            if let Some(future) = sent.and_then(|sent| sent.downcast_mut::<Exclusive<F>>()) {
+                return future.get_mut().poll_unpin(context);
             }
             self.sent.0 = Some(Box::new(Exclusive::new(send(self.clone()))));
         }
@@ -52,6 +52,6 @@ impl<B: ?Sized> Future for LockRequest<B> {
             Ok(acquisition) => Either::Left(acquisition),
             Err(error) => Either::Right(ready(Err(error))),
         };
-        self.get_mut().poll_answer(context, send).map_ok(Guard::retype)
+        self.get_mut().poll_response(context, send).map_ok(Guard::retype)
     }
 }
