@@ -6,7 +6,7 @@ use leasehold_test_servers::Relay;
 
 use crate::support::{
     RedisServer, cluster::Cluster, defaults, eventually, exclusive, expect_granted, expect_held,
-    server::until,
+    server::until, set_on_all,
 };
 
 fn has_record(server: &RedisServer, key: &str) -> bool {
@@ -96,9 +96,7 @@ async fn other_seeds_are_queried_if_the_first_has_a_partial_slot_map() {
 #[tokio::test(flavor = "multi_thread")]
 async fn node_with_a_missing_hostname_is_reached_by_its_ip() {
     let cluster = Cluster::start(2, false);
-    for node in &cluster.nodes {
-        node.server.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
-    }
+    set_on_all(&cluster, "cluster-preferred-endpoint-type", "hostname");
 
     let url = format!("redis://localhost:{}", cluster.nodes[0].port);
     let backend = defaults(url).address_map(|host, port| {

@@ -17,7 +17,7 @@ use crate::support::{
     resp::Reply,
     runtime,
     server::until,
-    shared, timed, without_recovery_at,
+    set_on_all, shared, timed, without_recovery_at,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -274,10 +274,8 @@ async fn no_grant_message_is_published_for_a_skipped_waiter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn address_map_translates_announced_hostnames() {
     let cluster = Cluster::start(2, false);
-    for node in &cluster.nodes {
-        node.server.command(&["CONFIG", "SET", "cluster-announce-hostname", "container"]);
-        node.server.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
-    }
+    set_on_all(&cluster, "cluster-announce-hostname", "container");
+    set_on_all(&cluster, "cluster-preferred-endpoint-type", "hostname");
     until("all nodes announce the hostname", || {
         let slots = cluster.nodes.iter().map(|node| node.server.command(&["CLUSTER", "SLOTS"]));
         let mut hosts = slots.flat_map(Reply::list).map(|range| range.list().remove(2).list());
@@ -367,10 +365,7 @@ fn wait_for_a_migrating_key_overruns_by_one_response_timeout() {
     process.run(expect_granted(&*process.backend, &exclusive("k")));
 
     let started = process.backend.runtime().now();
-    let waiting = process.spawn_acquire(&exclusive("k"), WAIT);
-    until("the waiter is queued", || {
-        !process.run(process.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
-    });
+    let waiting = process.enqueue_with_timeout(&exclusive("k"), 0, WAIT);
     let _migration = cluster.open(slot, target);
 
     let error = process.join(waiting).unwrap_err();

@@ -43,10 +43,7 @@ impl Fixture {
 
     /// Runs the waiter until it knows that `request` is queued.
     fn enqueue(&self, request: &AcquireRequest) -> JoinHandle<Result<Acquire>> {
-        let waiting = self.waiter.spawn_acquire(request, WAIT);
-        until("the waiter is queued", || {
-            !self.waiter.run(self.waiter.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
-        });
+        let waiting = self.waiter.enqueue_with_timeout(request, 0, WAIT);
         self.run_waiter();
         waiting
     }

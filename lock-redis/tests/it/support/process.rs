@@ -65,7 +65,16 @@ impl Process {
     /// Spawns an `acquire` with a distant deadline, and runs the process until the request is
     /// queued behind `ahead` other waiters.
     pub fn enqueue(&self, request: &AcquireRequest, ahead: usize) -> JoinHandle<Result<Acquire>> {
-        let waiting = self.spawn_acquire(request, Duration::from_secs(600));
+        self.enqueue_with_timeout(request, ahead, Duration::from_secs(600))
+    }
+
+    pub fn enqueue_with_timeout(
+        &self,
+        request: &AcquireRequest,
+        ahead: usize,
+        timeout: Duration,
+    ) -> JoinHandle<Result<Acquire>> {
+        let waiting = self.spawn_acquire(request, timeout);
         until("the waiter is queued", || {
             self.run_for(Duration::from_millis(2));
             self.run(self.backend.inspect(request.key())).unwrap().waiters.len() > ahead

@@ -11,6 +11,7 @@ use crate::support::{
     lenient_locker,
     sentinels::{self, Sentinels},
     server::free_port,
+    set_on_all,
 };
 
 const TTL: Duration = Duration::from_secs(9);
@@ -64,16 +65,11 @@ fn locks_continue_when_a_lone_cluster_node_gets_a_replica() {
 fn locks_continue_when_a_cluster_announces_host_names() {
     let cluster = Cluster::start(3, true);
     let keys: Vec<_> = cluster.keys_of(0).take(2).collect();
-    let set_on_all = |name, value| {
-        for node in &cluster.nodes {
-            node.server.command(&["CONFIG", "SET", name, value]);
-        }
-    };
-    set_on_all("cluster-announce-hostname", "localhost");
+    set_on_all(&cluster, "cluster-announce-hostname", "localhost");
 
     assert_locks_continue(defaults(cluster.url()), [&keys[0], &keys[1]], || {
         cluster.take_over(4, 1);
-        set_on_all("cluster-preferred-endpoint-type", "hostname");
+        set_on_all(&cluster, "cluster-preferred-endpoint-type", "hostname");
     });
 }
 

@@ -15,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::support::set_on_all;
 
 /// Relays in front of every node's Cluster bus, which can partition the first node from the rest.
 pub(super) struct Bus {
@@ -28,11 +29,6 @@ impl Bus {
     pub(super) async fn in_front_of(cluster: &Cluster) -> Arc<Self> {
         let first_node = cluster.nodes[0].id.clone();
         let bus = Arc::new(Self { first_node, links: 0.into(), cut: CancellationToken::new() });
-        let set_on_all = |name, value| {
-            for node in &cluster.nodes {
-                node.server.command(&["CONFIG", "SET", name, value]);
-            }
-        };
 
         for node in &cluster.nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -44,12 +40,12 @@ impl Bus {
         }
 
         // The nodes learn the new ports from pings, of which they send two in each timeout.
-        set_on_all("cluster-replica-no-failover", "yes");
-        set_on_all("cluster-node-timeout", "2000");
+        set_on_all(cluster, "cluster-replica-no-failover", "yes");
+        set_on_all(cluster, "cluster-node-timeout", "2000");
         let all_links = 2 * (cluster.nodes.len() - 1);
         eventually("all links are relayed", async || bus.links.load(SeqCst) == all_links).await;
 
-        set_on_all("cluster-node-timeout", "60000");
+        set_on_all(cluster, "cluster-node-timeout", "60000");
         for node in &cluster.nodes {
             let state = || node.server.command(&["CLUSTER", "INFO"]).text();
             eventually("the node is ready", async || state().contains("cluster_state:ok")).await;
