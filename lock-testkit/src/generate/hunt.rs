@@ -69,7 +69,8 @@ impl fmt::Display for Failure {
 /// The maximum number of candidates in each of the two phases of shrinking.
 const MAX_SHRINK_ATTEMPTS: u32 = 5_000;
 
-/// Generates the program for `seed`. It is the same on every machine, for one version of the crate.
+/// Generates the program for `seed`. With the same `Cargo.lock`, it is the same on every 64-bit
+/// machine.
 #[must_use]
 pub fn generate(profile: Profile, seed: u64) -> Program {
     tree(profile, seed).map_or_else(Program::default, |tree| tree.current())

@@ -12,10 +12,10 @@ use super::{Change, FaultPlan, Leg, Line, LineAction, LineTrigger, Operation, Po
 pub enum Kinds {
     /// Faults under which every guarantee must hold: network faults, client and server pauses,
     /// client crashes, restarts that keep the data, steps of clients' wall clocks, and client clock
-    /// drift within the default allowance.
+    /// drift within the default allowance. A pause can outlast a lease, so a resource still needs
+    /// fencing.
     Survivable,
-    /// Also faults that can take a lease from its holder: data loss, failover, and steps of the
-    /// server's clock. Only fencing protects a resource from these.
+    /// Also faults that end a lease early: data loss, failover, and steps of the server's clock.
     All,
 }
 

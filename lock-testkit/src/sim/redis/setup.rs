@@ -21,10 +21,11 @@ const PAST_DATE: u64 = 1_700_000_000_000_000;
 /// Simulated Redis servers, for [`Harness::on_redis`](crate::harness::Harness::on_redis) and
 /// [`Sim::on_redis`](crate::harness::Sim::on_redis).
 ///
-/// Each client runs the real Redis backend, and the servers run its real scripts, so a restart or a
-/// failover affects your locks as it would in production. All servers behave like Redis 7.0. They
-/// start empty, so under a hand-written plan the first lock waits for their initial quarantine. The
-/// `simulator` page of [`leasehold::guide`] lists the available faults.
+/// Each client runs the real Redis backend, and the servers run its real scripts as Redis 7.0 does.
+/// A real failover can take longer, so don't use these servers to choose a TTL or a `wait`.
+///
+/// The servers start empty, so under a hand-written plan the first lock waits for their initial
+/// quarantine. The `simulator` page of [`leasehold::guide`] lists the available faults.
 ///
 /// Only the lockers and the backend of a [`Node`](crate::harness::Node) reach these servers. A
 /// [`FencedRedis`](leasehold_redis::FencedRedis), or a backend that the service connects itself,
@@ -127,6 +128,8 @@ impl SimRedis {
     }
 
     /// A Cluster of three primaries, each with a replica that takes over after 5 s of silence.
+    ///
+    /// Two shards keep serving without the third, as with `cluster-require-full-coverage no`.
     #[must_use]
     pub fn cluster() -> Self {
         Self::new(Topology::Cluster, 1)
@@ -149,7 +152,9 @@ impl SimRedis {
     /// [`RedisConfig::full_quarantine`].
     ///
     /// `change` must keep the URL of the configuration that it receives. Authentication, TLS and
-    /// `address_map` are not simulated. A run panics if the configuration is invalid.
+    /// `address_map` are not simulated. If the prefix is a hash tag, such as `{lh}`, the triggers
+    /// `heartbeat`, `opening` and `reclaim` don't work. A run panics if the configuration is
+    /// invalid.
     #[must_use]
     pub fn settings(
         mut self,

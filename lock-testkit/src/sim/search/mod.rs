@@ -75,7 +75,7 @@ impl fmt::Display for PlanFailure {
     }
 }
 
-/// Generates the plan of a seed. A given version of this crate generates the same plan on every
+/// Generates the plan of a seed. With the same `Cargo.lock`, it is the same on every 64-bit
 /// machine.
 #[must_use]
 pub fn generate_plan(
