@@ -81,7 +81,11 @@ impl ReceivedSignal {
 }
 
 /// A running command, with what it started.
-pub(in crate::run) struct ProcessTree(Box<dyn ChildWrapper>);
+pub(in crate::run) struct ProcessTree {
+    job: Box<dyn ChildWrapper>,
+    /// Whether [`status`](Self::status) has reported the end of the first process.
+    first_has_ended: bool,
+}
 
 impl ProcessTree {
     /// Starts the command.
@@ -91,18 +95,24 @@ impl ProcessTree {
         _kill_after: Duration,
         _left: impl FnOnce() -> Duration,
     ) -> io::Result<Self> {
-        CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn().map(Self)
+        let job = CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn()?;
+        Ok(Self { job, first_has_ended: false })
     }
 
     /// How its first process has ended, if it has.
     pub(in crate::run) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
         // The job object itself ends with the last process.
-        self.0.inner_mut().try_wait()
+        let status = self.job.inner_mut().try_wait()?;
+        self.first_has_ended = status.is_some();
+        Ok(status)
     }
 
-    /// Ready when its first process has ended. Cancel safe.
+    /// Ready when its first process has ended. The others are polled. Cancel safe.
     pub(in crate::run) async fn changed(&mut self) {
-        let _read_by_status = self.0.inner_mut().wait().await;
+        if self.first_has_ended {
+            return pending().await;
+        }
+        let _read_by_status = self.job.inner_mut().wait().await;
     }
 
     /// Windows has no watchdog or job control, so this need not be called again.
@@ -127,13 +137,13 @@ impl ProcessTree {
 
     /// Ends all processes of the command.
     pub(in crate::run) fn kill(&mut self) {
-        let _nobody_is_left = self.0.start_kill();
+        let _nobody_is_left = self.job.start_kill();
     }
 
-    /// The processes that still run after the first one has ended. Never any here, since all of
-    /// them end with this process.
-    pub(in crate::run) fn still_running(&self) -> Vec<String> {
-        Vec::new()
+    /// One entry if any process still runs, since the job object does not name them.
+    pub(in crate::run) fn still_running(&mut self) -> Vec<String> {
+        let runs = matches!(self.job.try_wait(), Ok(None));
+        runs.then(|| "its job object".to_owned()).into_iter().collect()
     }
 
     /// Always `None`, since dropping the job object ends its processes.
