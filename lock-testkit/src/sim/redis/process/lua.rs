@@ -26,6 +26,21 @@ redis = {
   REPL_NONE = 0,
   REPL_ALL = 3,
 }
+-- Lua formats `%d` as a C `long`, which on Windows is too narrow for a time in microseconds.
+if string.format('%d', 2 ^ 40) ~= '1099511627776' then
+  local format = string.format
+  string.format = function(pattern, ...)
+    local values, count = {...}, 0
+    pattern = string.gsub(pattern, '%%([^%a%%]*)([%a%%])', function(flags, kind)
+      if kind ~= '%' then count = count + 1 end
+      if kind ~= 'd' then return end
+      -- `%d` truncates, whereas `%.0f` rounds. Adding 0 turns -0 into 0.
+      values[count] = math.modf(values[count]) + 0
+      return '%' .. flags .. '.0f'
+    end)
+    return format(pattern, unpack(values, 1, count))
+  end
+end
 local function refuse(_, name) error('a script has used the global ' .. name) end
 setmetatable(_G, {__index = refuse, __newindex = refuse})
 return function(script, keys, args)
@@ -48,7 +63,8 @@ struct Interpreter {
 }
 
 thread_local! {
-    static INTERPRETER: RefCell<mlua::Result<Interpreter>> = RefCell::new(Interpreter::new());
+    static INTERPRETER: RefCell<mlua::Result<Interpreter>> =
+        RefCell::new(Interpreter::new(Lua::new()));
     /// The process whose script is running. It is swapped in so that `redis.call` can reach it.
     static RUNNING: RefCell<Process> = RefCell::default();
 }
@@ -98,8 +114,7 @@ fn with_interpreter<T>(
 }
 
 impl Interpreter {
-    fn new() -> mlua::Result<Self> {
-        let lua = Lua::new();
+    fn new(lua: Lua) -> mlua::Result<Self> {
         // Collect garbage less often: the live heap is mostly compiled scripts, which never change.
         lua.gc_inc(400, 400, 0);
 
@@ -171,4 +186,80 @@ fn with_code(error: String) -> String {
     let Some(cause) = error.strip_prefix("script: ") else { return error };
     let has_code = cause.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
     format!("{}{cause} script: on @user_script", if has_code { "" } else { "ERR " })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use leasehold::Config;
+
+    use super::*;
+    use crate::sim::{Node, Sim, SimRedis};
+
+    /// Makes `%d` overflow at 32 bits, as it does on Windows.
+    const NARROW_LONG: &str = "
+local format = string.format
+string.format = function(pattern, ...)
+  local values, count = {...}, 0
+  for kind in string.gmatch(pattern, '%%[%d.]*(.)') do
+    if kind ~= '%' then count = count + 1 end
+    if kind == 'd' and math.abs(values[count]) >= 2 ^ 31 then values[count] = -2 ^ 31 end
+  end
+  return format(pattern, unpack(values))
+end
+";
+
+    fn with_narrow_long() -> Interpreter {
+        let lua = Lua::new();
+        lua.load(NARROW_LONG).exec().unwrap();
+        Interpreter::new(lua).unwrap()
+    }
+
+    #[test]
+    fn format_keeps_all_digits_with_a_32_bit_long() {
+        let interpreter = with_narrow_long();
+
+        for (arguments, expected) in [
+            ("'%d', 2 ^ 53 - 1", "9007199254740991"),
+            ("'%016d', -2 ^ 40", "-001099511627776"),
+            ("'%010d%06d', '4102444800', '7'", "4102444800000007"),
+            ("'%d %d %d', 1.9, -1.9, -0.5", "1 -1 0"),
+            ("'%s %%d %.1f %d', '%d', 1.5, 2 ^ 40", "%d %d 1.5 1099511627776"),
+        ] {
+            let call = interpreter.lua.load(format!("return string.format({arguments})"));
+            assert_eq!(call.eval::<String>().unwrap(), expected, "{arguments}");
+        }
+    }
+
+    async fn take_turns(node: Node) {
+        let locker = node.locker_with(Config::default());
+        let guard = locker.lock("job").wait(Duration::from_secs(60)).acquire().await.unwrap();
+        node.runtime().sleep(Duration::from_secs(4)).await;
+        guard.finish().await.unwrap();
+    }
+
+    #[test]
+    fn traces_are_the_same_with_a_32_bit_long() {
+        for redis in [
+            SimRedis::one_server(),
+            SimRedis::replicas_behind_one_address(),
+            SimRedis::sentinels(),
+            SimRedis::cluster(),
+            SimRedis::quorum(),
+            SimRedis::one_server().on_plain_keys(),
+        ] {
+            let plan = "restart server without data after grant 1".parse().unwrap();
+            let sim = Sim::new(1).ttl(Duration::from_secs(30)).on_redis(redis.clone()).plan(plan);
+            let run_on = |interpreter| {
+                INTERPRETER.set(Ok(interpreter));
+                sim.run(take_turns)
+            };
+
+            let native = run_on(Interpreter::new(Lua::new()).unwrap());
+            let narrow = run_on(with_narrow_long());
+            assert_eq!(narrow.coverage.granted, 2, "{redis:?}: {:?}", narrow.findings);
+            assert!(narrow.trace == native.trace, "{redis:?}");
+        }
+    }
 }
