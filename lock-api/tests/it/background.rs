@@ -59,8 +59,8 @@ fn thread_exits_with_the_last_runtime_clone() {
     assert_eq!(exited.recv_timeout(secs(30)), Err(mpsc::RecvTimeoutError::Disconnected));
 }
 
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc")]
 fn thread_sleeps_after_a_burst_of_tasks() {
     let runtime = Runtime::background();
     let thread_dir =

@@ -24,6 +24,7 @@ fn wait_for_workers(env: &TestEnv) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn lease_loss_kills_all_descendants() {
     for terminal in [false, true] {
         let env = TestEnv::new();
@@ -38,6 +39,7 @@ fn lease_loss_kills_all_descendants() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn lock_is_held_after_sigterm_until_all_descendants_exit() {
     for terminal in [false, true] {
         let env = TestEnv::new();
@@ -59,6 +61,7 @@ fn lock_is_held_after_sigterm_until_all_descendants_exit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn watchdog_kills_all_descendants_if_leasehold_is_killed() {
     for terminal in [false, true] {
         let env = TestEnv::new();
@@ -78,6 +81,7 @@ fn watchdog_kills_all_descendants_if_leasehold_is_killed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn background_step_keeps_lock_with_wait_for_all_or_after_kill() {
     for (flags, end, status) in [(&["--wait-for-all"][..], "exit 3", 3), (&[], "kill -9 $$", 137)] {
         let env = TestEnv::new();
@@ -95,6 +99,7 @@ fn background_step_keeps_lock_with_wait_for_all_or_after_kill() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn kill_remaining_lets_a_standby_replace_a_killed_service() {
     let env = TestEnv::new();
     let elect = |service| {
@@ -112,6 +117,7 @@ fn kill_remaining_lets_a_standby_replace_a_killed_service() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn kill_remaining_holds_the_lock_during_cleanup_and_keeps_the_status() {
     let worker = "trap 'echo TERM >> signals' TERM; echo $$ > worker
         while [ -e work -a ! -e go ]; do sleep 0.1; done";
@@ -135,6 +141,7 @@ fn kill_remaining_holds_the_lock_during_cleanup_and_keeps_the_status() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn elect_suggests_kill_remaining_and_spares_workers_by_default() {
     let env = TestEnv::new();
 
@@ -154,6 +161,7 @@ fn elect_suggests_kill_remaining_and_spares_workers_by_default() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn helper_that_exits_just_after_the_job_causes_no_warning() {
     let env = TestEnv::new();
     // Like `tee`, the helper exits after the end of its input. The timed `read` delays that exit
@@ -165,6 +173,7 @@ fn helper_that_exits_just_after_the_job_causes_no_warning() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn watchdog_is_gone_once_a_daemon_runs_without_the_lock() {
     let env = TestEnv::new();
 
@@ -180,6 +189,7 @@ fn watchdog_is_gone_once_a_daemon_runs_without_the_lock() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_aborts_calling_script_after_a_job_that_leaves_a_daemon() {
     let env = TestEnv::new();
     let job = "sleep 60 & echo $! > daemon; echo $PPID > wrapper; read line";
@@ -201,6 +211,7 @@ fn ctrl_c_aborts_calling_script_after_a_job_that_leaves_a_daemon() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn exited_orphans_are_reaped() {
     let env = TestEnv::new();
     let script = "(true & echo $! > orphan); echo > ready; sleep 60";
@@ -212,6 +223,7 @@ fn exited_orphans_are_reaped() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn children_inherited_through_exec_are_not_signalled() {
     let env = TestEnv::new();
     let script = "sleep 60 & echo $! > other; exec $L run k -c 'echo > ready; sleep 60'";
@@ -225,6 +237,7 @@ fn children_inherited_through_exec_are_not_signalled() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_aborts_calling_script_unless_command_succeeds() {
     for (trap, continues) in [("-", false), ("'exit 3'", false), ("'exit 0'", true)] {
         let env = TestEnv::new();
@@ -241,6 +254,7 @@ fn ctrl_c_aborts_calling_script_unless_command_succeeds() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_reaches_a_command_outside_the_foreground_group() {
     for command in [
         "timeout 60 sh job",
@@ -264,6 +278,7 @@ fn ctrl_c_reaches_a_command_outside_the_foreground_group() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_backslash_reaches_a_command_behind_timeout() {
     let env = TestEnv::new();
     let job = "ulimit -c 0; trap 'echo > quit; exit 1' QUIT; echo > ready
@@ -279,6 +294,7 @@ fn ctrl_backslash_reaches_a_command_behind_timeout() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_arrives_once_and_spares_shielded_workers() {
     let env = TestEnv::new();
     let work = "trap 'echo $1 >> interrupted' INT; echo > $1
@@ -331,17 +347,20 @@ fn assert_signal_first_spares_worker(main_prefix: &str, worker_prefix: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_with_signal_first_spares_a_worker_behind_timeout() {
     assert_signal_first_spares_worker("", "timeout 60");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_with_signal_first_spares_the_group_of_the_main_process() {
     // A shell's background steps would ignore SIGINT.
     assert_signal_first_spares_worker("setsid", "env --default-signal=INT");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_c_while_waiting_aborts_calling_script() {
     let env = TestEnv::new();
     let _holder = env.spawn(&["run", "k", "-c", "echo > held; sleep 60"]);
@@ -355,6 +374,7 @@ fn ctrl_c_while_waiting_aborts_calling_script() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn command_on_terminal_reads_input_and_gets_sigint_from_kill() {
     let env = TestEnv::new();
     let job = "read line; echo $line > typed; echo $PPID > wrapper; exec sleep 60";

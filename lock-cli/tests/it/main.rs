@@ -3,7 +3,7 @@
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 mod admin;
-#[cfg(all(feature = "__slow_tests", target_os = "linux"))]
+#[cfg(feature = "__slow_tests")]
 mod descendants;
 mod elect;
 #[cfg(feature = "__slow_tests")]
@@ -24,7 +24,7 @@ mod slow_responses;
 mod spawn_failures;
 mod startup_errors;
 mod support;
-#[cfg(all(feature = "__slow_tests", target_os = "linux"))]
+#[cfg(feature = "__slow_tests")]
 mod terminal;
 #[cfg(all(feature = "__slow_tests", any(feature = "tls", feature = "tls-aws-lc-rs")))]
 mod tls_features;

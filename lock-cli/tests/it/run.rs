@@ -72,6 +72,7 @@ fn min_hold_makes_a_late_host_skip_the_job() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc")]
 fn background_process_is_reported_and_does_not_keep_the_lock() {
     let env = TestEnv::new();
     // Until its `exec`, the child has the name of the shell.

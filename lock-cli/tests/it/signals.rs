@@ -55,6 +55,7 @@ fn sigterm_cancels_the_wait_and_leaves_the_queue() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc")]
 fn ignored_sighup_stays_ignored() {
     let env = TestEnv::new();
     let leasehold = env!("CARGO_BIN_EXE_leasehold");
@@ -116,6 +117,7 @@ fn watchdog_kills_the_command_before_the_next_holder_starts() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc")]
 fn watchdog_covers_the_command_from_its_start() {
     let env = TestEnv::new();
     // The command races with `leasehold`, so the test makes 20 attempts.

@@ -29,6 +29,7 @@ fn assert_resumes_and_succeeds(env: &TestEnv, mut shell: CliProcess) {
 
 /// `setsid` takes the worker out of the group that the terminal stops.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_z_suspends_all_processes_and_fg_needs_a_valid_lease() {
     for ttl in ["60s", "3s"] {
         let env = TestEnv::new();
@@ -52,6 +53,7 @@ fn ctrl_z_suspends_all_processes_and_fg_needs_a_valid_lease() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_z_works_if_main_process_has_exited_or_does_not_stop() {
     for line in [
         "$L run --wait-for-all k -c 'sh work &'",
@@ -70,6 +72,7 @@ fn ctrl_z_works_if_main_process_has_exited_or_does_not_stop() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn background_terminal_access_suspends_all_processes() {
     for access in ["stty -echo", "read line"] {
         let env = TestEnv::new();
@@ -83,6 +86,7 @@ fn background_terminal_access_suspends_all_processes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_z_suspends_a_former_leader_that_is_waiting() {
     let env = TestEnv::new();
     let mut shell = spawn_shell(&env, "$L elect k -c 'echo $PPID > wrapper; exec sleep 60'");
@@ -101,6 +105,7 @@ fn ctrl_z_suspends_a_former_leader_that_is_waiting() {
 
 /// The command ignores SIGTSTP, and sends it to its own process group as soon as it starts.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn ctrl_z_while_the_command_starts_does_not_hang() {
     let env = TestEnv::new();
     let job = "trap '' TSTP; i=0; while [ $i -lt 2000 ]; do kill -TSTP 0; i=$((i + 1)); done";
@@ -116,6 +121,7 @@ fn ctrl_z_while_the_command_starts_does_not_hang() {
 /// The job runs for 1.3 s because `leasehold` gives a command one second to stop, and then inspects
 /// its processes on each signal.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn exit_of_command_that_ignores_ctrl_z_suspends_nothing() {
     let env = TestEnv::new();
     let job = "trap '' TSTP; (sleep 1.3; echo > $1) & until [ -e $1 ]; do kill -TSTP 0; done";
@@ -128,6 +134,7 @@ fn exit_of_command_that_ignores_ctrl_z_suspends_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn retries_are_reported_only_on_a_terminal() {
     let env = TestEnv::new();
     let missing = env.file("missing").display().to_string();

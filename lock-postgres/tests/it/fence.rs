@@ -230,8 +230,8 @@ async fn two_grants_allow_fence_but_no_table_access() {
     }
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's TCP_USER_TIMEOUT")]
 async fn max_idle_rolls_back_holder_paused_while_receiving_result() {
     let (database, _, new) = fenced_database().await;
     let (old, mut socket) =
