@@ -264,6 +264,8 @@ fn spawn(folder: &Folder, port: u16, settings: &[String]) -> Child {
     let mut postgres = folder.command(program("postgres"));
     postgres.args(["-D", "data", "-p", &port.to_string(), "-k"]).arg(folder.join(""));
     postgres.args(settings.iter().flat_map(|setting| ["-c", setting]));
+    // On macOS, PostgreSQL refuses to start if the environment names no valid locale.
+    postgres.env("LC_ALL", "C");
     let mut child = folder.spawn(&mut postgres);
 
     let pid = child.id().to_string();
