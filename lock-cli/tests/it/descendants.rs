@@ -81,6 +81,28 @@ fn watchdog_kills_all_descendants_if_leasehold_is_killed() {
 }
 
 #[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs Linux with glibc")]
+fn main_process_is_terminated_if_the_watchdog_is_killed_too() {
+    let env = TestEnv::new();
+    let cli = env.spawn(&["run", "k", "-c", "echo $PPID $$ > pids; exec sleep 60"]);
+    let pids = env.wait_for_line("pids");
+    let (wrapper, main) = pids.split_once(' ').unwrap();
+
+    let children = children(wrapper);
+    let mut child_pids = children
+        .iter()
+        .flat_map(|status| status.lines())
+        .filter_map(|line| line.strip_prefix("Pid:\t"));
+    let watchdog = child_pids.find(|pid| *pid != main).unwrap();
+    signal(watchdog, "KILL");
+    until("the watchdog has exited", || !is_running(watchdog));
+    assert!(is_running(main));
+
+    cli.signal("KILL");
+    until("the main process has exited", || !is_running(main));
+}
+
+#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn background_step_keeps_lock_with_wait_for_all_or_after_kill() {
     for (flags, end, status) in [(&["--wait-for-all"][..], "exit 3", 3), (&[], "kill -9 $$", 137)] {
