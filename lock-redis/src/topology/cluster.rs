@@ -43,7 +43,7 @@ pub(super) struct State {
     pub(super) updated: Timestamp,
     /// When a primary was last asked because the map was old.
     pub(super) refreshed: Timestamp,
-    /// The Cluster's epoch at that time. It grows with each failover and each slot that moves.
+    /// The Cluster's epoch at that time. It grows with each failover and some slot migrations.
     pub(super) epoch: u64,
     /// Whether it had a node without slots then, which may take over from a primary.
     pub(super) has_spare_node: bool,

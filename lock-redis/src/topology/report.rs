@@ -18,8 +18,8 @@ use crate::{
 pub(super) struct Report {
     pub(super) from: ConnectionAddr,
     pub(super) ranges: Vec<SlotRange>,
-    /// The Cluster's epoch, which increases with each failover and slot migration. Those of two
-    /// Clusters are unrelated.
+    /// The Cluster's epoch, which increases with each failover and with some slot migrations. Those
+    /// of two Clusters are unrelated.
     pub(super) epoch: u64,
     /// Whether the server knows a node without slots. `ranges` omits failed replicas.
     pub(super) has_spare_node: bool,
