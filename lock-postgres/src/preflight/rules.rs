@@ -63,8 +63,8 @@ pub(super) fn evaluate(facts: &Facts, settings: &ValidatedConfig, install: bool)
 }
 
 fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding> {
-    let synchronous = "replicate synchronously and promote only a synchronous standby. All \
-                       commits on the server then block while no such standby is connected";
+    let synchronous = "make commits wait for every standby that you might promote. All commits on \
+                       the server then block while one of them is disconnected";
     let meta = name.qualified("meta");
     let wait = &status.failover_wait;
 
@@ -74,10 +74,12 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
         (Warn, reason.to_owned(), synchronous.to_owned())
     } else if facts.synchronous && status.waits {
         let reason = format!(
-            "new locks wait {wait} after a failover, although a synchronous standby loses no grant"
+            "new locks wait {wait} after a failover, in case the promoted standby lacks a grant"
         );
         let remedy = format!(
-            "if only a synchronous standby is ever promoted, UPDATE {meta} SET failover_wait = '0'"
+            "keep every TTL within that time. A synchronous standby can lack commits if they wait \
+             for only some standbys, as with `ANY 1` or `FIRST 1`. Only if the one that you \
+             promote always has every commit, UPDATE {meta} SET failover_wait = '0'"
         );
         (Note, reason, remedy)
     } else if facts.synchronous {

@@ -125,6 +125,30 @@ async fn stalled_lock_moves_to_promoted_standby_without_quarantine() {
     assert!(locker.is_locked("held").await.unwrap());
 }
 
+/// The standby is synchronous, but the other one confirms the grant.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quorum_commit_needs_the_pause_and_the_preflight_says_so() {
+    let (mut primary, promoted) = primary_and_standby().await;
+    let _other = PostgresServer::standby_of(&primary);
+    set_and_wait(&primary, "synchronous_standby_names", "ANY 1 (*)").await;
+    let states = "SELECT string_agg(sync_state, ' ') FROM pg_stat_replication";
+    wait_until("both are synchronous", || async { primary.sql(states) == "quorum quorum" }).await;
+
+    let finding = lenient_config(primary.url()).preflight().await.unwrap().remove(0);
+    assert!(finding.remedy.contains("`ANY 1`"), "{finding}");
+
+    set_and_wait(&promoted, "primary_conninfo", "").await;
+    wait_until("one is disconnected", || async { primary.sql(states) == "quorum" }).await;
+    let held = request("held", LONG);
+    expect_granted(&connect(primary.url()).await, &held).await;
+    primary.kill();
+    promoted.promote();
+
+    let backend = connect(promoted.url()).await;
+    assert!(!backend.inspect(held.key()).await.unwrap().is_locked());
+    assert!(backend.health().await.unwrap().quarantine > Duration::ZERO);
+}
+
 /// Follows the steps in the manual.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planned_switchover_to_asynchronous_standby_needs_no_quarantine() {
