@@ -12,6 +12,7 @@ mod semaphore;
 mod several;
 
 pub use election::{Election, Leader, LeaderChanges, Leadership};
+pub(crate) use job::JobNames;
 pub use job::{Job, JobOutcome, is_for_job_mark};
 pub use reentrant::{InScope, ReentrantGuard, ReentrantScope};
 pub use semaphore::Semaphore;

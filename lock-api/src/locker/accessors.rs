@@ -3,7 +3,7 @@
 use std::{any::Any, marker::PhantomData, sync::Arc};
 
 use super::{Locker, core::Core};
-use crate::{Capabilities, Config, LockBackend, Runtime};
+use crate::{Capabilities, Config, LockBackend, Runtime, kind::JobNames};
 
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Returns the features that the backend supports.
@@ -22,6 +22,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     #[must_use]
     pub fn runtime(&self) -> &Runtime {
         self.core.runtime()
+    }
+
+    pub(crate) fn job_names(&self) -> &JobNames {
+        &self.core.job_names
     }
 
     /// Creates a locker from a shared backend.

@@ -10,6 +10,7 @@
 mod calendar;
 mod custom;
 mod mark;
+mod names;
 mod run;
 mod schedule;
 mod settings;
@@ -24,6 +25,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 pub use self::mark::is_for_job_mark;
+pub(crate) use self::names::JobNames;
 use self::{
     run::Run,
     schedule::Schedule,
@@ -101,6 +103,10 @@ pub enum JobOutcome<T> {
 
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Creates a periodic job. Its name is an ordinary lock key.
+    ///
+    /// **Give each job its own name.** If two jobs share one, only one of them runs whenever their
+    /// starts coincide. A locker and its clones log a warning if they [run](Job::run) one name with
+    /// two periods or offsets at the same time.
     ///
     /// The period must be a whole number of seconds from 1 s to 29 days, and the same on every
     /// host. An invalid name or period is reported when the job is run.
@@ -237,6 +243,8 @@ impl<B: ?Sized> Job<B> {
     ///
     /// [`Locker::shutdown`] does the same until its timeout, but the work cannot acquire other
     /// locks during a shutdown.
+    ///
+    /// Also stop the job on a standby host, since work that returns early counts as a run.
     pub fn stop_on(mut self, stop: &CancellationToken) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.stop = stop.clone();

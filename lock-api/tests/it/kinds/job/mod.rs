@@ -2,6 +2,7 @@
 
 mod calendar;
 mod faults;
+mod names;
 mod once;
 mod termination;
 
