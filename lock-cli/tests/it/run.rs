@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold_test_servers::until;
+
 use crate::support::{TestEnv, is_running, signal};
 
 #[test]
@@ -69,6 +71,28 @@ fn min_hold_makes_a_late_host_skip_the_job() {
     env.sleep(Duration::from_secs(1));
     assert_eq!(env.run(&job).status, 75);
     assert_eq!(env.read("runs"), "ran\n");
+}
+
+/// The manual's cron line for two jobs that must not overlap.
+#[test]
+fn nested_run_on_a_third_key_delays_a_job_without_skipping_it() {
+    let env = TestEnv::new();
+    let start = |name, script| {
+        let outer = ["run", "-n", "--min-hold", "50s", "--signal-first", name];
+        let inner = [env!("CARGO_BIN_EXE_leasehold"), "run", "orders", "-c", script];
+        env.spawn(&[&outer[..], &inner].concat())
+    };
+
+    let sync = start("sync", "echo sync >> runs; until [ -e go ]; do sleep 0.05; done");
+    env.wait_for_line("runs");
+    let report = start("report", "echo report >> runs");
+    until("the report waits", || env.holders_and_waiters("orders") == (1, 1));
+    assert_eq!(env.read("runs"), "sync\n");
+
+    std::fs::write(env.file("go"), "").unwrap();
+    assert_eq!([sync.wait().status, report.wait().status], [0, 0]);
+    assert_eq!(start("report", "echo again >> runs").wait().status, 75);
+    assert_eq!(env.read("runs"), "sync\nreport\n");
 }
 
 #[test]

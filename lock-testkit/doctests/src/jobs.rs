@@ -184,3 +184,76 @@ mod tenants {
         assert_eq!(billed.concat(), "123456789");
     }
 }
+
+/// Follows the advice for two jobs that must not overlap.
+mod third_key {
+    use leasehold::Locker;
+    use tokio::sync::Mutex;
+
+    use super::{COMPLETED, Duration, HOUR, join_all, three_hosts_at, timeout, work};
+
+    async fn run(host: &Locker, name: &str, period: Duration, orders: &Mutex<()>) {
+        let job = host.job(name, period).run(async |_, _| {
+            let lock = host.lock("orders").keep_alive().wait(Duration::from_secs(60));
+            lock.with(async |_| {
+                let _alone = orders.try_lock().expect("the other job is not working");
+                work(name).await
+            })
+            .await?
+        });
+        job.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_jobs_lose_no_run_and_never_overlap() {
+        let hosts = three_hosts_at("2027-01-01T00:00:00Z");
+        let orders = Mutex::new(());
+        let jobs = [("sync", HOUR / 12), ("settle", HOUR * 24)];
+
+        let loops = hosts
+            .iter()
+            .flat_map(|host| jobs.map(|(name, period)| run(host, name, period, &orders)));
+        timeout(HOUR * 48 - HOUR / 60, join_all(loops)).await.unwrap_err();
+
+        let completed = COMPLETED.take();
+        let runs = jobs.map(|(name, _)| completed.iter().filter(|run| *run == name).count());
+        assert_eq!(runs, [2 * 24 * 12, 2]);
+    }
+}
+
+/// Follows the advice for a blue/green deployment.
+mod standby {
+    use tokio_util::sync::CancellationToken;
+
+    use super::{COMPLETED, Duration, HOUR, Instant, three_hosts_at, time, work};
+
+    const MIDNIGHT: &str = "2027-01-01T00:00:00Z";
+
+    #[tokio::test(start_paused = true)]
+    async fn stop_on_leaves_every_period_to_the_active_host() {
+        let [blue, green, _] = three_hosts_at(MIDNIGHT);
+        let midnight = Instant::now();
+
+        // The sides switch during a run, and then between two runs.
+        let turns = [
+            ("blue", &blue, HOUR + Duration::from_secs(1)),
+            ("green", &green, HOUR * 7 / 2),
+            ("blue", &blue, HOUR * 11 / 2),
+        ];
+        for (side, host, until) in turns {
+            let stop = CancellationToken::new();
+            let job = host.job("report", HOUR).stop_on(&stop);
+            tokio::spawn(job.run(move |_, start| async move {
+                let hour = start.duration_since(time(MIDNIGHT))?.as_secs() / HOUR.as_secs();
+                work(format!("{side} {hour}")).await
+            }));
+
+            tokio::time::sleep_until(midnight + until).await;
+            stop.cancel();
+        }
+        assert_eq!(
+            COMPLETED.take(),
+            ["blue 0", "blue 1", "green 2", "green 3", "blue 4", "blue 5"]
+        );
+    }
+}
