@@ -79,7 +79,7 @@ impl VirtualClock {
 
     /// Advances time by `duration`, stopping at each deadline to let the woken tasks run.
     ///
-    /// This also works on tokio's multi-threaded runtime. It does not wait for work in
+    /// This also works on tokio's multi-threaded runtime. It does not wait for I/O, for work in
     /// `spawn_blocking`, `block_in_place` or another executor, or for a task that never becomes
     /// idle.
     ///
