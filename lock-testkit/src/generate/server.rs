@@ -67,7 +67,9 @@ const CALLS_PER_TTL: u32 = 12;
 ///
 /// # Panics
 ///
-/// - If a sequence or program fails. The message shows the smallest one found.
+/// - If a sequence or program fails. The message shows the smallest one found. A 10 ms clock step
+///   or a lost queue position can make a correct server fail once, so a failure that either could
+///   explain counts only if it recurs.
 /// - If the server is unreachable at the start, or for 60 s on the backend's clock after the
 ///   programs. Occasional errors and a restart during the programs are acceptable.
 /// - If the programs saw no grant, no contention or no expiry, and so prove little.

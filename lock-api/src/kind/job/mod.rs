@@ -261,9 +261,10 @@ impl<B: ?Sized> Job<B> {
     /// effect.
     ///
     /// **An `id` is remembered for the period plus 11 minutes after the last call with it**, and
-    /// then runs again. On a backend without read locks, that time counts from the call that ran.
-    /// A period is at most 29 days, so monthly billing needs [`run`](Self::run) with a
-    /// [`calendar`](Self::calendar), or your own record of the months that are done.
+    /// then runs again. On a backend without read locks, such as `PlainRedis`, that time counts
+    /// from the call that ran. A period is at most 29 days, so monthly billing needs
+    /// [`run`](Self::run) with a [`calendar`](Self::calendar), or your own record of the months
+    /// that are done.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
