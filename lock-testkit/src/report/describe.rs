@@ -5,7 +5,9 @@ use std::fmt;
 
 use crate::check::invariants::{Guarantee, TABLE};
 use crate::check::lock::{CandidateState, Impasse, PossibleLease};
-use crate::history::{Call, ContentionReason, Effect, History, Mode, Operation, Outcome};
+use crate::history::{
+    Call, ContentionReason, Effect, History, LeaseView, Mode, Operation, Outcome,
+};
 
 /// Describes an operation, as in `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" (TTL 10 ns) → lost`.
 pub(super) fn operation(op: &Operation) -> String {
@@ -83,19 +85,32 @@ fn outcome(op: &Operation) -> String {
         Some(Outcome::Lost) => "lost".to_owned(),
         Some(Outcome::Released) => "released".to_owned(),
         Some(Outcome::NotHeld) => "not held".to_owned(),
-        Some(Outcome::State { leases, .. }) => {
-            let tokens: Vec<String> = leases.iter().map(|view| view.token.to_string()).collect();
-            if tokens.is_empty() {
-                "free".to_owned()
-            } else {
-                format!("held by token {}", tokens.join(", "))
-            }
-        }
+        Some(Outcome::State { leases, waiters }) => state(leases, *waiters),
         Some(Outcome::Revoked { leases }) => format!("{leases} revoked"),
         Some(Outcome::Error { effect: Effect::None, .. }) => "error without effect".to_owned(),
         Some(Outcome::Error { effect: Effect::Unknown, .. }) => {
             "error with an unknown outcome".to_owned()
         }
+    }
+}
+
+/// Describes a response to `inspect`. Any of its numbers can be the one that contradicts the model,
+/// even that of no waiters.
+fn state(leases: &[LeaseView], waiters: Option<usize>) -> String {
+    let describe = |view: &LeaseView| match view.remaining_ns {
+        Some(remaining) => format!("{} for another {remaining} ns", view.token),
+        None => view.token.to_string(),
+    };
+    let tokens: Vec<_> = leases.iter().map(describe).collect();
+
+    let holders = if tokens.is_empty() {
+        "free".to_owned()
+    } else {
+        format!("held by token {}", tokens.join(", "))
+    };
+    match waiters {
+        None => holders,
+        Some(waiters) => format!("{holders}, with {waiters} waiting"),
     }
 }
 

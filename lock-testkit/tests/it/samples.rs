@@ -101,6 +101,31 @@ fn parse_error_names_line_and_column() {
 }
 
 #[test]
+fn report_shows_the_ttl_and_waiters_of_an_impossible_state() {
+    // The lease has 990 ns left, and nobody waits.
+    for (remaining_ns, waiters) in [(5_000, 0), (990, 2)] {
+        let state = format!(
+            r#"{{"leases":[{{"token":5,"remaining_ns":{remaining_ns}}}],"waiters":{waiters}}}"#
+        );
+        let events = [
+            r#"{"leasehold_history":1}"#,
+            r#"{"t":0,"op":0,"client":"c1","invoke":{"try_acquire":{"lease":"c1.1","keys":["k"],"mode":"exclusive","ttl_ns":1000}}}"#,
+            r#"{"t":0,"op":0,"return":{"granted":{"token":5,"ttl_ns":1000}}}"#,
+            r#"{"t":10,"op":1,"client":"c2","invoke":{"inspect":{"key":"k"}}}"#,
+            &format!(r#"{{"t":10,"op":1,"return":{{"state":{state}}}}}"#),
+        ];
+        let history = History::read_from(events.join("\n").as_bytes()).unwrap();
+
+        let options = Options::default();
+        let checked = check(&history, &options);
+        let report = Report::new(&history, &options, &checked, Replay::default()).to_string();
+
+        let response = format!("token 5 for another {remaining_ns} ns, with {waiters} waiting");
+        assert!(report.contains(&response), "{report}");
+    }
+}
+
+#[test]
 fn violation_report_names_guarantee_and_leases() {
     let cases = [
         ("violation-double-grant.jsonl", "G1 mutual exclusion: c1.1 (token 1) and c2.1 (token 2)"),
