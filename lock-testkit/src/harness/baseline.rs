@@ -1,4 +1,4 @@
-//! What a run without faults did: the moments at which a fault can strike.
+//! What a run did: the moments at which a fault can strike when the run is repeated.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -46,6 +46,16 @@ pub(super) struct Stop {
     pub(super) last: bool,
     /// The ttl of the lease that its client was granted last.
     pub(super) ttl: Duration,
+    /// The point that its client reached before this one, unless it was granted a lease since.
+    pub(super) previous: Option<Arc<str>>,
+}
+
+impl Stop {
+    /// The previous point and this one. Together they tell apart most paths through a service's
+    /// code, even where the paths make the same accesses.
+    pub(super) fn transition(&self) -> (Option<&str>, &str) {
+        (self.previous.as_deref(), &self.name)
+    }
 }
 
 /// A request of a user: when it began, and when it was answered.
@@ -75,6 +85,7 @@ impl Survey {
         }
 
         let mut ttls = BTreeMap::new();
+        let mut previous = BTreeMap::new();
         let mut last = BTreeMap::new();
         let mut shown = None;
         let mut arrivals = Counts::default();
@@ -97,6 +108,7 @@ impl Survey {
                         changed: false,
                         last: false,
                         ttl: ttls.get(client).copied().unwrap_or_default(),
+                        previous: previous.insert(*client, Arc::clone(name)),
                     });
                 }
                 Step::Access { client, name, lease, shows, .. } => {
@@ -129,6 +141,7 @@ impl Survey {
                 }
                 Step::Granted { client, keys, ttl, .. } => {
                     ttls.insert(*client, *ttl);
+                    previous.remove(client);
                     survey.keys.extend_from_slice(&keys.0);
                 }
                 Step::Receives { client, outcome: CallOutcome::Granted(_), .. } => {

@@ -6,6 +6,8 @@
 #[cfg(feature = "__slow_tests")]
 mod bank;
 #[cfg(feature = "__slow_tests")]
+mod booking;
+#[cfg(feature = "__slow_tests")]
 mod code;
 #[cfg(feature = "__slow_tests")]
 mod databases;
@@ -15,7 +17,13 @@ mod invoices;
 #[cfg(feature = "__slow_tests")]
 mod job;
 #[cfg(feature = "__slow_tests")]
+mod journal;
+#[cfg(feature = "__slow_tests")]
+mod lake;
+#[cfg(feature = "__slow_tests")]
 mod leader;
+#[cfg(feature = "__slow_tests")]
+mod ledger;
 #[cfg(feature = "__slow_tests")]
 mod mailer;
 #[cfg(all(feature = "__slow_tests", feature = "redis"))]

@@ -7,13 +7,16 @@ use proptest::{prelude::*, sample::select};
 
 use super::routine::latency;
 use crate::{
-    harness::baseline::{Stop, Survey},
+    harness::baseline::{Ask, Stop, Survey},
     sim::{Change, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who},
 };
 
 /// Faults outlast leases and waits of up to this many ttls of the run. Longer ones would not end
 /// before the calm phase.
 pub(in crate::harness) const LONGEST: u32 = 20;
+
+/// For how many tenths of its lease a client is paused to make one access late.
+pub(super) const LATE_TENTHS: u32 = 15;
 
 /// A place in a list of any length, in this many steps. It shrinks to the first.
 const PLACES: usize = 1 << 12;
@@ -96,9 +99,61 @@ impl Drawing {
         })
     }
 
+    /// Plans in which an access reaches the store after the next holder has begun its work.
+    pub(in crate::harness) fn late_accesses(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+        pick().prop_map(move |pick| {
+            let late = |stop| {
+                self.late_holder(stop, HoldUp::PauseWhileSending, LATE_TENTHS, self.lead(stop))
+            };
+            plan(self.stop(pick).map(late).unwrap_or_default())
+        })
+    }
+
+    /// Plans in which an access never reaches the store.
+    pub(in crate::harness) fn failed_accesses(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+        pick().prop_map(move |pick| {
+            plan(self.stop(pick).map(|stop| self.failure(stop, Leg::Request)))
+        })
+    }
+
+    /// A fault that loses this message of an access. If the access can't fail, its client crashes
+    /// instead, and restarts when its lease has expired.
+    pub(super) fn failure(&self, stop: &Stop, leg: Leg) -> Line {
+        if let Some(nth) = stop.nth_fallible {
+            let lose = LineAction::Message { leg, change: Change::Lose };
+            return Line::new(lose, stop.trigger(false, nth));
+        }
+
+        let down = Some(self.span(self.expiry_after(stop) - stop.at));
+        let crash = LineAction::Crash { who: Who::Holder, down };
+        Line::new(crash, stop.trigger(leg == Leg::Reply, stop.nth))
+    }
+
+    /// The ttl that a fault at this stop must outlast.
+    pub(super) fn lease_at(&self, stop: &Stop) -> Duration {
+        if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) }
+    }
+
+    /// When the key is free again, if its holder halts at this stop.
+    pub(super) fn expiry_after(&self, stop: &Stop) -> Duration {
+        stop.at + self.lease_at(stop) * 21 / 20
+    }
+
+    /// Postpones the `nth` request to this client until `until`, if the run has time for that.
+    pub(super) fn postponement(
+        &self,
+        client: u32,
+        (nth, ask): (u32, Ask),
+        until: Duration,
+    ) -> Option<Line> {
+        let thinks = until.saturating_sub(ask.from);
+        (self.asks && self.survey.length + thinks < self.deadline)
+            .then(|| Line::new(LineAction::Think(self.span(thinks)), LineTrigger::ask(nth, client)))
+    }
+
     /// How long the next holder works before it comes to the same access, rounded down to quarters
     /// of the ttl. Every hold-up has that much to spare.
-    fn lead(&self, stop: &Stop) -> Duration {
+    pub(super) fn lead(&self, stop: &Stop) -> Duration {
         let quarter = self.ttl / 4;
         let quarters = self.survey.work_before(stop).as_nanos() / quarter.as_nanos().max(1);
         quarter.saturating_mul(u32::try_from(quarters).unwrap_or(u32::MAX))
@@ -106,7 +161,7 @@ impl Drawing {
 
     /// It is held up for `tenths` of its lease's ttl, and for `lead` more.
     fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32, lead: Duration) -> Vec<Line> {
-        let lease = if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) };
+        let lease = self.lease_at(stop);
         let tenths = if how == HoldUp::Crossing { 15 } else { tenths };
         let who = Who::Holder;
         let span = self.span(lease * tenths / 10 + lead);
@@ -127,17 +182,11 @@ impl Drawing {
         let mut faults = vec![Line::new(what, when)];
 
         // A waiter that came earlier may give up before the lease is over.
-        let free = stop.at + lease * 21 / 20;
+        let free = self.expiry_after(stop);
         let mut crosses = how == HoldUp::Crossing;
         for rival in self.survey.asks.keys().copied().filter(|client| *client != stop.client) {
             let Some((nth, ask)) = self.survey.ask_at(rival, stop.at) else { continue };
-            let thinks = free.saturating_sub(ask.from);
-            if self.asks && self.survey.length + thinks < self.deadline {
-                faults.push(Line::new(
-                    LineAction::Think(self.span(thinks)),
-                    LineTrigger::ask(nth, rival),
-                ));
-            }
+            faults.extend(self.postponement(rival, (nth, ask), free));
 
             if std::mem::take(&mut crosses) {
                 let own =
@@ -302,7 +351,7 @@ impl Drawing {
     }
 
     /// This length in ttls of the run, rounded up to a twentieth.
-    fn span(&self, length: Duration) -> Span {
+    pub(super) fn span(&self, length: Duration) -> Span {
         let twentieths = (length.as_nanos() * 20).div_ceil(self.ttl.as_nanos().max(1));
         Span::Ttls(u32::try_from(twentieths * 50).unwrap_or(u32::MAX).min(Span::MOST_MILLIS))
     }
@@ -310,7 +359,7 @@ impl Drawing {
 
 impl Stop {
     /// The `nth` arrival of its client at its point, or the sending of that access.
-    fn trigger(&self, sending: bool, nth: u32) -> LineTrigger {
+    pub(super) fn trigger(&self, sending: bool, nth: u32) -> LineTrigger {
         let point = match sending && self.sends {
             true => Point::Sending(self.name.to_string()),
             false => Point::of(&self.name),

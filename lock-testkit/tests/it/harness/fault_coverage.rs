@@ -2,7 +2,13 @@
 //! precede it.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use leasehold::Lease;
 use leasehold_testkit::{
@@ -10,7 +16,9 @@ use leasehold_testkit::{
     sim::{Choices, FaultPlan},
 };
 
-use super::log_service::{LogHarness, TTL, assert_passes, expect_report, harness};
+use super::log_service::{
+    LogHarness, Service, TTL, assert_passes, expect_report, harness, harness_with_startup,
+};
 
 fn token_if(lease: &Lease, fenced: bool) -> Option<u64> {
     fenced.then(|| lease.token().get())
@@ -149,6 +157,28 @@ fn cancellation_is_injected_after_many_accesses() {
 
     let report = expect_report(&harness.unfenced());
     assert!(report.contains("its caller disconnects"), "{report}");
+}
+
+#[test]
+fn second_faults_add_at_most_half_as_many_runs() {
+    // The runs of each seed before that of the late access: three in eight stagger their starts.
+    for (seed, earlier_runs) in (0..).zip([7, 9, 7, 7, 7, 9, 9, 7]) {
+        let runs = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&runs);
+        let count_run = move |service: Service| {
+            if (service.node.number(), service.node.life()) == (1, 0) {
+                counter.fetch_add(1, Ordering::Relaxed);
+            }
+        };
+        let harness = harness_with_startup(count_run, |service| async move {
+            let guard = service.locker.acquire("log").await.ok()?;
+            service.append(token_if(guard.lease(), true)).await
+        });
+        assert!(harness.hunt(seed, 1).failure.is_none());
+
+        let runs = runs.load(Ordering::Relaxed);
+        assert!(earlier_runs < runs && runs <= earlier_runs * 3 / 2, "seed {seed}: {runs} runs");
+    }
 }
 
 #[test]

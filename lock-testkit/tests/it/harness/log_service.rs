@@ -71,16 +71,19 @@ where
 
 /// Like [`harness`], but calls `startup` whenever a client starts.
 pub(super) fn harness_with_startup<F>(
-    startup: fn(Service),
+    startup: impl Fn(Service) + Clone + Send + Sync + 'static,
     call: impl Fn(Service) -> F + Send + Sync + 'static,
 ) -> LogHarness
 where
     F: Future<Output = Option<()>> + Send + 'static,
 {
-    let start = move |node: Node, log| async move {
-        let service = Service { locker: node.locker_with(Config::default()), node, log };
-        startup(service.clone());
-        service
+    let start = move |node: Node, log| {
+        let startup = startup.clone();
+        async move {
+            let service = Service { locker: node.locker_with(Config::default()), node, log };
+            startup(service.clone());
+            service
+        }
     };
     let call = move |service: Arc<Service>, ()| call((*service).clone());
 
