@@ -54,7 +54,8 @@ fn replay_lines() {
 
 #[test]
 fn replay_lines_do_what_they_did() {
-    for line in text("runs-264d818.txt").lines().chain(text("runs-a7b9c8e.txt").lines()) {
+    let files = ["runs-264d818.txt", "runs-a7b9c8e.txt", "runs-285e602.txt"].map(text);
+    for line in files.iter().flat_map(|file| file.lines()) {
         let (replay, seen) = line.split_once('\t').unwrap();
         let replay: SimReplay = replay.parse().unwrap();
         assert_eq!(replayed::run(Sim::new(0).again(replay.clone())), (replay, seen.to_owned()));
