@@ -1,4 +1,4 @@
-//! The lock checker on histories under load, a step of a model, and generated programs.
+//! Benchmarks the lock checker on contended histories, one model step, and generated programs.
 
 use std::hint::black_box;
 
@@ -11,7 +11,7 @@ use leasehold_testkit::{
     selftest::differential::{Shape, busy_history},
 };
 
-/// Operations, clients, and how many answers of a thousand are lost.
+/// Operations, clients, and lost responses per thousand.
 const HISTORIES: [(usize, usize, u32); 3] = [(1_000, 5, 0), (10_000, 20, 10), (100_000, 50, 0)];
 
 fn checkers(criterion: &mut Criterion) {

@@ -1,5 +1,5 @@
-//! What the façade costs: one uncontended acquire and release in memory, in a bare map, on the
-//! backend and through a locker.
+//! Measures the overhead of `Locker`: one uncontended acquire and release on a bare map, on the
+//! memory backend, and through a locker.
 
 use std::{hint::black_box, time::Duration};
 
@@ -36,7 +36,7 @@ fn uncontended(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What any user of a backend has to do: check the key and the ttl, draw an id, acquire, release.
+/// The minimum for any user of a backend: validate key and TTL, generate an id, acquire, release.
 async fn bare(backend: &MemoryBackend) -> Result<()> {
     let key = LockKey::new(KEY)?;
     let id = backend.runtime().lease_id();

@@ -1,5 +1,5 @@
-//! A program that uses every kind of lock and every backend. It is not run: `.ci/generated_code`
-//! counts the code that the compiler makes of it.
+//! A program that uses every kind of lock and every backend. It is never run: `.ci/generated_code`
+//! measures the code that the compiler generates for it.
 
 use std::time::Duration;
 

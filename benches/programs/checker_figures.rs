@@ -1,4 +1,4 @@
-//! How long the checkers take: runs that bench.
+//! Runs the `checkers` benchmark under its former name.
 
 mod forward;
 

@@ -1,6 +1,5 @@
-//! Measures what a crowd costs the server: the time that it spends on one look at the leader or at
-//! the free permits, and on making the next candidate the leader. The crowd grows: the candidates
-//! for one leadership, and the holders of one semaphore.
+//! Measures server time as the number of election candidates and semaphore holders grows: for
+//! reading the leader, for reading the free permits, and for electing the next leader.
 //!
 //! `cargo run --release -p leasehold-redis --example crowd`; it starts its own server.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
@@ -16,7 +15,7 @@ use tokio::task::JoinSet;
 const CROWDS: [usize; 3] = [10, 300, 1_000];
 const LOOKS: u32 = 200;
 
-/// The server's time for one script of this work, in µs.
+/// The mean server time per script call during `work`, in µs.
 async fn cost(server: &RedisServer, work: impl Future<Output = Result<()>>) -> f64 {
     server.command(&["CONFIG", "RESETSTAT"]);
     work.await.unwrap();
@@ -33,7 +32,7 @@ async fn main() {
     println!("|---|---|---|---|---|");
     for crowd in CROWDS {
         let server = RedisServer::start();
-        // With this setting, waiters ask so rarely by themselves that nothing else is measured.
+        // With this setting, waiters poll too rarely to affect the measurement.
         let process = async || {
             let config = RedisBackend::builder(server.url()).ticket_ttl(Duration::from_secs(60));
             Locker::new(config.without_quarantine().connect().await.unwrap())

@@ -1,4 +1,4 @@
-//! For examples whose measurement has moved into the benches.
+//! Forwards an example's former command line to the benchmark that replaced it.
 #![allow(clippy::print_stderr, reason = "a program for people")]
 
 use std::{
@@ -6,7 +6,7 @@ use std::{
     process::{Command, ExitCode},
 };
 
-/// Runs cargo with these arguments in the workspace, and ends as that does.
+/// Runs Cargo with these arguments in the workspace, and returns its exit code.
 pub(crate) fn to_cargo(arguments: &str) -> io::Result<ExitCode> {
     eprintln!("this is now measured by `cargo {arguments}`");
     let mut cargo = Command::new(env!("CARGO"));

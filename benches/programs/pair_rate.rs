@@ -1,4 +1,4 @@
-//! Pairs of an acquire and a release a second, beside the bare commands: runs that bench.
+//! Runs the `acquire` benchmark under its former name.
 
 mod forward;
 

@@ -10,7 +10,7 @@ use redis::{Script, aio::MultiplexedConnection};
 
 use crate::{Outcome, lock::Kind, measure};
 
-/// The default of Leasehold, which the others get too.
+/// Leasehold's default TTL, which the other designs use too.
 pub(crate) const TTL: Duration = Duration::from_secs(30);
 
 /// A semaphore is a sorted set of ids by their expiry. The arguments are id, limit and ttl.

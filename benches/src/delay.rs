@@ -1,5 +1,5 @@
-//! A network with latency. The relay of the tests would distort the figures: it searches each
-//! request, and sleeps in both directions.
+//! A proxy that adds network latency. The tests' `Relay` would distort the results, because it
+//! inspects each request and sleeps in both directions.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -9,8 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The address of a proxy before the server at this local port, whose answers come so much later.
-pub(crate) fn before(port: u16, delay: Duration) -> io::Result<SocketAddr> {
+/// Starts a proxy that delays the responses of the server on this local port, and returns its
+/// address.
+pub(crate) fn start_proxy(port: u16, delay: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let address = listener.local_addr()?;
     thread::spawn(move || listener.incoming().try_for_each(|client| serve(client?, port, delay)));
@@ -30,7 +31,7 @@ fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
         to_server.shutdown(Shutdown::Both)
     });
 
-    let (line, under_way) = mpsc::channel();
+    let (line, in_flight) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; 65_536];
         while let Ok(length @ 1..) = server.read(&mut buffer)
@@ -38,7 +39,7 @@ fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
         {}
     });
     thread::spawn(move || {
-        under_way.iter().try_for_each(|(due, bytes)| {
+        in_flight.iter().try_for_each(|(due, bytes)| {
             thread::sleep(due.saturating_duration_since(Instant::now()));
             client.write_all(&bytes)
         })

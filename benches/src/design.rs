@@ -1,4 +1,4 @@
-//! The ways to take a lock that worker processes compare.
+//! The lock designs that the worker processes compare.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -31,9 +31,9 @@ pub(crate) enum Design {
     LongTtl,
     /// The bare commands, for free keys.
     Bare,
-    /// The same with their socket on another thread, as that of Leasehold is.
-    Hop,
-    /// The bare commands, repeated until the key is free.
+    /// The bare commands with their socket on another thread, like Leasehold's.
+    BareOnAnotherThread,
+    /// The bare commands, retried until the key is free.
     Poller,
     PubSub,
     Rslock,
@@ -46,7 +46,7 @@ pub(crate) enum Design {
 }
 
 impl Design {
-    /// Those of `designs` that this build has.
+    /// Filters out the designs that need a disabled feature.
     pub(crate) fn built_in(designs: &[Self]) -> Vec<Self> {
         let needs_peers = |design: Self| design == Self::Rslock || design.is_on_postgres();
         let designs = designs.iter().copied();
@@ -57,14 +57,14 @@ impl Design {
         matches!(self, Self::Postgres | Self::Listening | Self::Advisory)
     }
 
-    /// Returns a client that has taken some locks, and so has its connections and scripts.
+    /// Returns a client that is warmed up: connected, and with its scripts loaded.
     pub(crate) async fn connect(self, url: &str, kind: Kind) -> Outcome<Arc<dyn Lock>> {
         let lock: Arc<dyn Lock> = match self {
             Self::Leasehold => ours(RedisBackend::connect(url).await?, TTL, kind)?,
             Self::ShortTtl => ours(RedisBackend::connect(url).await?, SHORT_TTL, kind)?,
             Self::LongTtl => ours(RedisBackend::connect(url).await?, LONG_TTL, kind)?,
             Self::Bare | Self::Poller => Arc::new(Bare::of_kind(url, kind, None).await?),
-            Self::Hop => Arc::new(Bare::on_another_thread(url, kind).await?),
+            Self::BareOnAnotherThread => Arc::new(Bare::on_another_thread(url, kind).await?),
             Self::PubSub => Arc::new(PubSub::connect(url, kind).await?),
             #[cfg(feature = "peers")]
             Self::Rslock => Arc::new(crate::peers::rslock(url)),
@@ -80,7 +80,7 @@ impl Design {
             _ => return Err(format!("{self} needs the feature `peers`").into()),
         };
 
-        // Requests that come together can need other scripts than one that comes alone.
+        // Concurrent requests can use different scripts than a single one.
         let keys = [1, 2, 3, 4].map(|number| format!("first:{}:{number}", std::process::id()));
         lock.turn(&keys[0]).await?;
         try_join_all(keys.iter().map(|key| lock.hold(key, Box::pin(async {})))).await?;
@@ -95,7 +95,7 @@ impl fmt::Display for Design {
             Self::ShortTtl => "Leasehold, TTL 3 s",
             Self::LongTtl => "Leasehold, TTL 2 min",
             Self::Bare => "bare",
-            Self::Hop => "bare on another thread",
+            Self::BareOnAnotherThread => "bare on another thread",
             Self::Poller => "polling",
             Self::PubSub => "pub/sub",
             Self::Rslock => "rslock",

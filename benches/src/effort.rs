@@ -1,12 +1,12 @@
-//! How much is done for a figure.
+//! Chooses between a full run and a smoke test.
 
 use std::time::Duration;
 
-/// Whether figures are to mean something.
+/// The length of a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effort {
     Full,
-    /// As little as shows that everything runs.
+    /// Just enough to show that everything runs.
     Quick,
 }
 
@@ -18,12 +18,12 @@ impl Effort {
         }
     }
 
-    /// How often whatever is compared runs in turns.
+    /// The number of rounds, in each of which every subject runs once.
     pub(crate) fn rounds(self) -> usize {
         self.pick(13, 1)
     }
 
-    /// How long each of them runs in a round.
+    /// How long each subject runs per round.
     pub(crate) fn round(self) -> Duration {
         Duration::from_millis(self.pick(100, 50))
     }

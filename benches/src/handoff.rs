@@ -1,4 +1,4 @@
-//! The highest rate of one key, with neither a network nor work.
+//! Measures the maximum throughput of one contended key, without network latency or work.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,7 +37,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     Ok(Table::new("Contended key without work, maximum throughput", machine, columns, rows))
 }
 
-/// Takes turns for the given time, and reports their number.
+/// Locks and releases the key for the given time, and reports the count.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let (url, (design, time)) = workers::order::<(Design, Duration)>(arguments)?;
     let executor = measure::runtime()?;
@@ -50,7 +50,7 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     workers::report(&turns.into_iter().sum::<Outcome<u32>>()?)
 }
 
-/// Asks again as soon as it has released, and counts the turns that are over before `end`.
+/// Acquires and releases in a loop, and counts the iterations that finish before `end`.
 async fn take_turns(lock: Arc<dyn Lock>, end: u64) -> Outcome<u32> {
     let mut turns = 0;
     loop {

@@ -1,4 +1,4 @@
-//! A hundred thousand leases kept alive by one process.
+//! Measures the cost of renewing 100,000 leases in one process.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
 /// The hidden first argument of a process that keeps leases.
 pub(crate) const WORKER: &str = "keepalive-worker";
 
-/// How many leases, for how long each, and for how long they are watched.
+/// The number of leases, their TTL, and the duration of the measurement.
 #[derive(Serialize, Deserialize)]
 struct Setting {
     leases: usize,
@@ -26,7 +26,7 @@ struct Setting {
     watched: Duration,
 }
 
-/// What keeping alive took: shares of a core in percent, and bytes a lease.
+/// CPU usage in percent of a core, memory in bytes per lease, and lost leases.
 #[derive(Serialize, Deserialize)]
 struct Cost {
     client: f64,
@@ -35,8 +35,8 @@ struct Cost {
     lost: usize,
 }
 
-/// A machine that does other things too answers late; that is not what is measured.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// A generous timeout, so that background load does not fail the run.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn bench(machine: &Machine, effort: Effort, leases: Option<usize>) -> Outcome<Table> {
     let seconds = Duration::from_secs;
@@ -45,7 +45,7 @@ pub(crate) fn bench(machine: &Machine, effort: Effort, leases: Option<usize>) ->
         ttl: effort.pick(seconds(30), seconds(3)),
         watched: effort.pick(seconds(10), seconds(2)),
     };
-    let cost = measure::alone(&[WORKER, &serde_json::to_string(&setting)?])?;
+    let cost = measure::run_in_new_process(&[WORKER, &serde_json::to_string(&setting)?])?;
     let Cost { client, server, bytes, lost } = serde_json::from_str(&cost)?;
     let name = format!("{} leases, TTL {:?}", setting.leases, setting.ttl);
     let row = Row::new(name, [lost as f64, bytes, client, server]).targets([Target::AtMost(0.0)]);
@@ -53,7 +53,7 @@ pub(crate) fn bench(machine: &Machine, effort: Effort, leases: Option<usize>) ->
     Ok(Table::new("Renewal overhead", machine, columns, vec![row]))
 }
 
-/// The work of the process: `SETTING`; prints what it took.
+/// The worker's entry point. Its argument is a [`Setting`], and it prints a [`Cost`], both as JSON.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let [setting] = arguments else {
         return Err("a worker takes its setting".into());
@@ -65,10 +65,10 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
 
 async fn hold(setting: &Setting) -> Outcome<Cost> {
     let server = RedisServer::start();
-    let backend = RedisBackend::builder(server.url()).response_timeout(PATIENCE).connect().await?;
-    // Of a short ttl, as much as it allows.
-    let patience = PATIENCE.min(setting.ttl / 3);
-    let config = Config::builder().ttl(setting.ttl).op_timeout(patience);
+    let backend = RedisBackend::builder(server.url()).response_timeout(TIMEOUT).connect().await?;
+    // A short TTL limits the timeout.
+    let timeout = TIMEOUT.min(setting.ttl / 3);
+    let config = Config::builder().ttl(setting.ttl).op_timeout(timeout);
     let config = config.keep_alive(true).build()?;
     let locker = Locker::with_config(backend, config);
     let before = resident_bytes()?;
@@ -77,14 +77,14 @@ async fn hold(setting: &Setting) -> Outcome<Cost> {
         stream::iter(acquiring).buffer_unordered(256).collect().await;
     let guards = guards.into_iter().collect::<Result<Vec<_>, _>>()?;
     let bytes = resident_bytes()?.saturating_sub(before) as f64 / setting.leases as f64;
-    // The first renewals of all have begun by then.
+    // By then, every lease's first renewal has begun.
     tokio::time::sleep(setting.ttl / 3).await;
     let (client, server) = watch(setting, &server).await?;
     let lost = guards.iter().filter(|guard| !guard.is_valid()).count();
     Ok(Cost { client, server, bytes, lost })
 }
 
-/// The shares of a core that this process and the server use.
+/// The CPU usage of this process and of the server, in percent of a core.
 async fn watch(setting: &Setting, server: &RedisServer) -> Outcome<(f64, f64)> {
     let (client, redis) = (cpu_seconds("self")?, cpu_seconds(&server.pid())?);
     tokio::time::sleep(setting.watched).await;

@@ -33,7 +33,7 @@ pub(crate) trait Lock: Send + Sync {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Exclusive,
-    /// By one permit of a semaphore that has so many.
+    /// With one permit of a semaphore that has this limit.
     PermitOf(u32),
 }
 
@@ -47,13 +47,13 @@ impl Kind {
     }
 }
 
-/// Takes a free key and gives it back.
+/// Acquires and releases a free key.
 #[async_trait]
 pub(crate) trait Pairs: Send + Sync {
     /// One acquire and one release.
     async fn pair(&self, key: &str) -> Outcome<()>;
 
-    /// Waits for the releases that nobody has waited for, so that they count for their round.
+    /// Waits for background releases, so that they count for their round.
     async fn settle(&self) -> Outcome<()> {
         Ok(())
     }

@@ -1,7 +1,7 @@
-//! Measures what needs servers and processes, as ratios in one run: absolute times belong to the
-//! machine.
+//! The benchmarks that need servers and several processes. They compare designs within one run,
+//! because absolute times depend on the machine.
 //!
-//! `cargo run --release -p leasehold-benches -- --help` says what there is. It starts its own
+//! `cargo run --release -p leasehold-benches -- --help` lists the parts. The program starts its own
 //! servers, and prints a table for each part.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 #![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
@@ -94,7 +94,7 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
 /// Runs the chosen parts, and returns their tables and a line for each part that failed. Each table
 /// is saved at once, so a run that is interrupted keeps what it has.
 fn bench(arguments: &Arguments) -> Outcome<(Report, Vec<String>)> {
-    let machine = Machine::look();
+    let machine = Machine::detect();
     let mut report = Report::default();
     let mut failures = Vec::new();
 

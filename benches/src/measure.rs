@@ -1,4 +1,4 @@
-//! What the measurements share: executors, a clock that all processes agree on, statistics.
+//! Shared helpers: executors, a clock that all processes agree on, and statistics.
 
 use std::{process::Command, time::Duration};
 
@@ -19,9 +19,9 @@ pub(crate) fn one_thread() -> Outcome<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-/// Runs this program again with these arguments, as a process where nothing was freed before, and
-/// returns what it printed.
-pub(crate) fn alone(arguments: &[&str]) -> Outcome<String> {
+/// Runs this program with these arguments in a new process, whose heap is fresh, and returns its
+/// output.
+pub(crate) fn run_in_new_process(arguments: &[&str]) -> Outcome<String> {
     let output = Command::new(std::env::current_exe()?).args(arguments).output()?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned().into());
@@ -50,19 +50,19 @@ pub(crate) fn ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The median; NaN of nothing.
+/// The median, or NaN if there are no values.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// The least value that so many percent of the values don't exceed; NaN of nothing.
+/// The given percentile, or NaN if there are no values.
 pub(crate) fn percentile(sorted: &[u64], percent: usize) -> f64 {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted[..rank].last().map_or(f64::NAN, |&value| value as f64)
 }
 
-/// How long to wait for a server. Under valgrind, or on a busy machine, it takes its time.
+/// How long to wait for a server, which can be slow under Valgrind or on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection with the settings that the backend uses.

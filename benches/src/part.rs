@@ -1,4 +1,4 @@
-//! The parts of a run. Each measures one table, and fails without harm to the others.
+//! The parts of a run. Each measures one table, and its failure does not affect the others.
 
 use std::{fmt, panic::AssertUnwindSafe, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     waits::{self, overload},
 };
 
-/// A part of the default size that takes longer than this hangs.
+/// A part of the default size is considered hung after this time.
 const TIME_LIMIT: Duration = Duration::from_secs(240);
 
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// Those that the command line asks for.
+    /// The parts that the command line selects.
     pub(crate) fn chosen(arguments: &Arguments) -> Vec<Self> {
         let mut scenarios = arguments.scenario.clone();
         if scenarios.is_empty() {

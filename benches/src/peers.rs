@@ -1,4 +1,4 @@
-//! Other lock crates, with their defaults but for the ttl.
+//! Other lock crates, with their default settings except for the TTL.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
-//! How busy the whole machine is, by Linux's `/proc/stat`.
+//! Measures the whole machine's CPU usage with Linux's `/proc/stat`.
 //!
-//! The load average would not do. For minutes, it remembers the compiler that built this program,
-//! and the parts that ran before.
+//! The load average is unsuitable, because for minutes it still includes the compiler and earlier
+//! parts.
 
 use std::{thread, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The loads under which waits are measured, and their requests.
+//! The workloads under which wait times are measured, and their requests.
 
 use std::{fmt, time::Duration};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, design::Design, lock::Kind};
 
-/// Each is a table.
+/// A workload. Each one yields a table.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Scenario {
     Busy,
@@ -34,9 +34,9 @@ pub(crate) struct Load {
     /// The mean time of the work.
     pub(crate) hold: Duration,
     pub(crate) processes: usize,
-    /// The share of its time that work fills on the most wanted key.
+    /// The fraction of time for which work occupies the hottest key.
     pub(crate) busy: f64,
-    /// The n-th is wanted 1/n as often as the first.
+    /// The number of keys. The n-th is requested 1/n as often as the first.
     keys: u32,
     pub(crate) kind: Kind,
     pub(crate) requests: u32,
@@ -154,7 +154,7 @@ impl Load {
         (1..=self.keys).map(|rank| 1.0 / f64::from(rank))
     }
 
-    /// Requests a second, for all keys together.
+    /// Requests per second, across all keys.
     fn rate(&self) -> f64 {
         let for_first_key = self.busy * f64::from(self.kind.holders()) / self.hold.as_secs_f64();
         for_first_key * self.key_weights().sum::<f64>()

@@ -14,8 +14,8 @@ use tokio::{
 
 use crate::{Outcome, measure};
 
-/// The time in which all workers learn when to begin.
-const NOTICE: Duration = Duration::from_millis(50);
+/// The delay before the common start, in which all workers receive the start time.
+const START_DELAY: Duration = Duration::from_millis(50);
 
 /// Processes that are ready. They are killed if this is dropped.
 pub(crate) struct Workers(Vec<Child>);
@@ -42,9 +42,9 @@ impl Workers {
         Ok(Self(try_join_all(starting).await?))
     }
 
-    /// Lets all begin, and returns the result of each.
+    /// Starts all workers at the same instant, and returns their results.
     pub(crate) async fn run<T: DeserializeOwned>(self) -> Outcome<Vec<T>> {
-        let start = measure::now_ns() + measure::ns(NOTICE);
+        let start = measure::now_ns() + measure::ns(START_DELAY);
         let running = self.0.into_iter().map(async |mut child| {
             let input = child.stdin.as_mut().ok_or("a worker has no input")?;
             input.write_all(format!("{start}\n").as_bytes()).await?;
@@ -77,7 +77,7 @@ pub(crate) fn wait_for_start() -> Outcome<u64> {
     Ok(start)
 }
 
-/// In a worker: hands its result back.
+/// In a worker: prints its result for the parent.
 pub(crate) fn report(result: &impl Serialize) -> Outcome<()> {
     println!("{}", serde_json::to_string(result)?);
     Ok(())

@@ -1,4 +1,4 @@
-//! Uncontended: one acquire and one release, on keys that nobody else wants.
+//! Measures the throughput of uncontended acquire and release pairs.
 
 mod rate;
 
@@ -19,12 +19,13 @@ use crate::{
     report::{Machine, Row, Table, Target},
 };
 
-/// How many tasks take locks at once: a column each.
+/// The number of concurrent tasks in each column.
 pub(crate) const TASKS: [usize; 4] = [1, 16, 64, 256];
 
-/// The least rates over those of the bare commands, on reused keys. A lone task has none.
-const FINISH: [f64; 4] = [0.0, 0.7, 0.9, 0.95];
-const DROPPED: [f64; 4] = [0.0, 0.9, 0.9, 0.95];
+/// The target throughput on reused keys, relative to the bare commands. A single task has no
+/// target.
+const FINISH_TARGETS: [f64; 4] = [0.0, 0.7, 0.9, 0.95];
+const DROPPED_TARGETS: [f64; 4] = [0.0, 0.9, 0.9, 0.95];
 
 #[async_trait]
 impl Pairs for Bare {
@@ -51,13 +52,13 @@ impl Pairs for Dropping {
         Ok(())
     }
 
-    /// Its operations are sent behind those releases.
+    /// This pair is sent after the pending releases.
     async fn settle(&self) -> Outcome<()> {
         self.0.pair("last").await
     }
 }
 
-/// The rates of one subject: for each number of tasks, one a round.
+/// The throughput of one subject, by number of tasks and then by round.
 type Rates = Vec<Vec<f64>>;
 
 pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
@@ -72,7 +73,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
         all.push(Arc::new(crate::peers::distributed_lock(&url).await?));
     }
     let near = rates(&all, Keys::Reused, effort).await?;
-    let proxy = delay::before(server.listen(), Duration::from_micros(500))?;
+    let proxy = delay::start_proxy(server.listen(), Duration::from_micros(500))?;
     let far = subjects(&format!("redis://{proxy}")).await?;
     let far = rates(&far, Keys::Reused, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
@@ -80,18 +81,19 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
 
     let less = |by: f64, least: [f64; 4]| least.map(|least| Target::AtLeast(least - by));
     let mut rows = vec![
-        over("`finish`", &near[1], &near[0]).targets(less(0.0, FINISH)),
-        over("`finish`, fresh keys", &fresh[1], &fresh[0]).targets(less(0.1, FINISH)),
-        over("`finish`, 0.5 ms added", &far[1], &far[0]),
-        over("`finish`, `Runtime::tokio()`", &near[3], &near[0]),
-        over("guard dropped", &near[2], &near[0]).targets(less(0.0, DROPPED)),
-        over("guard dropped, fresh keys", &fresh[2], &fresh[0]).targets(less(0.1, DROPPED)),
-        over("guard dropped, 0.5 ms added", &far[2], &far[0]),
+        ratio_row("`finish`", &near[1], &near[0]).targets(less(0.0, FINISH_TARGETS)),
+        ratio_row("`finish`, fresh keys", &fresh[1], &fresh[0]).targets(less(0.1, FINISH_TARGETS)),
+        ratio_row("`finish`, 0.5 ms added", &far[1], &far[0]),
+        ratio_row("`finish`, `Runtime::tokio()`", &near[3], &near[0]),
+        ratio_row("guard dropped", &near[2], &near[0]).targets(less(0.0, DROPPED_TARGETS)),
+        ratio_row("guard dropped, fresh keys", &fresh[2], &fresh[0])
+            .targets(less(0.1, DROPPED_TARGETS)),
+        ratio_row("guard dropped, 0.5 ms added", &far[2], &far[0]),
     ];
     if let [_, finish, _, _, rslock, distributed_lock] = &near[..] {
         let least = less(0.0, [0.0, 0.0, 1.2, 1.2]);
-        rows.push(over("`finish` ÷ rslock", finish, rslock).targets(least));
-        rows.push(over("`finish` ÷ distributed-lock", finish, distributed_lock));
+        rows.push(ratio_row("`finish` ÷ rslock", finish, rslock).targets(least));
+        rows.push(ratio_row("`finish` ÷ distributed-lock", finish, distributed_lock));
     }
     rows.push(Row::new("bare, pairs/s", near[0].iter().cloned().map(measure::median)));
     let columns = TASKS.map(|tasks| format!("{tasks} task{}", if tasks == 1 { "" } else { "s" }));
@@ -122,7 +124,7 @@ async fn rates(subjects: &[Arc<dyn Pairs>], keys: Keys, effort: Effort) -> Outco
 }
 
 /// For each number of tasks, the median of the rounds' ratios.
-fn over(name: &str, ours: &Rates, theirs: &Rates) -> Row {
+fn ratio_row(name: &str, ours: &Rates, theirs: &Rates) -> Row {
     let ratio = |(ours, theirs): (&Vec<f64>, &Vec<f64>)| {
         measure::median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect())
     };

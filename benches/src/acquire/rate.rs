@@ -1,4 +1,4 @@
-//! Pairs a second, of several in turns.
+//! Measures pairs per second, alternating between the subjects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,14 +9,14 @@ const KEYS_PER_TASK: u64 = 16;
 /// Which keys the tasks lock.
 #[derive(Clone, Copy)]
 pub(super) enum Keys {
-    /// Each has a few, and takes them in turns.
+    /// Each task cycles through a few keys.
     Reused,
     /// No key is locked twice, as with the numbers of orders.
     Fresh,
 }
 
-/// The rate of each in every round. They run in turns, so that whatever else the machine does
-/// affects all of them.
+/// The throughput of each subject in every round. The subjects alternate, so that background load
+/// affects them equally.
 pub(super) async fn interleaved(
     subjects: &[Arc<dyn Pairs>],
     tasks: usize,
@@ -24,7 +24,7 @@ pub(super) async fn interleaved(
     effort: Effort,
 ) -> Outcome<Vec<Vec<f64>>> {
     for subject in subjects {
-        // Connections are made and code is warm before anything counts.
+        // Warm up, and establish the connections.
         rate(subject, tasks, keys, effort.round() / 10).await?;
     }
     let mut rates = vec![Vec::new(); subjects.len()];
@@ -36,7 +36,7 @@ pub(super) async fn interleaved(
     Ok(rates)
 }
 
-/// Pairs a second in one round, with other keys for each task.
+/// Pairs per second in one round. Each task has its own keys.
 async fn rate(subject: &Arc<dyn Pairs>, tasks: usize, keys: Keys, round: Duration) -> Outcome<f64> {
     let start = measure::now_ns();
     let end = start + u64::try_from(round.as_nanos())?;

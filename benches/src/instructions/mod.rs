@@ -1,5 +1,5 @@
-//! Instructions and allocations of the hot paths, counted by Valgrind and compared with recorded
-//! counts. They are the same on a busy machine, so a regression shows.
+//! Counts the instructions and allocations of the hot paths with Valgrind, and compares them with
+//! recorded counts. Unlike timings, they reveal a regression on a busy machine too.
 
 mod on_redis;
 mod paths;
@@ -29,10 +29,10 @@ use crate::{
 /// The hidden first argument of a process that is counted.
 pub(crate) const WORKER: &str = "instructions-worker";
 
-/// A name, the most that may be counted whatever is recorded, and how it is counted.
+/// A name, an optional absolute limit, and the function that measures the count.
 type Counted = (&'static str, Option<u32>, fn() -> Outcome<f64>);
 
-/// These are published. The bare commands are there for comparison: no change of ours moves them.
+/// The published counts. The bare commands are a baseline that our changes don't affect.
 const ON_REDIS: [Counted; 9] = [
     ("client instructions, 64 pairs at once", None, || of_client(Instructions, Pair, 64)),
     ("client instructions, bare", None, || of_client(Instructions, BarePair, 64)),
@@ -45,7 +45,7 @@ const ON_REDIS: [Counted; 9] = [
     ("server instructions, bare", None, || of_server(BarePair, 1)),
 ];
 
-/// The work of the process: `PATH TURNS`, or `URL WORK`.
+/// The worker's entry point. Its arguments are `PATH TURNS` or `URL WORK`.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let [what, how] = arguments else {
         return Err("a worker takes a path and its turns, or a url and its work".into());
@@ -60,7 +60,7 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
 /// Counts everything once, and compares or records it. Status 1 if a count is out of its bounds, 3
 /// if the recorded ones are for another compiler or server.
 pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
-    let (machine, recorded) = (Machine::look(), Recorded::read()?);
+    let (machine, recorded) = (Machine::detect(), Recorded::read()?);
     let with = format!("{}; {}", machine.compiler, machine.server);
     let mut counted = Recorded { with, counts: [].into() };
     let mut off = Vec::new();

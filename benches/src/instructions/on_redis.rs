@@ -1,4 +1,4 @@
-//! What an operation on Redis costs the client and the server.
+//! Counts the client's and the server's instructions for an operation on Redis.
 //!
 //! All tasks run on one thread. With the backend on that thread too, they form the same groups in
 //! every run. On its own thread, their sizes vary.
@@ -33,7 +33,7 @@ use crate::{
 
 const KEYS_PER_TASK: u64 = 16;
 
-/// What is done in a turn, on each of several keys.
+/// The operation that each iteration performs on several keys.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) enum Work {
     BarePair,
@@ -44,7 +44,7 @@ pub(super) enum Work {
     Renewal,
 }
 
-/// The client's count for one operation, of so many at once.
+/// The client's count per operation, with `at_once` concurrent operations.
 pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> {
     // The sizes of the groups move a count by a percent. Two runs of similar length would triple
     // that.
@@ -56,7 +56,7 @@ pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> 
     Ok(turn / at_once as f64)
 }
 
-/// The server's instructions for one operation, of so many at once.
+/// The server's instructions per operation, with `at_once` concurrent operations.
 pub(super) fn of_server(work: Work, at_once: u64) -> Outcome<f64> {
     // Each server has a random hash seed, which moves all its counts by a percent or so. Two runs
     // of similar length would multiply that.
@@ -77,7 +77,7 @@ pub(super) fn run(url: &str, work: Work, at_once: u64, turns: u64) -> Outcome<()
     })
 }
 
-/// Runs so many tasks, each with keys of its own.
+/// Runs this many tasks, each with its own keys.
 async fn in_tasks<F>(tasks: u64, work: impl Fn(Vec<String>) -> F) -> Outcome<()>
 where
     F: Future<Output = Outcome<()>> + Send + 'static,
@@ -152,15 +152,16 @@ async fn renewals(url: &str, count: u64, turns: usize) -> Outcome<()> {
 
 /// The instructions of a server that serves this client.
 fn served(client: impl FnOnce(&str) -> Outcome<()>) -> Outcome<f64> {
-    // An address of its own: a backend of an earlier run may still try to reconnect. It would take
-    // this server for its restarted one, and close it for the processes that it remembers.
+    // Use a new address, because a backend of an earlier run may still be reconnecting. It would
+    // take this server for its restarted one, and quarantine it for the processes that it
+    // remembers.
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let name = format!("lh-counted-{}-{}", std::process::id(), NUMBER.fetch_add(1, Relaxed));
     let socket = std::env::temp_dir().join(name);
     let mut server = Count::Instructions
         .command()
         .arg(binary())
-        // What it does by the clock would count as a part of the operations.
+        // The server's periodic work would inflate the count.
         .args(["--hz", "1", "--dynamic-hz", "no"])
         .args(["--port", "0", "--save", "", "--unixsocket"])
         .arg(&socket)
@@ -168,14 +169,14 @@ fn served(client: impl FnOnce(&str) -> Outcome<()>) -> Outcome<f64> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| valgrind::missing(&error))?;
-    // Its socket is there before it listens.
+    // The socket file exists before the server listens.
     while UnixStream::connect(&socket).is_err() && server.try_wait()?.is_none() {
         std::thread::sleep(Duration::from_millis(20));
     }
     let url = format!("redis+unix://{}", socket.display());
     let served = client(&url).and_then(|()| {
         let mut connection = redis::Client::open(url)?.get_connection()?;
-        // It ends without an answer.
+        // The server exits without a response.
         let _ended = redis::cmd("SHUTDOWN").arg("NOSAVE").exec(&mut connection);
         Ok(())
     });

@@ -1,4 +1,4 @@
-//! The paths within one process whose instructions are counted.
+//! The in-process code paths whose instructions are counted.
 
 use std::{hint::black_box, time::Duration};
 
@@ -18,7 +18,7 @@ use leasehold_testkit::{
 
 use crate::{Outcome, measure};
 
-/// One path: its turns, and how many operations each of them is.
+/// A code path, which runs `turns` iterations of `each` operations.
 pub(super) struct Path {
     pub(super) name: &'static str,
     pub(super) turns: u64,

@@ -1,4 +1,4 @@
-//! The counts that later ones are compared with.
+//! The recorded baseline counts.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -8,13 +8,13 @@ use crate::Outcome;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/instructions.json");
 
-/// A count over the recorded one. What became cheaper must be recorded too, or its bound would go
-/// slack.
+/// The allowed ratio of a count to its baseline. An improvement must be recorded too, so that the
+/// bound stays tight.
 pub(super) const ALLOWED: RangeInclusive<f64> = 0.9..=1.05;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Recorded {
-    /// The compiler and the server: the counts hold for these only.
+    /// The compiler and server versions for which the counts are valid.
     pub(super) with: String,
     pub(super) counts: BTreeMap<String, f64>,
 }

@@ -1,7 +1,7 @@
-//! A clock that goes as much slower as Valgrind makes a program.
+//! A clock that is slowed down by about as much as Valgrind slows a program.
 //!
-//! A backend does some work by the clock, such as its manifests. On the real clock, the share of
-//! that work in a count would be many times too large, and would depend on the machine.
+//! A backend does some periodic work, such as writing manifests. On the real clock, that work would
+//! inflate the counts by an amount that depends on the machine.
 
 use std::sync::Arc;
 

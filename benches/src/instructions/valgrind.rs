@@ -11,7 +11,7 @@ pub(super) enum Count {
 }
 
 impl Count {
-    /// What counts in the program that is added to it.
+    /// The Valgrind command, to which the caller appends the program.
     pub(super) fn command(self) -> Command {
         let valgrind = std::env::var_os("LEASEHOLD_VALGRIND").unwrap_or_else(|| "valgrind".into());
         let mut valgrind = Command::new(valgrind);
@@ -24,23 +24,23 @@ impl Count {
         valgrind
     }
 
-    /// From what it prints at its end: `I refs: 1,234`, or `Total: 56 bytes in 7 blocks`.
+    /// Parses Valgrind's summary: `I refs: 1,234`, or `Total: 56 bytes in 7 blocks`.
     pub(super) fn read(self, output: &Output) -> Outcome<f64> {
         let before = match self {
             Self::Instructions => "refs:",
             Self::Allocations => "bytes in",
         };
-        let said = String::from_utf8_lossy(&output.stderr);
-        let count = said.split_once(before).and_then(|(_, rest)| rest.split_whitespace().next());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let count = stderr.split_once(before).and_then(|(_, rest)| rest.split_whitespace().next());
         let count = count.filter(|_| output.status.success());
-        Ok(count.ok_or_else(|| format!("valgrind failed: {said}"))?.replace(',', "").parse()?)
+        Ok(count.ok_or_else(|| format!("valgrind failed: {stderr}"))?.replace(',', "").parse()?)
     }
 
-    /// Of this program, as a worker with these arguments.
+    /// Measures this program, run as a worker with these arguments.
     ///
-    /// Valgrind runs one thread at a time. If a thread that is woken could take over at once, it
-    /// would sleep again after each answer, more or less often as the machine is busy. So the
-    /// worker gets one core, and a scheduling policy without such preemption.
+    /// Valgrind runs one thread at a time. If a woken thread could preempt the running one, the
+    /// number of its sleeps would depend on the machine's load. The worker therefore gets one core,
+    /// and a scheduling policy without such preemption.
     pub(super) fn of_worker(self, arguments: &[&str]) -> Outcome<f64> {
         let (valgrind, mut worker) = (self.command(), Command::new("taskset"));
         worker.args(["--cpu-list", &first_core()?, "chrt", "--batch", "0"]);
@@ -77,7 +77,7 @@ pub(super) fn missing(error: &std::io::Error) -> String {
     format!("can't run `valgrind` (install it, or set LEASEHOLD_VALGRIND): {error}")
 }
 
-/// The count for one turn, from the difference of two runs, so that starting counts for nothing.
+/// The count per iteration. It is the difference between two runs, which excludes the startup cost.
 pub(super) fn per_turn([few, many]: [u64; 2], count: impl Fn(u64) -> Outcome<f64>) -> Outcome<f64> {
     Ok((count(many)? - count(few)?) / (many - few) as f64)
 }

@@ -1,4 +1,4 @@
-//! The waits on a busy key, as bars.
+//! Plots the wait times on a busy key as a bar chart.
 
 use std::path::Path;
 

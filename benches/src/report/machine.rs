@@ -1,10 +1,10 @@
-//! Where and when it was measured.
+//! Describes the machine and the date of a measurement.
 
 use std::{fmt, process::Command};
 
 use leasehold_test_servers::server::binary;
 
-/// What a figure may depend on.
+/// The conditions that can affect a result.
 #[derive(Clone)]
 pub(crate) struct Machine {
     date: String,
@@ -17,16 +17,16 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn look() -> Self {
+    pub(crate) fn detect() -> Self {
         let processors = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let processor = processors.lines().find_map(|line| line.strip_prefix("model name"));
-        let rust = said(Command::new("rustc").arg("--version"));
+        let rust = first_line_of(Command::new("rustc").arg("--version"));
         let minor = rust.splitn(3, '.').take(2).collect::<Vec<_>>().join(".");
         Self {
-            date: said(Command::new("date").args(["-u", "+%Y-%m-%d"])),
+            date: first_line_of(Command::new("date").args(["-u", "+%Y-%m-%d"])),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             processor: processor.unwrap_or("unknown").trim_matches(['\t', ' ', ':']).to_owned(),
-            server: server(&said(Command::new(binary()).arg("--version"))),
+            server: server(&first_line_of(Command::new(binary()).arg("--version"))),
             compiler: format!("{minor}, {} {}", std::env::consts::ARCH, std::env::consts::OS),
         }
     }
@@ -53,7 +53,7 @@ fn server(version: &str) -> String {
 }
 
 /// The first line that a program prints.
-fn said(command: &mut Command) -> String {
+fn first_line_of(command: &mut Command) -> String {
     let output = command.output().map(|output| output.stdout).unwrap_or_default();
     let text = String::from_utf8_lossy(&output);
     match text.lines().next() {

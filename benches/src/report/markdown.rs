@@ -1,4 +1,4 @@
-//! Text between the two marks of a page.
+//! Replaces the text between the two markers of a Markdown page.
 
 use std::path::Path;
 

@@ -140,7 +140,7 @@ mod tests {
     fn the_plot_names_its_bars_and_shows_their_figures() -> Outcome<()> {
         let file = tempfile::NamedTempFile::new()?;
         let rows = vec![Row::new("ours", [21.0, 123.0]), Row::new("theirs", [1.75, 456.0])];
-        let table = Table::new("Contended key", &Machine::look(), ["median", "tail"], rows);
+        let table = Table::new("Contended key", &Machine::detect(), ["median", "tail"], rows);
         Report { tables: vec![table.under("Five processes".into())] }.write_svg(file.path())?;
 
         let plot = std::fs::read_to_string(file)?;

@@ -1,4 +1,4 @@
-//! The figures of one part.
+//! The results of one part.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ const QUIET: f64 = 10.0;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Table {
     pub(super) title: String,
-    /// The requests, in words.
+    /// A description of the load.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) load: Option<String>,
-    /// When and where.
+    /// The date and the machine.
     pub(super) measured: String,
     pub(super) server: String,
     /// The percentage of all cores that other processes used.
@@ -29,7 +29,7 @@ pub(crate) struct Table {
 pub(crate) struct Row {
     pub(super) name: String,
     pub(super) figures: Vec<f64>,
-    /// Of the first columns. They belong to the program, and are not published.
+    /// The targets for the first columns. They are defined in the code, and not published.
     #[serde(skip)]
     targets: Vec<Target>,
 }

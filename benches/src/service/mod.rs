@@ -1,4 +1,5 @@
-//! What a service pays. Its requests come when they come, and do not wait for each other.
+//! Measures a service's overhead per lock. The load is open-loop: requests don't wait for each
+//! other.
 
 pub(crate) mod ordinary;
 mod worker;
@@ -18,12 +19,13 @@ use crate::{
 /// The hidden first argument of a worker process.
 pub(crate) const WORKER: &str = "service-worker";
 
-/// Requests a second, for how many seconds in a round, and the most processor time over that of the
-/// bare commands on free keys.
+/// Requests per second, seconds per round, and the target for CPU time relative to the bare
+/// commands on free keys.
 const RATES: [(u32, f64, f64); 3] = [(100, 2.0, 2.0), (1_000, 1.0, 2.0), (10_000, 1.0, 1.4)];
 
-/// The second is the one that the others are compared with.
-const DESIGNS: [Design; 4] = [Design::Leasehold, Design::Bare, Design::Hop, Design::Rslock];
+/// The second design is the baseline.
+const DESIGNS: [Design; 4] =
+    [Design::Leasehold, Design::Bare, Design::BareOnAnotherThread, Design::Rslock];
 
 pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     let (_server, url) = measure::open_redis().await?;
@@ -34,7 +36,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     for (rate, seconds, most) in RATES {
         let seconds = effort.pick(seconds, 0.2);
 
-        // In turns, so that whatever else the machine does affects all of them.
+        // The designs alternate, so that background load affects them equally.
         let mut served: Vec<_> = designs.iter().map(|_| Served::default()).collect();
         for _ in 0..rounds {
             for (&design, served) in designs.iter().zip(&mut served) {
@@ -45,10 +47,10 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
             }
         }
 
-        let of_bare = served[1].processor_micros();
+        let of_bare = served[1].cpu_micros();
         for (&design, served) in designs.iter().zip(served) {
             let [median, slow] = [50, 99].map(|percent| served.latency_micros(percent));
-            let micros = served.processor_micros();
+            let micros = served.cpu_micros();
             let each_second = served.count() / (seconds * f64::from(rounds));
             let figures = [micros / of_bare, micros, median, slow, each_second];
             let row = Row::new(format!("{rate}/s, {design}"), figures);

@@ -1,4 +1,5 @@
-//! Ordinary work: several processes hold renewed locks for a while, and so write manifests.
+//! Measures a typical workload: several processes hold renewed locks, and therefore write
+//! manifests.
 
 use std::time::Duration;
 
@@ -23,15 +24,15 @@ const PROCESSES: u32 = 10;
 
 /// Rows that are compared with each other.
 struct Case {
-    /// What sets it apart in the names of its rows.
+    /// Distinguishes this case in the names of its rows.
     label: &'static str,
-    /// Locks a second, in all processes together.
+    /// Locks per second, across all processes.
     rate: u32,
     kind: Kind,
     longest_hold: Duration,
-    /// The first is the one that the others are compared with.
+    /// The first design is the baseline.
     designs: &'static [Design],
-    /// For the commands of a lock on Leasehold's defaults.
+    /// The target for commands per lock, with Leasehold's defaults.
     target: Option<Target>,
 }
 
@@ -47,7 +48,7 @@ const USUAL: Case = Case {
 const CASES: [Case; 5] = [
     Case { rate: 10, ..USUAL },
     Case {
-        designs: &[Design::Bare, Design::Hop, Design::Leasehold, Design::LongTtl],
+        designs: &[Design::Bare, Design::BareOnAnotherThread, Design::Leasehold, Design::LongTtl],
         target: Some(Target::AtMost(12.0)),
         ..USUAL
     },
@@ -81,7 +82,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
 
             let [commands, bytes, time] =
                 [0, 1, 2].map(|cost| (after[cost] - before[cost]) / served.count());
-            let client = served.processor_micros();
+            let client = served.cpu_micros();
             let (bare_time, bare_client) = *of_bare.get_or_insert((time, client));
             let figures = [commands, bytes, time / bare_time, client / bare_client];
             let row = Row::new(format!("{}/s{}, {design}", case.rate, case.label), figures);

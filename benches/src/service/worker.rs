@@ -9,14 +9,14 @@ use tokio::sync::Semaphore;
 
 use crate::{Outcome, design::Design, lock::Kind, measure, workers};
 
-/// With so many requests under way, further ones are turned away, as a service would.
-const UNDER_WAY: usize = 256;
+/// Requests beyond this many in flight are dropped, as a service would shed them.
+const MAX_IN_FLIGHT: usize = 256;
 const SHORTEST_HOLD: Duration = Duration::from_millis(5);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Load {
     pub(super) design: Design,
-    /// Requests a second.
+    /// Requests per second.
     pub(super) rate: u32,
     pub(super) seconds: f64,
     pub(super) kind: Kind,
@@ -27,9 +27,9 @@ pub(super) struct Load {
 /// The requests that were served, in ns.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Served {
-    /// The processor time of all threads, except the one that makes the requests.
+    /// The CPU time of all threads, except the load generator's.
     processor: u64,
-    /// For each, the time from its arrival to the answer to its release.
+    /// For each request, the time from its arrival until its release is confirmed.
     latencies: Vec<u64>,
 }
 
@@ -44,8 +44,8 @@ impl Served {
         self.latencies.len() as f64
     }
 
-    /// For one request.
-    pub(super) fn processor_micros(&self) -> f64 {
+    /// The mean CPU time per request.
+    pub(super) fn cpu_micros(&self) -> f64 {
         self.processor as f64 / self.count() / 1e3
     }
 
@@ -61,7 +61,7 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let lock = executor.block_on(design.connect(url, kind))?;
     let runtime = Runtime::tokio();
     let random = || runtime.entropy().unit();
-    let room = Arc::new(Semaphore::new(UNDER_WAY));
+    let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
 
     let start = workers::wait_for_start()?;
     let before = time_of_other_threads();

@@ -1,4 +1,4 @@
-//! How long requests wait for a key that others want too, with a network and with work.
+//! Measures wait times on a contended key, with network latency and work under the lock.
 
 pub(crate) mod overload;
 mod server;
@@ -28,8 +28,8 @@ use crate::{
 /// The hidden first argument of a worker process.
 pub(crate) const WORKER: &str = "waits-worker";
 
-/// Designs that run side by side begin so far apart. Otherwise their equal requests would always
-/// need the processor at the same instant.
+/// The delay between the starts of concurrent designs. Otherwise their identical requests would
+/// always compete for the CPU.
 const STAGGER: Duration = Duration::from_millis(200);
 
 /// The figures of one design.
@@ -38,8 +38,8 @@ struct Waits {
     median_ms: f64,
     p99_ms: f64,
     idle_ms: Option<f64>,
-    served_a_second: f64,
-    commands_a_lock: Option<f64>,
+    requests_per_second: f64,
+    commands_per_lock: Option<f64>,
     /// The percentage of all cores that was in use, by whatever process.
     machine_busy: Option<f64>,
 }
@@ -116,28 +116,28 @@ async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> O
         median_ms: measure::percentile(&waits, 50) / 1e6,
         p99_ms: measure::percentile(&waits, 99) / 1e6,
         idle_ms: (kind.holders() == 1).then(|| idle_ns_per_handoff(&served) / 1e6),
-        served_a_second: count / (last - first) as f64 * 1e9,
-        commands_a_lock: commands.map(|commands| commands / count),
+        requests_per_second: count / (last - first) as f64 * 1e9,
+        commands_per_lock: commands.map(|commands| commands / count),
         machine_busy,
     })
 }
 
 impl Waits {
-    /// The column and the figure of everything that could be measured.
+    /// The name and value of each column that could be measured.
     fn cells(&self, load: &Load) -> impl Iterator<Item = (&'static str, f64)> {
         let cells = [
             ("median wait, ms", load.is_sustainable().then_some(self.median_ms)),
             ("p99 wait, ms", load.is_sustainable().then_some(self.p99_ms)),
             ("idle per handoff, ms", self.idle_ms),
-            ("requests/s", Some(self.served_a_second)),
-            ("commands per lock", self.commands_a_lock),
+            ("requests/s", Some(self.requests_per_second)),
+            ("commands per lock", self.commands_per_lock),
             ("total CPU, %", self.machine_busy),
         ];
         cells.into_iter().filter_map(|(column, figure)| Some((column, figure?)))
     }
 }
 
-/// The aims for the median and the 99th percentile, which are relative to the best other design.
+/// The targets for the median and the 99th percentile, relative to the best other design.
 fn targets(design: Design, measured: &[Waits]) -> Vec<Target> {
     let is_peer = |waits: &&Waits| !matches!(waits.design, Design::Leasehold | Design::ShortTtl);
     let best = |figure: fn(&Waits) -> f64| {

@@ -28,10 +28,10 @@ impl Server {
     pub(super) fn behind_network(&self, round_trip: Duration) -> Outcome<String> {
         Ok(match self {
             Self::Redis(server) => {
-                format!("redis://{}", delay::before(server.listen(), round_trip)?)
+                format!("redis://{}", delay::start_proxy(server.listen(), round_trip)?)
             }
             Self::Postgres(server) => {
-                let address = delay::before(server.port(), round_trip)?;
+                let address = delay::start_proxy(server.port(), round_trip)?;
                 format!("postgres://postgres@{address}/postgres")
             }
         })

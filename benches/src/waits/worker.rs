@@ -16,7 +16,7 @@ use crate::{
 #[derive(Serialize, Deserialize)]
 pub(super) struct Order {
     pub(super) scenario: Scenario,
-    /// Of all processes together.
+    /// The number of requests across all processes.
     pub(super) requests: u32,
     /// Overrides the scenario's share of time that work fills, and thus its request rate.
     pub(super) busy: f64,
