@@ -136,7 +136,7 @@ pub fn check_without(fixture: &impl Fixture, without: &[&str]) {
 
     let canonical = |name| if name == "admin" { Capability::Admin.name() } else { name };
     let without: BTreeSet<_> = without.iter().copied().map(canonical).collect();
-    assert_eq!(without, missing, "`without` is not what the backend lacks");
+    assert_eq!(without, missing, "`without` must list exactly the missing capabilities");
 }
 
 /// Runs `sequences` random sequences of calls on the first two clients, in real time, and then half

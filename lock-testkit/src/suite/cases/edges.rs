@@ -94,7 +94,7 @@ pub(crate) async fn g7_a_wait_without_an_end_is_granted(trial: &Trial) {
     trial.settle_briefly().await;
 
     trial.wait_out(trial.short_ttl().get()).await;
-    assert!(!waiting.is_finished(), "it ended beside a live lease");
+    assert!(!waiting.is_finished(), "a wait without a deadline ended while the key was held");
 
     assert_eq!(trial.release(&holder).await, Release::Released);
     trial.expect_wait_granted(waiting, &request).await;

@@ -69,13 +69,19 @@ pub(crate) async fn g8_held_is_worth_another_try_when_it_says(trial: &Trial) {
 
         let second = trial.try_acquire(&trial.request(&key, trial.long_ttl())).await;
         let TryAcquire::Held(contention) = second else {
-            assert!(trial.may_have_expired(requested_at, ttl), "granted beside a live lease");
+            assert!(
+                trial.may_have_expired(requested_at, ttl),
+                "granted while another lease was live"
+            );
             continue;
         };
 
         // The hint is optional.
         if let Some(delay) = contention.retry_after {
-            assert!(delay <= ttl.get() + trial.resolution(), "later than the end: {delay:?}");
+            assert!(
+                delay <= ttl.get() + trial.resolution(),
+                "`retry_after` exceeds the TTL: {delay:?}"
+            );
             trial.wait_out(delay).await;
             trial.assert_free(&key).await;
         }

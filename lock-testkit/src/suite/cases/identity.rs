@@ -11,7 +11,7 @@ pub(crate) async fn g5_an_id_given_up_is_not_granted_by_waiting(trial: &Trial) {
     let waiting = trial.spawn_acquire(&request);
     let error = match trial.expect_finished(waiting).await {
         Err(error) => error,
-        Ok(outcome) => panic!("a given-up id got {outcome:?}"),
+        Ok(outcome) => panic!("expected an error for a released id, got {outcome:?}"),
     };
 
     assert_eq!(error.kind(), ErrorKind::IdReused);

@@ -46,7 +46,7 @@ async fn list_all(trial: &Trial, prefix: &str, page_size: usize) -> Vec<ListedKe
         listed.extend(page.keys);
         match page.next {
             Some(next) => {
-                assert!(cursors.insert(next.to_string()), "the listing goes round in circles");
+                assert!(cursors.insert(next.to_string()), "`list` returned the same cursor twice");
                 request = first.clone().after(next);
             }
             None => return listed,

@@ -77,8 +77,8 @@ async fn assert_new_key_not_held(trial: &Trial, client: &dyn LockBackend, probe:
 
     if let Some(reason @ (ContentionReason::Lease | ContentionReason::Queue)) = reason {
         panic!(
-            "in a restart, a free key is said to be held by a {reason} ({probe:?}): return an \
-             error, or give the reason `Quarantine`"
+            "during a restart, a free key was reported to be held by a {reason} ({probe:?}): \
+             return an error, or the reason `Quarantine`"
         );
     }
 }

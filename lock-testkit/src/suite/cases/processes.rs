@@ -170,7 +170,7 @@ pub(crate) async fn g1_what_a_client_was_promised_outlasts_its_sign_off(trial: &
         let lifetime = trial.now().since(start) + remaining;
         assert!(
             lifetime > trial.long_ttl().get() * 9 / 10,
-            "after the sign-off, {lease:?} is {leases:?}"
+            "after the sign-off, {lease:?} is shorter or gone: the key has {leases:?}"
         );
         trial.assert_taken(&lease.key).await;
     }

@@ -146,7 +146,8 @@ pub(crate) async fn g8_a_call_that_a_restart_fails_without_effect_has_none(trial
             let is_consistent = after == before || trial.may_have_expired(start, initial_ttl);
             assert!(
                 is_consistent,
-                "{call:?} has made {after:?} of {before:?}, and says {response:?}"
+                "{call:?} has made a change, from {before:?} to {after:?}, but its result claims \
+                 no effect: {response:?}"
             );
         }
     }

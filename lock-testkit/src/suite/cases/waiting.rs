@@ -23,7 +23,7 @@ pub(crate) async fn g7_a_wait_ends_when_the_key_is_released(trial: &Trial) {
     let request = trial.request(&holder.key, trial.long_ttl());
     let waiting = trial.spawn_acquire(&request);
     trial.settle().await;
-    assert!(!waiting.is_finished(), "granted beside a live lease");
+    assert!(!waiting.is_finished(), "a wait ended while another lease was live");
 
     assert_eq!(trial.release(&holder).await, Release::Released);
     let next = trial.expect_wait_granted(waiting, &request).await;
@@ -96,7 +96,7 @@ pub(crate) async fn g3_a_waiter_that_hears_late_believes_no_longer(trial: &Trial
     let owned_request = request.clone();
     let deadline = trial.far_deadline();
     let mut waiting = Box::pin(async move { backend.acquire(&owned_request, deadline).await });
-    assert!(poll!(&mut waiting).is_pending(), "granted beside a live lease");
+    assert!(poll!(&mut waiting).is_pending(), "a wait ended while another lease was live");
 
     // One poll need not take the request to the server.
     if trial.has(Capability::Queue) {
@@ -154,7 +154,7 @@ pub(crate) async fn g8_a_wait_refuses_what_a_try_refuses(trial: &Trial) {
     let waiting = trial.spawn_acquire(&trial.shared_request(&key, 4, 1));
     match trial.expect_finished(waiting).await {
         Err(error) => assert_eq!(error.kind(), ErrorKind::LimitMismatch),
-        Ok(outcome) => panic!("two limits on one key got {outcome:?}"),
+        Ok(outcome) => panic!("expected `LimitMismatch` for a second limit, got {outcome:?}"),
     }
     assert_eq!(trial.inspect(&key).await.waiters, []);
 }

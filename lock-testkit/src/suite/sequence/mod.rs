@@ -61,7 +61,9 @@ pub(super) async fn search(trial: &Trial, mix: Mix, seeds: u64) -> Result<(), St
             Err(Stop::Failed(failure)) => return Err(shrink(trial, failure).await.report),
             Err(Stop::TooSlow) => {
                 let long = trial.long_ttl();
-                trial.fail_as_too_slow(format_args!("{MIN_STEPS} steps take half a ttl of {long}"));
+                trial.fail_as_too_slow(format_args!(
+                    "{MIN_STEPS} steps take about half the TTL of {long}"
+                ));
                 break;
             }
         }

@@ -40,7 +40,10 @@ pub(in crate::suite) async fn restart_and_expect_recovery(trial: &Trial) -> Dura
             match client.try_acquire(&trial.request(&key, trial.short_ttl())).await {
                 Ok(TryAcquire::Granted(_)) => break,
                 Ok(TryAcquire::Held(held)) if held.reason != ContentionReason::Quarantine => {
-                    panic!("after a restart, a free key is said to be held by a {}", held.reason)
+                    panic!(
+                        "after a restart, a free key was reported to be held by a {}",
+                        held.reason
+                    )
                 }
                 Err(error) if !error.is_retryable() => panic!("after a restart: {error}"),
                 rejection => {

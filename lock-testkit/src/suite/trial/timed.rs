@@ -180,7 +180,10 @@ impl<'a> TimedMachine<'a> {
                 return Outcome::Queued;
             }
 
-            assert!(self.is_within_timeout(), "neither answered nor in the queue: {state:?}");
+            assert!(
+                self.is_within_timeout(),
+                "the acquire has neither returned nor joined the queue: {state:?}"
+            );
             self.trial.tick().await;
         }
     }
