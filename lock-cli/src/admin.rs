@@ -7,10 +7,11 @@ use leasehold::{
 };
 
 use crate::{
+    address::LOCKER_PREFIX,
     args::{Elect, Inspect, List, Revoke},
     backend::warn_of_quarantine,
     log,
-    server::{EXIT_TIMEOUT, LOCKER_PREFIX, OutageTimeout, RETRY_INTERVAL, Server, env_value},
+    server::{EXIT_TIMEOUT, OutageTimeout, RETRY_INTERVAL, Server, env_value},
     show,
     status::{Failure, UNAVAILABLE, print_stderr},
 };

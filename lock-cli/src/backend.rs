@@ -6,7 +6,7 @@ use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{__internal::for_the_command, RedisBackend, RedisConfig};
 
-use crate::{server::Kind, status::print_stderr};
+use crate::{address::Kind, status::print_stderr};
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@
 //! the exit statuses. [`mod@run`] runs a command under a lock, [`admin`] and [`check`] implement
 //! the subcommands for operators, and [`show`] formats their output.
 
+mod address;
 mod admin;
 mod args;
 mod backend;

@@ -9,9 +9,10 @@ use leasehold::setting;
 use leasehold_postgres::{PostgresConfig, backend_sql, fence_sql};
 
 use crate::{
+    address::Kind,
     args::Cli,
     log,
-    server::{Kind, misplaced},
+    server::misplaced,
     status::{Failure, USAGE, print_stderr},
 };
 

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, env};
 
-use crate::server::{LOCKER_PREFIX, has_password};
+use crate::address::{LOCKER_PREFIX, has_password};
 
 /// Hides each connection string with a password that `message` quotes from this process's arguments
 /// or settings.

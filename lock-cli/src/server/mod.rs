@@ -1,6 +1,5 @@
 //! Builds the connection settings from flags and environment variables.
 
-mod address;
 mod outage;
 mod variables;
 
@@ -15,13 +14,13 @@ use leasehold_postgres::PostgresConfig;
 use leasehold_redis::RedisConfig;
 
 use crate::{
+    address::{Kind, LOCKER_PREFIX, has_password},
     backend::Settings,
     log,
     status::{CONFIG, Failure, USAGE, print_stderr},
 };
-pub(crate) use address::{Kind, has_password};
 pub(crate) use outage::{OutageTimeout, RETRY_INTERVAL, connect};
-pub(crate) use variables::{LOCKER_PREFIX, env_value, misplaced};
+pub(crate) use variables::{env_value, misplaced};
 
 /// The timeout for each cleanup step at exit: deregistering from the server, and flushing logs.
 pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,10 +7,7 @@ use leasehold::{Config, setting};
 use leasehold_postgres::PostgresConfig;
 use leasehold_redis::RedisConfig;
 
-use super::Kind;
-
-/// The prefix of the environment variables that configure the `Locker`.
-pub(crate) const LOCKER_PREFIX: &str = "LEASEHOLD_";
+use crate::address::{Kind, LOCKER_PREFIX};
 
 /// An environment variable that is set but ignored.
 pub(crate) struct MisplacedVariable {

@@ -1,8 +1,12 @@
-//! Detects the kind of server that a URL refers to, and whether the URL contains a password.
+//! Detects the kind of server that a URL refers to, and whether the URL contains a password. Also
+//! has the prefixes of the environment variables.
 
 use std::fmt;
 
 use leasehold::setting;
+
+/// The prefix of the environment variables that configure the `Locker`.
+pub(crate) const LOCKER_PREFIX: &str = "LEASEHOLD_";
 
 /// The kind of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +18,7 @@ pub(crate) enum Kind {
 impl Kind {
     /// The kind that an address is meant for, also if it is miswritten. Its scheme decides, and
     /// otherwise the kind of the `variable` that has it.
-    pub(super) fn of(address: &str, variable: Option<Self>) -> Option<Self> {
+    pub(crate) fn of(address: &str, variable: Option<Self>) -> Option<Self> {
         if is_pairs(address) {
             return variable.or(Some(Self::Postgres));
         }
@@ -37,7 +41,7 @@ impl Kind {
         }
     }
 
-    pub(super) const fn other(self) -> Self {
+    pub(crate) const fn other(self) -> Self {
         match self {
             Self::Redis => Self::Postgres,
             Self::Postgres => Self::Redis,
