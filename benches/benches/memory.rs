@@ -23,21 +23,21 @@ fn uncontended(criterion: &mut Criterion) {
     });
     group.bench_function("backend", |bench| {
         let backend = MemoryBackend::new();
-        bench.to_async(&runtime).iter(async || assert!(bare(&backend).await.is_ok()));
+        bench.to_async(&runtime).iter(async || assert!(pair_on_backend(&backend).await.is_ok()));
     });
     group.bench_function("locker, typed", |bench| {
         let locker = Locker::typed(MemoryBackend::new());
-        bench.to_async(&runtime).iter(async || assert!(through(&locker).await.is_ok()));
+        bench.to_async(&runtime).iter(async || assert!(pair_through_locker(&locker).await.is_ok()));
     });
     group.bench_function("locker, dyn", |bench| {
         let locker = Locker::new(MemoryBackend::new());
-        bench.to_async(&runtime).iter(async || assert!(through(&locker).await.is_ok()));
+        bench.to_async(&runtime).iter(async || assert!(pair_through_locker(&locker).await.is_ok()));
     });
     group.finish();
 }
 
 /// The minimum for any user of a backend: validate key and TTL, generate an id, acquire, release.
-async fn bare(backend: &MemoryBackend) -> Result<()> {
+async fn pair_on_backend(backend: &MemoryBackend) -> Result<()> {
     let key = LockKey::new(KEY)?;
     let id = backend.runtime().lease_id();
     let request = AcquireRequest::new(key, id, Ttl::new(Duration::from_secs(30))?);
@@ -46,7 +46,7 @@ async fn bare(backend: &MemoryBackend) -> Result<()> {
     Ok(())
 }
 
-async fn through<B: LockBackend + ?Sized>(locker: &Locker<B>) -> Result<()> {
+async fn pair_through_locker<B: LockBackend + ?Sized>(locker: &Locker<B>) -> Result<()> {
     if let Some(guard) = locker.try_acquire(KEY).await? {
         black_box(guard.release().await?);
     }

@@ -1,8 +1,8 @@
 //! Measures server time as the number of election candidates and semaphore holders grows: for
-//! reading the leader, for reading the free permits, and for electing the next leader.
+//! reading the leader, reading the free permits, electing the next leader, and `inspect`.
 //!
 //! `cargo run --release -p leasehold-redis --example crowd`; it starts its own server.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a command-line tool")]
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use leasehold_test_servers::RedisServer;
 use tokio::task::JoinSet;
 
 const CROWDS: [usize; 3] = [10, 300, 1_000];
-const LOOKS: u32 = 200;
+const READS: u32 = 200;
 
 /// The mean server time per script call during `work`, in µs.
-async fn cost(server: &RedisServer, work: impl Future<Output = Result<()>>) -> f64 {
+async fn micros_per_script(server: &RedisServer, work: impl Future<Output = Result<()>>) -> f64 {
     server.command(&["CONFIG", "RESETSTAT"]);
     work.await.unwrap();
     let stats = server.info("commandstats", "cmdstat_evalsha").unwrap();
@@ -33,13 +33,13 @@ async fn main() {
     for crowd in CROWDS {
         let server = RedisServer::start();
         // With this setting, waiters poll too rarely to affect the measurement.
-        let process = async || {
+        let connect = async || {
             let config = RedisBackend::builder(server.url()).ticket_ttl(Duration::from_secs(60));
             Locker::new(config.without_quarantine().connect().await.unwrap())
         };
-        let (watching, campaigning) = (process().await, process().await);
+        let (observer, campaigning) = (connect().await, connect().await);
         let (election, pool) =
-            (watching.election("scheduler"), campaigning.semaphore("pool", 100_000));
+            (observer.election("scheduler"), campaigning.semaphore("pool", 100_000));
         let leader = election.campaign().await.unwrap();
         let (mut candidates, mut permits) = (JoinSet::new(), Vec::new());
         for _ in 0..crowd {
@@ -47,43 +47,43 @@ async fn main() {
             candidates.spawn(async { campaign.await?.resign().await });
             permits.push(pool.acquire().await.unwrap());
         }
-        while watching.inspect("scheduler").await.unwrap().waiters.len() < crowd {
-            watching.runtime().sleep(Duration::from_millis(20)).await;
+        while observer.inspect("scheduler").await.unwrap().waiters.len() < crowd {
+            observer.runtime().sleep(Duration::from_millis(20)).await;
         }
-        let looks = async |look: &dyn Fn() -> BoxFuture<'static, Result<()>>| {
-            cost(&server, async {
-                for _ in 0..LOOKS {
-                    look().await?;
+        let read_cost = async |read: &dyn Fn() -> BoxFuture<'static, Result<()>>| {
+            micros_per_script(&server, async {
+                for _ in 0..READS {
+                    read().await?;
                 }
                 Ok(())
             })
             .await
         };
-        let ask = || {
+        let query = || {
             let election = election.clone();
             async move { election.leader().await.map(drop) }.boxed()
         };
-        let leads = looks(&ask).await;
-        let ask = || {
+        let leader_micros = read_cost(&query).await;
+        let query = || {
             let pool = pool.clone();
             async move { pool.available().await.map(drop) }.boxed()
         };
-        let free = looks(&ask).await;
-        let ask = || {
-            let watching = watching.clone();
-            async move { watching.inspect("scheduler").await.map(drop) }.boxed()
+        let permits_micros = read_cost(&query).await;
+        let query = || {
+            let observer = observer.clone();
+            async move { observer.inspect("scheduler").await.map(drop) }.boxed()
         };
-        let whole = looks(&ask).await;
-        let next = cost(&server, async {
+        let inspect_micros = read_cost(&query).await;
+        let election_micros = micros_per_script(&server, async {
             leader.resign().await?;
-            while let Some(led) = candidates.join_next().await {
-                led.unwrap()?;
+            while let Some(resigned) = candidates.join_next().await {
+                resigned.unwrap()?;
             }
             Ok(())
         });
         println!(
-            "| {crowd} | {leads:.0} µs | {free:.0} µs | {:.0} µs | {whole:.0} µs |",
-            next.await
+            "| {crowd} | {leader_micros:.0} µs | {permits_micros:.0} µs | {:.0} µs | {inspect_micros:.0} µs |",
+            election_micros.await
         );
         drop(permits);
     }

@@ -1,5 +1,5 @@
 //! Forwards an example's former command line to the benchmark that replaced it.
-#![allow(clippy::print_stderr, reason = "a program for people")]
+#![allow(clippy::print_stderr, reason = "a command-line tool")]
 
 use std::{
     io,

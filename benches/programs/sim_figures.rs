@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_testkit::sim::{Kinds, Node, Sim, generate_plan};
 
-/// Acquires and releases a lock again and again.
+/// Acquires and releases a lock in a loop.
 async fn cycle(node: Node) {
     let locker = node.locker();
     for _ in 0..2_000 {
@@ -23,7 +23,7 @@ async fn cycle(node: Node) {
     }
 }
 
-/// Does what clients usually do: some work under a lock that is kept alive.
+/// A typical client, which works under a renewed lock.
 async fn work(node: Node) {
     let locker = node.locker();
     for _ in 0..4 {

@@ -1,4 +1,4 @@
-//! PostgreSQL's advisory locks. They belong to a session, so each request needs one of its own.
+//! PostgreSQL's advisory locks. They belong to a session, so each request needs its own session.
 
 use leasehold::async_trait;
 use tokio::sync::{Mutex, Semaphore};

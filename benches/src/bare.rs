@@ -13,13 +13,13 @@ use crate::{Outcome, lock::Kind, measure};
 /// Leasehold's default TTL, which the other designs use too.
 pub(crate) const TTL: Duration = Duration::from_secs(30);
 
-/// A semaphore is a sorted set of ids by their expiry. The arguments are id, limit and ttl.
+/// A semaphore is a sorted set of ids, scored by expiry. The arguments are id, limit and TTL.
 const TAKE_PERMIT: &str = "local now = redis.call('TIME')[1] \
 redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, now) \
 if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[2]) then return 0 end \
 return redis.call('ZADD', KEYS[1], now + ARGV[3], ARGV[1])";
 
-/// One connection of the `redis` crate.
+/// The baseline lock, on one connection of the `redis` crate.
 pub(crate) struct Bare {
     connection: MultiplexedConnection,
     kind: Kind,
@@ -64,7 +64,7 @@ impl Bare {
         connecting.await?
     }
 
-    /// The id of the lease, if the key was free.
+    /// Tries to acquire the key once, and returns the lease id if it succeeds.
     pub(crate) async fn take(&self, key: &str) -> Outcome<Option<String>> {
         let id = self.runtime.lease_id().expose_hex();
         let mut take = redis::Cmd::new();

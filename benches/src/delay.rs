@@ -31,11 +31,11 @@ fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
         to_server.shutdown(Shutdown::Both)
     });
 
-    let (line, in_flight) = mpsc::channel();
+    let (responses, in_flight) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; 65_536];
         while let Ok(length @ 1..) = server.read(&mut buffer)
-            && line.send((Instant::now() + delay, buffer[..length].to_vec())).is_ok()
+            && responses.send((Instant::now() + delay, buffer[..length].to_vec())).is_ok()
         {}
     });
     thread::spawn(move || {

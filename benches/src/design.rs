@@ -25,11 +25,11 @@ pub(crate) const OVERLOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Design {
     Leasehold,
-    /// Leasehold with a ttl that is no longer than an offer.
+    /// Leasehold with a TTL that is no longer than an offer, which saves a round trip per handoff.
     ShortTtl,
-    /// Leasehold with a ttl that no manifest covers in advance.
+    /// Leasehold with a TTL that is too long for a manifest to cover the lease in advance.
     LongTtl,
-    /// The bare commands, for free keys.
+    /// The bare commands, as the baseline for uncontended keys.
     Bare,
     /// The bare commands with their socket on another thread, like Leasehold's.
     BareOnAnotherThread,
@@ -60,9 +60,9 @@ impl Design {
     /// Returns a client that is warmed up: connected, and with its scripts loaded.
     pub(crate) async fn connect(self, url: &str, kind: Kind) -> Outcome<Arc<dyn Lock>> {
         let lock: Arc<dyn Lock> = match self {
-            Self::Leasehold => ours(RedisBackend::connect(url).await?, TTL, kind)?,
-            Self::ShortTtl => ours(RedisBackend::connect(url).await?, SHORT_TTL, kind)?,
-            Self::LongTtl => ours(RedisBackend::connect(url).await?, LONG_TTL, kind)?,
+            Self::Leasehold => leasehold_lock(RedisBackend::connect(url).await?, TTL, kind)?,
+            Self::ShortTtl => leasehold_lock(RedisBackend::connect(url).await?, SHORT_TTL, kind)?,
+            Self::LongTtl => leasehold_lock(RedisBackend::connect(url).await?, LONG_TTL, kind)?,
             Self::Bare | Self::Poller => Arc::new(Bare::of_kind(url, kind, None).await?),
             Self::BareOnAnotherThread => Arc::new(Bare::on_another_thread(url, kind).await?),
             Self::PubSub => Arc::new(PubSub::connect(url, kind).await?),
@@ -72,7 +72,7 @@ impl Design {
             Self::Postgres | Self::Listening => {
                 let config = leasehold_postgres::PostgresConfig::new(url);
                 let config = if self == Self::Listening { config.listen(url) } else { config };
-                ours(config.connect().await?, TTL, kind)?
+                leasehold_lock(config.connect().await?, TTL, kind)?
             }
             #[cfg(feature = "peers")]
             Self::Advisory => Arc::new(crate::advisory::Advisory::connect(url).await?),
@@ -82,7 +82,7 @@ impl Design {
 
         // Concurrent requests can use different scripts than a single one.
         let keys = [1, 2, 3, 4].map(|number| format!("first:{}:{number}", std::process::id()));
-        lock.turn(&keys[0]).await?;
+        lock.acquire_and_release(&keys[0]).await?;
         try_join_all(keys.iter().map(|key| lock.hold(key, Box::pin(async {})))).await?;
         Ok(lock)
     }
@@ -105,19 +105,19 @@ impl fmt::Display for Design {
     }
 }
 
-struct Ours {
+struct LeaseholdLock {
     locker: Locker,
     kind: Kind,
 }
 
 /// Leasehold with a long `wait`: the other designs never give up either.
-fn ours(backend: impl LockBackend, ttl: Duration, kind: Kind) -> Outcome<Arc<dyn Lock>> {
+fn leasehold_lock(backend: impl LockBackend, ttl: Duration, kind: Kind) -> Outcome<Arc<dyn Lock>> {
     let config = Config::builder().ttl(ttl).wait(measure::TIMEOUT).build()?;
-    Ok(Arc::new(Ours { locker: Locker::with_config(backend, config), kind }))
+    Ok(Arc::new(LeaseholdLock { locker: Locker::with_config(backend, config), kind }))
 }
 
 #[async_trait]
-impl Lock for Ours {
+impl Lock for LeaseholdLock {
     async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
         match self.kind {
             Kind::Exclusive => self.locker.lock(key).keep_alive().with(|_lease| work).await?,
@@ -137,7 +137,7 @@ impl Lock for Ours {
         }
     }
 
-    async fn turn(&self, key: &str) -> Outcome<()> {
+    async fn acquire_and_release(&self, key: &str) -> Outcome<()> {
         Ok(self.locker.acquire(key).await?.finish().await?)
     }
 }

@@ -39,25 +39,26 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
 
 /// Locks and releases the key for the given time, and reports the count.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, (design, time)) = workers::order::<(Design, Duration)>(arguments)?;
+    let (url, (design, time)) = workers::assignment::<(Design, Duration)>(arguments)?;
     let executor = measure::runtime()?;
     let lock = executor.block_on(design.connect(url, Kind::Exclusive))?;
 
     let end = workers::wait_for_start()? + measure::ns(time);
-    let tasks = (0..TASKS_PER_PROCESS).map(|_| executor.spawn(take_turns(Arc::clone(&lock), end)));
-    let turns = executor.block_on(try_join_all(tasks))?;
+    let tasks =
+        (0..TASKS_PER_PROCESS).map(|_| executor.spawn(count_grants(Arc::clone(&lock), end)));
+    let grants = executor.block_on(try_join_all(tasks))?;
 
-    workers::report(&turns.into_iter().sum::<Outcome<u32>>()?)
+    workers::report(&grants.into_iter().sum::<Outcome<u32>>()?)
 }
 
 /// Acquires and releases in a loop, and counts the iterations that finish before `end`.
-async fn take_turns(lock: Arc<dyn Lock>, end: u64) -> Outcome<u32> {
-    let mut turns = 0;
+async fn count_grants(lock: Arc<dyn Lock>, end: u64) -> Outcome<u32> {
+    let mut grants = 0;
     loop {
-        lock.turn("wanted").await?;
+        lock.acquire_and_release("wanted").await?;
         if measure::now_ns() >= end {
-            return Ok(turns);
+            return Ok(grants);
         }
-        turns += 1;
+        grants += 1;
     }
 }

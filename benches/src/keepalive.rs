@@ -15,15 +15,15 @@ use crate::{
     report::{Machine, Row, Table, Target},
 };
 
-/// The hidden first argument of a process that keeps leases.
+/// The hidden first argument of a worker process.
 pub(crate) const WORKER: &str = "keepalive-worker";
 
 /// The number of leases, their TTL, and the duration of the measurement.
 #[derive(Serialize, Deserialize)]
-struct Setting {
+struct Parameters {
     leases: usize,
     ttl: Duration,
-    watched: Duration,
+    duration: Duration,
 }
 
 /// CPU usage in percent of a core, memory in bytes per lease, and lost leases.
@@ -40,58 +40,58 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn bench(machine: &Machine, effort: Effort, leases: Option<usize>) -> Outcome<Table> {
     let seconds = Duration::from_secs;
-    let setting = Setting {
+    let parameters = Parameters {
         leases: leases.unwrap_or_else(|| effort.pick(100_000, 2_000)).max(1),
         ttl: effort.pick(seconds(30), seconds(3)),
-        watched: effort.pick(seconds(10), seconds(2)),
+        duration: effort.pick(seconds(10), seconds(2)),
     };
-    let cost = measure::run_in_new_process(&[WORKER, &serde_json::to_string(&setting)?])?;
+    let cost = measure::run_in_new_process(&[WORKER, &serde_json::to_string(&parameters)?])?;
     let Cost { client, server, bytes, lost } = serde_json::from_str(&cost)?;
-    let name = format!("{} leases, TTL {:?}", setting.leases, setting.ttl);
+    let name = format!("{} leases, TTL {:?}", parameters.leases, parameters.ttl);
     let row = Row::new(name, [lost as f64, bytes, client, server]).targets([Target::AtMost(0.0)]);
     let columns = ["lost", "bytes per lease", "client, % of a core", "server, % of a core"];
     Ok(Table::new("Renewal overhead", machine, columns, vec![row]))
 }
 
-/// The worker's entry point. Its argument is a [`Setting`], and it prints a [`Cost`], both as JSON.
+/// The worker's entry point. It takes [`Parameters`] and prints a [`Cost`], both as JSON.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let [setting] = arguments else {
+    let [parameters] = arguments else {
         return Err("a worker takes its setting".into());
     };
-    let cost = measure::runtime()?.block_on(hold(&serde_json::from_str(setting)?))?;
+    let cost = measure::runtime()?.block_on(hold(&serde_json::from_str(parameters)?))?;
     println!("{}", serde_json::to_string(&cost)?);
     Ok(())
 }
 
-async fn hold(setting: &Setting) -> Outcome<Cost> {
+async fn hold(parameters: &Parameters) -> Outcome<Cost> {
     let server = RedisServer::start();
     let backend = RedisBackend::builder(server.url()).response_timeout(TIMEOUT).connect().await?;
     // A short TTL limits the timeout.
-    let timeout = TIMEOUT.min(setting.ttl / 3);
-    let config = Config::builder().ttl(setting.ttl).op_timeout(timeout);
+    let timeout = TIMEOUT.min(parameters.ttl / 3);
+    let config = Config::builder().ttl(parameters.ttl).op_timeout(timeout);
     let config = config.keep_alive(true).build()?;
     let locker = Locker::with_config(backend, config);
     let before = resident_bytes()?;
-    let acquiring = (0..setting.leases).map(|n| locker.lock(format!("kept:{n}")).acquire());
+    let acquiring = (0..parameters.leases).map(|n| locker.lock(format!("kept:{n}")).acquire());
     let guards: Vec<leasehold::Result<Guard>> =
         stream::iter(acquiring).buffer_unordered(256).collect().await;
     let guards = guards.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let bytes = resident_bytes()?.saturating_sub(before) as f64 / setting.leases as f64;
+    let bytes = resident_bytes()?.saturating_sub(before) as f64 / parameters.leases as f64;
     // By then, every lease's first renewal has begun.
-    tokio::time::sleep(setting.ttl / 3).await;
-    let (client, server) = watch(setting, &server).await?;
+    tokio::time::sleep(parameters.ttl / 3).await;
+    let (client, server) = cpu_usage(parameters, &server).await?;
     let lost = guards.iter().filter(|guard| !guard.is_valid()).count();
     Ok(Cost { client, server, bytes, lost })
 }
 
 /// The CPU usage of this process and of the server, in percent of a core.
-async fn watch(setting: &Setting, server: &RedisServer) -> Outcome<(f64, f64)> {
+async fn cpu_usage(parameters: &Parameters, server: &RedisServer) -> Outcome<(f64, f64)> {
     let (client, redis) = (cpu_seconds("self")?, cpu_seconds(&server.pid())?);
-    tokio::time::sleep(setting.watched).await;
-    let watched = setting.watched.as_secs_f64();
+    tokio::time::sleep(parameters.duration).await;
+    let duration = parameters.duration.as_secs_f64();
     let client = cpu_seconds("self")? - client;
     let redis = cpu_seconds(&server.pid())? - redis;
-    Ok((client / watched * 100.0, redis / watched * 100.0))
+    Ok((client / duration * 100.0, redis / duration * 100.0))
 }
 
 fn resident_bytes() -> Outcome<u64> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Outcome;
 
-/// What is done under a lock.
+/// The critical section.
 pub(crate) type Work<'a> = BoxFuture<'a, ()>;
 
 /// A client of one design.
@@ -24,7 +24,7 @@ pub(crate) trait Lock: Send + Sync {
     }
 
     /// Waits for a key, and releases it at once.
-    async fn turn(&self, key: &str) -> Outcome<()> {
+    async fn acquire_and_release(&self, key: &str) -> Outcome<()> {
         self.hold(key, Box::pin(async {})).await
     }
 }
@@ -38,7 +38,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// How many can hold a key at once.
+    /// The maximum number of concurrent holders of a key.
     pub(crate) const fn holders(self) -> u32 {
         match self {
             Self::Exclusive => 1,

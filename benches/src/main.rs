@@ -3,9 +3,9 @@
 //!
 //! `cargo run --release -p leasehold-benches -- --help` lists the parts. The program starts its own
 //! servers, and prints a table for each part.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
-#![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
-#![allow(clippy::future_not_send, reason = "the main thread awaits them")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool")]
+#![allow(clippy::disallowed_methods, reason = "benchmarks read the real clock")]
+#![allow(clippy::future_not_send, reason = "the main thread awaits these futures")]
 
 mod acquire;
 #[cfg(feature = "peers")]
@@ -42,18 +42,18 @@ use clap::Parser as _;
 use part::Part;
 use report::{Machine, Report};
 
-/// What a measurement of this program may fail with.
+/// A result with any error.
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let worked = |()| ExitCode::SUCCESS;
+    let success = |()| ExitCode::SUCCESS;
     let outcome = match arguments.first().map(String::as_str) {
-        Some(waits::WORKER) => waits::work(&arguments[1..]).map(worked),
-        Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(worked),
-        Some(service::WORKER) => service::work(&arguments[1..]).map(worked),
-        Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(worked),
-        Some(instructions::WORKER) => instructions::work(&arguments[1..]).map(worked),
+        Some(waits::WORKER) => waits::work(&arguments[1..]).map(success),
+        Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(success),
+        Some(service::WORKER) => service::work(&arguments[1..]).map(success),
+        Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(success),
+        Some(instructions::WORKER) => instructions::work(&arguments[1..]).map(success),
         _ => run(&Arguments::parse()),
     };
     outcome.unwrap_or_else(|error| {
@@ -76,7 +76,7 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
         report.write_svg(file)?;
     }
     if let Some(server) = &arguments.also_on
-        && let Err(error) = publish_free_keys_on(server)
+        && let Err(error) = publish_acquire_on(server)
     {
         failures.push(format!("acquire on {}: {error}", server.display()));
     }
@@ -98,11 +98,11 @@ fn bench(arguments: &Arguments) -> Outcome<(Report, Vec<String>)> {
     let mut report = Report::default();
     let mut failures = Vec::new();
 
-    let mut others_before = processor::used_by_others();
+    let mut others_before = processor::background_load();
     for part in Part::chosen(arguments) {
         let began = Instant::now();
         let outcome = part.run(&machine, arguments);
-        let others_after = processor::used_by_others();
+        let others_after = processor::background_load();
         eprintln!(
             "{part}: {} after {:.0?}",
             if outcome.is_ok() { "done" } else { "failed" },
@@ -112,7 +112,7 @@ fn bench(arguments: &Arguments) -> Outcome<(Report, Vec<String>)> {
         match outcome {
             Ok(mut table) => {
                 if let Some((before, after)) = others_before.zip(others_after) {
-                    table.note_other_work(before.max(after));
+                    table.set_background_load(before.max(after));
                 }
                 report.add(table);
                 save(&report, arguments)?;
@@ -138,7 +138,7 @@ fn save(report: &Report, arguments: &Arguments) -> Outcome<()> {
 }
 
 /// Runs this program again, since the environment decides which server is started.
-fn publish_free_keys_on(server: &Path) -> Outcome<()> {
+fn publish_acquire_on(server: &Path) -> Outcome<()> {
     let status = Command::new(std::env::current_exe()?)
         .args(["acquire", "--docs"])
         .env(leasehold_test_servers::server::BINARY, server)

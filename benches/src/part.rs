@@ -50,7 +50,7 @@ impl Part {
             Self::OverloadDistant,
         ];
         let all = scenarios.into_iter().map(Self::Waits).chain(others);
-        all.filter(|part| arguments.what.has(part.what())).collect()
+        all.filter(|part| arguments.what.includes(part.what())).collect()
     }
 
     const fn what(self) -> What {
@@ -72,7 +72,7 @@ impl Part {
         let limit = if is_enlarged { Duration::MAX } else { TIME_LIMIT };
 
         measure::runtime()?.block_on(async {
-            // A server that can't start reports that by a panic.
+            // The test servers panic if they can't start.
             let measuring = AssertUnwindSafe(self.measure(machine, arguments)).catch_unwind();
             match tokio::time::timeout(limit, measuring).await {
                 Ok(Ok(outcome)) => outcome,

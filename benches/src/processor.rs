@@ -39,9 +39,9 @@ impl Ticks {
     }
 }
 
-/// Does nothing for half a second, and returns the percentage of all cores that others have used.
-pub(crate) fn used_by_others() -> Option<f64> {
-    // The servers of the last part may still be ending.
+/// Sleeps, and returns the percentage of all cores that was in use during half a second.
+pub(crate) fn background_load() -> Option<f64> {
+    // The servers of the last part may still be shutting down.
     thread::sleep(Duration::from_millis(300));
 
     let before = Ticks::now()?;

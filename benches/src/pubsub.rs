@@ -1,4 +1,4 @@
-//! The usual design with notifications: the bare commands, and a message to everybody on release.
+//! The usual design with notifications: the bare commands, and a broadcast on each release.
 //! In each process, one waiter for that key then tries again.
 
 use std::{
@@ -19,8 +19,8 @@ use crate::{
 
 const CHANNEL: &str = "freed";
 
-/// What wakes the waiters of each key. Only they keep it alive, so a release that nobody has waited
-/// for causes no needless try later.
+/// The notifier of each key. Only its waiters keep it alive, so a release without waiters causes no
+/// spurious retry later.
 #[derive(Default)]
 struct Waiters(Mutex<HashMap<String, Weak<Notify>>>);
 
@@ -64,7 +64,7 @@ impl PubSub {
             if let Some(id) = self.bare.take(key).await? {
                 return Ok(id);
             }
-            // A lost message costs a second, as it does in the libraries of this design.
+            // A lost message costs a second, as in libraries that use this design.
             let _lost = tokio::time::timeout(Duration::from_secs(1), freed.notified()).await;
         }
     }

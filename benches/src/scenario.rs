@@ -29,9 +29,9 @@ pub(crate) enum Scenario {
 pub(crate) struct Load {
     pub(crate) title: &'static str,
     pub(crate) designs: &'static [Design],
-    /// What the network adds to each round trip.
+    /// The latency that the proxy adds to each round trip.
     pub(crate) round_trip: Duration,
-    /// The mean time of the work.
+    /// The mean duration of the work under the lock.
     pub(crate) hold: Duration,
     pub(crate) processes: usize,
     /// The fraction of time for which work occupies the hottest key.
@@ -40,8 +40,8 @@ pub(crate) struct Load {
     keys: u32,
     pub(crate) kind: Kind,
     pub(crate) requests: u32,
-    /// How many designs run at the same time. Several do only where requests are rare.
-    pub(crate) side_by_side: usize,
+    /// How many designs run at the same time. It exceeds 1 only at low request rates.
+    pub(crate) concurrent_designs: usize,
 }
 
 const BUSY: Load = Load {
@@ -54,10 +54,10 @@ const BUSY: Load = Load {
     keys: 1,
     kind: Kind::Exclusive,
     requests: 1_000,
-    side_by_side: 1,
+    concurrent_designs: 1,
 };
 const MOSTLY_FREE: Load =
-    Load { title: "Lightly contended key", busy: 0.3, side_by_side: 5, ..BUSY };
+    Load { title: "Lightly contended key", busy: 0.3, concurrent_designs: 5, ..BUSY };
 const ON_POSTGRES: &[Design] = &[Design::Postgres, Design::Listening, Design::Advisory];
 
 impl Scenario {
@@ -79,7 +79,7 @@ impl Scenario {
                 hold: Duration::from_millis(50),
                 processes: 20,
                 busy: 0.9,
-                side_by_side: 5,
+                concurrent_designs: 5,
                 ..BUSY
             },
             Self::ManyKeys => Load {
@@ -96,7 +96,7 @@ impl Scenario {
                 processes: 10,
                 busy: 0.85,
                 kind: Kind::PermitOf(4),
-                side_by_side: 2,
+                concurrent_designs: 2,
                 ..BUSY
             },
             // Handoffs take longer on PostgreSQL, so the load of `BUSY` would overload the key.
@@ -137,7 +137,7 @@ impl Scenario {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Request {
-    /// From the start of the run.
+    /// The arrival time, relative to the start of the run.
     pub(crate) arrival: Duration,
     pub(crate) process: usize,
     pub(crate) key: usize,
@@ -161,7 +161,7 @@ impl Load {
     }
 
     /// All requests, in the order of their arrival. They depend only on the seed.
-    pub(crate) fn draw(&self, seed: u64) -> Outcome<Vec<Request>> {
+    pub(crate) fn generate_requests(&self, seed: u64) -> Outcome<Vec<Request>> {
         let mut random = StdRng::seed_from_u64(seed);
         let keys = WeightedIndex::new(self.key_weights())?;
         let length = Duration::from_secs_f64(f64::from(self.requests) / self.rate());
@@ -201,7 +201,7 @@ impl fmt::Display for Load {
             self.hold.as_millis(),
         )?;
 
-        match self.side_by_side.min(Design::built_in(self.designs).len()) {
+        match self.concurrent_designs.min(Design::built_in(self.designs).len()) {
             1 => Ok(()),
             designs => write!(f, " The designs ran {designs} at a time."),
         }
@@ -214,15 +214,15 @@ mod tests {
 
     #[test]
     fn a_seed_always_gives_the_same_requests() {
-        assert_eq!(BUSY.draw(1).unwrap(), BUSY.draw(1).unwrap());
-        assert_ne!(BUSY.draw(1).unwrap(), BUSY.draw(2).unwrap());
+        assert_eq!(BUSY.generate_requests(1).unwrap(), BUSY.generate_requests(1).unwrap());
+        assert_ne!(BUSY.generate_requests(1).unwrap(), BUSY.generate_requests(2).unwrap());
     }
 
     #[test]
     fn work_fills_the_first_key_as_the_table_says() {
         for scenario in Scenario::value_variants() {
             let load = Load { requests: 20_000, ..scenario.load() };
-            let requests = load.draw(0).unwrap();
+            let requests = load.generate_requests(0).unwrap();
 
             let for_first = requests.iter().filter(|request| request.key == 0);
             let work: Duration = for_first.map(|request| request.hold).sum();

@@ -17,19 +17,19 @@ use crate::{Outcome, measure};
 /// The delay before the common start, in which all workers receive the start time.
 const START_DELAY: Duration = Duration::from_millis(50);
 
-/// Processes that are ready. They are killed if this is dropped.
+/// Connected worker processes that wait for the start. They are killed if this is dropped.
 pub(crate) struct Workers(Vec<Child>);
 
 impl Workers {
-    /// Starts a process for each of the `orders`, and waits until all have connected to `url`.
+    /// Starts a process for each assignment, and waits until all have connected to `url`.
     pub(crate) async fn start(
         name: &str,
         url: &str,
-        orders: impl IntoIterator<Item: Serialize>,
+        assignments: impl IntoIterator<Item: Serialize>,
     ) -> Outcome<Self> {
-        let starting = orders.into_iter().map(async |order| {
+        let starting = assignments.into_iter().map(async |assignment| {
             let mut child = Command::new(std::env::current_exe()?)
-                .args([name, url, &serde_json::to_string(&order)?])
+                .args([name, url, &serde_json::to_string(&assignment)?])
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .kill_on_drop(true)
@@ -59,10 +59,12 @@ impl Workers {
     }
 }
 
-/// In a worker: the url and the order that it was given.
-pub(crate) fn order<T: DeserializeOwned>(arguments: &[String]) -> Outcome<(&str, T)> {
-    let [url, order] = arguments else { return Err("a worker takes a url and its order".into()) };
-    Ok((url, serde_json::from_str(order)?))
+/// In a worker: parses the URL and the assignment from its arguments.
+pub(crate) fn assignment<T: DeserializeOwned>(arguments: &[String]) -> Outcome<(&str, T)> {
+    let [url, assignment] = arguments else {
+        return Err("a worker takes a url and its order".into());
+    };
+    Ok((url, serde_json::from_str(assignment)?))
 }
 
 /// In a worker: reports that it is ready, blocks until all begin, and returns that instant.

@@ -42,7 +42,7 @@ impl Pairs for Locker {
     }
 }
 
-/// Drops each guard.
+/// Releases by dropping the guard, which does not wait for the response.
 struct Dropping(Locker);
 
 #[async_trait]
@@ -64,38 +64,40 @@ type Rates = Vec<Vec<f64>>;
 pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     let server = RedisServer::start();
     let url = server.tcp_url();
-    let here = RedisBackend::builder(&url).runtime(Runtime::tokio()).connect().await?;
+    let on_callers_executor =
+        RedisBackend::builder(&url).runtime(Runtime::tokio()).connect().await?;
     let mut all = subjects(&url).await?;
-    all.push(Arc::new(Locker::new(here)));
+    all.push(Arc::new(Locker::new(on_callers_executor)));
     #[cfg(feature = "peers")]
     {
         all.push(Arc::new(crate::peers::rslock(&url)));
         all.push(Arc::new(crate::peers::distributed_lock(&url).await?));
     }
-    let near = rates(&all, Keys::Reused, effort).await?;
+    let direct = rates(&all, Keys::Reused, effort).await?;
     let proxy = delay::start_proxy(server.listen(), Duration::from_micros(500))?;
-    let far = subjects(&format!("redis://{proxy}")).await?;
-    let far = rates(&far, Keys::Reused, effort).await?;
+    let delayed = subjects(&format!("redis://{proxy}")).await?;
+    let delayed = rates(&delayed, Keys::Reused, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
     let fresh = rates(&all[..3], Keys::Fresh, effort).await?;
 
-    let less = |by: f64, least: [f64; 4]| least.map(|least| Target::AtLeast(least - by));
+    let lowered = |by: f64, targets: [f64; 4]| targets.map(|target| Target::AtLeast(target - by));
     let mut rows = vec![
-        ratio_row("`finish`", &near[1], &near[0]).targets(less(0.0, FINISH_TARGETS)),
-        ratio_row("`finish`, fresh keys", &fresh[1], &fresh[0]).targets(less(0.1, FINISH_TARGETS)),
-        ratio_row("`finish`, 0.5 ms added", &far[1], &far[0]),
-        ratio_row("`finish`, `Runtime::tokio()`", &near[3], &near[0]),
-        ratio_row("guard dropped", &near[2], &near[0]).targets(less(0.0, DROPPED_TARGETS)),
+        ratio_row("`finish`", &direct[1], &direct[0]).targets(lowered(0.0, FINISH_TARGETS)),
+        ratio_row("`finish`, fresh keys", &fresh[1], &fresh[0])
+            .targets(lowered(0.1, FINISH_TARGETS)),
+        ratio_row("`finish`, 0.5 ms added", &delayed[1], &delayed[0]),
+        ratio_row("`finish`, `Runtime::tokio()`", &direct[3], &direct[0]),
+        ratio_row("guard dropped", &direct[2], &direct[0]).targets(lowered(0.0, DROPPED_TARGETS)),
         ratio_row("guard dropped, fresh keys", &fresh[2], &fresh[0])
-            .targets(less(0.1, DROPPED_TARGETS)),
-        ratio_row("guard dropped, 0.5 ms added", &far[2], &far[0]),
+            .targets(lowered(0.1, DROPPED_TARGETS)),
+        ratio_row("guard dropped, 0.5 ms added", &delayed[2], &delayed[0]),
     ];
-    if let [_, finish, _, _, rslock, distributed_lock] = &near[..] {
-        let least = less(0.0, [0.0, 0.0, 1.2, 1.2]);
-        rows.push(ratio_row("`finish` ÷ rslock", finish, rslock).targets(least));
+    if let [_, finish, _, _, rslock, distributed_lock] = &direct[..] {
+        let targets = lowered(0.0, [0.0, 0.0, 1.2, 1.2]);
+        rows.push(ratio_row("`finish` ÷ rslock", finish, rslock).targets(targets));
         rows.push(ratio_row("`finish` ÷ distributed-lock", finish, distributed_lock));
     }
-    rows.push(Row::new("bare, pairs/s", near[0].iter().cloned().map(measure::median)));
+    rows.push(Row::new("bare, pairs/s", direct[0].iter().cloned().map(measure::median)));
     let columns = TASKS.map(|tasks| format!("{tasks} task{}", if tasks == 1 { "" } else { "s" }));
     Ok(Table::new(
         format!("Uncontended throughput, {}", machine.major_server()),
@@ -105,7 +107,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     ))
 }
 
-/// The bare commands, `finish` and a dropped guard, on the default settings.
+/// The subjects to compare: the bare commands, `finish` and a dropped guard, on default settings.
 async fn subjects(url: &str) -> Outcome<Vec<Arc<dyn Pairs>>> {
     let locker = Locker::new(RedisBackend::connect(url).await?);
     let bare = Bare::connect(url).await?;

@@ -11,7 +11,7 @@ const KEYS_PER_TASK: u64 = 16;
 pub(super) enum Keys {
     /// Each task cycles through a few keys.
     Reused,
-    /// No key is locked twice, as with the numbers of orders.
+    /// No key is locked twice, as with order IDs.
     Fresh,
 }
 

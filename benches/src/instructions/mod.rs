@@ -11,14 +11,14 @@ use std::process::ExitCode;
 
 use self::{
     on_redis::{
-        Work::{BarePair, Pair, PairInGroups, Renewal},
-        of_client, of_server,
+        Work::{BarePair, Pair, PairInBatches, Renewal},
+        client_count, server_count,
     },
     paths::PATHS,
     recorded::{ALLOWED, Recorded},
     valgrind::{
         Count::{Allocations, Instructions},
-        per_turn,
+        per_iteration,
     },
 };
 use crate::{
@@ -26,63 +26,68 @@ use crate::{
     report::{Machine, Report, Row, Table, Target},
 };
 
-/// The hidden first argument of a process that is counted.
+/// The hidden first argument of a worker process, which runs under Valgrind.
 pub(crate) const WORKER: &str = "instructions-worker";
 
 /// A name, an optional absolute limit, and the function that measures the count.
-type Counted = (&'static str, Option<u32>, fn() -> Outcome<f64>);
+type Measurement = (&'static str, Option<u32>, fn() -> Outcome<f64>);
 
 /// The published counts. The bare commands are a baseline that our changes don't affect.
-const ON_REDIS: [Counted; 9] = [
-    ("client instructions, 64 pairs at once", None, || of_client(Instructions, Pair, 64)),
-    ("client instructions, bare", None, || of_client(Instructions, BarePair, 64)),
-    ("allocations, 64 pairs at once", Some(14), || of_client(Allocations, Pair, 64)),
-    ("allocations, bare", None, || of_client(Allocations, BarePair, 64)),
-    ("server instructions, a lone pair", Some(112_000), || of_server(PairInGroups, 1)),
-    ("server instructions, 16 pairs at once", Some(32_000), || of_server(PairInGroups, 16)),
-    ("server instructions, 64 pairs at once", Some(28_000), || of_server(PairInGroups, 64)),
-    ("server instructions, 64 renewals at once", Some(28_000), || of_server(Renewal, 64)),
-    ("server instructions, bare", None, || of_server(BarePair, 1)),
+const ON_REDIS: [Measurement; 9] = [
+    ("client instructions, 64 pairs at once", None, || client_count(Instructions, Pair, 64)),
+    ("client instructions, bare", None, || client_count(Instructions, BarePair, 64)),
+    ("allocations, 64 pairs at once", Some(14), || client_count(Allocations, Pair, 64)),
+    ("allocations, bare", None, || client_count(Allocations, BarePair, 64)),
+    ("server instructions, a lone pair", Some(112_000), || server_count(PairInBatches, 1)),
+    ("server instructions, 16 pairs at once", Some(32_000), || server_count(PairInBatches, 16)),
+    ("server instructions, 64 pairs at once", Some(28_000), || server_count(PairInBatches, 64)),
+    ("server instructions, 64 renewals at once", Some(28_000), || server_count(Renewal, 64)),
+    ("server instructions, bare", None, || server_count(BarePair, 1)),
 ];
 
-/// The worker's entry point. Its arguments are `PATH TURNS` or `URL WORK`.
+/// The worker's entry point. Its arguments are `PATH ITERATIONS` or `URL WORK`.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let [what, how] = arguments else {
+    let [path_or_url, parameters] = arguments else {
         return Err("a worker takes a path and its turns, or a url and its work".into());
     };
-    if let Some(path) = PATHS.iter().find(|path| path.name == what) {
-        return (path.run)(how.parse()?);
+    if let Some(path) = PATHS.iter().find(|path| path.name == path_or_url) {
+        return (path.run)(parameters.parse()?);
     }
-    let (work, at_once, turns) = serde_json::from_str(how)?;
-    on_redis::run(what, work, at_once, turns)
+    let (work, at_once, iterations) = serde_json::from_str(parameters)?;
+    on_redis::run(path_or_url, work, at_once, iterations)
 }
 
-/// Counts everything once, and compares or records it. Status 1 if a count is out of its bounds, 3
-/// if the recorded ones are for another compiler or server.
+/// Counts everything once, and compares or records it. The exit status is 1 if a count is out of
+/// bounds, and 3 if the recorded counts are for another compiler or server.
 pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     let (machine, recorded) = (Machine::detect(), Recorded::read()?);
     let with = format!("{}; {}", machine.compiler, machine.server);
     let mut counted = Recorded { with, counts: [].into() };
-    let mut off = Vec::new();
+    let mut out_of_bounds = Vec::new();
     println!("{:<44} {:>10} {:>10} {:>7}", "for one operation", "count", "recorded", "ratio");
     let mut note = |name: &'static str, count: f64| {
         let count = if count < 100.0 { (count * 10.0).round() / 10.0 } else { count.round() };
         let before = recorded.counts.get(name).copied().unwrap_or(f64::NAN);
         println!("{name:<44} {count:>10} {before:>10} {:>7.3}", count / before);
         if !ALLOWED.contains(&(count / before)) {
-            off.push(name);
+            out_of_bounds.push(name);
         }
         counted.counts.insert(name.to_owned(), count);
         Row::new(name, [count])
     };
     for path in PATHS {
-        let count = |turns: u64| Instructions.of_worker(&[path.name, &turns.to_string()]);
-        note(path.name, per_turn([path.turns, 2 * path.turns], count)? / path.each as f64);
+        let count = |iterations: u64| Instructions.of_worker(&[path.name, &iterations.to_string()]);
+        note(
+            path.name,
+            per_iteration([path.iterations, 2 * path.iterations], count)? / path.operations as f64,
+        );
     }
     let mut rows = Vec::new();
-    for (name, most, count) in ON_REDIS {
+    for (name, limit, count) in ON_REDIS {
         if update || !name.ends_with(", bare") {
-            rows.push(note(name, count()?).targets(most.map(|most| Target::AtMost(most.into()))));
+            rows.push(
+                note(name, count()?).targets(limit.map(|limit| Target::AtMost(limit.into()))),
+            );
         }
     }
     let table = Table::new(
@@ -104,8 +109,8 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     } else if !missed.is_empty() {
         eprintln!("{}", missed.join("\n"));
         return Ok(ExitCode::FAILURE);
-    } else if !off.is_empty() {
-        eprintln!("not within {ALLOWED:?} times the recorded count: {}", off.join("; "));
+    } else if !out_of_bounds.is_empty() {
+        eprintln!("not within {ALLOWED:?} times the recorded count: {}", out_of_bounds.join("; "));
         eprintln!("if intended: cargo run --release -p leasehold-benches -- instructions --update");
         return Ok(ExitCode::FAILURE);
     }

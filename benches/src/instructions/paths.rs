@@ -18,37 +18,47 @@ use leasehold_testkit::{
 
 use crate::{Outcome, measure};
 
-/// A code path, which runs `turns` iterations of `each` operations.
+/// A code path. `run` takes a number of iterations, each of which has `operations` operations.
 pub(super) struct Path {
     pub(super) name: &'static str,
-    pub(super) turns: u64,
-    pub(super) each: u64,
+    pub(super) iterations: u64,
+    pub(super) operations: u64,
     pub(super) run: fn(u64) -> Outcome<()>,
 }
 
-const CHECKED: usize = 2_000;
+const HISTORY_LEN: usize = 2_000;
 
 pub(super) const PATHS: &[Path] = &[
-    Path { name: "state: acquire and release", turns: 20_000, each: 1, run: state },
-    Path { name: "memory: acquire and release", turns: 20_000, each: 1, run: memory },
-    Path { name: "locker: acquire and release", turns: 5_000, each: 1, run: locker },
-    Path { name: "lock checker: an operation", turns: 5, each: CHECKED as u64, run: lock_checker },
-    Path { name: "general checker: an operation", turns: 5, each: CHECKED as u64, run: general },
-    Path { name: "model: a step", turns: 50_000, each: 1, run: model },
+    Path { name: "state: acquire and release", iterations: 20_000, operations: 1, run: state },
+    Path { name: "memory: acquire and release", iterations: 20_000, operations: 1, run: memory },
+    Path { name: "locker: acquire and release", iterations: 5_000, operations: 1, run: locker },
+    Path {
+        name: "lock checker: an operation",
+        iterations: 5,
+        operations: HISTORY_LEN as u64,
+        run: lock_checker,
+    },
+    Path {
+        name: "general checker: an operation",
+        iterations: 5,
+        operations: HISTORY_LEN as u64,
+        run: general_checker,
+    },
+    Path { name: "model: a step", iterations: 50_000, operations: 1, run: model },
 ];
 
-fn request_by(key: &LockKey, number: u64) -> Outcome<AcquireRequest> {
+fn numbered_request(key: &LockKey, number: u64) -> Outcome<AcquireRequest> {
     // Spread over all bytes, as random ids are.
     let id = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
     let id = LeaseId::from_bytes(id.to_le_bytes());
     Ok(AcquireRequest::new(key.clone(), id, Ttl::new(Duration::from_secs(30))?))
 }
 
-fn state(turns: u64) -> Outcome<()> {
+fn state(iterations: u64) -> Outcome<()> {
     let (mut state, key) = (State::default(), LockKey::new("order:1")?);
-    for turn in 0..turns {
-        let now = Timestamp::from_nanos(turn * 1_000);
-        let request = request_by(&key, turn)?;
+    for iteration in 0..iterations {
+        let now = Timestamp::from_nanos(iteration * 1_000);
+        let request = numbered_request(&key, iteration)?;
         let (taken, _) = black_box(state.try_acquire(now, &request));
         taken.map_err(leasehold::Error::from)?;
         black_box(state.release(now, request.id()));
@@ -56,12 +66,12 @@ fn state(turns: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn memory(turns: u64) -> Outcome<()> {
+fn memory(iterations: u64) -> Outcome<()> {
     let (backend, _clock) = MemoryBackend::manual(1);
     let key = LockKey::new("order:1")?;
     measure::one_thread()?.block_on(async {
-        for turn in 0..turns {
-            let request = request_by(&key, turn)?;
+        for iteration in 0..iterations {
+            let request = numbered_request(&key, iteration)?;
             black_box(backend.try_acquire(&request).await?);
             black_box(backend.release(&key, request.id()).await?);
         }
@@ -69,10 +79,10 @@ fn memory(turns: u64) -> Outcome<()> {
     })
 }
 
-fn locker(turns: u64) -> Outcome<()> {
+fn locker(iterations: u64) -> Outcome<()> {
     let locker = Locker::typed(MemoryBackend::manual(1).0);
     measure::one_thread()?.block_on(async {
-        for _ in 0..turns {
+        for _ in 0..iterations {
             let guard = locker.try_acquire("order:1").await?.ok_or("held")?;
             black_box(guard.release().await?);
         }
@@ -80,10 +90,11 @@ fn locker(turns: u64) -> Outcome<()> {
     })
 }
 
-fn lock_checker(turns: u64) -> Outcome<()> {
-    let shape = Shape { operations: CHECKED, clients: 10, ttl_ns: 3_000, lost: 0, waits: false };
+fn lock_checker(iterations: u64) -> Outcome<()> {
+    let shape =
+        Shape { operations: HISTORY_LEN, clients: 10, ttl_ns: 3_000, lost: 0, waits: false };
     let history = busy_history(shape, 1)?;
-    for _ in 0..turns {
+    for _ in 0..iterations {
         black_box(lock::check(&history, &lock::Options::default()));
     }
     Ok(())
@@ -102,12 +113,12 @@ fn register_history() -> Vec<Recorded<RegisterOp, RegisterRet>> {
         let [invoked, closed] = [2 * number, 2 * number + 9].map(|at| Moment::event(at.into()));
         Recorded { op, ret: Some(ret), invoked, closed: Some(closed) }
     };
-    (0..).map(operation).take(CHECKED).collect()
+    (0..).map(operation).take(HISTORY_LEN).collect()
 }
 
-fn general(turns: u64) -> Outcome<()> {
+fn general_checker(iterations: u64) -> Outcome<()> {
     let history = register_history();
-    for _ in 0..turns {
+    for _ in 0..iterations {
         let checked = linear::check(&Register { initial: 0 }, &history, Limits::default());
         if !matches!(checked.verdict, linear::Verdict::Ok) {
             return Err("the history of a correct register was not accepted".into());
@@ -116,11 +127,11 @@ fn general(turns: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn model(turns: u64) -> Outcome<()> {
+fn model(iterations: u64) -> Outcome<()> {
     let model = Kv;
     let put = (KvOp::Put("a".into(), "b".into()), KvRet::Done);
     let (mut state, mut next) = (model.init(), Vec::new());
-    for _ in 0..turns {
+    for _ in 0..iterations {
         let window = Window { from_ns: 0, to_ns: 1 };
         model.step(black_box(&state), &put.0, Some(&put.1), window, &mut next);
         state = next.pop().ok_or("no next state")?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use leasehold::{__internal::with_clock, Clock, Runtime, Sleep, Timestamp};
 
-const SLOWER: u64 = 200;
+const SLOWDOWN: u64 = 200;
 
 #[derive(Debug)]
 struct Slowed(Runtime);
@@ -19,10 +19,10 @@ pub(super) fn slowed(runtime: Runtime) -> Runtime {
 
 impl Clock for Slowed {
     fn now(&self) -> Timestamp {
-        Timestamp::from_nanos(self.0.now().as_nanos() / SLOWER)
+        Timestamp::from_nanos(self.0.now().as_nanos() / SLOWDOWN)
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
-        self.0.sleep_until(Timestamp::from_nanos(deadline.as_nanos().saturating_mul(SLOWER)))
+        self.0.sleep_until(Timestamp::from_nanos(deadline.as_nanos().saturating_mul(SLOWDOWN)))
     }
 }

@@ -1,4 +1,4 @@
-//! Counting with Valgrind.
+//! Runs programs under Valgrind, and reads their counts.
 
 use std::process::{Command, Output};
 
@@ -26,12 +26,12 @@ impl Count {
 
     /// Parses Valgrind's summary: `I refs: 1,234`, or `Total: 56 bytes in 7 blocks`.
     pub(super) fn read(self, output: &Output) -> Outcome<f64> {
-        let before = match self {
+        let label = match self {
             Self::Instructions => "refs:",
             Self::Allocations => "bytes in",
         };
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let count = stderr.split_once(before).and_then(|(_, rest)| rest.split_whitespace().next());
+        let count = stderr.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
         let count = count.filter(|_| output.status.success());
         Ok(count.ok_or_else(|| format!("valgrind failed: {stderr}"))?.replace(',', "").parse()?)
     }
@@ -51,7 +51,7 @@ impl Count {
 }
 
 /// Schedules a running server like a worker. On another core, its responses would overtake the slow
-/// worker at random, and the worker would send more and smaller groups.
+/// worker at random, and the worker would send more and smaller batches.
 pub(super) fn share_core_with_workers(pid: &str) -> Outcome<()> {
     let core = first_core()?;
     for (program, arguments) in
@@ -73,11 +73,14 @@ fn first_core() -> Outcome<String> {
     Ok(cores.trim_start().chars().take_while(char::is_ascii_digit).collect())
 }
 
-pub(super) fn missing(error: &std::io::Error) -> String {
+pub(super) fn cannot_run(error: &std::io::Error) -> String {
     format!("can't run `valgrind` (install it, or set LEASEHOLD_VALGRIND): {error}")
 }
 
 /// The count per iteration. It is the difference between two runs, which excludes the startup cost.
-pub(super) fn per_turn([few, many]: [u64; 2], count: impl Fn(u64) -> Outcome<f64>) -> Outcome<f64> {
+pub(super) fn per_iteration(
+    [few, many]: [u64; 2],
+    count: impl Fn(u64) -> Outcome<f64>,
+) -> Outcome<f64> {
     Ok((count(many)? - count(few)?) / (many - few) as f64)
 }

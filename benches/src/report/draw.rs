@@ -29,7 +29,7 @@ pub(super) fn draw(table: &Table, file: &Path) -> Outcome<()> {
     let figures = table.rows.iter().flat_map(|row| &row.figures[..COLOURS.len()]);
     let longest = figures.copied().fold(1.0, f64::max);
     let gap = longest / 80.0;
-    // The names stand left of zero, and the rows go downwards, below a row for the legend.
+    // Row names are drawn left of zero. The y axis points down, with one extra row for the legend.
     let mut chart = ChartBuilder::on(&area)
         .margin(12)
         .build_cartesian_2d(-0.32 * longest..1.1 * longest, table.rows.len() as f64..-1.0)?;

@@ -7,7 +7,7 @@ use crate::Outcome;
 const BEGIN: &str = "<!-- figures: written by leasehold-benches, don't edit -->";
 const END: &str = "<!-- end of figures -->";
 
-/// Puts this text between the marks of a page.
+/// Puts this text between the markers of a page.
 pub(super) fn replace(file: &Path, text: &str) -> Outcome<()> {
     let page = std::fs::read_to_string(file)
         .map_err(|error| format!("can't read {}: {error}", file.display()))?;
@@ -15,7 +15,7 @@ pub(super) fn replace(file: &Path, text: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// The page with this text between its marks.
+/// The page with this text between its markers.
 fn put_into(page: &str, text: &str) -> Outcome<String> {
     let parts = page.split_once(BEGIN).and_then(|(before, rest)| {
         let (_old, after) = rest.split_once(END)?;

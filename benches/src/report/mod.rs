@@ -38,7 +38,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// What an earlier run wrote.
+    /// Reads the JSON that an earlier run wrote.
     pub(crate) fn read(file: &Path) -> Outcome<Self> {
         let text = std::fs::read_to_string(file)
             .map_err(|error| format!("can't read {}: {error}", file.display()))?;
@@ -141,7 +141,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new()?;
         let rows = vec![Row::new("ours", [21.0, 123.0]), Row::new("theirs", [1.75, 456.0])];
         let table = Table::new("Contended key", &Machine::detect(), ["median", "tail"], rows);
-        Report { tables: vec![table.under("Five processes".into())] }.write_svg(file.path())?;
+        Report { tables: vec![table.with_load("Five processes".into())] }.write_svg(file.path())?;
 
         let plot = std::fs::read_to_string(file)?;
         for words in ["Five processes", "ours", "theirs", "median", "tail", "1.75", "456"] {

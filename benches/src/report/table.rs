@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::Machine;
 
 /// The percentage of the machine that other processes may use without a warning.
-const QUIET: f64 = 10.0;
+const MAX_QUIET_LOAD: f64 = 10.0;
 
 /// Rows that were measured together.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Row {
     targets: Vec<Target>,
 }
 
-/// What a figure should reach.
+/// A bound that a figure should meet.
 #[derive(Clone, Copy)]
 pub(crate) enum Target {
     AtMost(f64),
@@ -53,7 +53,7 @@ impl Row {
 }
 
 impl Target {
-    /// The bound in words, unless the figure meets it.
+    /// Describes the bound if the figure misses it.
     fn missed_by(self, figure: f64) -> Option<String> {
         match self {
             Self::AtMost(bound) if figure <= bound => None,
@@ -83,13 +83,13 @@ impl Table {
         }
     }
 
-    /// Says under which load the rows were measured.
-    pub(crate) fn under(self, load: String) -> Self {
+    /// Describes the load under which the rows were measured.
+    pub(crate) fn with_load(self, load: String) -> Self {
         Self { load: Some(load), ..self }
     }
 
     /// Records which percentage of the machine other processes used.
-    pub(crate) fn note_other_work(&mut self, percent: f64) {
+    pub(crate) fn set_background_load(&mut self, percent: f64) {
         self.background_load = Some(percent.round());
     }
 
@@ -120,7 +120,7 @@ impl Table {
         if baseline.is_none_or(|baseline| baseline.server != self.server) {
             notes.push(format!("Server: {}.", self.server));
         }
-        if let Some(percent) = self.background_load.filter(|percent| *percent > QUIET) {
+        if let Some(percent) = self.background_load.filter(|percent| *percent > MAX_QUIET_LOAD) {
             notes.push(format!("Other processes used {percent}% of the CPU, so times may be off."));
         }
 

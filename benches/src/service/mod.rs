@@ -33,7 +33,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     let rounds = effort.pick(3, 1);
 
     let mut rows = Vec::new();
-    for (rate, seconds, most) in RATES {
+    for (rate, seconds, max_ratio) in RATES {
         let seconds = effort.pick(seconds, 0.2);
 
         // The designs alternate, so that background load affects them equally.
@@ -47,14 +47,16 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
             }
         }
 
-        let of_bare = served[1].cpu_micros();
+        let bare_micros = served[1].cpu_micros();
         for (&design, served) in designs.iter().zip(served) {
-            let [median, slow] = [50, 99].map(|percent| served.latency_micros(percent));
+            let [median, p99] = [50, 99].map(|percent| served.latency_micros(percent));
             let micros = served.cpu_micros();
-            let each_second = served.count() / (seconds * f64::from(rounds));
-            let figures = [micros / of_bare, micros, median, slow, each_second];
+            let per_second = served.count() / (seconds * f64::from(rounds));
+            let figures = [micros / bare_micros, micros, median, p99, per_second];
             let row = Row::new(format!("{rate}/s, {design}"), figures);
-            rows.push(row.targets((design == Design::Leasehold).then_some(Target::AtMost(most))));
+            rows.push(
+                row.targets((design == Design::Leasehold).then_some(Target::AtMost(max_ratio))),
+            );
         }
     }
 

@@ -64,7 +64,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
 
     let mut rows = Vec::new();
     for (case, (server, url)) in CASES.iter().zip(servers) {
-        let mut of_bare = None;
+        let mut baseline = None;
         for &design in case.designs {
             let load = Load {
                 design,
@@ -83,7 +83,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
             let [commands, bytes, time] =
                 [0, 1, 2].map(|cost| (after[cost] - before[cost]) / served.count());
             let client = served.cpu_micros();
-            let (bare_time, bare_client) = *of_bare.get_or_insert((time, client));
+            let (bare_time, bare_client) = *baseline.get_or_insert((time, client));
             let figures = [commands, bytes, time / bare_time, client / bare_client];
             let row = Row::new(format!("{}/s{}, {design}", case.rate, case.label), figures);
             rows.push(row.targets(case.target.filter(|_| design == Design::Leasehold)));
@@ -94,7 +94,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     Ok(Table::new("Overhead per lock, with work", machine, columns, rows))
 }
 
-/// The commands, the bytes and the seconds of processor time that the server has spent.
+/// The server's totals so far: commands, network bytes, and CPU time in seconds.
 fn costs(server: &RedisServer) -> Outcome<[f64; 3]> {
     let read = |section, name| -> Outcome<f64> {
         Ok(server.info(section, name).ok_or("INFO lacks a field")?.parse()?)

@@ -24,18 +24,18 @@ pub(super) struct Load {
     pub(super) longest_hold: Option<Duration>,
 }
 
-/// The requests that were served, in ns.
+/// The measurements of the served requests. Times are in ns.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Served {
     /// The CPU time of all threads, except the load generator's.
-    processor: u64,
+    cpu_time: u64,
     /// For each request, the time from its arrival until its release is confirmed.
     latencies: Vec<u64>,
 }
 
 impl Served {
     pub(super) fn add(&mut self, other: Self) {
-        self.processor += other.processor;
+        self.cpu_time += other.cpu_time;
         self.latencies.extend(other.latencies);
         self.latencies.sort_unstable();
     }
@@ -46,7 +46,7 @@ impl Served {
 
     /// The mean CPU time per request.
     pub(super) fn cpu_micros(&self) -> f64 {
-        self.processor as f64 / self.count() / 1e3
+        self.cpu_time as f64 / self.count() / 1e3
     }
 
     pub(super) fn latency_micros(&self, percent: usize) -> f64 {
@@ -54,38 +54,38 @@ impl Served {
     }
 }
 
-/// Makes requests for new keys at random moments, and reports what they cost.
+/// Makes requests for new keys at random times, and reports their CPU time and latencies.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, Load { design, rate, seconds, kind, longest_hold }) = workers::order(arguments)?;
+    let (url, Load { design, rate, seconds, kind, longest_hold }) = workers::assignment(arguments)?;
     let executor = measure::runtime()?;
     let lock = executor.block_on(design.connect(url, kind))?;
     let runtime = Runtime::tokio();
     let random = || runtime.entropy().unit();
-    let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+    let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
 
     let start = workers::wait_for_start()?;
-    let before = time_of_other_threads();
+    let before = cpu_time_of_other_threads();
     let mut requests = Vec::new();
     let mut due = 0.0;
     while due < seconds {
         measure::block_until(start + measure::ns(Duration::from_secs_f64(due)));
         due -= (1.0 - random()).ln() / f64::from(rate);
-        let Ok(place) = Arc::clone(&room).try_acquire_owned() else { continue };
+        let Ok(permit) = Arc::clone(&in_flight).try_acquire_owned() else { continue };
 
         let key = format!("order:{start}:{}:{}", std::process::id(), requests.len());
         let hold =
-            longest_hold.map(|most| SHORTEST_HOLD + (most - SHORTEST_HOLD).mul_f64(random()));
+            longest_hold.map(|longest| SHORTEST_HOLD + (longest - SHORTEST_HOLD).mul_f64(random()));
         let lock = Arc::clone(&lock);
         let arrived = measure::now_ns();
         requests.push(executor.spawn(async move {
-            let _under_way = place;
+            let _permit = permit;
             match hold {
                 Some(time) => {
                     // In a block, so that the time counts from the grant.
                     let work = async { tokio::time::sleep(time).await };
                     lock.hold(&key, Box::pin(work)).await?;
                 }
-                None => lock.turn(&key).await?,
+                None => lock.acquire_and_release(&key).await?,
             }
             Ok(measure::now_ns() - arrived)
         }));
@@ -93,10 +93,10 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
 
     let latencies = requests.into_iter().map(|request| executor.block_on(request)?);
     let latencies = latencies.collect::<Outcome<_>>()?;
-    let processor = time_of_other_threads().saturating_sub(before);
-    workers::report(&Served { processor, latencies })
+    let cpu_time = cpu_time_of_other_threads().saturating_sub(before);
+    workers::report(&Served { cpu_time, latencies })
 }
 
-fn time_of_other_threads() -> u64 {
+fn cpu_time_of_other_threads() -> u64 {
     measure::ns_of(ClockId::ProcessCPUTime) - measure::ns_of(ClockId::ThreadCPUTime)
 }

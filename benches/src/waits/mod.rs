@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 pub(crate) use self::worker::work;
 use self::{
     server::Server,
-    worker::{Order, Results, Served},
+    worker::{Assignment, Results, Served},
 };
 use crate::{
     Outcome,
@@ -40,7 +40,7 @@ struct Waits {
     idle_ms: Option<f64>,
     requests_per_second: f64,
     commands_per_lock: Option<f64>,
-    /// The percentage of all cores that was in use, by whatever process.
+    /// The percentage of all cores that was in use, by any process.
     machine_busy: Option<f64>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn bench(
     let mut load = scenario.load();
     load.requests = arguments.requests.unwrap_or(arguments.effort().pick(load.requests, 30));
     if arguments.one_by_one {
-        load.side_by_side = 1;
+        load.concurrent_designs = 1;
     }
 
     let starting = Design::built_in(load.designs)
@@ -62,12 +62,12 @@ pub(crate) async fn bench(
     let (_, first_server) = servers.first().ok_or("it needs the feature `peers`")?;
 
     let mut measured = Vec::new();
-    for group in servers.chunks(load.side_by_side) {
+    for group in servers.chunks(load.concurrent_designs) {
         // No run begins before all processes of the group have connected.
         let mut runs = Vec::new();
         for (place, &(design, ref server)) in (0..).zip(group) {
-            let url = server.behind_network(load.round_trip)?;
-            let orders = (0..load.processes).map(|process| Order {
+            let url = server.start_proxy(load.round_trip)?;
+            let assignments = (0..load.processes).map(|process| Assignment {
                 scenario,
                 requests: load.requests,
                 busy: load.busy,
@@ -76,7 +76,7 @@ pub(crate) async fn bench(
                 design,
                 process,
             });
-            let workers = Workers::start(WORKER, &url, orders).await?;
+            let workers = Workers::start(WORKER, &url, assignments).await?;
             runs.push(async move {
                 tokio::time::sleep(STAGGER * place).await;
                 let waits = run(design, load.kind, server, workers).await;
@@ -92,7 +92,8 @@ pub(crate) async fn bench(
     };
     let rows = measured.iter().map(row).collect();
     let columns = measured[0].cells(&load).map(|(column, _)| column);
-    Ok(Table::new(load.title, &first_server.on(machine), columns, rows).under(load.to_string()))
+    Ok(Table::new(load.title, &first_server.describe_machine(machine), columns, rows)
+        .with_load(load.to_string()))
 }
 
 async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> Outcome<Waits> {

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use super::{
     WORKER, check_exclusion,
     server::Server,
-    worker::{Order, Results},
+    worker::{Assignment, Results},
 };
 use crate::{
     Outcome,
@@ -67,8 +67,8 @@ pub(crate) async fn bench(
 
         let mut rates = Vec::new();
         for (&design, server) in designs.iter().zip(servers) {
-            let url = server.behind_network(load.round_trip)?;
-            let orders = (0..load.processes).map(|process| Order {
+            let url = server.start_proxy(load.round_trip)?;
+            let assignments = (0..load.processes).map(|process| Assignment {
                 scenario: overload.scenario,
                 requests,
                 busy: factor.into(),
@@ -77,7 +77,7 @@ pub(crate) async fn bench(
                 design,
                 process,
             });
-            let workers = Workers::start(WORKER, &url, orders).await?;
+            let workers = Workers::start(WORKER, &url, assignments).await?;
             let rate = workers.run().await.and_then(completed_per_second);
             rates.push(rate.map_err(|error| format!("{design}, {name}: {error}"))?);
         }
@@ -102,7 +102,7 @@ pub(crate) async fn bench(
         description +=
             &format!(" Polling retries every {} ms.", OVERLOAD_POLL_INTERVAL.as_millis());
     }
-    Ok(Table::new(load.title, machine, columns, rows).under(description))
+    Ok(Table::new(load.title, machine, columns, rows).with_load(description))
 }
 
 /// Checks exclusion, and returns the throughput between the first timeout and the last arrival.

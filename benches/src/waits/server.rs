@@ -25,7 +25,7 @@ impl Server {
     }
 
     /// Starts a proxy that adds this time to each round trip, and returns its url.
-    pub(super) fn behind_network(&self, round_trip: Duration) -> Outcome<String> {
+    pub(super) fn start_proxy(&self, round_trip: Duration) -> Outcome<String> {
         Ok(match self {
             Self::Redis(server) => {
                 format!("redis://{}", delay::start_proxy(server.listen(), round_trip)?)
@@ -37,14 +37,14 @@ impl Server {
         })
     }
 
-    /// The commands so far, with those within scripts. PostgreSQL has no such count.
+    /// The number of commands so far, including those in scripts. PostgreSQL has no such count.
     pub(super) fn commands(&self) -> Option<f64> {
         let Self::Redis(server) = self else { return None };
         server.info("stats", "total_commands_processed")?.parse().ok()
     }
 
     /// The machine with this server's name and version.
-    pub(super) fn on(&self, machine: &Machine) -> Machine {
+    pub(super) fn describe_machine(&self, machine: &Machine) -> Machine {
         let mut machine = machine.clone();
         if let Self::Postgres(server) = self {
             let version = server.sql("SELECT substring(version() FROM '^[^ ]+ [^ ]+')");

@@ -14,7 +14,7 @@ use crate::{
 };
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct Assignment {
     pub(super) scenario: Scenario,
     /// The number of requests across all processes.
     pub(super) requests: u32,
@@ -49,14 +49,15 @@ enum Response {
     TimedOutAt(u64),
 }
 
-/// Makes each request at its time, however many still wait, and reports when they were served.
+/// Makes each request on schedule, even if earlier ones still wait, and reports when it was served.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, Order { scenario, requests, busy, wait, seed, design, process }) =
-        workers::order(arguments)?;
+    let (url, Assignment { scenario, requests, busy, wait, seed, design, process }) =
+        workers::assignment(arguments)?;
     let mut load = scenario.load();
     load.requests = requests;
     load.busy = busy;
-    let requests = load.draw(seed)?.into_iter().filter(|request| request.process == process);
+    let requests =
+        load.generate_requests(seed)?.into_iter().filter(|request| request.process == process);
     let executor = measure::runtime()?;
     let lock = executor.block_on(design.connect(url, load.kind))?;
 
