@@ -13,7 +13,7 @@ use leasehold_testkit::{
 };
 use tokio::time::sleep;
 
-use crate::{TTL, assert_caught, check_unique, seeds};
+use crate::{TTL, check_unique, seeds};
 
 #[derive(Debug, Default)]
 struct Ledger {
@@ -74,5 +74,10 @@ fn correct_ledger_passes() {
 
 #[test]
 fn late_append_after_unfenced_recovery_read_is_found() {
-    assert_caught(&harness(true), &["done twice", "append"]);
+    // A quarter of the recommended 200 seeds, so that 200 are reliable rather than lucky.
+    for first_seed in [0, 1_000, 2_000] {
+        let failure = harness(true).hunt(first_seed, 50).failure;
+        let failure = failure.unwrap_or_else(|| panic!("not found from seed {first_seed}"));
+        assert!(failure.sentence().contains("done twice"), "{failure}");
+    }
 }
