@@ -77,8 +77,8 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
             "new locks wait {wait} after a failover, in case the promoted standby lacks a grant"
         );
         let remedy = format!(
-            "keep every TTL within that time. A synchronous standby can lack commits if they wait \
-             for only some standbys, as with `ANY 1` or `FIRST 1`. Only if the one that you \
+            "keep every TTL within that time. If commits wait for only some standbys, as with \
+             `ANY 1` or `FIRST 1`, a synchronous standby can lack some. Only if the one that you \
              promote always has every commit, UPDATE {meta} SET failover_wait = '0'"
         );
         (Note, reason, remedy)

@@ -106,7 +106,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// **Give each job its own name.** If two jobs share one, only one of them runs whenever their
     /// starts coincide. A locker and its clones log a warning if they [run](Job::run) one name with
-    /// two periods or offsets at the same time.
+    /// two periods or offsets at the same time. Calendars are not compared.
     ///
     /// The period must be a whole number of seconds from 1 s to 29 days, and the same on every
     /// host. An invalid name or period is reported when the job is run.

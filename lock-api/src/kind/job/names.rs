@@ -11,7 +11,8 @@ use crate::{LockKey, mutex::Mutex, observe};
 pub(crate) struct JobNames(ManuallyDrop<Mutex<BTreeMap<LockKey, Loops>>>);
 
 impl Drop for JobNames {
-    /// An automatic drop of the map would be compiled in each crate that drops a locker.
+    /// An automatic drop of the map would be compiled in each crate that drops a locker, which
+    /// `./test generated_code` limits. The empty map that replaces it owns no memory.
     fn drop(&mut self) {
         *self.0 = Mutex::default();
     }
