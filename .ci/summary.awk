@@ -5,16 +5,6 @@
 #
 # The variable `linearizability` is the part of a test's name that precedes the backend it checks.
 
-# rustdoc can't attach a reason to an ignored doctest, so its reason names the file with the example.
-# A doctest's name is `test FILE - ITEM (line N)`, where FILE may begin with `CRATE/src/../../`.
-function default_reason(name,    file) {
-    if (name !~ / - .*\(line [0-9]+\)/) return "no reason given"
-    file = substr(name, 6)
-    sub(/ - .*/, "", file)
-    sub(/^.*\.\.\//, "", file)
-    return "in " file ": the example is marked `ignore`"
-}
-
 # A case that found at run time that it does not apply. The runner counts it as passed.
 /not applicable: g[0-9]+_/ {
     not_applicable++
@@ -45,7 +35,7 @@ function default_reason(name,    file) {
         not_applicable++
     } else {
         sub(/^ignored(, )?/, "", verdict)
-        ignored[name] = verdict == "" ? default_reason(name) : verdict
+        ignored[name] = verdict == "" ? "no reason given" : verdict
     }
 }
 
