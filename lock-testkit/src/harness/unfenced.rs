@@ -45,6 +45,19 @@ pub(super) fn brief(mut plan: Vec<Line>, ttl: Duration) -> Vec<Line> {
     plan
 }
 
+/// Like [`brief`], for a plan whose second fault relies on its first. `None` if one of them would
+/// have to go.
+///
+/// A crash brings no other client's lease nearer to its end, so it may accompany any fault.
+pub(super) fn brief_with_all_faults(plan: Vec<Line>, ttl: Duration) -> Option<Vec<Line>> {
+    let (crashes, others): (Vec<_>, Vec<_>) =
+        plan.into_iter().partition(|line| matches!(line.what, LineAction::Crash { .. }));
+
+    let count = others.len();
+    let others = brief(others, ttl);
+    (others.len() == count).then(|| [others, crashes].concat())
+}
+
 /// Whether [`Harness::unfenced`](super::Harness::unfenced) never makes this fault.
 pub(super) fn needs_fencing(fault: &Line) -> bool {
     let long = hold_up(fault).is_some_and(|span| !matches!(span, Span::Ttls(..=BUDGET)));
@@ -69,7 +82,7 @@ fn hold_up(fault: &Line) -> Option<&Span> {
     }
 }
 
-fn is_loss_at_the_store(fault: &Line) -> bool {
+pub(super) fn is_loss_at_the_store(fault: &Line) -> bool {
     matches!(
         (&fault.what, &fault.when),
         (

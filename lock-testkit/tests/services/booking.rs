@@ -84,5 +84,7 @@ fn correct_booking_passes() {
 
 #[test]
 fn late_write_with_an_interrupted_successor_is_found() {
-    assert_caught(&harness(true), &["a booked seat is not paid", "crash"]);
+    // Either a crash or a pause can stop the new holder after its refund.
+    let phrases = ["a booked seat is not paid", "while sending seat.put", "while sending refund"];
+    assert_caught(&harness(true), &phrases);
 }

@@ -33,6 +33,8 @@ mod payment;
 #[cfg(feature = "__slow_tests")]
 mod relay;
 #[cfg(feature = "__slow_tests")]
+mod resume;
+#[cfg(feature = "__slow_tests")]
 mod retries;
 #[path = "../../src/searches.rs"]
 mod searches;

@@ -116,17 +116,25 @@ impl Drawing {
         })
     }
 
-    /// A fault that loses this message of an access. If the access can't fail, its client crashes
-    /// instead, and restarts when its lease has expired.
-    pub(super) fn failure(&self, stop: &Stop, leg: Leg) -> Line {
-        if let Some(nth) = stop.nth_fallible {
-            let lose = LineAction::Message { leg, change: Change::Lose };
-            return Line::new(lose, stop.trigger(false, nth));
-        }
+    /// Plans in which a client crashes before an access, and restarts.
+    pub(in crate::harness) fn restarts(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+        pick().prop_map(move |pick| plan(self.stop(pick).map(|stop| self.restart(stop, false))))
+    }
 
+    /// A fault that loses this message of an access. If the access can't fail, its client crashes
+    /// instead.
+    pub(super) fn failure(&self, stop: &Stop, leg: Leg) -> Line {
+        let lose = LineAction::Message { leg, change: Change::Lose };
+        match stop.nth_fallible {
+            Some(nth) => Line::new(lose, stop.trigger(false, nth)),
+            None => self.restart(stop, leg == Leg::Reply),
+        }
+    }
+
+    /// A fault that crashes the client of this stop, and restarts it when its lease has expired.
+    fn restart(&self, stop: &Stop, sending: bool) -> Line {
         let down = Some(self.span(self.expiry_after(stop) - stop.at));
-        let crash = LineAction::Crash { who: Who::Holder, down };
-        Line::new(crash, stop.trigger(leg == Leg::Reply, stop.nth))
+        Line::new(LineAction::Crash { who: Who::Holder, down }, stop.trigger(sending, stop.nth))
     }
 
     /// The ttl that a fault at this stop must outlast.
