@@ -128,7 +128,22 @@ pub(super) fn skips_renewal_retry(facts: &Facts<'_>, index: usize) -> Option<Tim
 
     let has_expired =
         options.renews && end?.loss == Some(Loss::Expired) && facts.clock_steps.is_empty();
-    (has_expired && facts.is_undisturbed(index, from, at + NOTICE_TIME)).then_some(at)
+    let is_excused = expires_after_a_partition(facts, index);
+    (has_expired && !is_excused && facts.is_undisturbed(index, from, at + NOTICE_TIME))
+        .then_some(at)
+}
+
+/// Whether a lease expired before its holder had to renew it after a partition. With Sentinel or
+/// Cluster, reconnecting can take 1 s and confirming the primary 4 s. A renewal that fails just
+/// before then is retried after a twelfth of the TTL.
+pub(super) fn expires_after_a_partition(facts: &Facts<'_>, index: usize) -> bool {
+    let Acquisition { options, process, end, .. } = facts.log.acquisitions[index];
+    let at = facts.observed.leases[index].last_valid;
+    let from = at.saturating_sub(RENEWAL_TIME + options.ttl / 12);
+
+    facts.deployment.setup.has_majority()
+        && end.is_some_and(|end| end.loss == Some(Loss::Expired))
+        && facts.observed.unreachable[process.client as usize].overlaps(from, at)
 }
 
 /// A renewal must regain the votes of the quorum servers that lack the lease.
