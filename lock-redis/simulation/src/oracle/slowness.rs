@@ -48,7 +48,7 @@ pub(super) fn fails_a_wait(facts: &Facts<'_>, index: usize) -> Option<Time> {
     });
 
     let is_open = !facts.throttled.overlaps(requested_at, at) && !facts.deployment.full_quarantine;
-    (is_promised && is_open && !is_contended).then_some(at)
+    (is_promised && is_open && !is_contended && !facts.may_be_revoked(index, at)).then_some(at)
 }
 
 /// A holder must not close a connection that is merely slow.
