@@ -5,6 +5,11 @@ use std::fs;
 
 use crate::support::{CliProcess, TestEnv, is_running, signal, until};
 
+/// A line for a job that waits until no thread of `leasehold` has SIGTSTP pending or is in its
+/// handler. A signal that is handled after the job has exited suspends `leasehold`, as it should.
+const UNTIL_HANDLED: &str =
+    "while grep -Eq '^(ShdPnd|SigBlk):.*[89a-f]....$' /proc/$PPID/task/*/status; do :; done";
+
 /// Runs `line` in a shell with job control. When the shell has its terminal back, it writes
 /// `stopped` and waits for Enter. Then it continues the job, and writes its `status`.
 ///
@@ -109,7 +114,7 @@ fn ctrl_z_suspends_a_former_leader_that_is_waiting() {
 fn ctrl_z_while_the_command_starts_does_not_hang() {
     let env = TestEnv::new();
     let job = "trap '' TSTP; i=0; while [ $i -lt 2000 ]; do kill -TSTP 0; i=$((i + 1)); done";
-    fs::write(env.file("job"), job).unwrap();
+    fs::write(env.file("job"), format!("{job}; {UNTIL_HANDLED}")).unwrap();
 
     let rounds = "set -m; for i in $(seq 20); do $L run k sh job || exit; echo > done$i; done";
     let _shell = env.spawn_script(true, rounds);
@@ -119,12 +124,15 @@ fn ctrl_z_while_the_command_starts_does_not_hang() {
 }
 
 /// The job runs for 1.3 s because `leasehold` gives a command one second to stop, and then inspects
-/// its processes on each signal.
+/// its processes on each SIGCHLD.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc and tools")]
 fn exit_of_command_that_ignores_ctrl_z_suspends_nothing() {
     let env = TestEnv::new();
-    let job = "trap '' TSTP; (sleep 1.3; echo > $1) & until [ -e $1 ]; do kill -TSTP 0; done";
+    let job = format!(
+        "trap '' TSTP; kill -TSTP 0; {UNTIL_HANDLED}
+        (sleep 1.3; echo > $1) & until [ -e $1 ]; do kill -CHLD $PPID; done"
+    );
     fs::write(env.file("job"), job).unwrap();
 
     let rounds = "set -m; for i in 1 2 3; do $L run k sh job $i || break; done; echo $i $? > ended";
