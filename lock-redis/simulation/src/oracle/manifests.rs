@@ -98,9 +98,18 @@ impl<'a> Inspection<'a> {
         let wall_time = self.view.wall_time(server);
         let remembers =
             |tag| claims::is_revoked(self.view.data(server), tag, &published.claim, wall_time);
-        if self.state.observed.leases[index]
+
+        // A multi-key request may have released an earlier lease on this key, which nobody revoked.
+        let history = &self.state.observed.leases[index];
+        let was_granted_again = |revoked: Time| {
+            let mut grants = history.grants.iter().filter(|grant| grant.at <= revoked);
+            grants.any(|grant| {
+                grant.shard == self.view.shard(server) && grant.token > published.claim.token
+            })
+        };
+        if history
             .revoked
-            .is_some_and(|at| at + REMOVAL_DEADLINE <= self.now)
+            .is_some_and(|at| at + REMOVAL_DEADLINE <= self.now && !was_granted_again(at))
             && published.ends > wall_time
             && !self.registries_in_use(server).into_iter().any(remembers)
         {
