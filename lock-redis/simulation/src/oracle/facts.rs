@@ -47,6 +47,8 @@ pub(super) struct Facts<'a> {
     pub(super) lasting_faults: Intervals,
     /// When a server rejected every command.
     pub(super) throttled: Intervals,
+    /// When the network was partitioned anywhere.
+    pub(super) partitions: Intervals,
     pub(super) clock_steps: Vec<ClockStep>,
 }
 
@@ -74,6 +76,7 @@ impl<'a> Facts<'a> {
             faults: Intervals::default(),
             lasting_faults: Intervals::default(),
             throttled: Intervals::default(),
+            partitions: Intervals::default(),
             clock_steps: Vec::new(),
         };
 
@@ -94,6 +97,8 @@ impl<'a> Facts<'a> {
                 facts.blocked[client as usize].add(from, to);
             } else if fault.words.starts_with("throttle") {
                 facts.throttled.add(from, to);
+            } else if ["isolate", "cut"].iter().any(|verb| fault.words.starts_with(verb)) {
+                facts.partitions.add(from, to);
             } else if fault.words.starts_with("step clock of server") {
                 facts
                     .clock_steps

@@ -133,16 +133,22 @@ pub(super) fn skips_renewal_retry(facts: &Facts<'_>, index: usize) -> Option<Tim
         .then_some(at)
 }
 
-/// Whether a lease expired before its holder had to renew it after a partition. With Sentinel or
-/// Cluster, reconnecting can take 1 s and confirming the primary 4 s. A renewal that fails just
-/// before then is retried after a twelfth of the TTL.
+/// How long a renewal may take after a partition with Sentinel or Cluster. Reconnecting can take
+/// 1 s, and confirming the primary 4 s. A renewal that fails just before then is retried after a
+/// twelfth of the TTL.
+pub(super) fn renewal_time_after_a_partition(ttl: Duration) -> Duration {
+    RENEWAL_TIME + ttl / 12
+}
+
+/// Whether a lease expired before its holder had to renew it after a partition.
 pub(super) fn expires_after_a_partition(facts: &Facts<'_>, index: usize) -> bool {
     let Acquisition { options, process, end, .. } = facts.log.acquisitions[index];
     let at = facts.observed.leases[index].last_valid;
-    let from = at.saturating_sub(RENEWAL_TIME + options.ttl / 12);
+    let from = at.saturating_sub(renewal_time_after_a_partition(options.ttl));
 
     facts.deployment.setup.has_majority()
         && end.is_some_and(|end| end.loss == Some(Loss::Expired))
+        && facts.partitions.overlaps(from, at)
         && facts.observed.unreachable[process.client as usize].overlaps(from, at)
 }
 
