@@ -12,6 +12,7 @@ mod code;
 #[cfg(feature = "__slow_tests")]
 mod databases;
 mod first;
+mod hung_leader;
 #[cfg(feature = "__slow_tests")]
 mod invoices;
 #[cfg(feature = "__slow_tests")]
