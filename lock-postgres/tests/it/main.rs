@@ -4,6 +4,7 @@
 
 mod address;
 mod auth;
+mod backup_user;
 mod batches;
 #[cfg(feature = "__slow_tests")]
 mod cancellation;
