@@ -1,6 +1,7 @@
 //! Unit tests on the memory backend. They advance a manual clock, so no test waits.
 
 use std::{
+    future::pending,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -10,7 +11,12 @@ use axum::http::StatusCode;
 use leasehold::{Effect, Error, ErrorKind, Lease, Locker, VirtualClock, async_trait};
 use leasehold_memory::MemoryBackend;
 
-use crate::{PAYMENT_TIMEOUT, books::Books, pay_with_timeout, shop::Shop};
+use crate::{
+    PAYMENT_TIMEOUT,
+    books::Books,
+    pay_with_timeout,
+    shop::{REPORT_TIMEOUT, SHIPPING_TIMEOUT, Shop},
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -41,7 +47,7 @@ impl FakeBooks {
 impl Books for FakeBooks {
     async fn is_paid(&self, _: &Lease, order: i64) -> Result<bool> {
         if order == HUNG_ORDER {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
         Ok(self.entries().contains(&format!("payment {order}")))
     }
@@ -57,6 +63,28 @@ impl Books for FakeBooks {
     async fn write_report(&self, _: &Lease, period: i64) -> Result<()> {
         leasehold::sleep(&self.clock, self.report_time).await;
         self.write(format!("report {period}")).await
+    }
+}
+
+/// Books that never respond.
+struct HungBooks;
+
+#[async_trait]
+impl Books for HungBooks {
+    async fn is_paid(&self, _: &Lease, _: i64) -> Result<bool> {
+        pending().await
+    }
+
+    async fn record_payment(&self, _: &Lease, _: i64) -> Result<()> {
+        pending().await
+    }
+
+    async fn ship_paid_orders(&self, _: &Lease) -> Result<()> {
+        pending().await
+    }
+
+    async fn write_report(&self, _: &Lease, _: i64) -> Result<()> {
+        pending().await
     }
 }
 
@@ -144,4 +172,35 @@ async fn the_next_instance_ships_when_the_leader_stops() {
     let term = next.shipping.owner_term().unwrap();
     assert_eq!(books.entries().pop().unwrap(), format!("shipment in term {term}"));
     assert!(leader.locker.shutdown(SECOND).await.is_clean());
+}
+
+#[tokio::test]
+async fn hung_report_does_not_block_later_ones() {
+    let ([shop, other], books) = two_instances(SECOND);
+    let hung = Shop::new(shop.locker, Arc::new(HungBooks));
+    tokio::spawn(hung.clone().report_every(HOUR));
+    books.clock.advance(SECOND).await;
+
+    hung.stop.cancel();
+    tokio::spawn(other.report_every(HOUR));
+    books.clock.advance(REPORT_TIMEOUT + HOUR / 2).await;
+    assert_eq!(books.entries(), [format!("report {}", REPORT_TIMEOUT.as_secs())]);
+}
+
+#[tokio::test]
+async fn hung_leader_resigns_and_campaigns_again() {
+    let ([shop, next], books) = two_instances(SECOND);
+    let hung = Shop::new(shop.locker, Arc::new(HungBooks));
+    for shop in [&hung, &next] {
+        tokio::spawn(shop.clone().ship_while_leading());
+        books.clock.advance(SECOND).await;
+    }
+    assert!(hung.shipping.is_owner());
+
+    books.clock.advance(SHIPPING_TIMEOUT).await;
+    assert!(next.shipping.is_owner() && !books.entries().is_empty());
+
+    next.stop.cancel();
+    books.clock.settle().await;
+    assert!(hung.shipping.is_owner());
 }
