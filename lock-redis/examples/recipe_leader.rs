@@ -7,7 +7,8 @@
 //!
 //! With `run_until`, candidates wait indefinitely. If the leader loses its lease, its loop is
 //! cancelled and it campaigns again. The term is the fencing token. Resources must reject older
-//! terms, because a leader can be paused just before it writes.
+//! terms, because a leader can be paused just before it writes. A leader whose work hangs keeps
+//! its lease, so give each call to a real resource a timeout.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_leader

@@ -44,6 +44,28 @@ mod spawned_task {
     }
 }
 
+mod stopping_leader {
+    use leasehold_memory::MemoryBackend;
+    use tokio::time::error::Elapsed;
+
+    include!(concat!(env!("OUT_DIR"), "/relay_until.rs"));
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    async fn send_batch(_lease: &Lease) {
+        std::future::pending::<()>().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_batch_ends_the_leadership() {
+        let locker = Locker::new(MemoryBackend::paused());
+
+        let ended = timeout(HOUR, relay_until(locker.clone(), CancellationToken::new())).await;
+        assert!(ended.unwrap().unwrap_err().is::<Elapsed>());
+        assert!(!locker.is_locked("relay").await.unwrap());
+    }
+}
+
 #[cfg(all(unix, feature = "__slow_tests"))]
 mod fenced {
     use std::time::Duration;
@@ -110,6 +132,33 @@ mod fenced {
             };
             tokio::try_join!(transfer(&locker, &mut client), revoke).unwrap();
             assert_eq!(server.sql("SELECT balance FROM accounts ORDER BY name"), "90\n110");
+        }
+    }
+
+    mod leader {
+        use tokio::time::error::Elapsed;
+
+        use super::{MemoryBackend, connect, start_blocked_database, wait_for_blocked_sessions};
+
+        include!(concat!(env!("OUT_DIR"), "/serve_and_lead.rs"));
+
+        async fn serve_requests() {
+            std::future::pending::<()>().await;
+        }
+
+        #[tokio::test]
+        async fn hung_statement_ends_the_leadership() {
+            let (server, blocker) = start_blocked_database().await;
+            server
+                .sql("CREATE PROCEDURE send_outbox() LANGUAGE sql AS 'SELECT pg_advisory_lock(1)'");
+            let locker = Locker::new(MemoryBackend::new());
+            let service = tokio::spawn(serve_and_lead(locker.clone(), connect(&server).await));
+            wait_for_blocked_sessions(&blocker, 1).await;
+
+            tokio::time::pause();
+            let ended = tokio::time::timeout(Duration::from_secs(3_600), service).await;
+            assert!(ended.unwrap().unwrap().unwrap_err().is::<Elapsed>());
+            assert!(!locker.is_locked("relay").await.unwrap());
         }
     }
 

@@ -39,7 +39,7 @@ fn three_hosts_at(start: &str) -> [Locker; 3] {
 }
 
 mod cron {
-    use super::{COMPLETED, HOUR, join_all, settle, three_hosts_at, timeout};
+    use super::{COMPLETED, HOUR, join_all, settle, three_hosts_at, time};
 
     include!(concat!(env!("OUT_DIR"), "/settle_nightly.rs"));
 
@@ -53,10 +53,24 @@ mod cron {
             // All hosts restart every 40 minutes, so also within the hour that comes twice.
             for _ in 0..80 {
                 let running = join_all(hosts.clone().map(settle_nightly));
-                timeout(HOUR * 2 / 3, running).await.unwrap_err();
+                tokio::time::timeout(HOUR * 2 / 3, running).await.unwrap_err();
             }
             assert_eq!(COMPLETED.take(), starts);
         }
+    }
+
+    #[test]
+    fn list_of_hours_omits_the_skipped_start_and_repeats_the_other() {
+        let cron: Cron = "30 2,14 * * *".parse().unwrap();
+        let zone = TimeZoneDatabase::bundled().get("Europe/Berlin").unwrap();
+        let next_start = |after: &str| {
+            let after = after.parse::<Timestamp>().unwrap().to_zoned_datetime(zone.clone());
+            SystemTime::try_from(cron.find_next_occurrence(&after, false).unwrap()).unwrap()
+        };
+
+        assert_eq!(next_start("2027-03-27T13:30:00Z"), time("2027-03-28T12:30:00Z"));
+        assert_eq!(next_start("2027-10-30T12:30:00Z"), time("2027-10-31T00:30:00Z"));
+        assert_eq!(next_start("2027-10-31T00:30:00Z"), time("2027-10-31T01:30:00Z"));
     }
 }
 
