@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, CaseResult, explain, fold::folded, plans::routine::fault_notes, table::table};
+use super::{Case, CaseResult, explain, faults::fault_notes, fold::folded, table::table};
 use crate::{
     check::lock::{Checked, Options, Verdict, check},
     report::{FaultBand, Replay, Report, html},

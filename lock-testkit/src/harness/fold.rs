@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::plans::routine::describe;
+use super::faults::describe;
 use crate::sim::{CallOutcome, Content, Origin, Run, Step};
 
 /// How often a line is shown after something new has happened, and how many lines before that.

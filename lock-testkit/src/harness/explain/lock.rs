@@ -7,7 +7,7 @@ use super::{
     marks::Marks,
 };
 use crate::{
-    harness::{Called, plans::routine::real_faults},
+    harness::{Called, faults::real_faults},
     sim::{CallOutcome, LineAction, Operation, RequestSummary, Run, Step},
 };
 
