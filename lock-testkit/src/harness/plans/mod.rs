@@ -1,8 +1,9 @@
 //! Generates the fault plans that a search tries.
 
 pub(super) mod from_baseline;
+pub(super) mod list;
 #[cfg(feature = "redis")]
 pub(super) mod redis;
-pub(super) mod routine;
+mod routine;
 pub(super) mod second_faults;
-pub(super) mod targeted;
+mod targeted;
