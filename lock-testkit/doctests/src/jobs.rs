@@ -38,6 +38,34 @@ fn three_hosts_at(start: &str) -> [Locker; 3] {
     [(); 3].map(|()| Locker::new(server.clone()))
 }
 
+mod daily_report {
+    use std::net::TcpListener;
+
+    use super::{sleep, three_hosts_at};
+
+    include!(concat!(env!("OUT_DIR"), "/serve_and_report.rs"));
+
+    async fn serve_requests() {
+        std::future::pending::<()>().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn run_ends_if_the_database_hangs_while_connecting() {
+        let silent_database = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("postgres://shop@{}", silent_database.local_addr().unwrap());
+        let [locker, ..] = three_hosts_at("2027-01-01T03:00:00Z");
+        let current_token =
+            async || locker.summary("report").await.unwrap().exclusive.map(|lease| lease.token);
+
+        tokio::spawn(serve_and_report(locker.clone(), url));
+        sleep(HOUR / 2).await;
+        let hung_run = current_token().await.unwrap();
+
+        sleep(HOUR).await;
+        assert!(current_token().await > Some(hung_run), "the run was not retried");
+    }
+}
+
 mod cron {
     use super::{COMPLETED, HOUR, join_all, settle, three_hosts_at, time};
 
