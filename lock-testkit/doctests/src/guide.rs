@@ -67,6 +67,48 @@ mod stopping_leader {
 }
 
 #[cfg(all(unix, feature = "__slow_tests"))]
+mod resumable_work {
+    use std::cell::RefCell;
+
+    use leasehold::ErrorKind;
+    use leasehold_memory::MemoryBackend;
+    use leasehold_test_servers::RedisServer;
+    use tokio::time::timeout;
+
+    include!(concat!(env!("OUT_DIR"), "/pay_out.rs"));
+
+    const HUNG_PAYOUT: usize = 3;
+
+    thread_local! {
+        static ATTEMPTS: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+    }
+
+    /// Hangs in the first attempt at one payout, and pauses the clock so that the hours pass.
+    async fn pay(number: usize) {
+        ATTEMPTS.with_borrow_mut(|attempts| attempts.push(number));
+        if ATTEMPTS.with_borrow(Vec::len) == HUNG_PAYOUT + 1 {
+            tokio::time::pause();
+            std::future::pending::<()>().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn next_worker_continues_from_a_hung_payout() {
+        let server = RedisServer::start();
+        let store = FencedRedis::connect(server.url()).await.unwrap();
+        let locker = Locker::new(MemoryBackend::new());
+
+        let hung = timeout(Duration::from_secs(2 * 3_600), pay_out(&locker, &store)).await;
+        assert_eq!(hung.unwrap().unwrap_err().kind(), ErrorKind::LeaseLost);
+
+        tokio::time::resume();
+        pay_out(&locker, &store).await.unwrap();
+        let expected: Vec<_> = (0..=HUNG_PAYOUT).chain(HUNG_PAYOUT..1_000).collect();
+        assert_eq!(ATTEMPTS.take(), expected);
+    }
+}
+
+#[cfg(all(unix, feature = "__slow_tests"))]
 mod fenced {
     use std::time::Duration;
 
