@@ -37,6 +37,8 @@ mod relay;
 mod resume;
 #[cfg(feature = "__slow_tests")]
 mod retries;
+#[cfg(feature = "__slow_tests")]
+mod rotation;
 #[path = "../../src/searches.rs"]
 mod searches;
 #[cfg(feature = "__slow_tests")]

@@ -4,6 +4,7 @@ mod access_names;
 mod caught_panics;
 mod causes;
 mod common_bugs;
+mod crashes;
 mod delayed_writes;
 mod deployments;
 mod explanations;
