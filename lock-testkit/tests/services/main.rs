@@ -27,6 +27,8 @@ mod leader;
 mod ledger;
 #[cfg(feature = "__slow_tests")]
 mod mailer;
+#[cfg(feature = "__slow_tests")]
+mod migration;
 #[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;
 #[cfg(feature = "__slow_tests")]
