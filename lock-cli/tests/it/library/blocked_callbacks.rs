@@ -1,20 +1,20 @@
-//! Tests a tracing subscriber, a metrics recorder and an `address_map` that block.
+//! Tests a tracing subscriber, a metrics recorder, a job's work and an `address_map` that block.
 
 use std::{
     error::Error,
     fmt::{self, Write as _},
     sync::{
-        Arc, Mutex, RwLock,
+        Arc, LazyLock, Mutex, RwLock,
         atomic::{AtomicU64, Ordering},
     },
     thread,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
-use futures::executor::block_on;
-use leasehold::{Effect, ErrorKind, Locker, Runtime, observe};
+use futures::{FutureExt as _, executor::block_on, future};
+use leasehold::{Effect, ErrorKind, Locker, Runtime, observe, runtime::wall_clock};
 use leasehold_redis::RedisBackend;
-use leasehold_test_servers::cluster::Cluster;
+use leasehold_test_servers::{RedisServer, cluster::Cluster, until};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use tracing::{
     Event, Instrument as _, Subscriber,
@@ -35,6 +35,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 static OUTPUT_LOCK: RwLock<()> = RwLock::new(());
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static COUNTERS: Mutex<Vec<(Key, Arc<AtomicU64>)>> = Mutex::new(Vec::new());
+static JOB_WORKING: LazyLock<Arc<AtomicU64>> = LazyLock::new(Arc::default);
 
 fn wait_for_output_lock() {
     if thread::current().name().is_some_and(|name| name.starts_with("leasehold")) {
@@ -114,9 +115,12 @@ impl Recorder for Capture {
         Counter::from_arc(counter)
     }
 
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
         wait_for_output_lock();
-        Gauge::noop()
+        match key.name() == observe::metric::JOB_WORKING.name {
+            true => Gauge::from_arc(JOB_WORKING.clone()),
+            false => Gauge::noop(),
+        }
     }
 
     fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
@@ -145,6 +149,64 @@ fn blocked_subscriber_and_recorder_stop_no_renewal_or_timer() {
 
             drop(blocked);
             assert!(renewals() > before && Capture::lines("=renewed").len() > logged_before);
+        });
+    });
+}
+
+const JOB_PERIOD: Duration = Duration::from_secs(3);
+
+/// The start of the period for which the job is shown as working, as a time since 1970.
+fn job_working() -> Duration {
+    Duration::from_secs_f64(f64::from_bits(JOB_WORKING.load(Ordering::SeqCst)))
+}
+
+/// Runs a job on Redis until `work`, which gets the start of its period, returns `false`.
+fn run_blocking_job(mut work: impl FnMut(&Runtime, Duration) -> bool) {
+    Capture::install();
+    let server = RedisServer::start();
+    let locker = connect_blocking(&server.url());
+
+    let job = locker.job("report", JOB_PERIOD).family("report");
+    let running = job.run(|_lease, start| {
+        if !work(locker.runtime(), start.duration_since(UNIX_EPOCH).unwrap()) {
+            let _report = locker.shutdown(Duration::ZERO).now_or_never();
+        }
+        future::ready(Ok::<_, String>(()))
+    });
+    // `work` may call `futures`' `block_on`, which can't be nested.
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(running).unwrap();
+}
+
+/// `LeaseholdJobOverdue` is suppressed for as long as the run is shown as working.
+#[test]
+fn blocked_job_stops_showing_as_working_at_its_next_start() {
+    in_subprocess(|| {
+        run_blocking_job(|_, start| {
+            until("the gauge is cleared", || job_working().is_zero());
+            // The timer does not use the wall clock, and the two can differ slightly.
+            assert!(wall_clock() + Duration::from_millis(50) >= start + JOB_PERIOD);
+            false
+        });
+    });
+}
+
+#[test]
+fn late_reset_of_working_gauge_spares_the_next_run() {
+    in_subprocess(|| {
+        let mut blocked = None;
+        run_blocking_job(|runtime, start| {
+            if blocked.take().is_some() {
+                assert!(observe::flush(FLUSH_TIMEOUT));
+                assert_eq!(job_working(), start);
+                return false;
+            }
+
+            // This update blocks the outbox, so the first run's reset waits there.
+            blocked = Some(OUTPUT_LOCK.write().unwrap());
+            block_on(runtime.run(async { observe::backend::queued(0) }));
+            let next_start = (start + JOB_PERIOD).saturating_sub(wall_clock());
+            block_on(runtime.sleep(next_start + Duration::from_millis(100)));
+            true
         });
     });
 }
