@@ -15,6 +15,7 @@ impl Locker {
     /// its minimum hold is in effect.
     ///
     /// Unlike an attempt for a guard, this waits for slow responses, and works during a shutdown.
+    /// It is [a step of a call](super::steps), so it counts no failure.
     pub(crate) async fn touch(&self, request: AcquireRequest) -> Result<Option<Contention>> {
         let core = &*self.core;
         let key = request.key();
@@ -26,7 +27,8 @@ impl Locker {
             Ok(TryAcquire::Granted(_)) => {
                 let releasing = core.backend().release(key, request.id());
                 let response = core.within(timeout, "release", releasing).await;
-                let released = observe::report_error("release", Some(key), response)?;
+                let released = response
+                    .inspect_err(|error| observe::log_failure("release", Some(key), error))?;
                 cleanup.dismiss();
                 return released.or_lost().map(|()| None).map_err(|error| error.with_key(key));
             }
@@ -40,7 +42,10 @@ impl Locker {
         if !rejection.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
             cleanup.dismiss();
         }
-        observe::report_error("acquire", Some(key), rejection)
+        rejection.inspect_err(|error| {
+            observe::log_failure("acquire", Some(key), error);
+            observe::failed_attempt(error);
+        })
     }
 }
 

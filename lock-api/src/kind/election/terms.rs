@@ -115,14 +115,19 @@ async fn campaign(election: &Election) -> Result<Guard> {
     let runtime = election.locker.runtime();
     let mut last_failure: Option<(Error, Timestamp)> = None;
     let mut failures = 0;
+    let (request, report) = election.candidacy().wait_forever().in_steps();
 
     loop {
-        let error = match election.candidacy().wait_forever().acquire().await {
+        let error = match request.clone().acquire().await {
             // The lease was revoked before its grant arrived.
             Ok(guard) if guard.loss().is_some() => continue,
             Err(error) if error.is_retryable_with_new_id() => error,
-            result => return result,
+            result => {
+                report.end(result.as_ref().err());
+                return result;
+            }
         };
+        report.retry(&error);
 
         let now = runtime.now();
         let is_repeated = last_failure.is_some_and(|(last, at)| {

@@ -115,6 +115,7 @@ impl Connector {
                 Dialing::EachSecond => Redial::new(self, None, on_timeout).run().await?,
             };
             let dial_time = dialer.real_time.now().since(began);
+            socket.commands.detector().count_stalls();
 
             let info = self.verify(&socket).await?;
             let ended = Ended::new(&socket, moved);
