@@ -9,11 +9,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{LockBackend, Locker, observe};
+use futures::FutureExt as _;
+use leasehold::{LockBackend, Locker, observe, wrap::QuorumBackend};
+use leasehold_test_servers::Log;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
 use crate::support::{
     self, RedisServer, defaults, eventually, exclusive, expect_granted, without_recovery,
+    without_recovery_at,
 };
 
 /// The accumulated samples of this thread's recorder.
@@ -43,7 +46,8 @@ impl Recorded {
             let metric = metric.unwrap_or_else(|| panic!("{key} is not declared"));
             assert_eq!(help.as_deref(), Some(metric.help), "{key} is not described");
             for (label, (declared, values)) in key.labels().zip(metric.labels) {
-                assert!(label.key() == *declared && values.contains(&label.value()), "{key}");
+                let is_declared = values.is_empty() || values.contains(&label.value());
+                assert!(label.key() == *declared && is_declared, "{key}");
             }
 
             let parts = [key.name()].into_iter().chain(key.labels().map(metrics::Label::value));
@@ -177,4 +181,94 @@ async fn handoff_records_queue_position_and_latency() {
     assert_eq!(latency.len(), 1);
     assert!((0.0..60.0).contains(&latency[0]), "{latency:?}");
     drop(guard.unwrap());
+}
+
+/// The connection stays up and no request fails, so no other counter shows these outages.
+#[tokio::test]
+async fn waits_count_failed_attempts_while_the_server_grants_nothing() {
+    let outages: [[&[&str]; 2]; 3] = [
+        [&["CONFIG", "SET", "maxmemory", "1"], &["CONFIG", "SET", "maxmemory", "0"]],
+        [&["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]],
+        [
+            &["CONFIG", "SET", "min-replicas-to-write", "1"],
+            &["CONFIG", "SET", "min-replicas-to-write", "0"],
+        ],
+    ];
+    for [begin, end] in outages {
+        let recorder = DebuggingRecorder::new();
+        let _recording = metrics::set_default_local_recorder(&recorder);
+        let mut recorded = Recorded::new(&recorder);
+        let mut attempts = || recorded.count("leasehold_failed_attempts_total");
+
+        let server = RedisServer::start();
+        let backend = defaults(server.url()).runtime(support::runtime()).connect().await.unwrap();
+        let locker = Locker::new(backend);
+        server.command(begin);
+
+        let waits = [
+            locker.lock("one").wait_forever().map(drop).boxed(),
+            locker.lock_all(["a", "b"]).wait_forever().map(drop).boxed(),
+        ];
+        for wait in waits {
+            let before = attempts();
+            let waiting = tokio::spawn(wait);
+            eventually("the attempts are counted", async || attempts() > before + 3).await;
+            waiting.abort();
+            assert!(waiting.await.unwrap_err().is_cancelled());
+        }
+
+        let before = attempts();
+        let campaign = tokio::spawn(locker.election("leader").campaign());
+        eventually("the campaign is counted", async || attempts() > before + 3).await;
+
+        server.command(end);
+        let _leadership = campaign.await.unwrap().unwrap();
+        assert_eq!(recorded.count("leasehold_acquisitions_total failed"), 0, "{begin:?}");
+    }
+}
+
+/// The server accepts connections, so the backend keeps waiting for its responses.
+#[tokio::test]
+async fn paused_writes_count_as_failed_attempts() {
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let mut recorded = Recorded::new(&recorder);
+
+    let server = RedisServer::start();
+    let backend = defaults(server.url()).runtime(support::runtime()).connect().await.unwrap();
+    server.command(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+
+    let campaign = tokio::spawn(Locker::new(backend).election("leader").campaign());
+    let mut attempts = || recorded.count("leasehold_failed_attempts_total");
+    eventually("the stall is counted", async || attempts() > 0).await;
+
+    server.command(&["CLIENT", "UNPAUSE"]);
+    let _leadership = campaign.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn quorum_reports_a_server_that_is_down_from_the_start() {
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let mut recorded = Recorded::new(&recorder);
+    let log = Log::start();
+
+    let mut servers = [(); 3].map(|()| RedisServer::start());
+    servers[1].kill();
+    let connectors = servers.iter().map(|server| {
+        let url = server.url();
+        move || without_recovery_at(url.clone()).runtime(support::runtime()).connect()
+    });
+    let locker = Locker::new(QuorumBackend::connect(connectors).await.unwrap());
+
+    let name = |outcome| format!("leasehold_reconnects_total commands {outcome}");
+    eventually("each attempt is counted", async || recorded.count(&name("failed")) >= 3).await;
+    let warnings: Vec<_> = log.lines().into_iter().filter(|line| line.contains("WARN")).collect();
+    let [warning] = &warnings[..] else { panic!("{warnings:#?}") };
+    assert!(warning.starts_with("WARN a server of the quorum can't be used node=2"), "{warning}");
+
+    servers[1].start_again();
+    eventually("the server joins", async || recorded.count(&name("connected")) == 1).await;
+    assert_eq!(log.count("INFO a server of the quorum has joined node=2"), 1);
+    locker.acquire("k").await.unwrap().finish().await.unwrap();
 }
