@@ -72,11 +72,14 @@ impl Failures {
 
 /// Does a long sweep whenever one is `wanted`. This never ends.
 pub(super) async fn serve_long_sweeps(settings: &ValidatedConfig, wanted: &Notify) {
+    let mut has_warned = false;
     loop {
         wanted.notified().await;
-        if let Err(error) = Box::pin(long_sweep(settings)).await {
-            warn(settings, &error);
+        let result = Box::pin(long_sweep(settings)).await;
+        if !has_warned && let Err(error) = &result {
+            warn(settings, error);
         }
+        has_warned = result.is_err();
     }
 }
 
