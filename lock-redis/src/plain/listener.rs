@@ -116,7 +116,10 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
         let listening = listen_once(&mut watched, &connector, channels, is_reconnect);
         let delay = match listening.boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
-                observe::debug!(%error, "this user may not listen for keys that become free");
+                // A rejected password or certificate is `Denied` too, but is logged as an outage.
+                if error.code() == Some("NOPERM") {
+                    observe::debug!(%error, "this user may not listen for keys that become free");
+                }
                 DENIED_RETRY_DELAY
             }
             Ok(()) | Err(_) => RECONNECT_DELAY,

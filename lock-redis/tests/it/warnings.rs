@@ -125,3 +125,22 @@ async fn outage_logs_each_cause_and_its_end_once() {
     assert!(busy.starts_with("WARN the server can't be reached"), "{busy}");
     assert!(reconnected.starts_with("INFO connected to the server again"), "{reconnected}");
 }
+
+/// The first sweep comes 3 s after the connection, and only on a server that can evict keys.
+#[tokio::test]
+async fn sweep_blames_a_permission_only_if_one_is_missing() {
+    for (rule, warnings) in [("-scan", 1), ("resetpass", 0)] {
+        let server =
+            RedisServer::start_with(&["--maxmemory", "64mb", "--maxmemory-policy", "volatile-lru"]);
+        server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all"]);
+        let log = Log::start();
+        let config = support::defaults(server.url_as("app", "secret"));
+        let _backend = config.runtime(support::runtime()).connect().await.unwrap();
+
+        server.command(&["ACL", "SETUSER", "app", rule]);
+        let blamed = || log.count("until this user gets the missing permission");
+        let failed = || blamed() + log.count("the sweep goes on later");
+        support::eventually("the sweep fails", async || failed() > 0).await;
+        assert_eq!(blamed(), warnings, "{rule}: {:#?}", log.lines());
+    }
+}
