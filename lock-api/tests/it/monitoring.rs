@@ -79,19 +79,28 @@ fn assert_has_label_value(name: &str, label: &str, value: &str) {
     assert!(values.contains(&value), "{name}: {label} is never {value}");
 }
 
+/// The expression of each rule: the rest of its line, and the lines that are indented below it.
+fn expressions_in(rules: &str) -> Vec<String> {
+    let expression = |rest: &str| {
+        let (first, below) = rest.split_once('\n').unwrap();
+        let continued = below.lines().take_while(|line| line.starts_with("          "));
+        std::iter::once(first).chain(continued).collect()
+    };
+    rules.split(" expr: ").skip(1).map(expression).collect()
+}
+
 #[test]
 fn alerts_use_existing_metrics_and_labels() {
     let rules = read_doc("alerts.yml");
-    let expressions: Vec<_> =
-        rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
-    assert_eq!(
-        expressions.len(),
-        rules.matches("- alert: ").count() + rules.matches("- record: ").count()
-    );
+    let expressions = expressions_in(&rules);
+    let records: Vec<_> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- record: ")).collect();
+    assert_eq!(expressions.len(), rules.matches("- alert: ").count() + records.len());
 
     for expression in expressions {
-        let metrics = metrics_in(expression);
-        assert!(!metrics.is_empty(), "{expression}");
+        let metrics = metrics_in(&expression);
+        let uses_a_record = records.iter().any(|record| expression.contains(record));
+        assert!(uses_a_record || !metrics.is_empty(), "{expression}");
 
         for (name, labels) in metrics {
             for label in labels.iter().filter(|label| !is_added_by_prometheus(label)) {
@@ -99,10 +108,9 @@ fn alerts_use_existing_metrics_and_labels() {
                 assert!(known, "{name} has no label {label}");
             }
 
-            let selected = expression.split_once(&format!("{name}{{"));
-            let selected = selected.and_then(|(_, rest)| rest.split_once('}'));
-            for selector in selected.map(|(selector, _)| selector.split(", ")).into_iter().flatten()
-            {
+            let opening = format!("{name}{{");
+            let selected = expression.split(&opening).skip(1);
+            for selector in selected.flat_map(|rest| rest.split('}').next().unwrap().split(", ")) {
                 let (label, values) = selector.split_once('=').unwrap();
                 let values = values.trim_start_matches('~').trim_matches('"');
                 values.split('|').for_each(|value| assert_has_label_value(&name, label, value));

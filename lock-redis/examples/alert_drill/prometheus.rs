@@ -138,6 +138,7 @@ fn accelerate_rules(rules: &str) -> String {
         let seconds = MINUTE.as_secs() * minutes;
         rules
             .replace(&format!("[{minutes}m]"), &format!("[{seconds}s]"))
+            .replace(&format!("offset {minutes}m"), &format!("offset {seconds}s"))
             .replace(&format!("for: {minutes}m\n"), &format!("for: {seconds}s\n"))
     })
 }
