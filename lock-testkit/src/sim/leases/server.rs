@@ -50,6 +50,9 @@ impl State {
             (Request::Release { id, .. }, Ok(Response::Release(Release::Released))) => {
                 self.end_leases(now, Ended::Released, |lease_id, _| lease_id == *id);
             }
+            (Request::Release { id, .. }, Ok(Response::Release(Release::NotHeld))) => {
+                self.late_releases.insert(*id);
+            }
             (Request::Revoke(key), Ok(Response::Revoke(_))) => {
                 self.end_leases(now, Ended::Revoked, |_, lease| lease.keys.contains(key));
             }

@@ -6,6 +6,7 @@ mod determinism;
 mod facades;
 mod faults;
 mod plans;
+mod revived_leases;
 mod shrinking;
 mod tokio_code;
 mod validity;
