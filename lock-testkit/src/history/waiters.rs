@@ -1,4 +1,4 @@
-//! Infers which acquires were queued, from the waiter counts that `inspect` returned.
+//! Corrects which acquires count as queued, as from the waiter counts that `inspect` returned.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,6 +48,18 @@ impl History {
         let mut proven = BTreeSet::new();
         proofs.retain(|proof| proven.insert(proof.waiter));
         self.with_enqueued_events(&mut proofs)
+    }
+
+    /// Removes the `enqueued` events of these waiters, so that any request may overtake them.
+    #[cfg(feature = "harness")]
+    pub(crate) fn forget_positions(&mut self, waiters: &BTreeSet<OpId>) {
+        for waiter in waiters {
+            let Some(removed) = self.operations[waiter.0].enqueued.take() else { continue };
+
+            let stamps = self.operations.iter_mut().flat_map(Operation::stamps_mut);
+            stamps.filter(|stamp| stamp.index > removed.index).for_each(|stamp| stamp.index -= 1);
+            self.events -= 1;
+        }
     }
 
     /// Returns the first and last event of each operation, in order.

@@ -54,5 +54,9 @@ impl World {
             ActiveFault::Crash(client) => state.commands.push_back(Command::Start(client)),
             ActiveFault::Restart => state.server.outages -= 1,
         }
+
+        if !state.server.is_halted() {
+            state.server.departures.resume(now);
+        }
     }
 }

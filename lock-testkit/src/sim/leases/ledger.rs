@@ -97,6 +97,14 @@ impl ServerLeases {
         mode(numbers.first().filter(|_| are_all_shared)?)
     }
 
+    /// The keys that have a live exclusive lease.
+    pub(in crate::sim) fn locked_keys(&self, now: Timestamp) -> Vec<LockKey> {
+        let locks = |lease: &&ServerLease| {
+            lease.mode.is_exclusive() && !lease.has_ended && lease.until > now
+        };
+        self.open.values().filter(locks).flat_map(|lease| lease.keys.clone()).collect()
+    }
+
     /// Whether this lease expires after `instant`.
     pub(in crate::sim) fn lasts_beyond(&self, id: LeaseId, instant: Timestamp) -> bool {
         self.open.get(&id).is_some_and(|lease| lease.until > instant)

@@ -5,6 +5,7 @@ mod correct_clients;
 mod determinism;
 mod facades;
 mod faults;
+mod halted_server;
 mod plans;
 mod revived_leases;
 mod shrinking;
