@@ -1,38 +1,55 @@
 //! Says which code made the accesses.
 
 use super::facts::Facts;
+use crate::sim::quote_name;
 
 /// How many lines of code a story lists. The trace has all.
 const MOST: usize = 10;
 
+/// The first access that panicked, as when an assertion in it failed.
+pub(super) fn failed_assertion(facts: &Facts<'_>) -> Option<String> {
+    let access = facts.accesses.iter().find(|access| access.panicked)?;
+    Some(format!(
+        "Client {}'s {} panicked when the store executed it at {:?} ({}).",
+        access.client(),
+        access.quoted_name(),
+        access.at.time(),
+        access.record.origin.line(),
+    ))
+}
+
 /// An access of a spawned task that may belong to an earlier lease than the one it came under.
 pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
-    let of_tasks = facts.accesses.iter().filter(|access| access.origin.in_task);
+    let of_tasks = facts.accesses.iter().filter(|access| access.record.origin.in_task);
     let strays = of_tasks.filter_map(|access| {
         let lease = facts.held(access).find(|lease| !lease.in_task)?;
-        let own = facts.before(access).filter(|other| other.client == access.client);
+        let own = facts.before(access).filter(|other| other.client == access.client());
         let mut earlier =
             own.filter(|other| other.number < lease.number && other.keys.intersects(lease.keys));
         earlier.next().map(|_| (access, lease))
     });
 
-    let (access, lease) = strays.min_by_key(|(access, _)| !access.changed)?;
+    let (access, lease) = strays.min_by_key(|(access, _)| !access.has_changed())?;
     Some(format!(
         "Client {}'s {} came from a spawned task, after a request to that client had acquired {} \
          again. If an earlier request spawned the task, the new lease does not protect it: move \
          the guard into the task.",
-        access.client,
+        access.client(),
         access.quoted_name(),
         lease.keys,
     ))
 }
 
-/// The line of code of each access, each once.
+/// The line of code of each access, each once. Beyond the limit, only accesses that went wrong are
+/// added.
 pub(super) fn lines(facts: &Facts<'_>) -> Option<String> {
     let mut lines = Vec::new();
-    for access in &facts.accesses {
-        let line = format!("\n  {} at {}", access.quoted_name(), access.origin.line());
-        if lines.len() < MOST && !lines.contains(&line) {
+    for record in &facts.records {
+        let line = format!("\n  {} at {}", quote_name(&record.name), record.origin.line());
+        let went_wrong = record.is_request_lost
+            || record.is_reply_lost
+            || facts.execution(record).is_some_and(|access| access.panicked);
+        if (lines.len() < MOST || went_wrong) && !lines.contains(&line) {
             lines.push(line);
         }
     }

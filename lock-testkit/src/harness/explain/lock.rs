@@ -7,8 +7,8 @@ use super::{
     marks::Marks,
 };
 use crate::{
-    harness::{Called, faults::real_faults},
-    sim::{CallOutcome, LineAction, Operation, RequestSummary, Run, Step},
+    harness::Called,
+    sim::{CallOutcome, Caller, Operation, RequestSummary, Run, Step, quote_name},
 };
 
 /// How many answers a story lists. The trace has all.
@@ -19,6 +19,8 @@ struct Exchange<'a> {
     client: u32,
     operation: Operation,
     about: &'a RequestSummary,
+    /// Whether a spawned task sent it.
+    in_task: bool,
     sent: Duration,
     /// When the client stopped waiting, and the answer if one came.
     end: Option<(Duration, Option<&'a CallOutcome>)>,
@@ -48,11 +50,14 @@ impl<'a> Exchanges<'a> {
         for (place, (at_ns, step)) in run.trace.steps().enumerate() {
             let at = Duration::from_nanos(at_ns);
             let (call, outcome) = match step {
-                Step::Sends { client, call, operation, about } if !marks.contains(&about.keys) => {
+                Step::Sends { client, call, operation, about, in_task }
+                    if !marks.contains(&about.keys) =>
+                {
                     let exchange = Exchange {
                         client: *client,
                         operation: *operation,
                         about,
+                        in_task: *in_task,
                         sent: at,
                         end: None,
                         place,
@@ -111,8 +116,13 @@ impl<'a> Exchanges<'a> {
         client: u32,
         facts: &Facts<'_>,
         calls: &[Called<Op, Out>],
+        end: Duration,
     ) -> String {
-        let open = calls.iter().rfind(|call| call.client == client && call.to.is_none());
+        // A request of an earlier process never finishes either.
+        let start_ns = facts.starts(client).next_back().map_or(0, |(_, start)| start.at_ns);
+        let mut own =
+            calls.iter().filter(|call| call.client == client && call.from.at_ns >= start_ns);
+        let open = own.rfind(|call| call.to.is_none());
         let since = Duration::from_nanos(open.map_or(0, |call| call.from.at_ns));
         let mut words = match open {
             Some(call) => format!(
@@ -130,11 +140,32 @@ impl<'a> Exchanges<'a> {
         });
         let refused: Vec<_> = asked.take_while(|call| !call.went_well()).collect();
 
-        match refused[..] {
-            [last, ..] if last.end.is_none() || refused.len() > 1 => {
+        // A client that has been silent for longer than it kept trying has given up.
+        let is_retrying = |last: &Exchange<'_>| {
+            let first = refused[refused.len() - 1].sent;
+            last.end.is_none_or(|(at, _)| {
+                refused.len() > 1 && end.saturating_sub(at) <= at.saturating_sub(first)
+            })
+        };
+        let pending = facts.records.iter().find(|record| {
+            let is_of_request = matches!(record.caller, Caller::Request(_));
+            record.client == client && is_of_request && record.end.is_none()
+        });
+
+        match (&refused[..], pending) {
+            (_, Some(record)) => {
+                words += &format!(
+                    " It is waiting for the response to its {}.",
+                    quote_name(&record.name)
+                );
+            }
+            ([last, ..], _) if is_retrying(last) => {
                 let keys = &last.about.keys;
                 let first = refused[refused.len() - 1].sent;
-                words += &format!(" It has been waiting for {keys} since {first:?}");
+                words += &format!(
+                    " {} has been waiting for {keys} since {first:?}",
+                    subject(last.in_task)
+                );
                 if let Some(answered) = refused.iter().find(|call| call.end.is_some()) {
                     let count = refused.len();
                     let answer = answered.answer();
@@ -143,7 +174,7 @@ impl<'a> Exchanges<'a> {
                 words += ".";
 
                 for lease in live().filter(|lease| lease.keys.intersects(keys)) {
-                    let from = Duration::from_nanos(lease.from_ns);
+                    let from = lease.from.time();
                     words += &format!(
                         " Client {} has held {} since {from:?}.",
                         lease.client, lease.keys
@@ -152,9 +183,9 @@ impl<'a> Exchanges<'a> {
             }
             _ => {
                 words += " It is waiting in its own code, not for a lock";
-                let access = facts.accesses.iter().rfind(|access| access.client == client);
+                let access = facts.accesses.iter().rfind(|access| access.client() == client);
                 if let Some(access) = access {
-                    let at = Duration::from_nanos(access.at_ns);
+                    let at = access.at.time();
                     words += &format!("; its last access was {} at {at:?}", access.quoted_name());
                 }
                 words += ".";
@@ -165,10 +196,15 @@ impl<'a> Exchanges<'a> {
             refused.first().is_some_and(|call| lease.keys.intersects(&call.about.keys))
         };
         for lease in live().filter(|lease| lease.client == client && !awaited(lease)) {
-            words += &format!(" It holds {}.", lease.keys);
+            words += &format!(" {} holds {}.", subject(lease.in_task), lease.keys);
         }
         words
     }
+}
+
+/// Who acts, in a sentence that follows one about a client's request.
+const fn subject(in_task: bool) -> &'static str {
+    if in_task { "A task of that client" } else { "It" }
 }
 
 /// How far the clocks of the clients were apart, if they were.
@@ -181,29 +217,11 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
     let (least, behind) = begun.iter().min()?;
     let (most, ahead) = begun.iter().max()?;
 
-    let mut sentences = Vec::new();
-    if least < most {
-        sentences.push(format!(
-            "The wall clocks started {:?} apart, with client {ahead} ahead of client {behind}.",
+    (least < most).then(|| {
+        format!(
+            "The wall clocks started {:?} apart, with client {ahead} ahead of client {behind}. \
+             `Harness::clock_offset` limits the clock skew.",
             most.saturating_sub(*least)
-        ));
-    }
-    let set = real_faults(run).filter(|fault| fault.what.sets_clock_of_client());
-    sentences.extend(set.map(|fault| format!("A wall clock was stepped ({fault}).")));
-
-    let advice = "`Harness::clock_offset` limits the clock skew.";
-    (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))
-}
-
-/// What a shutdown does to the calls of a locker, if there was one.
-pub(super) fn shutdown(run: &Run) -> Option<String> {
-    let words =
-        real_faults(run).find(|fault| matches!(fault.what, LineAction::ShutDown(..)))?.to_string();
-    let note = run.faults.iter().find(|note| *note.words == words)?;
-    Some(format!(
-        "Client {} was shut down at {:?}, as in a deployment. From then on its acquires failed \
-         with `Closed`. That error is not retryable, but the next process can do the work.",
-        note.client?,
-        Duration::from_nanos(note.from_ns),
-    ))
+        )
+    })
 }

@@ -4,7 +4,10 @@ use std::{fmt, panic::Location, sync::Arc, time::Duration};
 
 use leasehold::{LockKey, Mode};
 
-use super::summary::{CallOutcome, RequestSummary};
+use super::{
+    accesses::{AccessRecord, Tick},
+    summary::{CallOutcome, RequestSummary},
+};
 use crate::sim::plan::{Change, Leg, Operation};
 
 /// The log of everything that happened in a run, in order.
@@ -12,11 +15,14 @@ use crate::sim::plan::{Change, Leg, Operation};
 /// `Display` prints one line per step, with its time. Runs with the same seed and settings have
 /// identical traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Trace(Vec<Line>);
+pub struct Trace {
+    lines: Vec<Line>,
+    accesses: Vec<AccessRecord>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Line {
-    at_ns: u64,
+    at: Tick,
     step: Step,
 }
 
@@ -56,7 +62,14 @@ pub(crate) enum Step {
     /// A client's main task finishes.
     Finishes { client: u32 },
     /// A client sends a request to the lock server.
-    Sends { client: u32, call: u64, operation: Operation, about: Arc<RequestSummary> },
+    Sends {
+        client: u32,
+        call: u64,
+        operation: Operation,
+        about: Arc<RequestSummary>,
+        /// Whether a spawned tokio task sends it.
+        in_task: bool,
+    },
     /// The server receives a request.
     Arrives { call: u64 },
     /// The server sends a response.
@@ -111,13 +124,15 @@ pub(crate) enum Step {
         live: bool,
         /// A rendering of the store's data after the access.
         shows: Option<Arc<str>>,
+        /// Whether the access panicked, as when an assertion in it fails.
+        panicked: bool,
     },
     /// A store's response is lost.
     AccessResponseLost { client: u32, name: Arc<str> },
     /// A client drops an access that it has sent.
     AccessDropped { client: u32, name: Arc<str> },
-    /// A request to the service of a client is dropped.
-    RequestDropped { client: u32 },
+    /// A request to the service of a client is dropped. `request` is its index among the calls.
+    RequestDropped { client: u32, request: usize },
     /// The fault with this description is injected.
     Fault(Arc<str>),
     /// The fault with this description ends.
@@ -164,6 +179,11 @@ impl Content {
 impl Origin {
     pub(in crate::sim) fn here(code: CallSite, content: Content) -> Self {
         Self { code, in_task: tokio::task::try_id().is_some(), content }
+    }
+
+    /// Whether both have the same call site and statement.
+    pub(crate) fn has_code_of(&self, other: &Self) -> bool {
+        self.code == other.code && self.content == other.content
     }
 
     /// The file and the line, as in `tests/shop.rs:12`, and the statement if there is one.
@@ -219,37 +239,62 @@ fn escape_controls(text: &str) -> String {
 
 impl Trace {
     pub(in crate::sim) fn add(&mut self, at_ns: u64, step: Step) {
-        self.0.push(Line { at_ns, step });
+        self.lines.push(Line { at: self.tick(at_ns), step });
     }
 
     /// Inserts a step at a past instant, before all other steps of that instant.
     pub(in crate::sim) fn add_first(&mut self, at_ns: u64, step: Step) {
-        let index = self.0.partition_point(|line| line.at_ns < at_ns);
-        self.0.insert(index, Line { at_ns, step });
+        let index = self.lines.partition_point(|line| line.at.at_ns < at_ns);
+        self.lines.insert(index, Line { at: self.tick(at_ns), step });
+    }
+
+    /// The present moment, which is also that of the next step.
+    pub(in crate::sim) const fn tick(&self, at_ns: u64) -> Tick {
+        Tick { at_ns, serial: self.lines.len() }
+    }
+
+    /// Adds the record of an access, and returns its index.
+    pub(in crate::sim) fn add_access(&mut self, record: AccessRecord) -> usize {
+        self.accesses.push(record);
+        self.accesses.len() - 1
+    }
+
+    pub(in crate::sim) fn access_mut(&mut self, index: usize) -> Option<&mut AccessRecord> {
+        self.accesses.get_mut(index)
+    }
+
+    /// The accesses, in the order in which their clients reached them.
+    pub(crate) fn accesses(&self) -> &[AccessRecord] {
+        &self.accesses
     }
 
     /// Every step, with its instant.
     pub(crate) fn steps(&self) -> impl Iterator<Item = (u64, &Step)> {
-        self.0.iter().map(|line| (line.at_ns, &line.step))
+        self.ticks().map(|(at, step)| (at.at_ns, step))
+    }
+
+    /// Every step, with its moment. The serial of an expiry tells when it was noticed.
+    pub(crate) fn ticks(&self) -> impl Iterator<Item = (Tick, &Step)> {
+        self.lines.iter().map(|line| (line.at, &line.step))
     }
 
     /// Returns the number of steps.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.lines.len()
     }
 
     /// Returns whether the trace has no steps.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.lines.is_empty()
     }
 }
 
 impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Line { at_ns, step } in &self.0 {
-            writeln!(f, "{:?} {step}", Duration::from_nanos(*at_ns))?;
+        for (at_ns, step) in self.steps() {
+            writeln!(f, "{:?} {step}", Duration::from_nanos(at_ns))?;
         }
         Ok(())
     }
@@ -268,7 +313,7 @@ impl fmt::Display for Step {
                 }
             }
             Self::Finishes { client } => write!(f, "client {client} finishes"),
-            Self::Sends { client, call, operation, about } => {
+            Self::Sends { client, call, operation, about, .. } => {
                 write!(f, "client {client} sends {} #{call}: {about}", operation.word())
             }
             Self::Arrives { call } => write!(f, "server receives #{call}"),
@@ -304,12 +349,15 @@ impl fmt::Display for Step {
             Self::Unconfirmed { client, lease } => {
                 write!(f, "client {client} is told that lease {lease} is unconfirmed")
             }
-            Self::Access { client, name, lease, live, shows, .. } => {
+            Self::Access { client, name, lease, live, shows, panicked, .. } => {
                 write!(f, "store executes {} for client {client}, ", quote_name(name))?;
                 match lease {
                     Some(lease) if *live => write!(f, "which holds lease {lease}")?,
                     Some(lease) => write!(f, "whose lease {lease} has ended")?,
                     None => f.write_str("which holds no lease")?,
+                }
+                if *panicked {
+                    f.write_str(": the access panics")?;
                 }
                 shows.as_ref().map_or(Ok(()), |shows| write!(f, ": {shows}"))
             }
@@ -319,7 +367,7 @@ impl fmt::Display for Step {
             Self::AccessDropped { client, name } => {
                 write!(f, "client {client} stops waiting for its {}", quote_name(name))
             }
-            Self::RequestDropped { client } => {
+            Self::RequestDropped { client, .. } => {
                 write!(f, "client {client}: a request is cancelled")
             }
             Self::Fault(what) => write!(f, "fault: {}", escape_controls(what)),

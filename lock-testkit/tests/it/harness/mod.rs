@@ -11,6 +11,7 @@ mod explanations;
 mod failovers;
 mod fault_coverage;
 mod fault_free_bugs;
+mod fault_sentences;
 mod gaps;
 mod log_service;
 mod report_text;
@@ -20,6 +21,7 @@ mod shrinking;
 mod silent_passes;
 mod simulate_cli;
 mod subjects;
+mod summaries;
 
 #[allow(dead_code, reason = "its `main` is for the command")]
 #[path = "../../../examples/simulate.rs"]

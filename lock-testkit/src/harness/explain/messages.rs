@@ -1,0 +1,168 @@
+//! Says what became of an access whose request or response was lost or delayed, and what its caller
+//! did next.
+
+use super::{
+    Story,
+    sequence::{label, repetitions},
+};
+use crate::sim::{AccessRecord, Change, Ending, Leg, quote_name};
+
+/// How many of the following accesses are named, not counting repetitions.
+const FOLLOWING: usize = 4;
+
+const IDEMPOTENCE: &str = "A retry is safe only if the access is idempotent.";
+
+impl<'a> Story<'a> {
+    /// What a fault did to one message of an access. `None` if it had no effect.
+    pub(super) fn changed_message(
+        &self,
+        record: &'a AccessRecord,
+        leg: Leg,
+        change: Change,
+    ) -> Option<String> {
+        let sent = record.sent?.time();
+        let executed = record.executed.map(|at| at.time());
+        let access = format!("Client {}'s {}", record.client, described(record));
+
+        let fate = match (leg, change, executed) {
+            (Leg::Request, Change::Lose, _) => return self.lost_requests(&[record]),
+            (Leg::Request, Change::Delay(span), Some(executed)) => format!(
+                "{access} was delayed by {span} on its way: it was sent at {sent:?}, and the store \
+                 executed it at {executed:?}.{}",
+                self.lateness(record)
+            ),
+            (Leg::Request, Change::Delay(span), None) if !record.is_request_lost => format!(
+                "{access} was sent at {sent:?} and delayed by {span}, so the store never executed it."
+            ),
+            (Leg::Reply, _, _) if self.facts.execution(record)?.panicked => return None,
+            (Leg::Reply, Change::Lose, Some(executed)) => format!(
+                "{access} was executed by the store at {executed:?}, but the response was lost."
+            ),
+            (Leg::Reply, Change::Delay(span), Some(executed)) if !record.is_reply_lost => format!(
+                "{access} was executed by the store at {executed:?}, but the response was delayed \
+                 by {span}."
+            ),
+            _ => return None,
+        };
+        Some(format!("{fate}{}", self.reaction(record)))
+    }
+
+    /// Consecutive accesses of one caller, with one name, whose requests were lost.
+    pub(super) fn lost_requests(&self, records: &[&'a AccessRecord]) -> Option<String> {
+        let (first, last) = (records.first()?, records.last()?);
+        let access = format!("Client {}'s {}", first.client, described(first));
+        let from = first.sent?.time();
+
+        let fate = match records.len() {
+            1 => {
+                format!("{access} was lost on its way at {from:?}, so the store never executed it.")
+            }
+            count => format!(
+                "{access} was lost on its way {count} times in a row, from {from:?} to {:?}, so \
+                 the store executed none of those.",
+                last.sent?.time()
+            ),
+        };
+        Some(format!("{fate}{}", self.reaction(last)))
+    }
+
+    /// An access that the store executed although its caller gave up, unless the sentence of a
+    /// fault says so.
+    pub(super) fn abandoned(&self) -> Option<String> {
+        let told = self.accesses_of_faults();
+        let mut accesses = self.facts.accesses.iter().filter(|access| !access.panicked);
+        let access = accesses.find(|access| {
+            self.facts.abandoned_at(access.record).is_some() && !told.contains(&access.record)
+        })?;
+
+        Some(format!(
+            "Client {} stopped waiting for the response to its {}, but the store executed the \
+             access.{}",
+            access.client(),
+            access.quoted_name(),
+            self.warning(access.record),
+        ))
+    }
+
+    /// Says so if a lease of this access had ended when it arrived. Follows another sentence.
+    pub(super) fn lateness(&self, record: &AccessRecord) -> String {
+        let late = self.facts.execution(record).filter(|access| self.facts.is_late(access));
+        late.map_or_else(String::new, |access| {
+            let effect = if access.has_changed() {
+                ", and changed the data"
+            } else if access.is_unchanged() {
+                ", and left the data as it was"
+            } else {
+                ""
+            };
+            format!(" Its {} arrived after its lease had ended{effect}.", access.quoted_name())
+        })
+    }
+
+    /// How the access ended for its caller, if not with a response. Follows another sentence.
+    fn reaction(&self, record: &'a AccessRecord) -> String {
+        let caller = record.caller.noun();
+
+        let reaction = match (record.end, self.facts.abandoned_at(record)) {
+            (Some((at, Ending::Failed)), _) => format!("got an error at {:?}", at.time()),
+            (_, Some(at)) => format!(
+                "stopped waiting for the response to its {} at {:?}",
+                quote_name(&record.name),
+                at.time()
+            ),
+            (Some((_, Ending::Killed)), _) => {
+                return " Its process ended before a response came.".to_owned();
+            }
+            (None, _) => {
+                let kept = self.kept_leases(record);
+                return format!(
+                    " The {caller} was still waiting for it at the end of the run{kept}."
+                );
+            }
+            _ => return String::new(),
+        };
+        format!(
+            " The {caller} {reaction}, and {}.{}",
+            self.continuation(record),
+            self.warning(record)
+        )
+    }
+
+    /// The accesses that its caller made after this one.
+    fn continuation(&self, record: &'a AccessRecord) -> String {
+        let following = repetitions(self.facts.following(record).map(label));
+        if following.is_empty() {
+            return "made no further access".to_owned();
+        }
+
+        let more = if following.len() > FOLLOWING { ", …" } else { "" };
+        format!("went on with {}{more}", following[..following.len().min(FOLLOWING)].join(", "))
+    }
+
+    /// A warning if the caller sent an access of the same name after this one had taken effect.
+    fn warning(&self, record: &'a AccessRecord) -> String {
+        let may_have_written =
+            self.facts.execution(record).is_some_and(|access| !access.is_unchanged());
+        let is_repeated = self.facts.following(record).any(|later| label(later) == label(record));
+        if may_have_written && is_repeated { format!(" {IDEMPOTENCE}") } else { String::new() }
+    }
+
+    /// The leases of an access that lasted until the end of the run, as the end of a sentence.
+    fn kept_leases(&self, record: &AccessRecord) -> String {
+        let held =
+            self.facts.execution(record).into_iter().flat_map(|access| self.facts.held(access));
+        let kept: Vec<_> =
+            held.filter(|lease| lease.over.is_none()).map(|lease| lease.keys.to_string()).collect();
+        if kept.is_empty() {
+            String::new()
+        } else {
+            format!(", and the client held {} all that time", kept.join(", "))
+        }
+    }
+}
+
+/// The name of an access, and its statement if it has one.
+fn described(record: &AccessRecord) -> String {
+    let statement = record.origin.statement().map(|statement| format!(" ({statement})"));
+    format!("{}{}", quote_name(&record.name), statement.unwrap_or_default())
+}
