@@ -128,9 +128,15 @@ impl<'a> Story<'a> {
         )
     }
 
+    /// The accesses that its caller began once this one had ended, and not alongside it.
+    fn afterwards(&self, record: &'a AccessRecord) -> impl Iterator<Item = &'a AccessRecord> {
+        let following = self.facts.following(record);
+        following.filter(|later| record.end.is_some_and(|(end, _)| !end.follows(later.reached)))
+    }
+
     /// The accesses that its caller made after this one.
     fn continuation(&self, record: &'a AccessRecord) -> String {
-        let following = repetitions(self.facts.following(record).map(label));
+        let following = repetitions(self.afterwards(record).map(label));
         if following.is_empty() {
             return "made no further access".to_owned();
         }
@@ -143,7 +149,7 @@ impl<'a> Story<'a> {
     fn warning(&self, record: &'a AccessRecord) -> String {
         let may_have_written =
             self.facts.execution(record).is_some_and(|access| !access.is_unchanged());
-        let is_repeated = self.facts.following(record).any(|later| label(later) == label(record));
+        let is_repeated = self.afterwards(record).any(|later| label(later) == label(record));
         if may_have_written && is_repeated { format!(" {IDEMPOTENCE}") } else { String::new() }
     }
 

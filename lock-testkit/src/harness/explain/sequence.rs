@@ -25,24 +25,11 @@ pub(super) fn list<Op: Debug, Out>(facts: &Facts<'_>, calls: &[Called<Op, Out>])
     let mut records = facts.records.clone();
     records.sort_by_key(|record| record.executed.unwrap_or(record.reached).serial);
 
-    let leases_of = |record: &AccessRecord| {
-        let access = facts.execution(record)?;
-        Some(facts.held(access).map(|lease| lease.number).collect::<Vec<_>>())
-    };
-    let mut stretches: Vec<Vec<&AccessRecord>> = Vec::new();
-    for record in records {
-        let continues = |stretch: &&mut Vec<&AccessRecord>| {
-            let leases = stretch.iter().find_map(|earlier| leases_of(earlier));
-            stretch[0].has_caller_of(record)
-                && leases.zip(leases_of(record)).is_none_or(|(before, now)| before == now)
-        };
-        match stretches.last_mut().filter(continues) {
-            Some(stretch) => stretch.push(record),
-            None => stretches.push(vec![record]),
-        }
-    }
+    let leases_of = |record| facts.leases_of(record).map(|lease| lease.number);
+    let stretches =
+        records.chunk_by(|one, next| one.has_caller_of(next) && leases_of(one).eq(leases_of(next)));
 
-    let lines = stretches.iter().map(|stretch| line(facts, calls, stretch)).collect();
+    let lines = stretches.map(|stretch| line(facts, calls, stretch)).collect();
     let lines = abridged(lines).join("\n  ");
     let shows_changes = facts.accesses.iter().any(Access::has_changed);
     let legend =
@@ -72,12 +59,10 @@ fn line<Op: Debug, Out>(
         Caller::Request(_) | Caller::Other => {}
     }
 
-    if let Some(access) = stretch.iter().find_map(|record| facts.execution(record)) {
-        let leases =
-            facts.held(access).map(|lease| format!(", lease {} on {}", lease.number, lease.keys));
-        let leases: String = leases.collect();
-        head += if leases.is_empty() { ", no lease" } else { &leases };
-    }
+    let leases =
+        facts.leases_of(first).map(|lease| format!(", lease {} on {}", lease.number, lease.keys));
+    let leases: String = leases.collect();
+    head += if leases.is_empty() { ", no lease" } else { &leases };
 
     let entries: Vec<_> = stretch.iter().map(|record| entry(facts, record)).collect();
     let is_notable = entries.iter().any(|entry| entry.is_notable);
@@ -161,9 +146,13 @@ fn counted(text: &str, count: usize) -> String {
 
 /// The labels of these accesses, each once.
 pub(super) fn names<'a>(accesses: impl Iterator<Item = &'a Access<'a>>) -> String {
+    labels(accesses.map(|access| access.record))
+}
+
+/// Like [`names`], also for accesses that the store never executed.
+pub(super) fn labels<'a>(records: impl Iterator<Item = &'a AccessRecord>) -> String {
     let mut names = Vec::new();
-    for access in accesses {
-        let name = label(access.record);
+    for name in records.map(label) {
         if !names.contains(&name) {
             names.push(name);
         }

@@ -88,6 +88,17 @@ impl ServerLeases {
         self.open.iter().filter(held).map(|(id, lease)| (*id, lease.number)).collect()
     }
 
+    /// The numbers of the leases that a process has not released. Ended leases come last, because
+    /// reports focus on the last one.
+    pub(in crate::sim) fn unreleased(&self, client: u32, life: u32) -> Vec<u32> {
+        let is_own = |lease: &&ServerLease| {
+            lease.client == client && lease.life == life && !lease.is_release_sent
+        };
+        let mut own: Vec<_> = self.open.values().filter(is_own).collect();
+        own.sort_by_key(|lease| (lease.has_ended, lease.number));
+        own.into_iter().map(|lease| lease.number).collect()
+    }
+
     /// The mode of the first of these leases, if each of them admits other holders beside it.
     pub(in crate::sim) fn shared_mode(&self, numbers: &[u32]) -> Option<Mode> {
         let mode =

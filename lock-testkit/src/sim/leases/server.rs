@@ -196,17 +196,10 @@ impl State {
         }
     }
 
-    /// Returns the numbers of the leases that a process has not released. Ended leases come last,
-    /// because reports focus on the last one.
+    /// Records the expiries until now, and returns the leases that a process has not released.
     pub(in crate::sim) fn leases_of(&mut self, client: u32, life: u32, now: Timestamp) -> Vec<u32> {
         self.expire_leases(now);
-
-        let is_own = |lease: &&ServerLease| {
-            lease.client == client && lease.life == life && !lease.is_release_sent
-        };
-        let mut own: Vec<_> = self.leases.open.values().filter(is_own).collect();
-        own.sort_by_key(|lease| (lease.has_ended, lease.number));
-        own.into_iter().map(|lease| lease.number).collect()
+        self.leases.unreleased(client, life)
     }
 
     /// The clients that have a live lease on one of these keys.

@@ -37,6 +37,7 @@ impl<'a> Progress<'a> {
             caller: state.current_caller(),
             name: Arc::clone(&name),
             origin: origin.clone(),
+            held: state.leases.unreleased(node.client, node.life),
             reached: now,
             prepared: now,
             is_request_lost: false,

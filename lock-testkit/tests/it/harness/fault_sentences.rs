@@ -77,6 +77,18 @@ fn store_fault_names_its_access_and_what_followed() {
 }
 
 #[test]
+fn concurrent_access_is_no_reaction_to_an_error() {
+    let harness = harness(|service| async move {
+        futures::join!(service.try_append("write"), service.try_append("write"));
+        Some(())
+    });
+
+    let opening = "Client 1's `write` was executed by the store at …, but the response was lost. \
+        The request got an error at …, and made no further access.\n";
+    assert_openings(&harness, &[("lose reply of write", opening)]);
+}
+
+#[test]
 fn client_fault_says_how_far_the_client_had_come() {
     let cases = [
         (
@@ -101,7 +113,7 @@ fn client_fault_says_how_far_the_client_had_come() {
         (
             "crash holder before write",
             "Client 1 crashed at …, when it was about to send `write`. The store never executed \
-             `write`. Before that, it had executed `read` for the same request. The client stayed \
+             that `write`. Before that, it had executed `read` for the same request. The client stayed \
              down.\n",
         ),
         (

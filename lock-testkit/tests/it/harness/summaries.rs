@@ -6,7 +6,7 @@ use std::{future::pending, time::Duration};
 use tokio::time::{sleep, timeout};
 
 use super::log_service::{
-    LogHarness, Service, failure_of, harness, harness_with_startup, summary_of,
+    LogHarness, Service, failure_of, failure_of_programs, harness, harness_with_startup, summary_of,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -121,6 +121,72 @@ fn faults_precede_an_access_that_needs_no_lock() {
     assert!(summary.contains("matters only if the access needs the lock"), "{summary}");
 }
 
+/// Two accesses that need no lock, between which those of other clients can come.
+async fn log_in(service: &Service) {
+    service.dummy_accesses("auth", 1).await;
+    sleep(SECOND).await;
+    service.log.access("audit", |log| log.visits += 1).await;
+}
+
+#[test]
+fn failed_lease_precedes_an_access_that_needs_no_lock() {
+    let exclusive = harness(|service| async move {
+        log_in(&service).await;
+        let _guard = service.locker.lock("log").wait(SECOND * 60).await.ok()?;
+        service.append(None).await
+    });
+    let read_lock = harness(|service| async move {
+        log_in(&service).await;
+        let _guard = service.locker.read("log").await.ok()?;
+        service.append(None).await
+    });
+    let other_key = harness(|service| async move {
+        log_in(&service).await;
+        let _guard = service.locker.acquire(format!("log{}", service.node.number())).await.ok()?;
+        service.append(None).await
+    });
+
+    for (harness, length, cause) in [
+        (&exclusive, "2 ttl", "after its lease on \"log\" expired"),
+        (&read_lock, "9s", "under a read lock"),
+        (&other_key, "9s", "they must lock the same key"),
+    ] {
+        let plan = format!("start client 2 at 500ms; pause holder for {length} before write");
+        let summary = summary_of(harness, &plan, 2);
+        let (opening, _) = summary.split_once("without a lease").unwrap();
+        assert!(opening.contains(cause), "{summary}");
+    }
+}
+
+/// Whether the first access of a run changed the data is not recorded.
+#[test]
+fn faults_precede_a_notification_of_the_first_write() {
+    let harness = harness(|service| async move {
+        let guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await?;
+        drop(guard);
+        service.try_append("notify").await
+    });
+
+    let plan = "start client 2 at 1s; delay request of notify by 9s; crash client 1 at 2s";
+    let summary = summary_of(&harness, plan, 2);
+    assert!(summary.starts_with("Client 1's `notify` was delayed"), "{summary}");
+}
+
+#[test]
+fn lease_of_another_request_suggests_no_missing_guard() {
+    let harness = harness(|service| async move {
+        service.dummy_accesses("auth", 1).await;
+        sleep(SECOND).await;
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await
+    });
+
+    let plan = "start client 2 at 500ms; overlap ask after 2s; lose reply of write";
+    let report = failure_of_programs(&harness, plan, vec![vec![(), ()], vec![()]]).to_string();
+    assert!(report.contains("\n\nClient 1's `write` was executed by the store"), "{report}");
+}
+
 #[test]
 fn missing_or_dropped_guard_precedes_the_faults() {
     let no_lock = harness(|service| async move { service.append(None).await });
@@ -136,6 +202,12 @@ fn missing_or_dropped_guard_precedes_the_faults() {
         let _guard = service.locker.acquire("log").await.ok()?;
         service.write("write", number, None).await
     });
+    let left_to_a_task = harness(|service| async move {
+        let guard = service.locker.acquire("log").await.ok()?;
+        let number = service.read(None).await?;
+        drop(guard);
+        tokio::spawn(async move { service.write("write", number, None).await }).await.ok()?
+    });
     let error_ignored = harness(|service| async move {
         let _result = service.locker.lock("log").wait(SECOND).await;
         service.append(None).await
@@ -145,6 +217,7 @@ fn missing_or_dropped_guard_precedes_the_faults() {
         (&no_lock, "pause holder for 9s before write", "write"),
         (&dropped_early, "delay request of write by 9s", "write"),
         (&dropped_early, "lose request of ping", "write"),
+        (&left_to_a_task, "pause holder for 9s before write", "write"),
         (&read_too_early, "delay reply of read by 9s", "read"),
         (&error_ignored, "partition client 2 for 20s; delay reply of read by 20s", "write"),
     ] {
@@ -154,6 +227,31 @@ fn missing_or_dropped_guard_precedes_the_faults() {
     }
 }
 
+/// The handler without a guard shares no line of code with the other one.
+#[test]
+fn guard_missing_from_one_handler_precedes_the_faults() {
+    let harness = harness(|service| async move {
+        if service.node.number() == 1 {
+            let _guard = service.locker.acquire("log").await.ok()?;
+            return service.append(None).await;
+        }
+        let number = service.log.access("count", |log| log.len()).await;
+        service.write("import", number, None).await
+    });
+
+    for plan in [
+        "start client 2 at 1s; pause holder for 9s before write",
+        "start client 1 at 1s; pause holder for 9s before import",
+    ] {
+        let summary = summary_of(&harness, plan, 2);
+        assert!(summary.starts_with("Client 2 sent `import` without a lease"), "{summary}");
+    }
+
+    let summary =
+        summary_of(&harness, "start client 2 at 20s; pause holder for 9s before write", 2);
+    assert!(summary.starts_with("Client 1 was paused"), "{summary}");
+}
+
 #[test]
 fn accesses_are_listed_by_request_and_lease() {
     let summary = summary_of(&appending(true), LATE_WRITE, 2);
@@ -161,6 +259,38 @@ fn accesses_are_listed_by_request_and_lease() {
         \n  client 2, request 1 (`()`), lease 2 on \"log\": `read`*, `write`*\
         \n  client 1, request 1 (`()`), lease 1 on \"log\": `write` (after the lease had ended)\n";
     assert!(summary.contains(list), "{summary}");
+}
+
+#[test]
+fn unexecuted_access_is_listed_under_its_own_lease() {
+    let harness = harness(|service| async move {
+        service.try_append("enqueue").await;
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await
+    });
+
+    for (plan, line) in [
+        ("lose request of write", "lease 1 on \"log\": `write` (lost, not executed)\n"),
+        ("crash holder before write", "lease 1 on \"log\": `write` (never sent)\n"),
+        ("lose request of enqueue", "no lease: `enqueue` (lost, not executed)\n"),
+    ] {
+        let summary = summary_of(&harness, plan, 1);
+        assert!(summary.contains(line), "{summary}");
+    }
+}
+
+#[test]
+fn count_of_unlocked_accesses_includes_lost_ones() {
+    let harness = harness(|service| async move {
+        for name in ["enqueue", "write", "notify"] {
+            service.try_append(name).await;
+        }
+        Some(())
+    });
+
+    let summary = summary_of(&harness, "lose request of write", 1);
+    let count = "3 accesses were sent without a lease: `enqueue`, `write`, `notify`.";
+    assert!(summary.contains(count), "{summary}");
 }
 
 #[test]
