@@ -51,7 +51,7 @@ impl State {
                 self.end_leases(now, Ended::Released, |lease_id, _| lease_id == *id);
             }
             (Request::Release { id, .. }, Ok(Response::Release(Release::NotHeld))) => {
-                self.late_releases.insert(*id);
+                self.late_releases.entry(*id).or_insert(now);
             }
             (Request::Revoke(key), Ok(Response::Revoke(_))) => {
                 self.end_leases(now, Ended::Revoked, |_, lease| lease.keys.contains(key));

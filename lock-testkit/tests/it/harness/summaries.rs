@@ -323,6 +323,20 @@ fn unconfirmed_lease_lists_only_the_later_accesses() {
 }
 
 #[test]
+fn lease_is_not_called_valid_if_the_servers_clock_has_jumped_ahead() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await
+    });
+
+    for (step, is_valid) in [("2 ttl", false), ("-2 ttl", true)] {
+        let plan = format!("step clock of server by {step} before write");
+        let summary = summary_of(&harness, &plan, 1);
+        assert_eq!(summary.contains("valid lease"), is_valid, "{summary}");
+    }
+}
+
+#[test]
 fn hang_begins_with_the_access_that_never_returned() {
     let harness = harness_with_startup(lead, |_| async {
         loop {
