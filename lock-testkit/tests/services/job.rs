@@ -58,14 +58,21 @@ fn once_never_starts_a_run_twice() {
         let work = |_| store.try_access("write", move |runs| runs.push(id));
         locker.job("report", PERIOD).once(&id.to_string(), work).await.ok().map(drop)
     };
-    let scenario =
-        Scenario::new(Vec::new, start, 1..=3_u32, call).holds(|end| check_unique(end.store));
-    let harness = Harness::new(scenario).ttl(TTL).kinds(Kinds::Survivable).points(&["write"]);
+    let harness = || {
+        let scenario =
+            Scenario::new(Vec::new, start, 1..=3_u32, call).holds(|end| check_unique(end.store));
+        Harness::new(scenario).ttl(TTL).kinds(Kinds::Survivable).points(&["write"])
+    };
 
-    harness.check(30);
+    harness().check(30);
 
+    // These faults of Redis include data loss, and a host that has exited can't restore its mark.
+    // A single host runs until the end.
     #[cfg(feature = "redis")]
-    harness.on_redis(SimRedis::one_server()).check(2);
+    {
+        harness().on_redis(SimRedis::one_server()).clients(1).check(2);
+        harness().on_redis(SimRedis::one_server()).faults(0).check(2);
+    }
 }
 
 #[test]
