@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::line::{Event, Header, Line};
 use super::{Call, FORMAT_VERSION, History, HistoryBuilder, HistoryError, OpId};
+use crate::bom::strip_bom;
 
 /// The maximum size of a history, which is enough for millions of operations.
 const MAX_MIB: u64 = 2_048;
@@ -13,7 +14,8 @@ const MAX_MIB: u64 = 2_048;
 const MAX_LINE_MIB: u64 = 16;
 
 impl History {
-    /// Reads a history in the JSON Lines format. Blank lines are skipped.
+    /// Reads a history in the JSON Lines format. Blank lines and a leading byte-order mark are
+    /// skipped.
     ///
     /// # Errors
     /// [`HistoryError::Syntax`] with line and column if the text is not such a history, its
@@ -40,7 +42,8 @@ impl History {
                 break;
             }
 
-            reader.read_line(line_number, line.trim_end_matches(['\r', '\n']))?;
+            let text = if line_number == 1 { strip_bom(&line) } else { &line };
+            reader.read_line(line_number, text.trim_end_matches(['\r', '\n']))?;
         }
 
         match reader.builder {

@@ -8,6 +8,7 @@ mod blocking;
 mod broken_backends;
 #[cfg(feature = "__slow_tests")]
 mod buggy;
+mod byte_order_mark;
 #[allow(dead_code, reason = "the testkit uses the rest")]
 #[path = "../../src/call.rs"]
 mod call;

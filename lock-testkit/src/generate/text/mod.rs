@@ -5,6 +5,7 @@ mod write;
 use std::{fmt, str::FromStr, time::Duration};
 
 use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
+use crate::bom::strip_bom;
 
 /// The error returned when a text is not a valid [`Program`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +38,7 @@ impl FromStr for Program {
 
     fn from_str(text: &str) -> Result<Self, ParseProgramError> {
         let mut program = Self::default();
-        let mut settings: Vec<&str> = text.split('/').collect();
+        let mut settings: Vec<&str> = strip_bom(text).split('/').collect();
         let clients = settings.pop().unwrap_or_default();
 
         for setting in settings {
