@@ -123,6 +123,30 @@ fn check_reports_an_unsuitable_server() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's `script`")]
+fn passing_check_says_so_only_on_a_terminal() {
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+    let on_terminal = |line| {
+        let output = env.spawn_script(true, line).wait();
+        (output.status, output.stdout.lines().last().unwrap_or_default().to_owned())
+    };
+
+    assert_eq!(on_terminal("$L check --strict"), (0, "no problems found".to_owned()));
+    for line in ["$L check --json", "$L check | cat"] {
+        assert_eq!(on_terminal(line), (0, String::new()), "{line}");
+    }
+
+    env.server.command(&["CONFIG", "SET", "appendonly", "no"]);
+    assert_eq!(on_terminal("$L check"), (0, "passed with warnings".to_owned()));
+
+    for (line, expected) in [("$L check | cat", 0), ("$L check --strict", 1)] {
+        let (status, last) = on_terminal(line);
+        assert!(status == expected && last.starts_with("warn "), "{line}: {status}, {last}");
+    }
+}
+
+#[test]
 fn check_warns_of_a_server_that_rejects_writes() {
     let durable = ["--appendonly", "yes", "--appendfsync", "always"];
     let env = TestEnv::with_server(RedisServer::start_with(&durable));
