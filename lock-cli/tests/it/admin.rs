@@ -147,6 +147,19 @@ fn passing_check_says_so_only_on_a_terminal() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's `script`")]
+fn check_passes_with_warnings_during_a_quarantine() {
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+
+    let line =
+        "unset LEASEHOLD_REDIS_QUARANTINE; LEASEHOLD_REDIS_FULL_QUARANTINE=on $L check --strict";
+    let output = env.spawn_script(true, line).wait();
+    assert!(output.status == 0 && output.stdout.contains("in quarantine"), "{output:?}");
+    assert_eq!(output.stdout.lines().last(), Some("passed with warnings"));
+}
+
+#[test]
 fn check_warns_of_a_server_that_rejects_writes() {
     let durable = ["--appendonly", "yes", "--appendfsync", "always"];
     let env = TestEnv::with_server(RedisServer::start_with(&durable));
