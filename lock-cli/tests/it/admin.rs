@@ -6,6 +6,12 @@ use serde_json::Value;
 
 use crate::support::{RedisServer, TestEnv, until};
 
+/// An environment whose server persists every write, so that `check` has no findings.
+fn env_with_durable_server() -> TestEnv {
+    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
+    TestEnv::with_server(RedisServer::start_with(&durable))
+}
+
 #[test]
 fn inspect_shows_holder_and_waiters() {
     let env = TestEnv::new();
@@ -125,8 +131,7 @@ fn check_reports_an_unsuitable_server() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's `script`")]
 fn passing_check_says_so_only_on_a_terminal() {
-    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
-    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+    let env = env_with_durable_server();
     let on_terminal = |line| {
         let output = env.spawn_script(true, line).wait();
         (output.status, output.stdout.lines().last().unwrap_or_default().to_owned())
@@ -149,8 +154,7 @@ fn passing_check_says_so_only_on_a_terminal() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's `script`")]
 fn check_passes_with_warnings_during_a_quarantine() {
-    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
-    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+    let env = env_with_durable_server();
 
     let line =
         "unset LEASEHOLD_REDIS_QUARANTINE; LEASEHOLD_REDIS_FULL_QUARANTINE=on $L check --strict";
@@ -161,8 +165,7 @@ fn check_passes_with_warnings_during_a_quarantine() {
 
 #[test]
 fn check_warns_of_a_server_that_rejects_writes() {
-    let durable = ["--appendonly", "yes", "--appendfsync", "always"];
-    let env = TestEnv::with_server(RedisServer::start_with(&durable));
+    let env = env_with_durable_server();
 
     for (setting, code) in [("maxmemory", "OOM"), ("min-replicas-to-write", "NOREPLICAS")] {
         env.server.command(&["CONFIG", "SET", setting, "1"]);
