@@ -36,7 +36,6 @@ pub enum Acquire {
 /// Why a key could not be granted, and who holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[doc(alias = "Held")]
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
@@ -46,9 +45,6 @@ pub struct Contention {
     /// Up to a handful of the current holders, for diagnostics.
     pub holders: Vec<Holder>,
 }
-
-/// The former name of [`Contention`].
-pub type Held = Contention;
 
 impl Contention {
     /// Creates a value with the given reason and no further details.
@@ -79,7 +75,6 @@ impl fmt::Display for Contention {
     derive(serde::Serialize, serde::Deserialize),
     serde(rename_all = "snake_case")
 )]
-#[doc(alias = "HeldReason")]
 pub enum ContentionReason {
     /// A live lease conflicts with the request.
     Lease,

@@ -16,10 +16,9 @@ pub enum Capability {
     SeveralKeys,
     /// A released key can stay locked until its minimum hold has elapsed.
     MinHold,
-    /// The former name of [`Admin`](Self::Admin).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "it covers listing, too: use `Admin`")]
-    Revoke,
+    /// The backend implements [`AdminBackend`](crate::backend::AdminBackend), which provides
+    /// `revoke` and `list`.
+    Admin,
     /// The backend implements [`BatchBackend`](crate::backend::BatchBackend).
     Batch,
     /// The backend implements [`DowngradeBackend`](crate::backend::DowngradeBackend).
@@ -27,14 +26,6 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// The backend implements [`AdminBackend`](crate::backend::AdminBackend), which provides
-    /// `revoke` and `list`.
-    // The variant is the old name, because only a variant can be imported by `use`.
-    #[doc(alias = "Revoke")]
-    #[expect(non_upper_case_globals, reason = "named like the variants beside it")]
-    #[expect(deprecated, reason = "the old name is the variant")]
-    pub const Admin: Self = Self::Revoke;
-
     /// All capabilities.
     ///
     /// Later versions will add more, so a backend must list its capabilities explicitly instead of

@@ -56,25 +56,21 @@ impl RevocationListeners {
     }
 
     /// Notifies all listeners that the lease `id` was revoked.
-    #[doc(alias = "tell")]
     pub fn notify_revoked(&self, id: LeaseId) {
         self.each(|listener| listener.revoked(id));
     }
 
     /// Notifies all listeners that the lease `id` was revoked on `key`.
-    #[doc(alias = "tell_on")]
     pub fn notify_revoked_on(&self, id: LeaseId, key: &LockKey) {
         self.each(|listener| listener.revoked_on(id, key));
     }
 
     /// Notifies all listeners of a forward clock step. See [`RevocationListener::clock_stepped`].
-    #[doc(alias = "tell_step")]
     pub fn notify_clock_stepped(&self, by: Duration, seen: Timestamp) {
         self.each(|listener| listener.clock_stepped(by, seen));
     }
 
     /// Notifies all listeners that earlier revocations may have been missed.
-    #[doc(alias = "tell_missed")]
     pub fn notify_may_have_missed(&self) {
         self.each(|listener| listener.may_have_missed());
     }
@@ -82,34 +78,6 @@ impl RevocationListeners {
     /// Notifies all listeners of a lease that is [unconfirmed](RevocationListener::unconfirmed).
     pub fn notify_unconfirmed(&self, id: LeaseId) {
         self.each(|listener| listener.unconfirmed(id));
-    }
-
-    /// The former name of [`notify_revoked`](Self::notify_revoked).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `notify_revoked`")]
-    pub fn tell(&self, id: LeaseId) {
-        self.notify_revoked(id);
-    }
-
-    /// The former name of [`notify_revoked_on`](Self::notify_revoked_on).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `notify_revoked_on`")]
-    pub fn tell_on(&self, id: LeaseId, key: &LockKey) {
-        self.notify_revoked_on(id, key);
-    }
-
-    /// The former name of [`notify_clock_stepped`](Self::notify_clock_stepped).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `notify_clock_stepped`")]
-    pub fn tell_step(&self, by: Duration, seen: Timestamp) {
-        self.notify_clock_stepped(by, seen);
-    }
-
-    /// The former name of [`notify_may_have_missed`](Self::notify_may_have_missed).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `notify_may_have_missed`")]
-    pub fn tell_missed(&self) {
-        self.notify_may_have_missed();
     }
 
     fn each(&self, notify: impl Fn(&dyn RevocationListener)) {

@@ -1,18 +1,15 @@
 //! The kinds of failures.
 
-use std::fmt;
-
 /// The category of an [`Error`](crate::Error), which determines how to handle it.
-///
-/// The most common kind is [`Contended`](Self::Contended), which means that someone else holds the
-/// key. It is an associated constant, so it is listed after the variants.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The former name of [`Contended`](Self::Contended), which is the same value.
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `ErrorKind::Contended`")]
-    Timeout,
+    /// The key stayed contended until the wait timed out, or was contended in a fail-fast request.
+    ///
+    /// Give up or retry later. [`Error::held`](crate::Error::held) identifies the holder. The
+    /// [`name`](Self::name) of this kind is `timeout`.
+    #[doc(alias = "Timeout")]
+    Contended,
     /// The lease ended before the work finished.
     ///
     /// Stop the work, and check how much of it was done before you retry. Only fencing protects the
@@ -63,14 +60,6 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// The key stayed contended until the wait timed out, or was contended in a fail-fast request.
-    ///
-    /// Give up or retry later. [`Error::held`](crate::Error::held) identifies the holder. This
-    /// constant can be matched like a variant, and its [`name`](Self::name) is `timeout`.
-    #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
-    #[doc(alias = "Timeout")]
-    pub const Contended: Self = Self::Timeout;
-
     /// Returns a short name that is suitable as a metric label.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -101,24 +90,5 @@ impl ErrorKind {
     #[must_use]
     pub const fn is_retryable(self) -> bool {
         matches!(self, Self::Contended | Self::Unavailable)
-    }
-}
-
-impl fmt::Debug for ErrorKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match *self {
-            Self::Contended => "Contended",
-            Self::LeaseLost => "LeaseLost",
-            Self::Unavailable => "Unavailable",
-            Self::Denied => "Denied",
-            Self::Foreign => "Foreign",
-            Self::IdReused => "IdReused",
-            Self::LimitMismatch => "LimitMismatch",
-            Self::FenceRegressed => "FenceRegressed",
-            Self::Invalid => "Invalid",
-            Self::Unsupported => "Unsupported",
-            Self::Closed => "Closed",
-            Self::Internal => "Internal",
-        })
     }
 }

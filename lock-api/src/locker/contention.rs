@@ -4,8 +4,8 @@ use futures::future::join_all;
 
 use super::core::Core;
 use crate::{
-    ContentionReason, Effect, Error, ErrorKind, Held, Holder, KeyState, LeaseInfo, LockKey, Mode,
-    Result, backend::AcquireRequest, time,
+    Contention, ContentionReason, Effect, Error, ErrorKind, Holder, KeyState, LeaseInfo, LockKey,
+    Mode, Result, backend::AcquireRequest, time,
 };
 
 /// Why the request was not granted, and on which key. For several keys the backend does not say
@@ -13,14 +13,14 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Conflict {
     pub(super) key: Option<LockKey>,
-    pub(super) held: Held,
+    pub(super) held: Contention,
 }
 
 /// The most holders that an error names.
 const MAX_NAMED_HOLDERS: usize = 5;
 
 impl Conflict {
-    pub(super) fn of(request: &AcquireRequest, held: Held) -> Self {
+    pub(super) fn of(request: &AcquireRequest, held: Contention) -> Self {
         let has_one_key = request.keys().len() == 1;
         Self { key: has_one_key.then(|| request.key().clone()), held }
     }
@@ -75,7 +75,7 @@ impl Conflict {
     }
 }
 
-pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
+pub(super) fn quarantine_error(key: &LockKey, held: Contention) -> Error {
     let prefix = "the server is in quarantine after a start, a flush or a failover, and grants no new locks yet";
     let names: Vec<_> = held.holders.iter().map(ToString::to_string).collect();
     let message = if names.is_empty() {
@@ -132,7 +132,7 @@ async fn inspect_each<'a>(
 }
 
 /// What keeps the request from a key in this state; `None` if nothing does.
-fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
+fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Contention> {
     let reason = if !admits(&state.leases, request) {
         ContentionReason::Lease
     } else if !state.waiters.is_empty() {
@@ -143,7 +143,7 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
 
     let holders = state.leases.iter().map(|lease| &lease.holder);
     let named = holders.filter(|holder| **holder != Holder::anonymous());
-    Some(Held {
+    Some(Contention {
         reason,
         retry_after: state.leases.iter().filter_map(LeaseInfo::known_remaining).min(),
         holders: named.take(MAX_NAMED_HOLDERS).cloned().collect(),

@@ -68,7 +68,7 @@ async fn multi_key_finish_reports_lost_key_despite_other_errors() {
             let faulty = FaultyBackend::new(memory.clone());
             let faults = Arc::clone(&faulty.faults);
             let locker = Locker::new(Timeout::new(faulty, fails_after).unwrap());
-            let both = locker.acquire_all(["a", "b"]).await.unwrap();
+            let both = locker.lock_all(["a", "b"]).await.unwrap();
 
             clock.advance(both.remaining().saturating_sub(left)).await;
             memory.release(&key(forgotten), both.lease(forgotten).unwrap().id()).await.unwrap();
@@ -94,7 +94,7 @@ async fn multi_key_release_is_retried_despite_one_permanent_error() {
         let faulty = FaultyBackend::new(memory);
         let faults = Arc::clone(&faulty.faults);
         let locker = Locker::new(Timeout::new(faulty, ms(100)).unwrap());
-        let both = locker.acquire_all(["a", "b"]).await.unwrap();
+        let both = locker.lock_all(["a", "b"]).await.unwrap();
 
         *faults.partitioned_key.lock().unwrap() = Some(key(silent));
         *faults.rejection.lock().unwrap() = Some(leasehold::Error::unsupported("for good"));
@@ -112,7 +112,7 @@ async fn multi_key_release_is_retried_despite_one_permanent_error() {
 #[tokio::test]
 async fn multi_key_finish_succeeds_if_one_release_times_out() {
     let (locker, faults, clock) = manual_locker();
-    let both = locker.acquire_all(["a", "b"]).await.unwrap();
+    let both = locker.lock_all(["a", "b"]).await.unwrap();
 
     *faults.partitioned_key.lock().unwrap() = Some(key("a"));
     let finishing = spawn(both.finish());
@@ -174,7 +174,7 @@ async fn finish_reports_loss_for_multi_key_reentrant_and_leader_guards() {
     let scope = locker.reentrant();
 
     for lost in [false, true] {
-        let both = locker.acquire_all(["a", "b"]).await.unwrap();
+        let both = locker.lock_all(["a", "b"]).await.unwrap();
         let outer = scope.acquire("c").await.unwrap();
         let inner = scope.acquire("c").await.unwrap();
         let leadership = locker.election("d").campaign().await.unwrap();
@@ -240,7 +240,7 @@ async fn list_and_revoke_ignore_dropped_guards() {
     let _held = locker.acquire("job:held").await.unwrap();
 
     for prefix in ["", "job:"] {
-        drop(locker.acquire_all(["a", "job:1"]).await.unwrap());
+        drop(locker.lock_all(["a", "job:1"]).await.unwrap());
         let listed = locker.list(prefix).await.unwrap();
         assert_eq!(listed.iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), ["job:held"]);
     }

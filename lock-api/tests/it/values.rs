@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use leasehold::{
-    ContentionReason, Effect, Error, ErrorKind, FencingToken, Held, Holder, IntoLockKey, LeaseId,
-    LeaseInfo, Limit, LockKey, Mode, Result, Runtime, Timestamp, Ttl, backend::AcquireRequest,
+    Contention, ContentionReason, Effect, Error, ErrorKind, FencingToken, Holder, IntoLockKey,
+    LeaseId, LeaseInfo, Limit, LockKey, Mode, Result, Runtime, Timestamp, Ttl,
+    backend::AcquireRequest,
 };
 
 pub(crate) const ERROR_KINDS: [ErrorKind; 12] = [
@@ -247,7 +248,7 @@ fn from_hex_accepts_only_the_output_of_expose_hex() {
 #[test]
 fn lease_id_is_never_printed_in_full() {
     let secret = ID.expose_hex();
-    let held = Held::because(ContentionReason::Lease);
+    let held = Contention::because(ContentionReason::Lease);
     let error = Error::new(ErrorKind::IdReused, Effect::None, "x").with_held(held);
 
     for printed in [
@@ -294,7 +295,7 @@ fn timestamp_arithmetic_saturates() {
 
 #[test]
 fn error_displays_its_fields_but_not_its_source() {
-    let held = Held {
+    let held = Contention {
         reason: ContentionReason::Queue,
         retry_after: Some(Duration::from_millis(5)),
         holders: vec![Holder::new("me").unwrap()],

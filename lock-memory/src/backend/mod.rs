@@ -233,18 +233,9 @@ impl MemoryBackend {
     /// Leases, tokens and released ids are copied, but waiters and injected faults are not. Use it
     /// to test a failover to a replica that has missed the latest writes.
     #[must_use]
-    #[doc(alias = "copy")]
     pub fn fork(&self) -> Self {
         let Shared { runtime, keys, .. } = &*self.shared;
         Self::with_keys(runtime.clone(), keys.copy())
-    }
-
-    /// The former name of [`fork`](Self::fork): unlike a clone, a copy shares nothing.
-    #[must_use]
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `fork`")]
-    pub fn copy(&self) -> Self {
-        self.fork()
     }
 
     /// Returns the number of keys in memory: those that are held, have waiters, or were used

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    ContentionReason, DriftAllowance, Effect, Error, ErrorKind, Held, Result, Timestamp,
+    Contention, ContentionReason, DriftAllowance, Effect, Error, ErrorKind, Result, Timestamp,
     backend::{Acquire, AcquireRequest, Grant, Standing},
     observe,
 };
@@ -104,7 +104,7 @@ impl Waiter {
         self.maybe_queued |= response.retried;
 
         let AcquireResponse { sent, epoch, acquired } = response.value;
-        let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
+        let (held, ahead, standing): (_, _, fn(Contention) -> Standing) = match acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 return Ok(Response::Granted(Grant { token, ttl, since: sent }));
             }
@@ -141,7 +141,7 @@ impl Waiter {
 
     /// The delay before the next poll: a third of the ticket's TTL with jitter, or less if a lease
     /// expires sooner.
-    fn poll_delay(&self, held: &Held, ahead: u64) -> Duration {
+    fn poll_delay(&self, held: &Contention, ahead: u64) -> Duration {
         let third = self.queue.core.ticket_ttl / 3;
         let jitter = self.queue.core.runtime.entropy().unit() * 0.2;
         let longest = third.mul_f64(0.9 + jitter);
@@ -185,7 +185,7 @@ impl Waiter {
 
     /// Ends the wait at its deadline. Returns `last`, the latest response to its line, unless the
     /// waiter was granted the key in the meantime.
-    pub(super) async fn leave(&mut self, last: Result<Held>) -> Result<Acquire> {
+    pub(super) async fn leave(&mut self, last: Result<Contention>) -> Result<Acquire> {
         if !self.needs_release {
             return last.map(Acquire::TimedOut);
         }

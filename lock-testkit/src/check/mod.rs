@@ -12,12 +12,3 @@ pub mod lock;
 pub(crate) mod queue;
 
 pub use limits::{LimitReached, Limits};
-
-#[cfg(feature = "harness")]
-#[doc(hidden)]
-#[deprecated = "moved to `selftest`"]
-pub use crate::selftest::{brute, differential};
-
-// Not a type alias, through which variants could not be imported.
-#[deprecated(note = "renamed to `LimitReached`")]
-pub use limits::LimitReached as Reached;

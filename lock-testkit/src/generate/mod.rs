@@ -42,15 +42,3 @@ pub use virtual_time::{
     on_virtual_time, on_virtual_time_within, virtual_criteria, virtual_criteria_for,
     virtual_runtime,
 };
-
-/// The former name of [`LeaseSpec`].
-#[deprecated(note = "renamed to `LeaseSpec`")]
-pub type Ask = LeaseSpec;
-
-/// The former name of [`CheckedRun`].
-#[deprecated(note = "renamed to `CheckedRun`")]
-pub type Ran = CheckedRun;
-
-/// The former name of [`SearchResult`].
-#[deprecated(note = "renamed to `SearchResult`")]
-pub type Hunted = SearchResult;

@@ -99,11 +99,6 @@ pub use crate::{
     report::{Core, Evidence, FaultBand, Replay, Report, html},
 };
 
-// Not a type alias, through which variants could not be imported.
-#[cfg_attr(not(semver), doc(hidden))]
-#[deprecated(note = "renamed to `ContentionReason`")]
-pub use outcome::ContentionReason as HeldReason;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -65,7 +65,6 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Cancellation safety
     ///
     /// If the future is dropped, the election either is the owner or holds nothing.
-    #[doc(alias = "set_owner")]
     pub async fn claim(&self) -> Result<bool> {
         self.erased().claim_boxed().await
     }
@@ -104,21 +103,6 @@ impl<B: LockBackend + ?Sized> Election<B> {
         Ok(self.leader().await?.map(|leader| leader.holder))
     }
 
-    /// The former name of [`claim`](Self::claim).
-    ///
-    /// # Errors
-    ///
-    /// See [`claim`](Self::claim).
-    ///
-    /// # Cancellation safety
-    ///
-    /// See [`claim`](Self::claim).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `claim`")]
-    pub async fn set_owner(&self) -> Result<bool> {
-        self.claim().await
-    }
-
     /// Resigns a claimed ownership, and returns `true` if this election held it.
     ///
     /// If a clone is in the middle of a [`claim`](Self::claim), this waits for it first. It never
@@ -135,24 +119,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// Dropping the future while it waits for a clone has no effect. After that point, the release
     /// continues in the background.
-    #[doc(alias = "remove_owner")]
     pub async fn resign_ownership(&self) -> Result<bool> {
         self.erased().resign_ownership_boxed().await
-    }
-
-    /// The former name of [`resign_ownership`](Self::resign_ownership).
-    ///
-    /// # Errors
-    ///
-    /// See [`resign_ownership`](Self::resign_ownership).
-    ///
-    /// # Cancellation safety
-    ///
-    /// See [`resign_ownership`](Self::resign_ownership).
-    #[cfg_attr(not(semver), doc(hidden))]
-    #[deprecated(note = "renamed to `resign_ownership`")]
-    pub async fn remove_owner(&self) -> Result<bool> {
-        self.resign_ownership().await
     }
 }
 

@@ -59,12 +59,15 @@ impl Case {
     async fn run(&self, kind: &str, ending: &str) -> Option<bool> {
         let locker = &self.locker;
         macro_rules! hold {
-            ($request:expr) => {{
+            ($request:expr) => {
+                hold!($request, release)
+            };
+            ($request:expr, $release:ident) => {{
                 let guard = $request.await.unwrap();
                 self.disturb().await;
                 match ending {
                     "finish" => return Some(guard.finish().await.is_err()),
-                    "release" => drop(guard.release().await),
+                    "release" => drop(guard.$release().await),
                     "shutdown" => drop(
                         join(locker.shutdown(Duration::ZERO), self.clock.advance(secs(5))).await,
                     ),
@@ -87,7 +90,7 @@ impl Case {
             "permit" => hold!(locker.semaphore("k", 2).permits(1).min_hold(secs(100))),
             "lock_all" => hold!(locker.lock_all(["k", "l"])),
             "reentrant" => hold!(locker.reentrant().lock("k")),
-            "leader" => hold!(locker.election("k").campaign()),
+            "leader" => hold!(locker.election("k").campaign(), resign),
             "detach" => {
                 let guard = locker.acquire("k").await.unwrap();
                 self.disturb().await;

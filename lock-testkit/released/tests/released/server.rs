@@ -5,10 +5,8 @@ use std::{
     io::{self, BufRead, BufReader},
     process::{Child, Command, Stdio},
     thread,
-    time::Duration,
 };
 
-use leasehold_redis::{RedisBackend, RedisConfig};
 use tempfile::TempDir;
 
 pub(crate) struct Server {
@@ -39,15 +37,6 @@ impl Server {
 
     pub(crate) fn url(&self) -> String {
         format!("redis+unix://{}/socket", self.directory.path().display())
-    }
-
-    /// Granting at once though the server has just started, and patient with a busy machine.
-    #[allow(dead_code, reason = "a clone without the history lacks the programs that use it")]
-    pub(crate) fn config(&self) -> RedisConfig {
-        RedisBackend::builder(self.url())
-            .without_quarantine()
-            .response_timeout(Duration::from_secs(5))
-            .connection_timeout(Duration::from_secs(5))
     }
 }
 

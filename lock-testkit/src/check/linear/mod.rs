@@ -30,9 +30,6 @@ use std::collections::BTreeMap;
 use self::search::{Progress, Search};
 use super::{LimitReached, Limits};
 use crate::model::Model;
-#[doc(hidden)]
-#[deprecated = "moved to `selftest`"]
-pub use crate::selftest::{KvFileError, read_kv};
 
 /// A recorded operation on the object under test.
 #[derive(Clone, Debug, PartialEq, Eq)]

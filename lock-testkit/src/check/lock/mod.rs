@@ -16,10 +16,6 @@ mod zone;
 
 pub use explain::{CandidateState, Impasse, PossibleLease};
 
-/// The former name of [`CandidateState`].
-#[deprecated(note = "renamed to `CandidateState`")]
-pub type Possible = CandidateState;
-
 use self::configuration::Slots;
 use self::partition::Partition;
 use self::search::{Search, Stop};

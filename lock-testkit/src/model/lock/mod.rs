@@ -25,7 +25,3 @@ pub use policy::Policy;
 pub use slack::{Slack, Span};
 pub use state::{LiveLease, LockState};
 pub use step::{LockModel, QueueView, StepEffect};
-
-// Not a type alias, through which variants could not be imported.
-#[deprecated(note = "renamed to `StepEffect`")]
-pub use step::StepEffect as Took;

@@ -1,6 +1,6 @@
 //! The catalogue of bugs.
 
-use self::FoundBy::{Programs, Scenario};
+use self::FoundBy::{Case, Programs};
 use super::catalogue::bugs;
 
 /// Which check finds a bug.
@@ -11,7 +11,7 @@ pub enum FoundBy {
     /// The case of the conformance suite that has this name here. The histories of such a bug never
     /// contradict the specification, because the bug is that something does not happen, or not in
     /// time.
-    Scenario(&'static str),
+    Case(&'static str),
 }
 
 bugs! {
@@ -47,7 +47,7 @@ bugs! {
     PartialGrantStays "partial_grant_stays" "G1" Programs, "A refused request for several keys keeps those that were free.";
     TokenOfFirstKeyOnly "token_of_first_key_only" "G2" Programs, "The token of several keys is above the last one of the first key only.";
     BatchExtendsFirstOnly "batch_extends_first_only" "G3" Programs, "A batch answers for every lease and extends the first.";
-    LocksOneByOne "locks_one_by_one" "G7" Scenario("all_or_nothing"), "Several keys are taken one by one, in an order of the caller's, holding what it has.";
+    LocksOneByOne "locks_one_by_one" "G7" Case("g7_opposite_orders_do_not_deadlock"), "Several keys are taken one by one, in an order of the caller's, holding what it has.";
     // Tokens.
     TokenStartsAnew "token_starts_anew" "G2" Programs, "The counter lives in the lock's key and goes with it.";
     TokenKeptOverExpiry "token_kept_over_expiry" "G2" Programs, "A lease after one that ran out gets the same token.";
@@ -78,7 +78,7 @@ bugs! {
     RepeatDoesNotRefresh "repeat_does_not_refresh" "G8" Programs, "Asking again for a live lease leaves its end where it was.";
     RepeatShortens "repeat_shortens" "G3" Programs, "Asking again for less cuts the lease short.";
     OtherModeAccepted "other_mode_accepted" "G8" Programs, "Asking again in another mode is answered with the live lease.";
-    RetryTakesNewId "retry_takes_new_id" "G8" Scenario("retry_after_a_lost_reply"), "The client sends every try under an id of its own, and is kept out by its own ghost.";
+    RetryTakesNewId "retry_takes_new_id" "G8" Case("g8_a_repeated_acquire_gets_the_same_token"), "The client sends every try under an id of its own, and is kept out by its own ghost.";
     TombstoneMissing "tombstone_missing" "G5" Programs, "An id that was released can be granted again.";
     UnknownIdNotBuried "unknown_id_not_buried" "G5" Programs, "Giving up an id whose acquire has not arrived yet is not remembered.";
     // Minimum hold.
@@ -95,16 +95,16 @@ bugs! {
     NewcomerBarges "newcomer_barges" "G6" Programs, "A newcomer takes a free key that somebody waits for.";
     LastComeFirstServed "last_come_first_served" "G6" Programs, "The newest waiter is granted first.";
     HeadIsOvertaken "head_is_overtaken" "G6" Programs, "A waiter that fits is granted past one that does not.";
-    ReadersStarveWriters "readers_starve_writers" "G6" Scenario("a_writer_is_not_starved"), "Readers are granted past a waiting writer as long as readers hold the key.";
+    ReadersStarveWriters "readers_starve_writers" "G6" Case("g6_a_reader_does_not_overtake_a_waiting_writer"), "Readers are granted past a waiting writer as long as readers hold the key.";
     TimedOutWaiterIsGranted "timed_out_waiter_is_granted" "G5" Programs, "A waiter that timed out stays in the queue.";
-    DroppedWaiterIsGranted "dropped_waiter_is_granted" "G5" Scenario("a_dropped_wait_leaves_nothing"), "A waiter whose call was dropped stays in the queue and is granted.";
+    DroppedWaiterIsGranted "dropped_waiter_is_granted" "G5" Case("g5_a_dropped_wait_leaves_by_itself"), "A waiter whose call was dropped stays in the queue and is granted.";
     TimeoutAsGrant "timeout_as_grant" "G8" Programs, "A wait that ends at its deadline says granted.";
-    OneOfPrefixGranted "one_of_prefix_granted" "G7" Scenario("all_that_fit_are_granted"), "A freed key is handed to one waiter, though the next fits too.";
-    LostWakeUp "lost_wake_up" "G7" Scenario("wake_up_on_release"), "A waiter is granted and nobody tells it.";
-    NoWakeUpOnExpiry "no_wake_up_on_expiry" "G7" Scenario("wake_up_on_expiry"), "Waiters hear of releases, and of nothing when a lease runs out.";
-    MissedWhileDisconnected "missed_while_disconnected" "G7" Scenario("wake_up_after_a_reconnect"), "What was announced while the subscription was down is never asked for.";
-    DeadlineOverslept "deadline_overslept" "G8" Scenario("a_wait_ends_at_its_deadline"), "A wait ends long after its deadline.";
-    GrantDatedLate "grant_dated_late" "G3" Scenario("validity_is_never_longer_than_the_lease"), "A grant to a waiter is dated when the waiter hears of it, not when it was made.";
+    OneOfPrefixGranted "one_of_prefix_granted" "G7" Case("g7_a_waiter_that_times_out_lets_the_next_in"), "A freed key is handed to one waiter, though the next fits too.";
+    LostWakeUp "lost_wake_up" "G7" Case("g7_a_wait_ends_when_the_key_is_released"), "A waiter is granted and nobody tells it.";
+    NoWakeUpOnExpiry "no_wake_up_on_expiry" "G7" Case("g7_a_wait_ends_when_the_lease_runs_out"), "Waiters hear of releases, and of nothing when a lease runs out.";
+    MissedWhileDisconnected "missed_while_disconnected" "G7" Case("g7_a_wait_ends_when_the_lease_runs_out"), "What was announced while the subscription was down is never asked for.";
+    DeadlineOverslept "deadline_overslept" "G8" Case("g8_a_wait_ends_at_its_deadline"), "A wait ends long after its deadline.";
+    GrantDatedLate "grant_dated_late" "G3" Case("g3_a_waiter_that_hears_late_believes_no_longer"), "A grant to a waiter is dated when the waiter hears of it, not when it was made.";
     // Readings and administration.
     InspectLags "inspect_lags" "G8" Programs, "Inspect reads a replica that lags one write behind.";
     InspectShowsEnded "inspect_shows_ended" "G8" Programs, "Inspect shows leases that have ended.";

@@ -17,12 +17,9 @@ mod bug;
 mod catalogue;
 pub mod facade;
 mod machine;
-mod scenario;
 mod seat;
 mod trial;
 
 pub use backend::BrokenBackend;
 pub use bug::{Bug, FoundBy};
-#[expect(deprecated, reason = "the old name goes on working")]
-pub use scenario::Scenario;
 pub use trial::{Trial, nth_program, put_to_the_test};

@@ -1,11 +1,14 @@
 //! Tests broken backends, and correct ones.
 
-use std::fmt;
+use std::{fmt, sync::Arc, thread};
 
-#[expect(deprecated, reason = "the names of the catalogue stay")]
-use super::Scenario;
+use leasehold::{Runtime, VirtualClock};
+
 use super::{BrokenBackend, Bug, FoundBy};
-use crate::generate::{Finding, Profile, Program, generate, on_virtual_time};
+use crate::{
+    generate::{Finding, Profile, Program, generate, on_virtual_time},
+    suite::{Fixture, Running, run_case},
+};
 
 /// The result of testing one broken backend.
 #[derive(Clone, Debug)]
@@ -41,7 +44,7 @@ pub fn nth_program(seed: u64, number: u64) -> (Profile, Program) {
 #[must_use]
 pub fn put_to_the_test(bug: Bug, programs: u64, hunts: u64) -> Trial {
     match bug.found_by() {
-        FoundBy::Scenario(name) => by_scenario(bug, name),
+        FoundBy::Case(name) => by_case(bug, name),
         FoundBy::Programs => by_programs(bug, programs, hunts),
     }
 }
@@ -75,12 +78,25 @@ fn first_caught(bug: Bug, seed: u64, programs: u64) -> Option<(u64, String)> {
     })
 }
 
-#[expect(deprecated, reason = "the names of the catalogue stay")]
-fn by_scenario(bug: Bug, name: &str) -> Trial {
-    let fails = |scenario: &&Scenario| {
-        scenario.play(|runtime| BrokenBackend::with_bug(bug, runtime)).is_err()
-    };
-    let caught = Scenario::named(name).filter(fails);
-    let caught_by = caught.map(|scenario| format!("scenario {}", scenario.name()));
-    Trial { bug, caught_by, median: None }
+fn by_case(bug: Bug, name: &str) -> Trial {
+    let (runtime, clock) = Runtime::manual(0);
+    let fixture = Started { backend: Arc::new(BrokenBackend::with_bug(bug, runtime)), clock };
+
+    // A case starts a tokio runtime, and the caller may already be inside of one.
+    let result = thread::scope(|scope| scope.spawn(|| run_case(&fixture, name)).join());
+    Trial { bug, caught_by: result.is_err().then(|| format!("case {name}")), median: None }
+}
+
+/// A fixture for one case, whose backend is already started.
+struct Started {
+    backend: Arc<BrokenBackend>,
+    clock: VirtualClock,
+}
+
+impl Fixture for Started {
+    type Backend = Arc<BrokenBackend>;
+
+    async fn start(&self) -> Running<Self::Backend> {
+        Running::on_virtual_time(Arc::clone(&self.backend), self.clock.clone())
+    }
 }

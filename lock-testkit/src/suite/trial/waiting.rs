@@ -13,7 +13,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 use leasehold::{
-    Held, KeyState, LockKey, Result, Timestamp,
+    Contention, KeyState, LockKey, Result, Timestamp,
     backend::{Acquire, AcquireRequest},
 };
 use tokio::task::JoinHandle;
@@ -176,7 +176,7 @@ impl Trial {
     }
 
     /// Asserts that a spawned `acquire` returns `TimedOut` within the trial's timeout.
-    pub(crate) async fn expect_wait_timed_out(&self, waiting: AcquireTask) -> Held {
+    pub(crate) async fn expect_wait_timed_out(&self, waiting: AcquireTask) -> Contention {
         match expect_ok(self.expect_finished(waiting).await) {
             Acquire::TimedOut(held) => held,
             Acquire::Granted(grant) => panic!("expected a timeout, got {grant:?}"),

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use leasehold::{
-    Acquire, AcquireRequest, Downgrade, ErrorKind, Extension, FencingToken, HeldReason, Holder,
-    JobOutcome, LeaseId, Limit, ListRequest, LockBackend, LockKey, Locker, Mode, Release,
-    TryAcquire, Ttl,
+    ContentionReason, Downgrade, ErrorKind, Extension, FencingToken, Holder, JobOutcome, LeaseId,
+    Limit, ListRequest, LockBackend, LockKey, Locker, Mode, Release, Ttl,
+    backend::{Acquire, AcquireRequest, TryAcquire},
     fenced::{Fence, FencedAccess, FencedStore},
 };
 use leasehold_redis::{FencedRedis, PlainRedis, RedisBackend, RedisConfig};
@@ -114,7 +114,7 @@ impl Opened {
         }
     }
 
-    async fn held(&self, request: &AcquireRequest) -> HeldReason {
+    async fn held(&self, request: &AcquireRequest) -> ContentionReason {
         match self.backend.try_acquire(request).await {
             Ok(TryAcquire::Held(held)) => held.reason,
             other => panic!("{}: {other:?}", request.key()),
@@ -145,7 +145,7 @@ async fn an_exclusive_lease_is_held_extended_and_released() {
         let holder = Holder::new("worker").unwrap().with_host("web-1").unwrap().with_pid(42);
         assert_eq!((&lease.holder, lease.mode, lease.permits), (&holder, Mode::Exclusive, 1));
         assert!(lease.remaining > 4 * MINUTE && lease.remaining <= 5 * MINUTE);
-        assert_eq!(opened.held(&ask("held", 1)).await, HeldReason::Lease);
+        assert_eq!(opened.held(&ask("held", 1)).await, ContentionReason::Lease);
         let ttl = Ttl::new(5 * MINUTE).unwrap();
         let extended = opened.backend.extend(&key("held"), id(0x10), ttl).await;
         assert!(matches!(extended, Ok(Extension::Extended)), "{extended:?}");
@@ -181,7 +181,7 @@ async fn a_minimum_hold_goes_on() {
         for (name, byte) in [("min-hold", 0x30), ("min-hold-released", 0x31)] {
             let again = opened.backend.release(&key(name), id(byte)).await;
             assert!(matches!(again, Ok(Release::NotHeld)), "{name}: {again:?}");
-            assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
+            assert_eq!(opened.held(&ask(name, 1)).await, ContentionReason::Lease);
             assert!(opened.backend.inspect(&key(name)).await.unwrap().leases[0].released);
         }
     }
@@ -192,7 +192,7 @@ async fn shared_leases_count() {
     for release in RELEASES {
         let opened = opened(release).await;
         for (name, byte) in [("readers", 0x40), ("downgraded", 0x60)] {
-            assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
+            assert_eq!(opened.held(&ask(name, 1)).await, ContentionReason::Lease);
             opened.granted(&shared(name, 2, Limit::UNLIMITED, 1)).await;
             opened.released(name, 2).await;
             opened.released(name, byte).await;
@@ -202,7 +202,7 @@ async fn shared_leases_count() {
 
         // Three of four permits are out.
         let (four, five) = (Limit::new(4).unwrap(), Limit::new(5).unwrap());
-        assert_eq!(opened.held(&shared("permits", 1, four, 2)).await, HeldReason::Lease);
+        assert_eq!(opened.held(&shared("permits", 1, four, 2)).await, ContentionReason::Lease);
         assert_eq!(opened.refused(&shared("permits", 1, five, 1)).await, ErrorKind::LimitMismatch);
         opened.released("permits", 0x50).await;
         opened.granted(&shared("permits", 2, four, 3)).await;
@@ -295,7 +295,7 @@ async fn the_leases_of_an_absent_process_are_restated_from_its_note() {
         assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
         assert!(plain.inspect(&key("plain:held")).await.unwrap().is_locked());
         for (name, byte) in [("held", 0x10), ("downgraded", 0x60)] {
-            assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease, "{name}");
+            assert_eq!(opened.held(&ask(name, 1)).await, ContentionReason::Lease, "{name}");
             opened.released(name, byte).await;
         }
     }
@@ -308,7 +308,7 @@ async fn an_epoch_that_awaits_unnamed_processes_stays_closed() {
     let deadline = opened.backend.runtime().now() + Duration::from_secs(5);
     let waited = opened.backend.acquire(&ask("free", 1), deadline).await.unwrap();
     assert!(
-        matches!(&waited, Acquire::TimedOut(held) if held.reason == HeldReason::Quarantine),
+        matches!(&waited, Acquire::TimedOut(held) if held.reason == ContentionReason::Quarantine),
         "{waited:?}"
     );
     for (name, byte) in [("held", 0x10), ("known", 0x11)] {
@@ -325,7 +325,7 @@ async fn a_lease_that_was_reclaimed_for_an_absent_process_outlasts_the_next_rest
         let free = opened.backend.acquire(&ask("free", 1), deadline).await;
         assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
 
-        assert_eq!(opened.held(&ask("held", 2)).await, HeldReason::Lease);
+        assert_eq!(opened.held(&ask("held", 2)).await, ContentionReason::Lease);
         opened.released("held", 0x10).await;
     }
 }
@@ -353,7 +353,7 @@ async fn leases_under_a_hash_tag_are_read_from_records_and_from_a_manifest() {
         assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
 
         for (name, byte) in [("stock", 0xb0), ("{odd} [key]*", 0x90), ("permits", 0x50)] {
-            assert_eq!(opened.held(&ask(name, 2)).await, HeldReason::Lease, "{name}");
+            assert_eq!(opened.held(&ask(name, 2)).await, ContentionReason::Lease, "{name}");
             opened.released(name, byte).await;
         }
     }

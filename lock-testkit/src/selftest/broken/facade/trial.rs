@@ -10,7 +10,7 @@ use super::{
     work::{Client, POINTS, ttl},
 };
 use crate::{
-    broken::trial::median,
+    selftest::broken::trial::median,
     sim::{Attempt, Kinds, PlanHunt, PlanSearchResult, Run, Sim, hunt_plans},
 };
 

@@ -1,7 +1,7 @@
 //! Asking for a lease, once.
 
 use leasehold::{
-    ContentionReason, Effect, Error, ErrorKind, Held, Holder, LockKey, Result, Timestamp,
+    Contention, ContentionReason, Effect, Error, ErrorKind, Holder, LockKey, Result, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
 };
 
@@ -65,7 +65,7 @@ impl Machine {
         };
         let holders = request.keys().iter().flat_map(named);
         let holders = holders.filter(|holder| *holder != Holder::anonymous()).collect();
-        TryAcquire::Held(Held { holders, ..Held::because(reason) })
+        TryAcquire::Held(Contention { holders, ..Contention::because(reason) })
     }
 
     fn look_up(&mut self, request: &AcquireRequest) -> Result<Known> {

@@ -1,7 +1,7 @@
 //! Waiting in the queue.
 
 use leasehold::{
-    ContentionReason, Held, LeaseId, LockKey, Result, Timestamp,
+    Contention, ContentionReason, LeaseId, LockKey, Result, Timestamp,
     backend::{Acquire, AcquireRequest, Grant, TryAcquire},
 };
 
@@ -88,7 +88,7 @@ impl Machine {
         if !self.has(Bug::TimedOutWaiterIsGranted) {
             self.leave(now, request.keys(), id);
         }
-        Ok(Turn::Over(Acquire::TimedOut(Held::because(ContentionReason::Lease))))
+        Ok(Turn::Over(Acquire::TimedOut(Contention::because(ContentionReason::Lease))))
     }
 
     /// Ends a wait with this grant. The other calls that wait under the same id get it too, and
