@@ -26,7 +26,7 @@ fn uncontended(criterion: &mut Criterion) {
         bench.to_async(&runtime).iter(async || assert!(pair_on_backend(&backend).await.is_ok()));
     });
     group.bench_function("locker, typed", |bench| {
-        let locker = Locker::typed(MemoryBackend::new());
+        let locker = Locker::new(MemoryBackend::new());
         bench.to_async(&runtime).iter(async || assert!(pair_through_locker(&locker).await.is_ok()));
     });
     group.bench_function("locker, dyn", |bench| {
@@ -46,7 +46,7 @@ async fn pair_on_backend(backend: &MemoryBackend) -> Result<()> {
     Ok(())
 }
 
-async fn pair_through_locker<B: LockBackend + ?Sized>(locker: &Locker<B>) -> Result<()> {
+async fn pair_through_locker(locker: &Locker) -> Result<()> {
     if let Some(guard) = locker.try_acquire(KEY).await? {
         black_box(guard.release().await?);
     }

@@ -80,7 +80,7 @@ fn memory(iterations: u64) -> Outcome<()> {
 }
 
 fn locker(iterations: u64) -> Outcome<()> {
-    let locker = Locker::typed(MemoryBackend::manual(1).0);
+    let locker = Locker::new(MemoryBackend::manual(1).0);
     measure::one_thread()?.block_on(async {
         for _ in 0..iterations {
             let guard = locker.try_acquire("order:1").await?.ok_or("held")?;

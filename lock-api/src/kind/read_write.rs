@@ -1,8 +1,8 @@
 //! Many readers or one writer: two modes of the leases of one key.
 
-use crate::{IntoLockKey, LockBackend, LockRequest, Locker, Mode};
+use crate::{IntoLockKey, LockRequest, Locker, Mode};
 
-impl<B: LockBackend + ?Sized> Locker<B> {
+impl Locker {
     /// Creates a request for a read lock, which is shared with other readers and excludes writers.
     ///
     /// **The lease is not renewed by default.** Add [`keep_alive`](LockRequest::keep_alive) to
@@ -27,7 +27,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// writer.finish().await?;
     /// # Ok(()) }
     /// ```
-    pub fn read(&self, key: impl IntoLockKey) -> LockRequest<B> {
+    pub fn read(&self, key: impl IntoLockKey) -> LockRequest {
         self.lock(key).mode(Mode::READ)
     }
 
@@ -50,7 +50,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// document.finish().await?;
     /// # Ok(()) }
     /// ```
-    pub fn write(&self, key: impl IntoLockKey) -> LockRequest<B> {
+    pub fn write(&self, key: impl IntoLockKey) -> LockRequest {
         self.lock(key)
     }
 }

@@ -1,11 +1,11 @@
 //! Accessors for a locker's capabilities, configuration and runtime.
 
-use std::{any::Any, marker::PhantomData, sync::Arc};
+use std::{any::Any, sync::Arc};
 
 use super::{Locker, core::Core};
 use crate::{Capabilities, Config, LockBackend, Runtime, kind::JobNames};
 
-impl<B: LockBackend + ?Sized> Locker<B> {
+impl Locker {
     /// Returns the features that the backend supports.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {
@@ -30,13 +30,13 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 
     /// Creates a locker from a shared backend.
     #[must_use]
-    pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
+    pub fn from_arc<B: LockBackend + ?Sized>(backend: Arc<B>, config: Config) -> Self {
         // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.
         let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
         Self::from_erased(erased.unwrap_or_else(|| Arc::new(backend)), config)
     }
 
     pub(super) fn from_erased(backend: Arc<dyn LockBackend>, config: Config) -> Self {
-        Self { core: Arc::new(Core::new(backend, config)), backend: PhantomData }
+        Self { core: Arc::new(Core::new(backend, config)) }
     }
 }

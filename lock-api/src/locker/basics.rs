@@ -7,7 +7,6 @@ use crate::{Config, IntoLockKey, LockBackend, Result};
 
 impl Locker {
     /// Creates a locker with the default [`Config`].
-    #[doc(alias = "typed")]
     #[must_use]
     pub fn new(backend: impl LockBackend) -> Self {
         Self::with_config(backend, Config::default())
@@ -18,18 +17,7 @@ impl Locker {
     pub fn with_config(backend: impl LockBackend, config: Config) -> Self {
         Self::from_erased(Arc::new(backend), config)
     }
-}
 
-#[cfg_attr(not(semver), doc(hidden))]
-impl<B: LockBackend> Locker<B> {
-    /// Like [`Locker::new`], but keeps the backend's type as a marker.
-    #[must_use]
-    pub fn typed(backend: B) -> Self {
-        Self::from_erased(Arc::new(backend), Config::default())
-    }
-}
-
-impl<B: LockBackend + ?Sized> Locker<B> {
     /// Creates a request for an exclusive lock on `key`.
     ///
     /// Pass your work to [`with`](LockRequest::with), or await the request to get a [`Guard`]. An
@@ -44,12 +32,12 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Ok(()) }
     /// ```
     #[must_use = "a request does nothing until it is awaited"]
-    pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B> {
+    pub fn lock(&self, key: impl IntoLockKey) -> LockRequest {
         self.request(key.into_lock_key())
     }
 
     /// Starts a request for any target: a key, several keys, or a key within a scope.
-    pub(crate) fn request<T>(&self, target: Result<T>) -> LockRequest<B, T> {
+    pub(crate) fn request<T>(&self, target: Result<T>) -> LockRequest<T> {
         LockRequest::new(Arc::clone(&self.core), target)
     }
 
@@ -81,10 +69,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         &self,
         key: K,
         body: F,
-    ) -> impl Future<Output = Result<T>> + use<B, K, T, F, Fut>
+    ) -> impl Future<Output = Result<T>> + use<K, T, F, Fut>
     where
         K: IntoLockKey,
-        F: FnOnce(Lease<B>) -> Fut,
+        F: FnOnce(Lease) -> Fut,
         Fut: Future<Output = T>,
     {
         self.lock(key).with(body)
@@ -103,10 +91,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Cancellation safety
     ///
     /// This method is cancel safe. Anything that was already granted is released in the background.
-    pub fn acquire<K: IntoLockKey>(
-        &self,
-        key: K,
-    ) -> impl Future<Output = Result<Guard<B>>> + use<B, K> {
+    pub fn acquire<K: IntoLockKey>(&self, key: K) -> impl Future<Output = Result<Guard>> + use<K> {
         self.lock(key).acquire()
     }
 
@@ -129,7 +114,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     pub fn try_acquire<K: IntoLockKey>(
         &self,
         key: K,
-    ) -> impl Future<Output = Result<Option<Guard<B>>>> + use<B, K> {
+    ) -> impl Future<Output = Result<Option<Guard>>> + use<K> {
         self.lock(key).try_acquire()
     }
 }

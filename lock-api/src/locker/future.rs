@@ -27,7 +27,7 @@ impl Sent {
     }
 }
 
-impl<B: ?Sized, T: Clone> LockRequest<B, T> {
+impl<T: Clone> LockRequest<T> {
     /// Polls the future that `send` makes. Requests of one type always pass the same `send`.
     pub(crate) fn poll_response<F: Future + Unpin + Send + 'static>(
         &mut self,
@@ -44,14 +44,14 @@ impl<B: ?Sized, T: Clone> LockRequest<B, T> {
     }
 }
 
-impl<B: ?Sized> Future for LockRequest<B> {
-    type Output = Result<Guard<B>>;
+impl Future for LockRequest {
+    type Output = Result<Guard>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let send = |request: Self| match request.retype().acquisition() {
+        let send = |request: Self| match request.acquisition() {
             Ok(acquisition) => Either::Left(acquisition),
             Err(error) => Either::Right(ready(Err(error))),
         };
-        self.get_mut().poll_response(context, send).map_ok(Guard::retype)
+        self.get_mut().poll_response(context, send)
     }
 }

@@ -210,13 +210,13 @@ async fn lost_response_is_unknown_effect_and_leaves_key_free() {
 
 #[tokio::test]
 async fn locker_works_with_static_and_dynamic_dispatch() {
-    async fn token_of<B: LockBackend + ?Sized>(locker: &Locker<B>) -> Result<u64> {
+    async fn token_of(locker: &Locker) -> Result<u64> {
         locker.with("k", async |lease| lease.token().get()).await
     }
 
     let shared: Arc<dyn LockBackend> = Arc::new(MemoryBackend::new());
     let dynamic: Locker = Locker::new(Arc::clone(&shared));
-    let typed: Locker<Arc<dyn LockBackend>> = Locker::typed(Arc::clone(&shared));
+    let typed: Locker = Locker::new(Arc::clone(&shared));
     let unsized_: Locker = Locker::from_arc(shared, Config::default());
 
     let first = token_of(&dynamic).await.unwrap();

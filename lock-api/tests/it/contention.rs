@@ -171,7 +171,7 @@ async fn lock_all_error_names_no_key_if_inspect_hangs() {
     let (memory, clock) = MemoryBackend::manual(1);
     let backend = FaultyBackend::new(memory.clone());
     backend.faults.inspect_hangs.store(true, Ordering::SeqCst);
-    let locker = Locker::typed(backend);
+    let locker = Locker::new(backend);
     acquire_as_bob(&memory, "b", Mode::Exclusive).await;
 
     let request = locker.lock_all(["a", "b"]).fail_fast();

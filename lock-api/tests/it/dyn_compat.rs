@@ -57,7 +57,7 @@ fn pointers_to_backends_are_backends() {
 fn objects_and_lockers_are_send_and_sync() {
     assert_send_sync::<Arc<dyn LockBackend>>();
     assert_send_sync::<Locker>();
-    assert_send_sync::<Locker<MemoryBackend>>();
+    assert_send_sync::<Locker>();
 }
 
 #[tokio::test]

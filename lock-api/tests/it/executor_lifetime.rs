@@ -6,14 +6,14 @@ use futures::{FutureExt as _, executor::block_on};
 use leasehold::{Extension, Guard, Locker, Loss, VirtualClock};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{FaultyBackend, assert_free, manual_locker, ms, secs, spawn};
+use crate::support::{assert_free, manual_locker, ms, secs, spawn};
 
 fn executor() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 
 /// Returns a lease of 5 s whose locker's background tasks were dropped with their executor.
-fn guard_without_background_tasks() -> (Guard<FaultyBackend>, VirtualClock) {
+fn guard_without_background_tasks() -> (Guard, VirtualClock) {
     let (locker, _, clock) = manual_locker();
     let guard = executor().block_on(async { locker.lock("k").ttl(secs(5)).await.unwrap() });
     (guard, clock)

@@ -39,7 +39,7 @@ fn run_workload(seed: u64) -> String {
     let queue = Arc::new(TaskQueue::default());
     let (runtime, clock) = Runtime::manual(seed);
     let runtime = runtime.with_spawner(Arc::<TaskQueue>::clone(&queue));
-    let locker = Locker::typed(MemoryBackend::with_runtime(runtime));
+    let locker = Locker::new(MemoryBackend::with_runtime(runtime));
     let log = Arc::new(Mutex::new(String::new()));
     let mut pool = LocalPool::new();
 
@@ -94,7 +94,7 @@ fn same_seed_gives_identical_runs() {
 fn short_lived_leases_wake_background_tasks_only_once() {
     let queue = Arc::new(TaskQueue::default());
     let runtime = Runtime::manual(1).0.with_spawner(Arc::<TaskQueue>::clone(&queue));
-    let locker = Locker::typed(MemoryBackend::with_runtime(runtime));
+    let locker = Locker::new(MemoryBackend::with_runtime(runtime));
     let mut pool = LocalPool::new();
     let polls = Rc::new(Cell::new(0));
 

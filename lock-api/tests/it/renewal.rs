@@ -331,7 +331,7 @@ async fn lease_survives_a_backend_panic_during_renewal() {
 }
 
 /// Drops a guard when it is woken, like the waker of an executor that has shut down.
-struct DropOnWake(Mutex<Option<Guard<FaultyBackend>>>);
+struct DropOnWake(Mutex<Option<Guard>>);
 
 impl Wake for DropOnWake {
     fn wake(self: Arc<Self>) {

@@ -10,7 +10,6 @@ use std::{
 };
 
 use leasehold::{Guard, Locker, Runtime};
-use leasehold_redis::RedisBackend;
 
 use crate::support::{RedisServer, defaults, process::Process, server::until};
 
@@ -34,7 +33,7 @@ struct Workload {
 }
 
 impl CriticalSection {
-    async fn enter(&self, guard: &Guard<RedisBackend>, is_reader: bool) {
+    async fn enter(&self, guard: &Guard, is_reader: bool) {
         let same_mode = if is_reader { &self.readers } else { &self.writers };
         let already_inside = same_mode.fetch_add(1, SeqCst);
         assert!(is_reader || already_inside == 0, "two writers");
@@ -53,7 +52,7 @@ impl CriticalSection {
 
 /// Acquires the keys in turn. At random, the task takes a read lock, cancels its acquire, or drops
 /// its guard instead of awaiting the release.
-async fn run_task(workload: Arc<Workload>, locker: Locker<RedisBackend>, seed: u64) {
+async fn run_task(workload: Arc<Workload>, locker: Locker, seed: u64) {
     let (seeded, _clock) = Runtime::manual(seed);
     let chance = |probability: f64| seeded.entropy().unit() < probability;
 

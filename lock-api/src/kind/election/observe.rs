@@ -14,12 +14,12 @@ use futures::{
 };
 
 use super::{Election, Leader};
-use crate::{Error, LockBackend, Result, runtime::Exclusive};
+use crate::{Error, Result, runtime::Exclusive};
 
 /// How often the leader is read by default.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
-impl<B: LockBackend + ?Sized> Election<B> {
+impl Election {
     /// Returns a stream that yields the current leader, and then each change of leader.
     ///
     /// The item is `None` when there is no leader. The stream polls once per second, so it reports
@@ -40,7 +40,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Ok(()) }
     /// ```
     pub fn observe(&self) -> LeaderChanges {
-        self.erased().changes(DEFAULT_INTERVAL)
+        self.clone().changes(DEFAULT_INTERVAL)
     }
 
     /// Like [`observe`](Self::observe), but with a custom polling interval.
@@ -53,7 +53,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
             let value = format!("{interval:?}");
             return Err(Error::invalid("interval", value, "at least 1ms"));
         }
-        Ok(self.erased().changes(interval))
+        Ok(self.clone().changes(interval))
     }
 }
 

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
-use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, mutex::Mutex, observe};
+use crate::{FencingToken, Holder, Lease, Release, Result, mutex::Mutex, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Owner {
     pub(super) running: Mutex<Option<Lease>>,
 }
 
-impl<B: LockBackend + ?Sized> Election<B> {
+impl Election {
     /// Attempts to become the owner without waiting, and returns `true` if this election is now the
     /// owner.
     ///
@@ -66,7 +66,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// If the future is dropped, the election either is the owner or holds nothing.
     pub async fn claim(&self) -> Result<bool> {
-        self.erased().claim_boxed().await
+        self.clone().claim_boxed().await
     }
 
     /// Returns `true` if this election is the owner, using the local clock without contacting the
@@ -120,7 +120,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// Dropping the future while it waits for a clone has no effect. After that point, the release
     /// continues in the background.
     pub async fn resign_ownership(&self) -> Result<bool> {
-        self.erased().resign_ownership_boxed().await
+        self.clone().resign_ownership_boxed().await
     }
 }
 

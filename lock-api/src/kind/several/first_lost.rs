@@ -18,7 +18,7 @@ use crate::{Lease, LockKey, Loss, Lost};
 pub struct FirstLost(Vec<Lost>);
 
 impl FirstLost {
-    pub(super) fn of<B: ?Sized>(leases: &[Lease<B>]) -> Self {
+    pub(super) fn of(leases: &[Lease]) -> Self {
         Self(leases.iter().map(Lease::lost).collect())
     }
 }

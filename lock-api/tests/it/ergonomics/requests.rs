@@ -18,7 +18,7 @@ fn with_long_wait(request: LockRequest) -> LockRequest {
     request.wait(SECOND * 20).keep_alive()
 }
 
-fn accepts_scoped_request(request: LockRequest<dyn leasehold::LockBackend, InScope>) -> bool {
+fn accepts_scoped_request(request: LockRequest<InScope>) -> bool {
     drop(request);
     true
 }
@@ -45,7 +45,7 @@ async fn request_can_be_spawned_joined_and_instrumented() {
 async fn lock_all_and_reentrant_requests_can_be_spawned() {
     let locker = locker();
 
-    let all: LockRequest<_, Vec<LockKey>> = locker.lock_all(["a", "b"]);
+    let all: LockRequest<Vec<LockKey>> = locker.lock_all(["a", "b"]);
     let set: GuardSet = tokio::spawn(all).await.unwrap().unwrap();
     set.release().await.unwrap();
 

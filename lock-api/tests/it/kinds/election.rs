@@ -13,7 +13,7 @@ use crate::support::{
     Faults, FaultyBackend, assert_free, manual_locker, ms, poll_times, secs, spawn,
 };
 
-type Process = (Locker<FaultyBackend>, Arc<Faults>);
+type Process = (Locker, Arc<Faults>);
 
 /// Two processes on one backend. Each has its own faults, so that one can be partitioned.
 fn two_processes() -> ([Process; 2], VirtualClock) {
@@ -21,7 +21,7 @@ fn two_processes() -> ([Process; 2], VirtualClock) {
     let lockers = [memory.clone(), memory].map(|memory| {
         let faulty = FaultyBackend::new(memory);
         let faults = Arc::clone(&faulty.faults);
-        (Locker::typed(faulty), faults)
+        (Locker::new(faulty), faults)
     });
     (lockers, clock)
 }
@@ -234,7 +234,7 @@ async fn run_stays_queued_while_another_candidate_leads() {
 #[tokio::test]
 async fn run_returns_permanent_errors() {
     let (locker, _, _clock) = manual_locker();
-    let run = |election: Election<FaultyBackend>| async move { election.run(async |_| ()).await };
+    let run = |election: Election| async move { election.run(async |_| ()).await };
 
     assert_eq!(run(locker.election("")).await.unwrap_err().kind(), ErrorKind::Invalid);
 

@@ -245,7 +245,7 @@ async fn job_counts_a_timeout_only_at_the_end_of_its_period() {
     }
 }
 
-type Wait = fn(Locker<FaultyBackend>) -> BoxFuture<'static, ()>;
+type Wait = fn(Locker) -> BoxFuture<'static, ()>;
 
 /// Each way to wait. None of them ends within 4 s.
 const WAITS: [(&str, Wait); 4] = [

@@ -9,7 +9,7 @@ use crate::support::{secs, spawn};
 #[tokio::test(start_paused = true)]
 async fn each_period_counts_once_by_its_outcome() {
     with_recorder(async |mut recorded| {
-        let job = Locker::typed(MemoryBackend::new()).job("bill", secs(60));
+        let job = Locker::new(MemoryBackend::new()).job("bill", secs(60));
         let repeated = job.clone().until_done();
 
         let runs = [

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
-use leasehold::{LockBackend, Locker, with_lock};
+use leasehold::{Locker, with_lock};
 use leasehold_memory::MemoryBackend;
 
 use super::{Order, PayError, Shop, drive, order};
-use crate::support::{FaultyBackend, manual_locker, secs};
+use crate::support::{manual_locker, secs};
 
 /// Returns the number of leases on `key`. A body uses it to check which key was locked.
-async fn lease_count(locker: &Locker<FaultyBackend>, key: &str) -> leasehold::Result<usize> {
+async fn lease_count(locker: &Locker, key: &str) -> leasehold::Result<usize> {
     Ok(locker.inspect(key).await?.leases.len())
 }
 
 #[with_lock(locker = locker, key = "{{{who}}}:{order.customer.name}/{order.customer.type}")]
 async fn braces(
-    locker: &Locker<FaultyBackend>,
+    locker: &Locker,
     who: u8,
     Order { id: _, customer }: &Order,
     order: &Order,
@@ -25,7 +25,7 @@ async fn braces(
 
 #[with_lock(locker = locker, key = "{x}:{y}:{pair.1.0}:{type}", label = "tester {x}")]
 async fn patterns(
-    locker: &Locker<FaultyBackend>,
+    locker: &Locker,
     (x, y): (i32, &str),
     pair: (u8, (u8, u8)),
     r#type: char,
@@ -35,12 +35,12 @@ async fn patterns(
 }
 
 #[with_lock(locker = locker, key = format!("orders:{}", orders.len()), label = String::from("l"))]
-async fn expressions(locker: &Locker<FaultyBackend>, orders: &[Order]) -> leasehold::Result<usize> {
+async fn expressions(locker: &Locker, orders: &[Order]) -> leasehold::Result<usize> {
     lease_count(locker, &format!("orders:{}", orders.len())).await
 }
 
 #[with_lock(locker = locker, key = "fixed:{{}}")]
-async fn fixed(locker: &Locker<FaultyBackend>) -> leasehold::Result<usize> {
+async fn fixed(locker: &Locker) -> leasehold::Result<usize> {
     lease_count(locker, "fixed:{}").await
 }
 
@@ -54,20 +54,19 @@ async fn templates_can_use_arguments_fields_and_pattern_bindings() {
 }
 
 #[with_lock(locker = locker, key = "take:{order.id}")]
-async fn takes_ownership(locker: &Locker<FaultyBackend>, order: Order) -> leasehold::Result<Order> {
+async fn takes_ownership(locker: &Locker, order: Order) -> leasehold::Result<Order> {
     locker.runtime().sleep(Duration::ZERO).await;
     Ok(order)
 }
 
 #[with_lock(locker = locker, key = "generic:{name}", ttl = Duration::from_secs(2))]
-async fn generic<'a, B, T>(
-    locker: &Locker<B>,
+async fn generic<'a, T>(
+    locker: &Locker,
     name: impl Display + Send,
     values: &'a mut Vec<T>,
     value: T,
 ) -> Result<&'a T, PayError>
 where
-    B: LockBackend + ?Sized,
     T: Clone + Send + Sync,
 {
     values.push(value);
@@ -77,11 +76,7 @@ where
 }
 
 #[with_lock(locker = locker, key = "elided:{count}")]
-async fn elided(
-    locker: &Locker<FaultyBackend>,
-    mut count: u32,
-    text: &str,
-) -> leasehold::Result<impl Display> {
+async fn elided(locker: &Locker, mut count: u32, text: &str) -> leasehold::Result<impl Display> {
     while count > 0 {
         count -= 1;
         locker.is_locked(text).await?;

@@ -19,7 +19,7 @@ use std::{
 
 use leasehold::{Clock, Error, ErrorKind, FencingToken, Locker, VirtualClock, with_lock};
 
-use crate::support::{self, Faults, FaultyBackend, assert_free, manual_locker, ms, secs};
+use crate::support::{self, Faults, assert_free, manual_locker, ms, secs};
 
 #[derive(Debug)]
 enum PayError {
@@ -60,7 +60,7 @@ fn order(id: u64) -> Order {
 
 struct Shop {
     tenant: &'static str,
-    locker: Locker<FaultyBackend>,
+    locker: Locker,
     runs: AtomicUsize,
 }
 
@@ -198,12 +198,12 @@ async fn min_hold_keeps_the_key_locked_after_the_body() {
 }
 
 #[with_lock(locker = locker, key = "daily", ttl = "30s", min_hold = "20s", keep_alive = false)]
-async fn daily(locker: &Locker<FaultyBackend>) -> leasehold::Result<()> {
+async fn daily(locker: &Locker) -> leasehold::Result<()> {
     locker.is_locked("daily").await.map(drop)
 }
 
 struct Ledger {
-    locker: Locker<FaultyBackend>,
+    locker: Locker,
     name: tokio::sync::Mutex<String>,
 }
 

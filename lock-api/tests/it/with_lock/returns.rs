@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Mutex};
 
-use leasehold::{Error, LockBackend, Locker, with_lock};
+use leasehold::{Error, Locker, with_lock};
 use leasehold_memory::MemoryBackend;
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ async fn opaque<'a>(
 }
 
 #[with_lock(locker = locker, key = "k", on_error = |_| None)]
-async fn option<'a, B: LockBackend + ?Sized>(locker: &Locker<B>, text: &'a str) -> Option<&'a str> {
+async fn option<'a>(locker: &Locker, text: &'a str) -> Option<&'a str> {
     let (first, _) = text.split_once(' ')?;
     Some(first)
 }

@@ -43,9 +43,7 @@ fn backend_resubscribes_to_revocations_on_a_new_executor() {
     assert!(took < BEFORE_POLL, "{took:?}");
 }
 
-fn locker_of(
-    backend: &Arc<leasehold_redis::RedisBackend>,
-) -> Locker<leasehold_redis::RedisBackend> {
+fn locker_of(backend: &Arc<leasehold_redis::RedisBackend>) -> Locker {
     Locker::from_arc(Arc::clone(backend), Config::default())
 }
 

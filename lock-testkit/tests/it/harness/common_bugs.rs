@@ -1,10 +1,7 @@
 //! Tests that the harness quickly finds common bugs of services that use locks.
 
-use leasehold::{Guard, Leadership, LockBackend, Locker};
-use leasehold_testkit::{
-    harness::{End, Harness, SimStore, Subject},
-    sim::Node,
-};
+use leasehold::{Guard, Leadership, Locker};
+use leasehold_testkit::harness::{End, Harness, Node, SimStore, Subject};
 use proptest::strategy::{Just, Strategy};
 use tokio::sync::Mutex;
 
@@ -32,7 +29,7 @@ struct Counter {
     locker: Locker,
     client: u32,
     count: SimStore<u32>,
-    leadership: Mutex<Option<Leadership<dyn LockBackend>>>,
+    leadership: Mutex<Option<Leadership>>,
 }
 
 impl Counter {
@@ -45,7 +42,7 @@ impl Counter {
         self.count.access("write", move |stored| *stored = count + 1).await;
     }
 
-    async fn lock(&self, key: &str) -> Option<Guard<dyn LockBackend>> {
+    async fn lock(&self, key: &str) -> Option<Guard> {
         self.locker.acquire(key).await.ok()
     }
 
