@@ -93,8 +93,6 @@ impl<T: Send + 'static> SimStore<T> {
     /// | `every-access` | Any access | Yes, but they may hit another |
     /// | `sending NAME` | The moment at which `NAME` is sent | Yes, but they may hit `NAME` |
     /// | `on EVENT`, such as `on command` | A Redis event | Never |
-    /// | `the start` | The trigger of `only N clients` | Never |
-    /// | A whole fault, such as `flush server` | That fault | Never |
     ///
     /// # Cancellation safety
     /// If the future is dropped at the point, nothing happens. If it is dropped later, the request

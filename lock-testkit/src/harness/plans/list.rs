@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     harness::{Harness, Subject, baseline::RunSummary, seed::Seed, unfenced::limit_for_unfenced},
-    sim::{Kinds, Line, Operation},
+    sim::{Fault, Kinds, Operation},
 };
 
 /// A strategy for the lines of a plan.
-pub(in crate::harness) type Plans = BoxedStrategy<Vec<Line>>;
+pub(in crate::harness) type Plans = BoxedStrategy<Vec<Fault>>;
 
 /// A plan that a seed draws at random. Only the baseline and the second faults are not listed,
 /// since they are fixed by the time they run.
@@ -188,12 +188,12 @@ fn mixed<S>(harness: &Harness<S>, clients: u32, baseline: &Arc<Planner>) -> Plan
 }
 
 /// These plans without what the settings leave out.
-fn allowed<S>(harness: &Harness<S>, plans: impl Strategy<Value = Vec<Line>> + 'static) -> Plans {
+fn allowed<S>(harness: &Harness<S>, plans: impl Strategy<Value = Vec<Fault>> + 'static) -> Plans {
     let ttl = harness.sim.lease_ttl();
     let unfenced = harness.unfenced;
     let keeps_clocks = harness.sim.has_clock_offset();
 
-    let allowed = move |mut plan: Vec<Line>| {
+    let allowed = move |mut plan: Vec<Fault>| {
         plan.retain(|line| !(keeps_clocks && line.what.sets_clock_of_client()));
         if unfenced { limit_for_unfenced(plan, ttl) } else { plan }
     };

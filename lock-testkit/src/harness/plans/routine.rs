@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use crate::sim::{Line, LineAction, LineTrigger, Point, Span};
+use crate::sim::{Action, Fault, Point, Span, Trigger};
 
 /// The longest time that an access takes: about as long as a handoff of the lock.
 const LATENCY: Duration = Duration::from_millis(10);
@@ -15,11 +15,10 @@ const LATENCY: Duration = Duration::from_millis(10);
 pub(in crate::harness) fn traffic(
     clients: u32,
     overlaps: usize,
-) -> impl Strategy<Value = Vec<Line>> {
+) -> impl Strategy<Value = Vec<Fault>> {
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
-    let overlap = (gap, 1..=clients, 1_u32..=2).prop_map(|(gap, client, nth)| {
-        Line::new(LineAction::Overlap(gap), LineTrigger::ask(nth, client))
-    });
+    let overlap = (gap, 1..=clients, 1_u32..=2)
+        .prop_map(|(gap, client, nth)| Fault::new(Action::Overlap(gap), Trigger::ask(nth, client)));
 
     vec(overlap, 0..=overlaps).prop_map(move |mut faults| {
         faults.insert(0, latency());
@@ -28,18 +27,17 @@ pub(in crate::harness) fn traffic(
 }
 
 /// The line of a plan by which every access takes a little time.
-pub(in crate::harness) fn latency() -> Line {
-    let when = LineTrigger::Point { point: Point::EveryAccess, nth: 1, client: None };
-    Line::new(LineAction::Latency(Span::Time(LATENCY)), when)
+pub(in crate::harness) fn latency() -> Fault {
+    let when = Trigger::Point { point: Point::EveryAccess, nth: 1, client: None };
+    Fault::new(Action::Latency(Span::Time(LATENCY)), when)
 }
 
 /// Plans in which up to `most` requests are dropped.
 pub(in crate::harness) fn cancellations(
     clients: u32,
     most: usize,
-) -> impl Strategy<Value = Vec<Line>> {
-    let cancel = (1..=clients, 1_u32..=2).prop_map(|(client, nth)| {
-        Line::new(LineAction::Cancel(None), LineTrigger::ask(nth, client))
-    });
+) -> impl Strategy<Value = Vec<Fault>> {
+    let cancel = (1..=clients, 1_u32..=2)
+        .prop_map(|(client, nth)| Fault::new(Action::Cancel(None), Trigger::ask(nth, client)));
     vec(cancel, 1..=most.max(1))
 }

@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use crate::sim::{Change, Kinds, Leg, Line, LineAction, LineTrigger, Point, Span, Who, lines};
+use crate::sim::{Action, Change, Fault, Kinds, Leg, Point, Span, Trigger, Who, lines};
 
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients
 /// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`
@@ -12,7 +12,7 @@ pub(in crate::harness) fn slow_plans(
     operations: usize,
     most: usize,
     points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Line>> {
+) -> impl Strategy<Value = Vec<Fault>> {
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     let thinks = vec(thinks(clients, operations), 0..=3);
     let faults = if points.is_empty() {
@@ -29,18 +29,17 @@ pub(in crate::harness) fn slow_plans(
 
 /// A fault that lets a user think before a request, often until the lease of a slow client has just
 /// ended.
-fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Line> {
+fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Fault> {
     let span = select(vec![250, 500, 1_100, 1_200, 1_500]).prop_map(Span::Ttls);
-    (span, 1..=clients, 1..=operations).prop_map(|(span, client, nth)| {
-        Line::new(LineAction::Think(span), LineTrigger::ask(nth, client))
-    })
+    (span, 1..=clients, 1..=operations)
+        .prop_map(|(span, client, nth)| Fault::new(Action::Think(span), Trigger::ask(nth, client)))
 }
 
 /// A pause before an access, or a delay of one of its messages.
-fn slowly(span: u32) -> impl Strategy<Value = LineAction> {
+fn slowly(span: u32) -> impl Strategy<Value = Action> {
     let span = Span::Ttls(span);
-    let message = |leg, change| LineAction::Message { leg, change };
-    let pause = LineAction::Pause { who: Who::Holder, span };
+    let message = |leg, change| Action::Message { leg, change };
+    let pause = Action::Pause { who: Who::Holder, span };
 
     // The pause is in here twice, because only a pause stops renewals.
     select(vec![
@@ -51,27 +50,27 @@ fn slowly(span: u32) -> impl Strategy<Value = LineAction> {
     ])
 }
 
-fn at(name: &str, nth: u32) -> LineTrigger {
-    LineTrigger::Point { point: Point::of(name), nth, client: None }
+fn at(name: &str, nth: u32) -> Trigger {
+    Trigger::Point { point: Point::of(name), nth, client: None }
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
-pub(in crate::harness) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
+pub(in crate::harness) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
-    let lost = legs.prop_map(|leg| LineAction::Message { leg, change: Change::Lose });
+    let lost = legs.prop_map(|leg| Action::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);
     let what = prop_oneof![3 => slow, 1 => lost];
-    (what, select(points), 1_u32..5).prop_map(|(what, name, nth)| Line::new(what, at(name, nth)))
+    (what, select(points), 1_u32..5).prop_map(|(what, name, nth)| Fault::new(what, at(name, nth)))
 }
 
 /// Two faults: one delays a client by more than its ttl, the other slows down the client after it.
-fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Line>> {
+fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Fault>> {
     let late = slowly(1_250);
     let next = slowly(500);
 
     (late, next, select(points), select(points), 1_u32..5).prop_map(
         |(late, next, one, other, nth)| {
-            vec![Line::new(late, at(one, nth)), Line::new(next, at(other, nth + 1))]
+            vec![Fault::new(late, at(one, nth)), Fault::new(next, at(other, nth + 1))]
         },
     )
 }
@@ -83,30 +82,30 @@ pub(in crate::harness) fn aimed_plans(
     clients: u32,
     most: usize,
     points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Line>> {
+) -> impl Strategy<Value = Vec<Fault>> {
     let anything = lines(kinds, clients, 1, points).prop_map(|lines| lines.into_iter().next());
     let faults = prop_oneof![1 => aimed(points).prop_map(Some), 1 => anything];
     vec(faults, 0..=most).prop_map(|faults| faults.into_iter().flatten().collect())
 }
 
-fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
+fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
     let who = Who::Holder;
     let span = || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls);
     let what = prop_oneof![
-        6 => span().prop_map(move |span| LineAction::Pause { who, span }),
-        1 => option::of(span()).prop_map(move |down| LineAction::Crash { who, down }),
-        1 => span().prop_map(move |span| LineAction::Partition { who, span }),
+        6 => span().prop_map(move |span| Action::Pause { who, span }),
+        1 => option::of(span()).prop_map(move |down| Action::Crash { who, down }),
+        1 => span().prop_map(move |span| Action::Partition { who, span }),
     ];
 
     let nth = 1_u32..5;
     if points.is_empty() {
-        let fault = |(what, nth)| Line::new(what, LineTrigger::Grant { nth, client: None });
+        let fault = |(what, nth)| Fault::new(what, Trigger::Grant { nth, client: None });
         return (what, nth).prop_map(fault).boxed();
     }
 
     let leg = select(vec![Leg::Request, Leg::Reply]);
-    let late = (leg, span())
-        .prop_map(|(leg, span)| LineAction::Message { leg, change: Change::Delay(span) });
-    let fault = |(what, nth, name): (LineAction, u32, &str)| Line::new(what, at(name, nth));
+    let late =
+        (leg, span()).prop_map(|(leg, span)| Action::Message { leg, change: Change::Delay(span) });
+    let fault = |(what, nth, name): (Action, u32, &str)| Fault::new(what, at(name, nth));
     (prop_oneof![8 => what, 2 => late], nth, select(points)).prop_map(fault).boxed()
 }

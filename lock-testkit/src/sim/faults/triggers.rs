@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use crate::sim::plan::{
-    Change, Fault, FaultPlan, Line, LineAction, LineTrigger, Operation, Point, Who,
-};
+use crate::sim::plan::{Action, Change, Fault, FaultPlan, Operation, Point, Trigger, Who};
 
 /// The faults of a plan, each with a countdown of the matching events until it fires.
 #[derive(Debug)]
@@ -16,8 +14,7 @@ pub(in crate::sim) struct Triggers {
 
 #[derive(Debug)]
 struct PlannedFault {
-    fault: Fault,
-    line: Line,
+    line: Fault,
     /// Events before this time are ignored.
     from: Duration,
     /// How many more matching events it takes to fire. Zero for a fault with a fixed time.
@@ -49,21 +46,20 @@ pub(in crate::sim) enum Sends {
 
 impl Triggers {
     pub(in crate::sim) fn new(plan: &FaultPlan, ttl: Duration) -> Self {
-        let remaining = |line: &Line| match &line.when {
-            LineTrigger::At(_) => 0,
-            LineTrigger::Grant { nth, .. }
-            | LineTrigger::Message { nth, .. }
-            | LineTrigger::Point { nth, .. } => (*nth).max(1),
+        let remaining = |line: &Fault| match &line.when {
+            Trigger::At(_) => 0,
+            Trigger::Grant { nth, .. }
+            | Trigger::Message { nth, .. }
+            | Trigger::Point { nth, .. } => (*nth).max(1),
         };
-        let arm = |fault: &Fault| {
-            let line = fault.line();
-            let was_injected = matches!(line.what, LineAction::Only(_));
+        let arm = |line: Fault| {
+            let was_injected = matches!(line.what, Action::Only(_));
             let remaining = remaining(&line);
             let from = line.from.of(ttl);
-            PlannedFault { fault: fault.clone(), line, from, remaining, was_injected }
+            PlannedFault { line, from, remaining, was_injected }
         };
 
-        let faults: Vec<_> = plan.faults.iter().map(arm).collect();
+        let faults: Vec<_> = plan.lines().map(arm).collect();
         let waiting = faults.iter().filter(|planned| planned.remaining > 0).count();
         Self { faults, waiting }
     }
@@ -71,9 +67,9 @@ impl Triggers {
     /// Returns the time and index of each fault that has a fixed time.
     pub(in crate::sim) fn timed(&self, ttl: Duration) -> Vec<(Duration, usize)> {
         let at = |(index, planned): (usize, &PlannedFault)| match planned.line.when {
-            LineTrigger::At(span)
+            Trigger::At(span)
                 if !planned.is_message_fault()
-                    && !matches!(planned.line.what, LineAction::Only(_) | LineAction::Start(_)) =>
+                    && !matches!(planned.line.what, Action::Only(_) | Action::Start(_)) =>
             {
                 Some((span.of(ttl) + planned.line.plus.of(ttl), index))
             }
@@ -87,9 +83,9 @@ impl Triggers {
     pub(in crate::sim) fn start_of(&mut self, who: Who, ttl: Duration) -> Duration {
         let mut latest = Duration::ZERO;
         for planned in
-            self.faults.iter_mut().filter(|planned| planned.line.what == LineAction::Start(who))
+            self.faults.iter_mut().filter(|planned| planned.line.what == Action::Start(who))
         {
-            if let LineTrigger::At(span) = planned.line.when {
+            if let Trigger::At(span) = planned.line.when {
                 planned.was_injected = true;
                 latest = latest.max(span.of(ttl));
             }
@@ -98,16 +94,16 @@ impl Triggers {
     }
 
     pub(in crate::sim) fn has_shutdowns(&self) -> bool {
-        self.faults.iter().any(|planned| matches!(planned.line.what, LineAction::ShutDown(..)))
+        self.faults.iter().any(|planned| matches!(planned.line.what, Action::ShutDown(..)))
     }
 
     /// Returns the faults that never fired or found no target.
     pub(in crate::sim) fn missed(&self) -> Vec<Fault> {
         let missed = self.faults.iter().filter(|planned| !planned.was_injected);
-        missed.map(|planned| planned.fault.clone()).collect()
+        missed.map(|planned| planned.line.clone()).collect()
     }
 
-    pub(in crate::sim) fn line(&self, index: usize) -> Option<&Line> {
+    pub(in crate::sim) fn line(&self, index: usize) -> Option<&Fault> {
         self.faults.get(index).map(|planned| &planned.line)
     }
 
@@ -151,17 +147,15 @@ impl PlannedFault {
 
     fn waits_for(&self, event: TriggerEvent<'_>, client: u32) -> bool {
         let (only_client, is_match) = match (&self.line.when, event) {
-            (LineTrigger::Grant { client, .. }, TriggerEvent::Grant) => {
+            (Trigger::Grant { client, .. }, TriggerEvent::Grant) => {
                 (client, !self.is_message_fault())
             }
-            (LineTrigger::Message { operation, client, .. }, TriggerEvent::Message(sent)) => {
+            (Trigger::Message { operation, client, .. }, TriggerEvent::Message(sent)) => {
                 (client, operation.covers(sent))
             }
-            (LineTrigger::Point { point, client, .. }, TriggerEvent::Point(reached, sends)) => {
+            (Trigger::Point { point, client, .. }, TriggerEvent::Point(reached, sends)) => {
                 let fits = match (&self.line.what, self.line.what.change()) {
-                    (LineAction::Overlap(_) | LineAction::Cancel(_), _)
-                        if sends == Sends::UserRequest =>
-                    {
+                    (Action::Overlap(_) | Action::Cancel(_), _) if sends == Sends::UserRequest => {
                         true
                     }
                     (_, Some((_, Change::Delay(_)))) => sends >= Sends::ReliableAccess,

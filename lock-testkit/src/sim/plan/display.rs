@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use super::{
-    Action, Change, Fault, FaultPlan, Leg, Line, LineAction, LineTrigger, Point, Span, Trigger,
-    Who, name,
-};
+use super::{Action, Change, Fault, FaultPlan, Leg, Point, Span, Trigger, Who, name};
 
 impl fmt::Display for FaultPlan {
     /// Writes the faults on one line, separated by semicolons. An empty plan is `nothing`.
@@ -24,24 +21,6 @@ impl fmt::Display for FaultPlan {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.line().fmt(f)
-    }
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        LineAction::of(*self).fmt(f)
-    }
-}
-
-impl fmt::Display for Trigger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        LineTrigger::of(self).fmt(f)
-    }
-}
-
-impl fmt::Display for Line {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, when, from, plus, text } = self;
         if let Some(text) = text {
             return f.write_str(text);
@@ -49,15 +28,15 @@ impl fmt::Display for Line {
 
         let request = Request(when);
         match what {
-            LineAction::Only(_) => write!(f, "{what}"),
-            LineAction::Cancel(None) => write!(f, "{what} {request}"),
-            LineAction::Cancel(Some(span)) | LineAction::Overlap(span) => {
+            Action::Only(_) => write!(f, "{what}"),
+            Action::Cancel(None) => write!(f, "{what} {request}"),
+            Action::Cancel(Some(span)) | Action::Overlap(span) => {
                 write!(f, "{what} {request} after {span}")
             }
-            LineAction::Message { change: Change::Lose, .. } => write!(f, "{what} of {request}"),
-            LineAction::Think(span)
-            | LineAction::Latency(span)
-            | LineAction::Message {
+            Action::Message { change: Change::Lose, .. } => write!(f, "{what} of {request}"),
+            Action::Think(span)
+            | Action::Latency(span)
+            | Action::Message {
                 change: Change::Delay(span) | Change::Reorder(span) | Change::Duplicate(span),
                 ..
             } => write!(f, "{what} of {request} by {span}"),
@@ -74,7 +53,7 @@ impl fmt::Display for Line {
 }
 
 /// Writes the part of a line that precedes its trigger.
-impl fmt::Display for LineAction {
+impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pause { who, span } => write!(f, "pause {who} for {span}"),
@@ -110,16 +89,16 @@ impl fmt::Display for LineAction {
 }
 
 /// Displays a trigger as the request that it matches, such as `renewal 2 of client 1`.
-struct Request<'a>(&'a LineTrigger);
+struct Request<'a>(&'a Trigger);
 
 impl fmt::Display for Request<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            LineTrigger::Message { operation, nth, client } => {
+            Trigger::Message { operation, nth, client } => {
                 write!(f, "{} {nth}", operation.word())?;
                 write_client(f, "of", *client)
             }
-            LineTrigger::Point { point, nth, client } => {
+            Trigger::Point { point, nth, client } => {
                 write!(f, "{} {nth}", name::encode_access(&point.name()))?;
                 write_client(f, "of", *client)
             }
@@ -129,7 +108,7 @@ impl fmt::Display for Request<'_> {
     }
 }
 
-impl fmt::Display for LineTrigger {
+impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::At(span) => write!(f, "at {span}"),

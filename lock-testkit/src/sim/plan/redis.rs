@@ -6,7 +6,7 @@ use super::{
 };
 
 /// A fault of the simulated Redis servers or their network.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RedisFault {
     /// The process stops, and restarts when the fault ends. `silently` simulates a power loss,
     /// which closes no connections.
@@ -60,7 +60,7 @@ pub(crate) enum RedisFault {
 }
 
 /// Which data a server has when it starts again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Keeps {
     Everything,
     Nothing,
@@ -69,7 +69,7 @@ pub(crate) enum Keeps {
 }
 
 /// The hosts that a fault targets. Numbers start at 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Place {
     Clients(Who),
     /// The primary of this shard. Without a number, that of the shard which last changed a lock.

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 /// A duration, either fixed or relative to the run's TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Span {
+pub(crate) enum Span {
     /// `300ms`: in whole nanoseconds, at most an hour.
     Time(Duration),
     /// `1.5 ttl`: in thousandths of the [run's TTL](crate::sim::Sim::ttl), at most 1000 TTLs.
@@ -13,21 +13,15 @@ pub enum Span {
 
 impl Span {
     /// The empty span.
-    pub const ZERO: Self = Self::Time(Duration::ZERO);
+    pub(crate) const ZERO: Self = Self::Time(Duration::ZERO);
     /// The maximum of [`Span::Time`].
-    pub const LONGEST: Duration = Duration::from_secs(3600);
+    pub(crate) const LONGEST: Duration = Duration::from_secs(3600);
     /// The maximum of [`Span::Ttls`].
-    pub const MOST_MILLIS: u32 = 1_000_000;
-
-    /// Returns a span of `count` whole TTLs.
-    #[must_use]
-    pub const fn ttls(count: u32) -> Self {
-        Self::Ttls(count.saturating_mul(1_000))
-    }
+    pub(crate) const MOST_MILLIS: u32 = 1_000_000;
 
     /// Returns the duration of this span in a run with the given TTL.
     #[must_use]
-    pub fn of(self, ttl: Duration) -> Duration {
+    pub(crate) fn of(self, ttl: Duration) -> Duration {
         match self {
             Self::Time(time) => time,
             Self::Ttls(thousandths) => ttl.saturating_mul(thousandths) / 1_000,

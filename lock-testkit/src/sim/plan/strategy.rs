@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::{option, prelude::*};
 
-use super::{Change, FaultPlan, Leg, Line, LineAction, LineTrigger, Operation, Point, Span, Who};
+use super::{Action, Change, Fault, FaultPlan, Leg, Operation, Point, Span, Trigger, Who};
 
 /// The kinds of faults that generated plans contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) fn lines(
     clients: u32,
     max_faults: usize,
     points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Line>> {
+) -> impl Strategy<Value = Vec<Fault>> {
     prop::collection::vec(faults(kinds, clients.max(1), points), 0..=max_faults)
 }
 
@@ -47,13 +47,13 @@ fn faults(
     kinds: Kinds,
     clients: u32,
     points: &'static [&'static str],
-) -> impl Strategy<Value = Line> {
+) -> impl Strategy<Value = Fault> {
     let host_faults = (host_actions(kinds, clients), trigger(clients, points));
-    let host_faults = host_faults.prop_map(|(what, when)| Line::new(what, when));
+    let host_faults = host_faults.prop_map(|(what, when)| Fault::new(what, when));
     prop_oneof![2 => message_faults(clients), 3 => host_faults]
 }
 
-fn message_faults(clients: u32) -> impl Strategy<Value = Line> {
+fn message_faults(clients: u32) -> impl Strategy<Value = Fault> {
     let leg = prop_oneof![Just(Leg::Request), Just(Leg::Reply)];
     let change = prop_oneof![
         Just(Change::Lose),
@@ -63,21 +63,21 @@ fn message_faults(clients: u32) -> impl Strategy<Value = Line> {
     ];
 
     (leg, change, message_trigger(clients))
-        .prop_map(|(leg, change, when)| Line::new(LineAction::Message { leg, change }, when))
+        .prop_map(|(leg, change, when)| Fault::new(Action::Message { leg, change }, when))
 }
 
-fn host_actions(kinds: Kinds, clients: u32) -> BoxedStrategy<LineAction> {
+fn host_actions(kinds: Kinds, clients: u32) -> BoxedStrategy<Action> {
     let who = client_targets(clients);
     let any_host = prop_oneof![4 => who.clone(), 1 => Just(Who::Server)];
     let survivable = prop_oneof![
-        4 => (any_host, spans()).prop_map(|(who, span)| LineAction::Pause { who, span }),
+        4 => (any_host, spans()).prop_map(|(who, span)| Action::Pause { who, span }),
         2 => (who.clone(), option::of(spans()))
-            .prop_map(|(who, down)| LineAction::Crash { who, down }),
-        2 => (who.clone(), spans()).prop_map(|(who, span)| LineAction::Partition { who, span }),
-        1 => spans().prop_map(|down| LineAction::Restart { data: true, down }),
+            .prop_map(|(who, down)| Action::Crash { who, down }),
+        2 => (who.clone(), spans()).prop_map(|(who, span)| Action::Partition { who, span }),
+        1 => spans().prop_map(|down| Action::Restart { data: true, down }),
         1 => (who.clone(), any::<bool>(), spans())
-            .prop_map(|(who, back, by)| LineAction::Step { who, back, by }),
-        1 => (who, -9_000..=9_000).prop_map(|(who, ppm)| LineAction::Skew { who, ppm }),
+            .prop_map(|(who, back, by)| Action::Step { who, back, by }),
+        1 => (who, -9_000..=9_000).prop_map(|(who, ppm)| Action::Skew { who, ppm }),
     ];
     if kinds == Kinds::Survivable {
         return survivable.boxed();
@@ -85,10 +85,10 @@ fn host_actions(kinds: Kinds, clients: u32) -> BoxedStrategy<LineAction> {
 
     prop_oneof![
         4 => survivable,
-        1 => spans().prop_map(|down| LineAction::Restart { data: false, down }),
-        1 => (1_u32..4, spans()).prop_map(|(lost, down)| LineAction::Failover { lost, down }),
+        1 => spans().prop_map(|down| Action::Restart { data: false, down }),
+        1 => (1_u32..4, spans()).prop_map(|(lost, down)| Action::Failover { lost, down }),
         1 => (any::<bool>(), spans())
-            .prop_map(|(back, by)| LineAction::Step { who: Who::Server, back, by }),
+            .prop_map(|(back, by)| Action::Step { who: Who::Server, back, by }),
     ]
     .boxed()
 }
@@ -110,19 +110,19 @@ fn spans() -> impl Strategy<Value = Span> {
     ]
 }
 
-fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<LineTrigger> {
+fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<Trigger> {
     let client = move || option::of(1..=clients);
     let general = prop_oneof![
-        2 => (1_u32..6, client()).prop_map(|(nth, client)| LineTrigger::Grant { nth, client }),
+        2 => (1_u32..6, client()).prop_map(|(nth, client)| Trigger::Grant { nth, client }),
         2 => message_trigger(clients),
-        1 => (0_u32..6_000).prop_map(|millis| LineTrigger::At(Span::Ttls(millis))),
+        1 => (0_u32..6_000).prop_map(|millis| Trigger::At(Span::Ttls(millis))),
     ];
     if points.is_empty() {
         return general.boxed();
     }
 
     let name = prop::sample::select(points);
-    let point = (name, 1_u32..6, client()).prop_map(|(name, nth, client)| LineTrigger::Point {
+    let point = (name, 1_u32..6, client()).prop_map(|(name, nth, client)| Trigger::Point {
         point: Point::of(name),
         nth,
         client,
@@ -130,12 +130,12 @@ fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<LineT
     prop_oneof![1 => point, 1 => general].boxed()
 }
 
-fn message_trigger(clients: u32) -> impl Strategy<Value = LineTrigger> {
+fn message_trigger(clients: u32) -> impl Strategy<Value = Trigger> {
     let operation = prop_oneof![
         3 => Just(Operation::Acquire),
         3 => Just(Operation::Renewal),
         2 => Just(Operation::Release),
     ];
     (operation, 1_u32..6, option::of(1..=clients))
-        .prop_map(|(operation, nth, client)| LineTrigger::Message { operation, nth, client })
+        .prop_map(|(operation, nth, client)| Trigger::Message { operation, nth, client })
 }

@@ -12,7 +12,7 @@ use super::{
 use crate::sim::{
     faults::triggers::{Sends, TriggerEvent},
     outcome::trace::Step,
-    plan::{Line, Point},
+    plan::{Fault, Point},
     server::{
         deployment::{Deploy, Deployment, Injection},
         warm_up::WARM_UP_CLIENT,
@@ -28,7 +28,7 @@ impl Deploy for SimRedis {
         Box::new(RedisDeployment(Arc::new(Mutex::new(Datacenter::new(self, world, seed)))))
     }
 
-    fn validation_error(&self, line: &Line) -> Option<String> {
+    fn validation_error(&self, line: &Fault) -> Option<String> {
         self.line_error(line).filter(|_| self.checks_plans)
     }
 }

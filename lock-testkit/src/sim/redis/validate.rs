@@ -1,16 +1,16 @@
 //! Validates a fault plan against the topology. For example, `replica 2` needs two replicas.
 
 use super::{SimRedis, sentinel::Sentinel, setup::Topology};
-use crate::sim::plan::{Line, LineAction, Place, RedisFault};
+use crate::sim::plan::{Action, Fault, Place, RedisFault};
 
 impl SimRedis {
     /// Returns why `line` can never take effect on this topology, or `None` if it can.
-    pub(super) fn line_error(&self, line: &Line) -> Option<String> {
+    pub(super) fn line_error(&self, line: &Fault) -> Option<String> {
         if line.event() == Some("promotion") && self.tuning.replicas == 0 {
             return self.place_error(Place::OldServer);
         }
 
-        let LineAction::Redis(fault, _) = &line.what else { return None };
+        let Action::Redis(fault, _) = &line.what else { return None };
         let place_error =
             fault.groups().concat().into_iter().find_map(|place| self.place_error(place));
         place_error.or_else(|| match fault {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 use leasehold::{FencingToken, LockBackend, Runtime, Timestamp};
 
 use crate::sim::{
-    plan::{Keeps, Line, LineAction, Place, RedisFault, Who},
+    plan::{Action, Fault, Keeps, Place, RedisFault, Who},
     world::World,
 };
 
@@ -16,7 +16,7 @@ pub(in crate::sim) trait Deploy: Debug + Send + Sync {
     fn deploy(&self, world: &World, seed: u64) -> Box<dyn Deployment>;
 
     /// Returns why `line` can never take effect on these servers, or `None` if it can.
-    fn validation_error(&self, line: &Line) -> Option<String>;
+    fn validation_error(&self, line: &Fault) -> Option<String>;
 }
 
 /// The servers of one run, and the network between them and the clients. Callers must not hold the
@@ -54,26 +54,19 @@ pub(in crate::sim) struct Injection {
 }
 
 /// Translates a fault of the built-in server or its network into the Redis equivalent.
-pub(in crate::sim) fn on_redis(what: LineAction) -> LineAction {
+pub(in crate::sim) fn on_redis(what: Action) -> Action {
     let place = Place::Server(None);
     match what {
-        LineAction::Pause { who: Who::Server, span } => {
-            LineAction::Redis(RedisFault::Freeze(place), span)
-        }
-        LineAction::Partition { who, span } => {
+        Action::Pause { who: Who::Server, span } => Action::Redis(RedisFault::Freeze(place), span),
+        Action::Partition { who, span } => {
             let from = vec![Place::Clients(if who == Who::Server { Who::Clients } else { who })];
-            LineAction::Redis(
-                RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true },
-                span,
-            )
+            Action::Redis(RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true }, span)
         }
-        LineAction::Restart { data, down } => {
+        Action::Restart { data, down } => {
             let keeps = if data { Keeps::Everything } else { Keeps::Nothing };
-            LineAction::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
+            Action::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
         }
-        LineAction::Failover { lost, down } => {
-            LineAction::Redis(RedisFault::FailOver { lost }, down)
-        }
+        Action::Failover { lost, down } => Action::Redis(RedisFault::FailOver { lost }, down),
         _ => what,
     }
 }

@@ -83,7 +83,7 @@ fn unlisted_names_get_no_faults() {
 
 #[test]
 fn reserved_names_are_not_mistaken_for_faults() {
-    for name in &["on command", "flush server", "crash client 1", "the start"] {
+    for name in &["on command", "on reclaim"] {
         assert!(retrying(name, true).hunt(0, 8).failure.is_none(), "{name}");
 
         let listed = catch_unwind(|| retrying(name, true).points(std::slice::from_ref(name)));

@@ -9,8 +9,8 @@ use leasehold::Lease;
 use leasehold_testkit::{
     selftest::broken::{BrokenBackend, Bug},
     sim::{
-        Action, Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanSearchResult, Sim, Who,
-        generate_plan, hunt_plans,
+        Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanSearchResult, Sim, generate_plan,
+        hunt_plans,
     },
 };
 
@@ -120,7 +120,11 @@ async fn check_exclusion(node: Node, latest: LatestLease) {
 /// Whether `is_valid` still identifies the holder under this fault. It does not after a client's
 /// crash or a step of the server's clock.
 fn keeps_validity_reliable(fault: &Fault) -> bool {
-    !matches!(fault.action, Action::Crash { .. } | Action::Step { who: Who::Server, .. })
+    !starts_with_any(fault, &["crash", "step clock of server"])
+}
+
+fn starts_with_any(fault: &Fault, words: &[&str]) -> bool {
+    words.iter().any(|words| fault.to_string().starts_with(words))
 }
 
 fn hunt_double_grant(sim: &Sim) -> PlanSearchResult {
@@ -141,9 +145,7 @@ fn data_loss_causes_double_grant_only_without_quarantine() {
     assert_eq!(failure.finding, Finding::Failed("two holders at once".to_owned()), "{failure}");
 
     let [fault] = &failure.run.replay.plan.faults[..] else { panic!("{failure}") };
-    let is_data_loss =
-        matches!(fault.action, Action::Restart { data: false, .. } | Action::Failover { .. });
-    assert!(is_data_loss, "{failure}");
+    assert!(starts_with_any(fault, &["restart server without data", "failover"]), "{failure}");
 
     let with_quarantine = hunt_double_grant(&sim).failure;
     assert!(with_quarantine.is_none(), "{}", with_quarantine.unwrap());

@@ -1,8 +1,6 @@
 //! Tests the parsing and printing of fault plans.
 
-use leasehold_testkit::sim::{
-    Action, Change, Fault, FaultPlan, Kinds, Leg, SimReplay, Span, Trigger, Who, plans,
-};
+use leasehold_testkit::sim::{FaultPlan, Kinds, SimReplay, plans};
 use proptest::{option, prelude::*};
 
 #[test]
@@ -41,18 +39,18 @@ fn point_names_are_percent_encoded_in_plan_text() {
         ("crash holder while sending a%20b 1", "sending a b"),
     ] {
         let plan: FaultPlan = text.parse().unwrap();
-        let trigger = Trigger::Point { name: name.to_owned(), nth: 1, client: None };
-        assert_eq!(plan.faults[0].when, trigger);
+        let name = name.strip_prefix("sending ").unwrap_or(name);
+        assert!(format!("{plan:?}").contains(&format!("({name:?})")), "{plan:?}");
         assert_eq!(plan.to_string(), text);
     }
 
     let plan: FaultPlan = "lose reply of release".parse().unwrap();
-    assert!(matches!(plan.faults[0].when, Trigger::Message { .. }), "{plan:?}");
+    assert_ne!(plan, "lose reply of %72elease".parse().unwrap());
 }
 
 #[test]
 fn malformed_and_reserved_names_are_rejected() {
-    for word in ["a%", "a%2", "a%+1", "%FF", "a/b", "a\"", "flush%20server", "on%20command"] {
+    for word in ["a%", "a%2", "a%+1", "%FF", "a/b", "a\"", "on%20command"] {
         for fault in ["crash holder before", "lose reply of"] {
             let error = format!("{fault} {word}").parse::<FaultPlan>().unwrap_err();
             assert_eq!(error.found, format!("`{word}`"));
@@ -63,12 +61,11 @@ fn malformed_and_reserved_names_are_rejected() {
 proptest! {
     #[test]
     fn any_name_round_trips(name in "(sending )?((?s).{0,8}|of|by|from|plus|nothing|acquire)") {
-        let lose = Action::Message { leg: Leg::Reply, change: Change::Lose };
-        let crash = Action::Crash { who: Who::Holder, down: None };
-        let when = Trigger::Point { name, nth: 2, client: Some(1) };
-        let faults = [lose, crash].map(|action| Fault { action, when: when.clone() }).into();
+        let bytes: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let word = if name.is_empty() { "%" } else { &bytes };
+        let text = format!("lose reply of {word} 2 of client 1; crash holder before {word} 2");
 
-        let replay = SimReplay { plan: FaultPlan { faults }, ..SimReplay::default() };
+        let replay = SimReplay { plan: text.parse().unwrap(), ..SimReplay::default() };
         prop_assert_eq!(replay.to_string().parse(), Ok(replay));
     }
 
@@ -83,25 +80,13 @@ proptest! {
 
     #[test]
     fn access_delay_round_trips(nth in 1_u32..9, client in option::of(1_u32..9)) {
-        let action = Action::Message { leg: Leg::Request, change: Change::Delay(Span::ttls(2)) };
-        let when = Trigger::Point { name: "write".to_owned(), nth, client };
-        let plan = FaultPlan { faults: vec![Fault { action, when }] };
-        prop_assert_eq!(plan.to_string().parse::<FaultPlan>(), Ok(plan));
+        let client = client.map(|client| format!(" of client {client}")).unwrap_or_default();
+        let text = format!("delay request of write {nth}{client} by 2 ttl");
+        prop_assert_eq!(text.parse::<FaultPlan>().unwrap().to_string(), text);
     }
 
     #[test]
     fn parser_never_panics(text in "[a-z0-9 .;#+\\-\n\u{e4}]{0,60}") {
         let _result = text.parse::<FaultPlan>();
     }
-}
-
-#[test]
-fn pause_with_plus_is_editable_as_action_pause() {
-    let text = "pause client 1 for 1000ms after grant 1 plus 5ms";
-    let mut plan: FaultPlan = text.parse().unwrap();
-    assert_eq!(plan.to_string(), text);
-
-    let Action::Pause { span, .. } = &mut plan.faults[0].action else { panic!("{plan:?}") };
-    *span = Span::ttls(2);
-    assert_eq!(plan.to_string(), "pause client 1 for 2 ttl after grant 1 plus 5ms");
 }

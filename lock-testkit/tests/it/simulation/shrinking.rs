@@ -3,7 +3,7 @@
 use leasehold::backend::AcquireRequest;
 use leasehold_testkit::{
     selftest::broken::{BrokenBackend, Bug},
-    sim::{Action, Attempt, Fault, Finding, Kinds, PlanHunt, Sim, hunt_plans},
+    sim::{Attempt, Finding, Kinds, PlanHunt, Sim, hunt_plans},
 };
 
 use super::workloads::{POINTS, work};
@@ -64,7 +64,7 @@ fn stale_write_shrinks_to_one_pause() {
     let plan = &failure.run.replay.plan;
     assert_eq!(failure.finding, Finding::Failed("stale write".to_owned()), "{failure}");
     assert_eq!(plan.faults.len(), 1, "{failure}");
-    assert!(matches!(plan.faults[0].action, Action::Pause { .. }), "{failure}");
+    assert!(plan.to_string().starts_with("pause"), "{failure}");
     assert_eq!(failure.run.replay.choices.unusual(), 0, "{failure}");
 }
 
@@ -84,6 +84,7 @@ fn token_counter_reset_is_found_by_one_data_loss() {
     let result = hunt_plans(&HUNT, |attempt| sim.clone().attempt(attempt).run(work));
     let failure = result.failure.expect("the tokens restart at 1");
     let plan = &failure.run.replay.plan;
-    assert!(matches!(plan.faults[..], [Fault { action: Action::Restart { data: false, .. }, .. }]));
+    assert_eq!(plan.faults.len(), 1, "{failure}");
+    assert!(plan.to_string().starts_with("restart server without data"), "{failure}");
     assert!(failure.finding.to_string().contains("token 1 is not greater than 1"), "{failure}");
 }
