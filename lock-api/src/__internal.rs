@@ -42,13 +42,6 @@ pub fn with_clock(runtime: Runtime, clock: Arc<dyn Clock>) -> Runtime {
     runtime.with_clock(clock)
 }
 
-/// The same runtime for a simulation whose stored replay lines depend on each wake of a task. A
-/// late poll gets no extra time there, and a shutdown first lets requests end by themselves.
-#[must_use]
-pub const fn for_replays(runtime: Runtime) -> Runtime {
-    runtime.for_replays()
-}
-
 /// The same runtime with its tasks on a simulated background thread.
 #[must_use]
 pub fn with_simulated_thread(runtime: Runtime, thread: Arc<dyn SimulatedThread>) -> Runtime {

@@ -27,8 +27,7 @@ use crate::{
 /// schedule's data structure, is what makes 100,000 leases cheap to maintain.
 const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
-/// The batch window on a background thread, where each batch costs two wakeups. Simulations use
-/// [`BATCH_WINDOW`], because stored replay lines depend on the timing of renewals.
+/// The batch window on a background thread, where each batch costs two wakeups.
 const THREAD_BATCH_WINDOW: Duration = Duration::from_millis(100);
 
 /// Watches over every lease of a locker.

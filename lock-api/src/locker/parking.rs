@@ -6,18 +6,15 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fmt,
-    future::poll_fn,
-    mem,
+    fmt, mem,
     pin::Pin,
     task::{Context, Poll, Waker},
-    time::Duration,
 };
 
 use foldhash::fast::RandomState;
 use futures::future::BoxFuture;
 
-use crate::{Runtime, Sleep, mutex::Mutex, opaque::Opaque};
+use crate::{mutex::Mutex, opaque::Opaque};
 
 /// The pending futures with the output `T` that nobody polls at this moment.
 ///
@@ -29,8 +26,6 @@ struct State<T> {
     parked: HashMap<u64, (BoxFuture<'static, T>, Waker), RandomState>,
     last_number: u64,
     is_closed: bool,
-    /// The timer of [`Parking::still_used_after`]. It is dropped with the last future.
-    timer: Option<Sleep>,
 }
 
 /// The caller's side of such a future. Its output is `None` if the future has to wait at or after
@@ -71,20 +66,6 @@ impl<T> Parking<T> {
         drop(parked);
     }
 
-    /// Ready if a future is still parked after `delay`. Otherwise this never wakes its task.
-    pub(super) async fn still_used_after(&self, delay: Duration, runtime: &Runtime) {
-        poll_fn(|context| {
-            let mut state = self.0.lock();
-            if state.parked.is_empty() {
-                return Poll::Pending;
-            }
-            let polled =
-                state.timer.get_or_insert_with(|| runtime.sleep(delay)).as_mut().poll(context);
-            polled.map(|()| state.timer = None)
-        })
-        .await;
-    }
-
     /// Returns the future's number, which it keeps if it has one. `None` if this is closed.
     fn park(
         &self,
@@ -108,9 +89,6 @@ impl<T> Parking<T> {
         let mut state = self.0.lock();
         let (future, _caller) = state.parked.remove(&number)?;
         let is_open = !state.is_closed;
-        if state.parked.is_empty() {
-            state.timer = None;
-        }
         drop(state);
 
         is_open.then_some(future)
@@ -154,7 +132,6 @@ impl<T: 'static> Default for Parking<T> {
             parked: HashMap::default(),
             last_number: 0,
             is_closed: false,
-            timer: None,
         })))
     }
 }

@@ -33,13 +33,7 @@ impl Runtime {
         extra_time: Duration,
         future: F,
     ) -> ResponseTimeout<'_, F> {
-        let timer = Timer {
-            runtime: self,
-            timeout,
-            extra_time: if self.for_replays { Duration::ZERO } else { extra_time },
-            alarm: None,
-            progress: None,
-        };
+        let timer = Timer { runtime: self, timeout, extra_time, alarm: None, progress: None };
         ResponseTimeout { future, timer }
     }
 }

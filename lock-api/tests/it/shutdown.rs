@@ -6,8 +6,8 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{for_replays, with_refused_relogin},
-    Effect, Error, ErrorKind, Locker, Loss, Release, Runtime, Timestamp,
+    __internal::with_refused_relogin, Effect, Error, ErrorKind, Locker, Loss, Release, Runtime,
+    Timestamp,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -319,21 +319,18 @@ async fn release_is_retried_after_failed_reauthentication() {
 
 #[tokio::test]
 async fn unpolled_request_does_not_delay_shutdown() {
-    for (is_replay, delay) in [(false, Duration::ZERO), (true, ms(1))] {
-        let (runtime, clock) = Runtime::manual(1);
-        let runtime = if is_replay { for_replays(runtime) } else { runtime };
-        let server = MemoryBackend::with_runtime(runtime);
-        let locker = Locker::new(server.clone());
-        let other = Locker::new(server);
-        let _holder = other.lock("k").await.unwrap();
-        let mut unpolled = Box::pin(locker.lock("k").wait_forever());
-        assert!(poll_once(unpolled.as_mut()).is_none());
+    let (runtime, clock) = Runtime::manual(1);
+    let server = MemoryBackend::with_runtime(runtime);
+    let locker = Locker::new(server.clone());
+    let other = Locker::new(server);
+    let _holder = other.lock("k").await.unwrap();
+    let mut unpolled = Box::pin(locker.lock("k").wait_forever());
+    assert!(poll_once(unpolled.as_mut()).is_none());
 
-        let shutdown = spawn(async move { locker.shutdown(secs(10)).await });
-        clock.advance(delay).await;
-        assert!(shutdown.is_finished());
-        assert!(shutdown.await.unwrap().is_clean());
-        assert!(other.inspect("k").await.unwrap().waiters.is_empty());
-        assert_eq!(unpolled.await.unwrap_err().kind(), ErrorKind::Closed);
-    }
+    let shutdown = spawn(async move { locker.shutdown(secs(10)).await });
+    clock.advance(Duration::ZERO).await;
+    assert!(shutdown.is_finished());
+    assert!(shutdown.await.unwrap().is_clean());
+    assert!(other.inspect("k").await.unwrap().waiters.is_empty());
+    assert_eq!(unpolled.await.unwrap_err().kind(), ErrorKind::Closed);
 }

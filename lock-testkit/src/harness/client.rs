@@ -67,8 +67,7 @@ pub(super) async fn serve<S: Subject>(
     S::stop(service).await;
 }
 
-/// The requests that have no answer yet. Each poll polls them all: a `FuturesUnordered` would wake
-/// the client more often than a single request does, and so change the choices of stored cases.
+/// The requests that have no answer yet. Each poll polls them all, so they cause no extra wakeups.
 struct Open<'a>(Vec<BoxFuture<'a, ()>>);
 
 impl Open<'_> {

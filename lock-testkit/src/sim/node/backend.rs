@@ -52,11 +52,7 @@ impl SimBackend {
             };
 
             let now = self.clock.now();
-            if !error.is_retryable()
-                || !acquire.has_single_use_id()
-                || now >= *deadline
-                || !self.world.state().chooser.decide_wait_retry()
-            {
+            if !error.is_retryable() || !acquire.has_single_use_id() || now >= *deadline {
                 return response;
             }
 

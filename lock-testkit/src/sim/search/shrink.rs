@@ -136,7 +136,7 @@ impl<T: Parts, X> Smallest<'_, T, X> {
         }
 
         self.tried += 1;
-        let (run, extra) = (self.rerun)(&parts, choices.map(Choices::with_lasting_waits));
+        let (run, extra) = (self.rerun)(&parts, choices);
 
         // A plan with heavy faults disables deadlock detection, even if none of them is injected. A
         // deadlock that appears once they are removed is the real failure.

@@ -3,7 +3,6 @@
 mod files;
 mod harnessed;
 mod records;
-mod replayed;
 
 use std::{fs, path::PathBuf};
 
