@@ -140,9 +140,6 @@ impl Case {
             if let Some(timeout) = deployment.connection_timeout {
                 config = config.connection_timeout(timeout);
             }
-            if let Some(retention) = deployment.retention {
-                config = config.retention(retention);
-            }
             config.lanes(deployment.lanes)
         })
     }

@@ -33,7 +33,6 @@ pub(crate) struct Deployment {
     pub(crate) response_timeout: Option<Duration>,
     /// If this is set, a client reconnects as it does without TLS.
     pub(crate) connection_timeout: Option<Duration>,
-    pub(crate) retention: Option<Duration>,
     /// For how long a new connection keeps a server busy.
     pub(crate) handshake: Duration,
 }
@@ -83,7 +82,6 @@ impl Deployment {
             response_timeout: (rng.percent(15) && theme != Theme::Slowness)
                 .then(|| Duration::from_millis(rng.pick(&[500, 800, 3_000]))),
             connection_timeout: None,
-            retention: rng.percent(8).then_some(Duration::from_secs(86_400)),
             // The servers must stay responsive while all processes connect at once.
             handshake: Duration::from_micros(rng.pick(&[0, if is_fleet { 100 } else { 1_000 }])),
         };
@@ -136,7 +134,6 @@ impl Deployment {
             lanes: 1,
             response_timeout: None,
             connection_timeout: None,
-            retention: None,
             handshake: Duration::ZERO,
         }
     }

@@ -30,7 +30,7 @@ pub(crate) use server::ServerSource;
 pub use unsafe_settings::UnsafeSettings;
 pub(crate) use url::Endpoints;
 
-const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+const RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Configuration for a [`RedisBackend`](crate::RedisBackend).
 ///
@@ -69,7 +69,6 @@ pub struct RedisConfig {
     pub(crate) connection_timeout: Timeout,
     pub(crate) user_timeout: Timeout,
     tombstone_ttl: Option<Duration>,
-    pub(crate) retention: Option<Duration>,
     pub(crate) ticket_ttl: Duration,
     max_ttl: Option<Duration>,
     quarantined: bool,
@@ -99,7 +98,6 @@ impl fmt::Debug for RedisConfig {
             .field("connection_timeout", &self.connection_timeout.get())
             .field("user_timeout", &self.user_timeout.get())
             .field("tombstone_ttl", &self.max_transit())
-            .field("retention", &self.retention)
             .field("ticket_ttl", &self.ticket_ttl)
             .field("max_ttl", &self.max_ttl)
             .field("quarantine", &self.quarantine())

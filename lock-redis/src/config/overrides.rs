@@ -30,8 +30,6 @@ struct Given {
     #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     tombstone_ttl: Option<Duration>,
     #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
-    retention: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     ticket_ttl: Option<Duration>,
     #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     max_ttl: Option<Duration>,
@@ -66,7 +64,6 @@ impl Given {
         set(&mut config.connection_timeout, self.connection_timeout.map(Timeout::Set));
         set(&mut config.user_timeout, self.user_timeout.map(Timeout::Set));
         set(&mut config.tombstone_ttl, self.tombstone_ttl.map(Some));
-        set(&mut config.retention, self.retention.map(Some));
         set(&mut config.ticket_ttl, self.ticket_ttl);
         set(&mut config.max_ttl, self.max_ttl.map(Some));
         set(&mut config.quarantined, self.quarantine);
@@ -100,7 +97,6 @@ impl Given {
             connection_timeout: read("connection_timeout", lookup)?,
             user_timeout: read("user_timeout", lookup)?,
             tombstone_ttl: read("tombstone_ttl", lookup)?,
-            retention: read("retention", lookup)?,
             ticket_ttl: read("ticket_ttl", lookup)?,
             max_ttl: read("max_ttl", lookup)?,
             quarantine: read("quarantine", lookup)?,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Error, Result, Ttl};
 
-use super::{MIN_RETENTION, RedisConfig, ScriptPath, Stores, server};
+use super::{RECORD_TTL, RedisConfig, ScriptPath, Stores, server};
 use crate::{key::Keyspace, scripts::Settings};
 
 const MAX_LANES: usize = 16;
@@ -65,12 +65,6 @@ impl RedisConfig {
         within("ticket_ttl", self.ticket_ttl, milli * 100, minute)?;
         within("max_ttl", self.covered_ttl(), Ttl::MIN.get(), Ttl::MAX.get())?;
         within("quarantine_margin", self.quarantine_margin, Duration::ZERO, minute * 60)?;
-        within(
-            "retention",
-            self.retention.unwrap_or(MIN_RETENTION),
-            MIN_RETENTION,
-            Ttl::MAX.get(),
-        )?;
 
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
         self.sentinel_credentials()?;
@@ -118,12 +112,12 @@ impl RedisConfig {
         self.quarantined.then_some(quarantine)
     }
 
-    /// How long records are kept: the retention, but at least one longest lease and the quarantine
+    /// How long records are kept: a day, but at least one longest lease and the quarantine
     /// after it.
     fn effective_retention(&self) -> Duration {
         let longest =
             self.quarantine().map_or(Duration::ZERO, |quarantine| self.covered_ttl() + quarantine);
-        self.retention.unwrap_or(MIN_RETENTION).max(longest)
+        RECORD_TTL.max(longest)
     }
 
     const fn is_plain(&self) -> bool {
@@ -149,7 +143,6 @@ impl RedisConfig {
     pub(crate) fn script_settings(&self, cluster: bool) -> Settings {
         Settings {
             retention: self.effective_retention(),
-            keeps_idle_records: self.retention.is_some(),
             tombstone_ttl: self.max_transit(),
             prefix: self.prefix.clone(),
             plain: self.is_plain(),

@@ -173,7 +173,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
         false => " and no `min-replicas-to-write`",
     };
     let (severity, activity) = if facts.sentinel_confirms {
-        (Severity::Note, "accepting the writes of `FencedRedis`, and the locks of older versions")
+        (Severity::Note, "accepting the writes of `FencedRedis`")
     } else {
         (
             Severity::Warn,

@@ -265,8 +265,7 @@ impl AdminBackend for PlainRedis {
 
     /// Lists locked keys with their current holders.
     ///
-    /// A key appears only if Leasehold holds it or held it in the last few seconds, or within the
-    /// [`retention`](RedisConfig::retention) if that is set.
+    /// A key appears only if Leasehold holds it or held it in the last few seconds.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         self.redis.list(request).await
     }

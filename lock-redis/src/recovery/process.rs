@@ -270,14 +270,6 @@ impl Process {
         }
     }
 
-    /// Handles a message without a key. It is the last one of a revocation, and the only one that
-    /// older versions send.
-    pub(crate) fn revoked(&self, id: LeaseId) {
-        if self.remove_if_new(id, |announced| !announced.remove(&id)) {
-            self.revocations.notify_revoked(id);
-        }
-    }
-
     /// Removes a lease unless its revocation was already handled, and returns whether it is new.
     fn remove_if_new(
         &self,

@@ -92,7 +92,6 @@ fn strip_comments(template: &str) -> String {
 /// The Lua code for a placeholder. Durations are in µs, unless the name ends in `_ms`.
 fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<String> {
     let long_ttl = settings.retention + EXTRA_RETENTION;
-    let idle_ttl = if settings.keeps_idle_records { long_ttl } else { settings.tombstone_ttl };
     let either = |condition, yes: &str, no: &str| if condition { yes } else { no }.to_owned();
 
     Some(match placeholder {
@@ -103,7 +102,7 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
 
         // The Redis TTLs of a key in use and of an idle record, and the former as a `SET` option.
         "long_ttl_ms" => long_ttl.as_millis().to_string(),
-        "idle_ttl_ms" => idle_ttl.as_micros().div_ceil(1_000).to_string(),
+        "idle_ttl_ms" => settings.tombstone_ttl.as_micros().div_ceil(1_000).to_string(),
         "ttl_option" => either(dialect.pinned, "", &format!(", 'PX', '{}'", long_ttl.as_millis())),
 
         // With a quarantine, a missing floor reveals a flush, so only `ensure_floor` may create it.
@@ -132,8 +131,6 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
 pub(crate) struct Settings {
     /// How long the record of a key is kept at least after a grant, unless the lease is released.
     pub(crate) retention: Duration,
-    /// Whether it is also kept that long after a release. If not, it expires with its tombstones.
-    pub(crate) keeps_idle_records: bool,
     /// How long an id that was given up is remembered.
     pub(crate) tombstone_ttl: Duration,
     /// The prefix of every Redis key that the scripts use, except plain lock keys.
@@ -199,7 +196,6 @@ mod tests {
         for plain in [false, true] {
             let settings = Settings {
                 retention: Duration::from_secs(60),
-                keeps_idle_records: false,
                 tombstone_ttl: Duration::from_secs(10),
                 prefix: "lh".to_owned(),
                 plain,

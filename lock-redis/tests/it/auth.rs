@@ -59,7 +59,6 @@ async fn out_of_range_setting_is_named_before_connecting() {
         ("user_timeout", base().user_timeout(Duration::from_millis(10))),
         ("tombstone_ttl", base().tombstone_ttl(Duration::from_secs(1))),
         ("tombstone_ttl", base().tombstone_ttl(week)),
-        ("retention", base().retention(Duration::from_secs(60))),
     ] {
         let error = config.connect().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);

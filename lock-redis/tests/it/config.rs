@@ -8,14 +8,13 @@ use leasehold_redis::{RedisConfig, UnsafeSettings};
 const URL: &str = "redis://127.0.0.1:1/";
 
 /// The variable of each setting, with a value that is not the default.
-const ALL: [(&str, &str); 12] = [
+const ALL: [(&str, &str); 11] = [
     ("PREFIX", "shop"),
     ("LANES", "3"),
     ("RESPONSE_TIMEOUT", "250ms"),
     ("CONNECTION_TIMEOUT", "2s"),
     ("USER_TIMEOUT", "6s"),
     ("TOMBSTONE_TTL", "1m"),
-    ("RETENTION", "2days"),
     ("TICKET_TTL", "4s"),
     ("MAX_TTL", "90s"),
     ("QUARANTINE", "false"),
@@ -31,7 +30,6 @@ fn from_builder() -> RedisConfig {
         .connection_timeout(Duration::from_secs(2))
         .user_timeout(Duration::from_secs(6))
         .tombstone_ttl(Duration::from_secs(60))
-        .retention(Duration::from_secs(2 * 86_400))
         .ticket_ttl(Duration::from_secs(4))
         .max_ttl(Duration::from_secs(90))
         .without_quarantine()
@@ -103,9 +101,7 @@ fn unparsable_variable_is_named_and_its_value_redacted() {
 
 #[test]
 fn validate_rejects_out_of_range_variables() {
-    for (name, value) in
-        [("LANES", "17"), ("PREFIX", "a{b"), ("RETENTION", "1s"), ("MAX_TTL", "0s")]
-    {
+    for (name, value) in [("LANES", "17"), ("PREFIX", "a{b"), ("MAX_TTL", "0s")] {
         let error = from_variables(&[(name, value)]).unwrap().validate().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid);
         assert!(error.to_string().contains(&name.to_lowercase()), "{error}");

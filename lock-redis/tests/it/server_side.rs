@@ -306,18 +306,6 @@ async fn prefixes_isolate_equal_keys() {
     assert_eq!(server.names(), ["one:floor", "one:{k}", "two:floor", "two:{k}"]);
 }
 
-#[tokio::test]
-async fn retention_sets_the_ttl_of_a_released_record() {
-    let server = RedisServer::start();
-    let retention = Duration::from_secs(2 * 24 * 3_600);
-    let backend = without_recovery(&server).retention(retention).connect().await.unwrap();
-
-    let request = exclusive("k");
-    expect_granted(&backend, &request).await;
-    backend.release(&key("k"), request.id()).await.unwrap();
-    assert_all_expire(&server, "a release", retention);
-}
-
 /// Clients of one server may differ in their `tombstone_ttl`.
 #[tokio::test]
 async fn shorter_tombstone_ttl_does_not_shorten_a_longer_one() {

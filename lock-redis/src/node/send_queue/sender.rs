@@ -228,11 +228,7 @@ impl Sender {
 
         // Bulk writes pay off only if most records are deleted on release.
         let mostly_leaves_no_record = || {
-            let deletes = self
-                .server
-                .registration
-                .as_ref()
-                .is_some_and(|registration| registration.deletes_records(sent));
+            let deletes = self.server.registration.is_some();
             let leaves_no_record = |operation: &&Operation| match operation {
                 Operation::Acquire(acquiring, _) => deletes && acquiring.args.needs_no_record(),
                 Operation::Release(release, _) => matches!(release.record, Record::AsGranted(_)),

@@ -54,7 +54,6 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         micros(payload.entry_ttl).to_string(),
         micros(payload.entry_ttl_with_replicas).to_string(),
         last.latest_time(now).to_string(),
-        micros(settings.older_versions_hold_for).to_string(),
         if *reads_registry {
             copies.pick_read_limit(cx.environment.entropy)
         } else {

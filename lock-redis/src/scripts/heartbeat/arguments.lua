@@ -17,8 +17,6 @@ local awaited_key = KEYS[3]
 local manifests_key = KEYS[4]
 local head_expiries_key = KEYS[5]
 local item_expiries_key = KEYS[6]
--- The key that the first release of Leasehold writes when it connects. Nil in a Cluster.
-local legacy_key = KEYS[7]
 
 -- `now` as a number.
 local now_us = tonumber(now)
@@ -45,48 +43,46 @@ local caller = {
   least_quarantine = ARGV[7],
   -- The latest time that it has seen on any server's clock.
   latest_time = ARGV[8],
-  -- How long clients of the first release may hold leases.
-  older_versions_hold_for = ARGV[9],
   -- Whether it wants a copy of the registry:
   --   empty     no
   --   all       yes
   --   a number  yes, but a summary will do if there are more entries than that
-  reads = ARGV[10],
+  reads = ARGV[9],
   -- The head of its manifest from `<number>` on, or empty if it does not use manifests.
-  manifest = ARGV[11],
+  manifest = ARGV[10],
   -- The `<setup>` for that head, if the server has no replicas and if it has some.
-  setup = ARGV[12],
-  setup_with_replicas = ARGV[13],
+  setup = ARGV[11],
+  setup_with_replicas = ARGV[12],
   -- A line `<manifest number> <process>` for each absent process whose leases it has reclaimed.
-  reclaimed_for = ARGV[14],
+  reclaimed_for = ARGV[13],
   -- Whether it is about to reclaim its own leases, so that the epoch must await its next call.
-  is_reclaiming = ARGV[15] == 'reclaiming',
+  is_reclaiming = ARGV[14] == 'reclaiming',
   -- A line `<time to keep> <lease id>` for each revocation that it reports.
-  revocations = ARGV[16],
+  revocations = ARGV[15],
   -- `<epoch> <time>` of its copy of the whole registry, or empty if it has none.
-  copy_from = ARGV[17],
+  copy_from = ARGV[16],
   -- What it remembers of a large fleet (see `fleet.lua`).
-  fleet = ARGV[18],
+  fleet = ARGV[17],
   -- How long its assignment to reclaim for absent processes would last (see `absent.lua`).
-  assignment_lasts = ARGV[19],
+  assignment_lasts = ARGV[18],
   -- Whether that work has made progress since its last call.
-  has_progressed = ARGV[20] == '1',
+  has_progressed = ARGV[19] == '1',
   -- How many replicas a promoted server needs to begin its epoch; 0 if a majority names it primary.
-  needed_replicas = tonumber(ARGV[21]),
+  needed_replicas = tonumber(ARGV[20]),
   -- Since when all replicas that the Sentinels know, including the old primary, have been following
   -- this server. Nil if that is unknown.
-  followed = tonumber(ARGV[22]),
+  followed = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
-  has_failed_over = ARGV[23] == '1',
-  -- The manifest pieces that it uploads, by process and number. `ARGV[24]` is their count, and each
+  has_failed_over = ARGV[22] == '1',
+  -- The manifest pieces that it uploads, by process and number. `ARGV[23]` is their count, and each
   -- has three arguments: process, number and text.
   pieces = {},
   -- The index at which its copy of the registry begins. Each entry has three arguments: process,
   -- how long that may hold leases, and manifest head.
-  first_remembered = 25 + 3 * ARGV[24],
+  first_remembered = 24 + 3 * ARGV[23],
 }
 
-for i = 25, caller.first_remembered - 1, 3 do
+for i = 24, caller.first_remembered - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text

@@ -53,7 +53,6 @@ if not was_open then
 end
 
 local registered_until = register_caller(own_manifest, is_open_standalone)
-register_legacy_clients()
 remove_expired_entries()
 
 -- The epoch opens once nobody is awaited and the minimum quarantine has passed.

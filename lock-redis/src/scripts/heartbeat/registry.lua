@@ -137,14 +137,6 @@ local function register_caller(own_manifest, is_open_standalone)
   return expiry
 end
 
--- Clients of the first release don't register, so one entry represents all of them.
-local function register_legacy_clients()
-  if legacy_key and redis.call('GET', legacy_key) then
-    redis.call('ZADD', registry_key,
-      string.format('%d', now_us + caller.older_versions_hold_for), 'older')
-  end
-end
-
 local function remove_expired_entries()
   redis.call('ZREMRANGEBYSCORE', registry_key, '-inf', now)
   redis.call('ZREMRANGEBYSCORE', awaited_key, '-inf', now)

@@ -55,7 +55,6 @@ mod tests {
     fn reclaim_succeeds_with_less_than_a_microsecond_left() {
         let settings = Settings {
             retention: Duration::from_secs(60),
-            keeps_idle_records: false,
             tombstone_ttl: Duration::from_secs(10),
             prefix: "lh".to_owned(),
             plain: true,

@@ -91,30 +91,6 @@ async fn batches_fall_back_if_bulk_commands_are_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_kept_for_an_older_version_or_a_retention() {
-    for manifest in [None, Some("n1 1 alone 1 0 records\n")] {
-        let server = RedisServer::start();
-        let _past_quarantine = connect(defaults(server.url())).await;
-
-        // Register a process of an older version.
-        for list in ["lh:here", "lh:noted"] {
-            server.command(&["ZADD", list, "9000000000000000", "0a0a0a0a old\t\t"]);
-        }
-        manifest
-            .map(|manifest| server.command(&["HSET", "lh:notes", "0a0a0a0a old\t\t", manifest]));
-
-        assert_eq!(
-            lock_and_count_leftovers(&connect(defaults(server.url())).await, &[&server]).await,
-            800
-        );
-    }
-
-    let server = RedisServer::start();
-    let locker = connect(defaults(server.url()).retention(Duration::from_secs(100_000))).await;
-    assert_eq!(lock_and_count_leftovers(&locker, &[&server]).await, 800);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn finish_succeeds_if_the_release_response_is_lost() {
     for plain in [false, true] {
         let server = RedisServer::start();

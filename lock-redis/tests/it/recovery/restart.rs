@@ -169,29 +169,3 @@ async fn full_quarantine_waits_until_any_lease_would_have_expired() {
         "{took:?} for {remaining:?}"
     );
 }
-
-/// Older versions don't register, so their leases are unknown. They only write an epoch key when
-/// they connect.
-#[tokio::test]
-async fn older_version_on_the_server_forces_a_full_quarantine() {
-    for with_data in [true, false] {
-        let mut server = RedisServer::start();
-        let config = config(&server).max_ttl(SECOND * 6).quarantine_margin(Duration::ZERO);
-        let backend = config.connect().await.unwrap();
-
-        let info = |section, field| server.info(section, field).unwrap()[..12].to_owned();
-        let epoch_id = info("server", "run_id") + &info("replication", "master_replid");
-        server.command(&["SET", &format!("lh:epoch:{epoch_id}"), "1"]);
-        // The backend finds that key at its next heartbeat.
-        sleep(&backend, Duration::from_millis(3_200)).await;
-
-        restart(&mut server, with_data);
-        sleep(&backend, SECOND * 2).await;
-        let held = expect_held(&backend, &lease("free", 1)).await;
-        assert_eq!(held.reason, ContentionReason::Quarantine);
-        assert!(held.holders[0].label().unwrap().starts_with("older versions"), "{held}");
-
-        let took = wait_out_quarantine(&backend).await;
-        assert!(took < SECOND * 5, "with data: {with_data}, {took:?}");
-    }
-}
