@@ -4,10 +4,7 @@ use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
 use leasehold::{Error, Timestamp};
 
-use super::{
-    split_batches::SplitBatches,
-    submission::{MAX_BATCH_KEYS, Priority, Submission},
-};
+use super::submission::{MAX_BATCH_KEYS, Priority, Submission};
 
 /// The delay before retrying an operation on a locked key, so that it does not stall every batch.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -20,7 +17,6 @@ const TRIAGE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Backlog {
     /// One for each priority.
     queues: [VecDeque<Submission>; 3],
-    pub(super) parts: SplitBatches,
     postponed: Vec<Submission>,
     /// When the postponed submissions go back into the queues.
     postponement_end: Option<Timestamp>,
@@ -34,7 +30,7 @@ impl Backlog {
     /// When there is a submission to send, unless another one comes. That may be in the past.
     pub(super) fn next_due(&self) -> Timestamp {
         match self.len() {
-            0 if self.parts.is_empty() => self.postponement_end.unwrap_or(Timestamp::MAX),
+            0 => self.postponement_end.unwrap_or(Timestamp::MAX),
             _ => Timestamp::ORIGIN,
         }
     }
@@ -74,10 +70,6 @@ impl Backlog {
 
     /// The submissions for one round trip, in at most so many batches.
     pub(super) fn take(&mut self, batches: usize, now: Timestamp) -> Vec<Vec<Submission>> {
-        if let Some(part) = self.parts.take() {
-            return vec![part];
-        }
-
         if self.postponement_end.take_if(|end| *end <= now).is_some() {
             for submission in self.postponed.drain(..) {
                 self.queues[submission.priority as usize].push_back(submission);
@@ -143,7 +135,7 @@ impl Backlog {
         server_is_working: bool,
     ) {
         let queued = self.queues.iter_mut().flatten();
-        for submission in queued.chain(&mut self.postponed).chain(self.parts.submissions()) {
+        for submission in queued.chain(&mut self.postponed) {
             if submission.arrived_at <= arrived_before {
                 submission.overdue(error, server_is_working);
             }
@@ -155,7 +147,7 @@ impl Backlog {
         self.postponement_end = None;
 
         let queued = self.queues.iter_mut().flat_map(|queue| queue.drain(..));
-        for submission in queued.chain(self.postponed.drain(..)).chain(self.parts.drain()) {
+        for submission in queued.chain(self.postponed.drain(..)) {
             submission.respond(Err(error.clone()));
         }
     }

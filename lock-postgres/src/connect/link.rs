@@ -48,8 +48,6 @@ pub(crate) struct Link {
     pub(crate) encryption: Encryption,
     /// Why the connection is in clear text, if the server has offered TLS.
     pub(crate) tls_failure: Option<Error>,
-    /// The version of the schema, as far as it is known.
-    pub(crate) version: Option<i32>,
     pub(super) latency: Latency,
 }
 
@@ -80,7 +78,6 @@ impl Link {
             user: user_name(config),
             encryption: Encryption::None,
             tls_failure: None,
-            version: None,
             latency: Latency::default(),
         })
     }
@@ -126,19 +123,8 @@ impl Link {
     /// How many batches the next call should carry at most, if so many renewals wait.
     pub(super) fn capacity(&self, renewals: usize) -> usize {
         let batches = self.latency.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
-        let max = if self.supports_multi_batch() { MAX_BATCHES } else { 1 };
+        let max = MAX_BATCHES;
         usize::try_from(batches).unwrap_or(max).max(renewals / RENEWALS_PER_BATCH).clamp(1, max)
-    }
-
-    /// Into how many parts a batch is split that has met a busy key: as many as take a second.
-    /// `None` if the schema itself tells the busy keys from the others.
-    pub(super) fn part_count(&self) -> Option<usize> {
-        let count = 1000 / self.latency.last_commit.as_millis().max(1);
-        usize::try_from(count.max(2)).ok().filter(|_| !self.supports_multi_batch())
-    }
-
-    fn supports_multi_batch(&self) -> bool {
-        self.version >= Some(3)
     }
 
     /// Does batches of operations by the statement `run`: the first, and as many more as the server
@@ -149,22 +135,24 @@ impl Link {
         client: &str,
         batches: &[Batch],
     ) -> Result<Vec<Reply>> {
-        let replies = match batches {
-            [first, ..] if !self.supports_multi_batch() => {
-                let reply: Reply = self.query(run, &[client, &first.json]).await?;
-                self.version = reply.version;
-                vec![reply]
-            }
-            _ => {
-                let lines: Vec<_> = batches.iter().map(Batch::as_line).collect();
-                let replies = self.query(run, &[client, &lines.join("\n")]).await;
-                // An error rolls back only the batch in which it happens.
-                replies.map_err(|error| match batches.len() {
-                    1 => error,
-                    _ => error.with_effect(Effect::Unknown),
-                })?
-            }
-        };
+        let lines: Vec<_> = batches.iter().map(Batch::as_line).collect();
+        let replies = self
+            .query(
+                run,
+                &[
+                    client,
+                    &lines.join(
+                        "
+",
+                    ),
+                ],
+            )
+            .await;
+        // An error rolls back only the batch in which it happens.
+        let replies: Vec<Reply> = replies.map_err(|error| match batches.len() {
+            1 => error,
+            _ => error.with_effect(Effect::Unknown),
+        })?;
 
         let sizes_match =
             replies.iter().zip(batches).all(|(reply, batch)| reply.answers.len() == batch.size);

@@ -15,7 +15,6 @@ mod pipeline;
 mod probe;
 mod readiness;
 mod settings;
-mod split_batches;
 mod submission;
 mod sweep;
 mod tls;

@@ -1,9 +1,6 @@
 //! A queued operation and the channel for its response.
 
-use std::{
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold::{Error, LeaseId, Result, Timestamp};
 use tokio::sync::oneshot;
@@ -37,8 +34,6 @@ pub(super) struct Submission {
     pub(super) number: u64,
     pub(super) priority: Priority,
     pub(super) keys: usize,
-    /// Equal for submissions on the same keys.
-    pub(super) key_hash: u64,
     /// A try, or the first question of a waiter.
     pub(super) is_new_request: bool,
     ignores_timeout: bool,
@@ -66,7 +61,6 @@ impl Submission {
             number: 0,
             priority,
             keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| MAX_BATCH_KEYS),
-            key_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&op.keys),
             is_new_request: op.op == "acquire" && !op.is_follow_up,
             ignores_timeout: op.ignores_timeout,
             is_abandoned: false,

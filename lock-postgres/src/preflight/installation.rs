@@ -62,13 +62,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
         Schema::Old => {
-            let queue_risk = if version == 1 { "long queues can stall, " } else { "" };
-            let reason = format!(
-                "the schema has version {version}, on which {queue_risk}slow commits can cost leases, \
-                 a busy key can fail calls on other keys, and a failover after a restore can stop \
-                 all locks; the current one is {VERSION}"
-            );
-            (reason, "upgrades", Warn)
+            let reason =
+                format!("the schema has version {version}, and this client needs {VERSION}");
+            (reason, "upgrades", Refuse)
         }
     };
 

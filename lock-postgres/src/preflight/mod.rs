@@ -96,7 +96,6 @@ pub(crate) async fn admit(
 
     // Another user, or another version, may have been faster.
     reject_if_unfit(&evaluate(&facts, settings, false))?;
-    link.version = facts.status.map(|status| status.version);
     Ok(link)
 }
 
