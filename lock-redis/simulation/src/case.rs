@@ -158,7 +158,6 @@ impl Case {
             tuning.sentinels_in_url = deployment.sentinels_in_url;
             tuning.failover_step = deployment.failover_step;
             tuning.handshake = deployment.handshake;
-            tuning.has_real_elections = true;
             tuning.catches_up =
                 matches!(deployment.theme, Theme::Slowness | Theme::Overload | Theme::Incidents);
 

@@ -84,9 +84,7 @@ impl Datacenter {
 
     /// Promotes the most up-to-date replica of a shard that reaches a majority of the primaries.
     pub(super) fn elect(&mut self, shard: usize) {
-        let has_synchronized = |replica: usize| {
-            self.servers[replica].synced_at.as_nanos() > 0 || !self.setup.tuning.has_real_elections
-        };
+        let has_synchronized = |replica: usize| self.servers[replica].synced_at.as_nanos() > 0;
         let replicas = self
             .replicas_of(shard)
             .filter(|replica| self.reaches_majority(*replica) && has_synchronized(*replica));

@@ -365,16 +365,11 @@ impl Datacenter {
         let old = self.primary(shard);
         match self.setup.topology {
             Topology::Sentinels => self.manual_sentinel_failover(),
-            // The primary pauses its clients until its replica has all its writes.
+            // The primary pauses its clients until its replica has all its writes. If it does not
+            // take part, the failover is forced.
             Topology::Cluster => {
                 self.replicate(old);
-                let is_ready = |replica| {
-                    self.can_communicate(Host::Server(old), Host::Server(replica))
-                        && self.servers[replica].synced_at == self.now()
-                };
-                if self.setup.tuning.has_real_elections || self.replicas_of(shard).all(is_ready) {
-                    self.elect(shard);
-                }
+                self.elect(shard);
             }
             Topology::OneAddress => self.force_failover(shard),
             Topology::OneServer | Topology::Quorum => {}

@@ -81,9 +81,6 @@ pub struct Tuning {
     /// How long a Sentinel takes from its election to the promotion, and from there to its
     /// announcement. Zero makes the failover atomic.
     pub failover_step: Duration,
-    /// In a Cluster, whether only a replica that has synchronized can be elected, and a manual
-    /// failover is forced if the primary does not take part. Users' stored plans assume neither.
-    pub has_real_elections: bool,
     /// Whether delayed messages all arrive when the delay ends, as with a slow server that catches
     /// up. Otherwise later messages on other connections overtake them, as in a network.
     pub catches_up: bool,
@@ -170,7 +167,6 @@ impl SimRedis {
             failover_timeout: Duration::from_secs(5),
             sentinels_in_url: Sentinel::COUNT,
             failover_step: Duration::ZERO,
-            has_real_elections: false,
             catches_up: false,
             handshake: Duration::ZERO,
             clock_leads: Vec::new(),
