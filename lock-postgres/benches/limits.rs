@@ -1,5 +1,4 @@
-//! What the versions of the schema, many holders of one key, and many renewed leases cost a server
-//! that flushes its commits.
+//! What many holders of one key, and many renewed leases, cost a server that flushes its commits.
 //!
 //! `cargo bench -p leasehold-postgres --bench limits`
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
@@ -10,13 +9,11 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold::Locker;
-use leasehold_postgres::{BACKEND_SQL, PostgresBackend};
+use leasehold_postgres::PostgresBackend;
 use leasehold_test_servers::{PostgresServer, Relay};
 use sessions::Sessions;
 
-const SCHEMA_2: &str = include_str!("../tests/it/released/schema_2.sql");
-
-/// A new server with this schema, and a locker with the default settings behind a relay.
+/// A new server, and a locker with the default settings behind a relay.
 struct Setup {
     locker: Locker,
     sessions: Sessions,
@@ -25,39 +22,17 @@ struct Setup {
 }
 
 impl Setup {
-    async fn new(schema: &str) -> Self {
+    async fn new() -> Self {
         let server = PostgresServer::start();
-        server.sql(schema);
         let relay = Relay::to_postgres(&server, "postgres");
-        let backend = PostgresBackend::builder(relay.url()).without_install().connect().await;
+        let backend = PostgresBackend::connect(relay.url()).await;
         let locker = Locker::new(backend.unwrap());
         Self { locker, sessions: Sessions::of(&server), relay, _server: server }
     }
-
-    /// The server's processor time for 200 pairs of acquire and release.
-    async fn cost_of_pairs(&self) -> f64 {
-        let before = self.sessions.processor_time();
-        for _ in 0..200 {
-            self.locker.acquire("key").await.unwrap().release().await.unwrap();
-        }
-        self.sessions.processor_time() - before
-    }
-}
-
-async fn compare_versions() {
-    let old = Setup::new(SCHEMA_2).await;
-    let current = Setup::new(BACKEND_SQL).await;
-    let mut ratios = [0.0; 15];
-    for ratio in &mut ratios {
-        *ratio = current.cost_of_pairs().await / old.cost_of_pairs().await;
-    }
-    ratios.sort_by(f64::total_cmp);
-    let median = ratios[ratios.len() / 2];
-    println!("single operations: {median:.2} times the server's time on version 2");
 }
 
 async fn fill_semaphore(holders: u32) {
-    let setup = Setup::new(BACKEND_SQL).await;
+    let setup = Setup::new().await;
     let pool = setup.locker.semaphore("pool", holders);
     let before = setup.sessions.processor_time();
     let mut permits = Vec::new();
@@ -70,7 +45,7 @@ async fn fill_semaphore(holders: u32) {
 
 /// Keeps the leases for two ttls, while each round trip takes `delay` longer.
 async fn keep_leases(thousands: usize, delay: Duration) {
-    let Setup { locker, sessions, relay, .. } = &Setup::new(BACKEND_SQL).await;
+    let Setup { locker, sessions, relay, .. } = &Setup::new().await;
     let mut guards = Vec::new();
     for thousand in 0..thousands {
         let lock = |number| locker.lock(format!("{thousand}:{number}")).keep_alive().acquire();
@@ -90,7 +65,6 @@ async fn keep_leases(thousands: usize, delay: Duration) {
 
 #[tokio::main]
 async fn main() {
-    compare_versions().await;
     fill_semaphore(200).await;
     fill_semaphore(2_000).await;
     keep_leases(50, Duration::from_millis(30)).await;

@@ -142,7 +142,7 @@ pub(crate) fn leaves_connection_usable(error: &Error) -> bool {
     error.code().is_some_and(|code| !unusable.iter().any(|class| code.starts_with(class)))
 }
 
-/// The error for a busy key. It has the SQLSTATE with which an old schema fails the whole batch.
+/// The error for a busy key. It has the SQLSTATE of a lock timeout.
 pub(crate) fn busy() -> Error {
     let message = "another transaction keeps the key locked";
     Error::new(ErrorKind::Unavailable, Effect::None, message).with_code("55P03")

@@ -17,7 +17,7 @@ use leasehold::{
 use tokio::sync::{Notify, watch};
 
 /// How long the server keeps queue entries after a poll. Must match `leasehold.patience()`.
-pub(crate) const TICKET_TTL: Duration = Duration::from_secs(3);
+const TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The beginning of a waiter's id, which is all that a message has of it, and a number of its own.
 type SubscriptionId = (u32, u64);

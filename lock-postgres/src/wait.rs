@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold::{
     Backoff, Contention, Effect, ErrorKind, Result, Timestamp,
-    backend::{Acquire, AcquireRequest, Lines, Standing},
+    backend::{Acquire, AcquireRequest, Standing},
     observe, timeout_at,
 };
 use tokio::task::unconstrained;
@@ -12,12 +12,11 @@ use tokio::task::unconstrained;
 use crate::{
     connect::{Pipeline, Priority},
     error::unexpected,
-    inbox::TICKET_TTL,
     min_holds::Delivery,
     protocol::{AcquireMethod, Held, Op, Response},
 };
 
-/// A key's first waiter polls at least this often: three times per [`TICKET_TTL`].
+/// A key's first waiter polls at least this often: three times per `TICKET_TTL`.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling slows down once a queue has not moved for this long, as behind a leader.
@@ -48,8 +47,6 @@ async fn wait(
     let inbox = pipeline.inbox();
     let messages = inbox.subscribe(request.id());
 
-    // On schema 1 each waiter must keep its own place, so it has a line to itself.
-    let private_lines = Lines::new(TICKET_TTL);
     let mut line = None;
     let mut waiter = Waiter::default();
     let mut cause = WakeReason::Other;
@@ -58,7 +55,7 @@ async fn wait(
         let left = deadline.since(runtime.now());
         let (method, priority) = match cause {
             WakeReason::Message => (AcquireMethod::Waiting(left), Priority::Usual),
-            WakeReason::Poll if waiter.has_ticket == Some(true) => {
+            WakeReason::Poll if waiter.position.is_some() => {
                 (AcquireMethod::Polling(left), Priority::Waiting)
             }
             WakeReason::Poll | WakeReason::Other => {
@@ -83,13 +80,6 @@ async fn wait(
                 return Ok(Acquire::TimedOut(held.into()));
             }
             Ok(Response::Held(held)) => {
-                // An upgrade from schema 1 moves the waiter into the line of its process.
-                let has_ticket = Some(held.kept.is_some());
-                if waiter.has_ticket != has_ticket {
-                    waiter.has_ticket = has_ticket;
-                    line = None;
-                }
-
                 let position = waiter.record_position(held.ahead.unwrap_or(0), now);
                 let usual_delay = match inbox.is_receiving.load(Ordering::Relaxed) {
                     true => MAX_POLL_INTERVAL,
@@ -119,8 +109,7 @@ async fn wait(
             }
         };
 
-        let lines = if waiter.has_ticket == Some(false) { &private_lines } else { &inbox.lines };
-        let line = line.get_or_insert_with(|| lines.join(request.key(), deadline));
+        let line = line.get_or_insert_with(|| inbox.lines.join(request.key(), deadline));
         line.answered(standing, now + delay);
 
         let next = async {
@@ -141,9 +130,7 @@ async fn wait(
 #[derive(Default)]
 struct Waiter {
     has_sent: bool,
-    /// Whether one poll keeps all places of this process, as from schema 2 on. This and `position`
-    /// are `None` until the server has responded.
-    has_ticket: Option<bool>,
+    /// `None` until the server has queued the waiter.
     position: Option<Position>,
     may_be_queued: bool,
     /// How many calls in a row have failed.
@@ -173,7 +160,7 @@ impl Waiter {
 
 /// What a refusal means for the line. The pause is shorter if the lease in the way ends sooner.
 fn standing_and_delay(held: Held, usual_delay: Duration) -> (Standing, Duration) {
-    let is_new_entry = held.kept == Some(false);
+    let is_new_entry = !held.kept;
     let found = Contention::from(held);
     let delay = found.retry_after.map_or(usual_delay, |ends| ends.min(usual_delay));
 

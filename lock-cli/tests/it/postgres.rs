@@ -68,6 +68,28 @@ fn check_passes_only_after_the_full_schema_is_installed() {
 }
 
 #[test]
+fn queries_and_check_refuse_an_older_schema_until_it_is_upgraded() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let run = |args: &[&str]| env.spawn_with(args, use_postgres(&server.url())).wait();
+    server.sql(include_str!("../../../lock-postgres/tests/it/released/schema_2.sql"));
+    server.sql(include_str!("../../../lock-postgres/tests/it/released/data_2.sql"));
+
+    for args in
+        [&["list"][..], &["inspect", "held"], &["revoke", "held"], &["elect", "--listen", "e"]]
+    {
+        let output = run(args);
+        let remedy = "as postgres, run the SQL that `leasehold schema` prints";
+        assert!(output.status == 78 && output.stderr.contains(remedy), "{args:?}: {output:?}");
+    }
+    let check = run(&["check"]);
+    assert!(check.status == 0 && check.stdout.contains("connecting upgrades it"), "{check:?}");
+
+    server.sql(&run(&["schema"]).stdout);
+    assert!(run(&["inspect", "held"]).stdout.contains("reporter"));
+}
+
+#[test]
 fn only_the_run_that_installs_warns_of_a_publication() {
     let env = TestEnv::new();
     let server = PostgresServer::start();

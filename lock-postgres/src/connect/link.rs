@@ -123,8 +123,8 @@ impl Link {
     /// How many batches the next call should carry at most, if so many renewals wait.
     pub(super) fn capacity(&self, renewals: usize) -> usize {
         let batches = self.latency.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
-        let max = MAX_BATCHES;
-        usize::try_from(batches).unwrap_or(max).max(renewals / RENEWALS_PER_BATCH).clamp(1, max)
+        let batches = usize::try_from(batches).unwrap_or(MAX_BATCHES);
+        batches.max(renewals / RENEWALS_PER_BATCH).clamp(1, MAX_BATCHES)
     }
 
     /// Does batches of operations by the statement `run`: the first, and as many more as the server
@@ -135,19 +135,8 @@ impl Link {
         client: &str,
         batches: &[Batch],
     ) -> Result<Vec<Reply>> {
-        let lines: Vec<_> = batches.iter().map(Batch::as_line).collect();
-        let replies = self
-            .query(
-                run,
-                &[
-                    client,
-                    &lines.join(
-                        "
-",
-                    ),
-                ],
-            )
-            .await;
+        let lines: Vec<_> = batches.iter().map(|batch| batch.line.as_str()).collect();
+        let replies = self.query(run, &[client, &lines.join("\n")]).await;
         // An error rolls back only the batch in which it happens.
         let replies: Vec<Reply> = replies.map_err(|error| match batches.len() {
             1 => error,

@@ -3,6 +3,7 @@
 use leasehold::Result;
 use serde::Deserialize;
 
+use super::publications;
 use crate::{
     connect::{Link, ValidatedConfig},
     schema::{FENCE_PARTS, FENCE_VERSION, PARTS, PARTS_SINCE_2, PARTS_SINCE_3, VERSION},
@@ -80,6 +81,9 @@ pub(super) struct Facts {
     owns_fence: bool,
     #[serde(skip)]
     pub(super) status: Option<Status>,
+    /// Whether running the script here would stop a subscriber, so that connecting must not.
+    #[serde(skip)]
+    pub(super) script_stops_subscriber: bool,
 }
 
 #[derive(Deserialize)]
@@ -99,16 +103,10 @@ pub(super) enum Schema {
     Lacks(Vec<&'static str>),
     /// The table `meta` is empty, as after a dump without data.
     LacksSettings,
-    /// Whole, but of an earlier version.
+    /// Whole, but of an earlier version, on which this client does not work.
     Old,
     /// Whole, or of a later version, whose parts this client does not know.
     Current,
-}
-
-impl Schema {
-    pub(super) const fn is_whole(&self) -> bool {
-        matches!(self, Self::Old | Self::Current)
-    }
 }
 
 impl Facts {
@@ -131,11 +129,20 @@ impl Facts {
         {
             *version = 2;
         }
+
+        if facts.is_older() && facts.lacks_a_table() {
+            facts.script_stops_subscriber =
+                publications::has_subscriber(link, &facts, settings).await?;
+        }
         Ok(facts)
     }
 
     fn can_read_status(&self) -> bool {
         self.may_lock == Some(true) && self.lacking(&["meta", "status"]).is_empty()
+    }
+
+    fn is_older(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.version < VERSION)
     }
 
     /// Whether leases were lost with their table, so that the script makes new locks wait.
@@ -144,7 +151,7 @@ impl Facts {
         waits && self.lacking(&["meta", "claims"]) == ["claims"]
     }
 
-    /// Whether the script would create a table.
+    /// Whether the script would create a table. No version has added only a column.
     pub(super) fn lacks_a_table(&self) -> bool {
         !self.lacking(&["meta", "claims", "clients", "fences"]).is_empty()
     }
@@ -153,7 +160,7 @@ impl Facts {
     pub(super) fn should_run_script(&self) -> bool {
         let has_work =
             self.schema() != Schema::Current || self.owns_fence && !self.has_current_fence();
-        has_work && self.owns.unwrap_or(self.may_create)
+        has_work && self.owns.unwrap_or(self.may_create) && !self.script_stops_subscriber
     }
 
     /// The statement that an admin lacks to act as the owner. From PostgreSQL 16 on, it is not

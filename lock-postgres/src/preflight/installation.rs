@@ -4,6 +4,7 @@ use super::{
     Finding,
     Severity::{Note, Refuse, Warn},
     facts::{Facts, Schema},
+    publications,
 };
 use crate::schema::{LockSchema, VERSION};
 
@@ -70,6 +71,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
 
     let mut remedy = if runs_script {
         format!("connecting {verb} it, but reconnecting does not")
+    } else if facts.script_stops_subscriber {
+        reason += "; installing that here first would stop the subscribers of logical replication";
+        publications::remedy(facts, name)
     } else {
         manual_install_hint(facts, name)
     };

@@ -10,7 +10,7 @@ mod trial;
 
 use std::{cmp::Reverse, time::Duration};
 
-use facts::Facts;
+use facts::{Facts, Schema};
 pub use finding::{Finding, Severity};
 use leasehold::{Effect, Error, ErrorKind, Result, observe};
 use rules::evaluate;
@@ -20,8 +20,8 @@ use crate::{
     schema,
 };
 
-/// How long to wait for a concurrent installer if the existing schema is usable.
-const UPGRADE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long to wait for a concurrent installer if only the fence needs an upgrade.
+const FENCE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// All findings, the worst first. This installs nothing. `schema_option` is an option of the url
 /// that looks as if it chose the schema.
@@ -45,7 +45,7 @@ pub(crate) async fn check(
     if is_fit {
         findings.extend(trial::listen(&mut link, settings).await?);
     }
-    if is_fit && facts.schema().is_whole() {
+    if is_fit && facts.schema() == Schema::Current {
         findings.extend(trial::lock(link, settings).await?);
     } else {
         link.close();
@@ -76,19 +76,21 @@ pub(crate) async fn admit(
             break;
         }
 
+        // Locks don't need the fence.
+        let is_only_for_fence = facts.schema() == Schema::Current;
         let max_wait = settings.dialer.lock_timeout();
-        let wait =
-            if facts.schema().is_whole() { max_wait.min(UPGRADE_LOCK_TIMEOUT) } else { max_wait };
+        let wait = if is_only_for_fence { max_wait.min(FENCE_LOCK_TIMEOUT) } else { max_wait };
         match link.script(&schema::installation(&settings.schema, unless_in_progress, wait)).await {
             Ok(()) => facts = Facts::read(&mut link, settings).await?,
-            Err(error) if facts.schema().is_whole() && error.code().is_some() => {
+            Err(error) if is_only_for_fence && error.code().is_some() => {
                 let server = &settings.dialer.server;
                 let error = &error as &dyn std::error::Error;
-                observe::warn!(server, error, "can't upgrade the schema now, using it as it is");
+                observe::warn!(server, error, "can't upgrade or repair the fence now");
                 break;
             }
             Err(error) => {
-                let context = format!("can't install the schema `{}`", settings.schema);
+                let verb = if facts.schema() == Schema::Old { "upgrade" } else { "install" };
+                let context = format!("can't {verb} the schema `{}`", settings.schema);
                 return Err(error.with_context(context));
             }
         }

@@ -1,7 +1,7 @@
 //! Tests backward steps of the server's clock.
 
 use leasehold::{LockBackend as _, Timestamp, backend::Acquire};
-use leasehold_postgres::{BACKEND_SQL, Severity};
+use leasehold_postgres::Severity;
 
 use crate::{
     faults::shifted_clock,
@@ -10,29 +10,25 @@ use crate::{
         Database, LONG, SECOND, connect, execute, expect_granted, expect_in_time, lenient_config,
         request, wait_for_waiters,
     },
-    upgrade::SCHEMA_2,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiter_accepts_offer_made_before_clock_stepped_back() {
-    for schema in [BACKEND_SQL, SCHEMA_2] {
-        let url = Database::new().url();
-        execute(&url, schema).await;
-        let backend = lenient_config(&url).without_install().connect().await.unwrap();
-        let held = request("a", LONG);
-        expect_granted(&backend, &held).await;
+    let url = Database::new().url();
+    let backend = connect(&url).await;
+    let held = request("a", LONG);
+    expect_granted(&backend, &held).await;
 
-        // The waiter sends its next request only when the test polls it again.
-        let next = request("a", LONG);
-        let mut waiting = backend.acquire(&next, Timestamp::MAX);
-        assert!(futures::poll!(&mut waiting).is_pending());
-        wait_for_waiters(&backend, held.key(), 1).await;
+    // The waiter sends its next request only when the test polls it again.
+    let next = request("a", LONG);
+    let mut waiting = backend.acquire(&next, Timestamp::MAX);
+    assert!(futures::poll!(&mut waiting).is_pending());
+    wait_for_waiters(&backend, held.key(), 1).await;
 
-        backend.release(held.key(), held.id()).await.unwrap();
-        execute(&url, &shifted_clock(-60)).await;
-        let outcome = expect_in_time("the waiter is granted the key", waiting).await;
-        assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
-    }
+    backend.release(held.key(), held.id()).await.unwrap();
+    execute(&url, &shifted_clock(-60)).await;
+    let outcome = expect_in_time("the waiter is granted the key", waiting).await;
+    assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::Locker;
-use leasehold_postgres::PostgresBackend;
+use leasehold_postgres::BACKEND_SQL;
 
-use crate::{
-    support::{CPU_HEAVY, Database, LONG, RUNTIME, SECOND, connect_locker, execute},
-    upgrade::SCHEMA_2,
-};
+use crate::support::{CPU_HEAVY, Database, LONG, RUNTIME, SECOND, connect_locker, execute};
 
 /// Requests `rate` free keys per second, and drops each guard immediately. Returns how many of
 /// each second's requests were granted.
@@ -39,16 +36,17 @@ async fn a_hundred_requests_a_second_are_all_granted() {
     assert_eq!(granted_by_second(&locker, 100, 15, 10).await, [100; 15]);
 }
 
-/// Uses schema 2, whose capacity is cheap to exceed tenfold: a round trip carries 32 requests with
-/// their releases, and every sixth is a sweep.
+/// The server has time for only one batch in a call, so its capacity is cheap to exceed tenfold: a
+/// round trip carries 32 requests with their releases, and every sixth is a sweep.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_ten_times_capacity_backend_keeps_throughput_and_leases() {
     let _exclusive = CPU_HEAVY.lock().await;
     let database = Database::new();
-    execute(&database.url(), SCHEMA_2).await;
+    let hurried = BACKEND_SQL.replace("statement_timestamp() + '250ms'", "statement_timestamp()");
+    assert_ne!(hurried, BACKEND_SQL);
+    execute(&database.url(), &hurried).await;
     let relay = database.relay();
-    let backend = PostgresBackend::builder(relay.url()).without_install().connect().await;
-    let locker = Locker::new(backend.unwrap());
+    let locker = connect_locker(relay.url()).await;
     let kept = locker.lock("kept").ttl(SECOND * 12).keep_alive().await.unwrap();
 
     relay.delay(SECOND / 2);

@@ -5,15 +5,12 @@ use leasehold::{Effect, ErrorKind, Extension, LockBackend as _, Release, Runtime
 use leasehold_postgres::{BACKEND_SQL, backend_sql};
 use tokio_postgres::Client;
 
-use crate::{
-    support::{
-        Database, LONG, SECOND, connect, connect_locker, execute, expect_granted, lenient_config,
-        query_i64, request, session, wait_until,
-    },
-    upgrade::SCHEMA_2,
+use crate::support::{
+    Database, LONG, SECOND, connect, connect_locker, expect_granted, lenient_config, query_i64,
+    request, session, wait_until,
 };
 
-/// Takes the advisory lock of the key `busy`, as a call on any schema version does.
+/// Takes the advisory lock of the key `busy`, as a call does.
 const LOCK_KEY: &str = r#"BEGIN; SELECT leasehold.apply('[{"op":"inspect","keys":["busy"]}]')"#;
 
 const LOCK_ROWS: &str = "BEGIN; SELECT FROM leasehold.claims WHERE key ^@ 'busy' FOR UPDATE";
@@ -31,21 +28,15 @@ async fn waiting_sessions(watcher: &Client) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn busy_key_keeps_connection_and_delays_no_other_key_after_upgrade() {
+async fn busy_key_keeps_connection_and_delays_no_other_key() {
     let url = Database::new().url();
-    execute(&url, SCHEMA_2).await;
-    let backend = lenient_config(&url).without_install().connect().await.unwrap();
+    let backend = connect(&url).await;
     let blocker = session(&url).await;
     let watcher = session(&url).await;
     let first_session = oldest_session(&watcher).await;
 
     blocker.batch_execute(LOCK_KEY).await.unwrap();
     let busy = request("busy", LONG);
-    assert_eq!(backend.try_acquire(&busy).await.unwrap_err().code(), Some("55P03"));
-
-    // The blocker simulates a call on the old schema that is still in flight.
-    execute(&url, BACKEND_SQL).await;
-    backend.health().await.unwrap();
     let mut blocked_calls = Box::pin(join_all((0..70).map(|_| expect_granted(&backend, &busy))));
     for number in 0..3 {
         assert!(futures::poll!(&mut blocked_calls).is_pending());
@@ -59,35 +50,6 @@ async fn busy_key_keeps_connection_and_delays_no_other_key_after_upgrade() {
     blocker.batch_execute("COMMIT").await.unwrap();
     blocked_calls.await;
     assert_eq!(oldest_session(&watcher).await, first_session);
-}
-
-/// The backend's task runs on this thread, so calls that begin together share a batch.
-#[tokio::test]
-async fn conflict_on_schema_2_fails_no_other_call_of_its_batch() {
-    for blocking_sql in [LOCK_KEY, LOCK_ROWS] {
-        let url = Database::new().url();
-        execute(&url, SCHEMA_2).await;
-        let config = lenient_config(&url).without_install().runtime(Runtime::tokio());
-        let backend = config.connect().await.unwrap();
-        let leases = ["a", "busy", "b", "c"].map(|key| request(key, LONG));
-        join_all(leases.iter().map(|lease| expect_granted(&backend, lease))).await;
-
-        let blocker = session(&url).await;
-        let first_session = oldest_session(&blocker).await;
-        blocker.batch_execute(blocking_sql).await.unwrap();
-
-        let mut outcomes = join_all(
-            leases.iter().map(|lease| backend.extend(lease.key(), lease.id(), lease.ttl())),
-        )
-        .await;
-        let error = outcomes.remove(1).unwrap_err();
-        assert_eq!((error.effect(), error.code()), (Effect::None, Some("55P03")), "{error}");
-        assert!(
-            outcomes.iter().all(|outcome| matches!(outcome, Ok(Extension::Extended))),
-            "{outcomes:?}"
-        );
-        assert_eq!(oldest_session(&session(&url).await).await, first_session);
-    }
 }
 
 /// The backend's task runs on this thread, so calls that begin together share a batch.
