@@ -9,6 +9,7 @@ pub use crate::{
         DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION, SILENCE_TIMEOUT,
         Timeout, wait_for_late_response,
     },
+    credentials::{Credentials, CredentialsProvider, expose_credentials},
     kind::is_for_job_mark,
     mutex::Mutex,
     opaque::Opaque,
@@ -17,9 +18,17 @@ pub use crate::{
         unawaited::is_unawaited,
         yielding::yield_now,
     },
+    severity::Severity,
     this_thread::is_ending as is_thread_ending,
     time::timeout,
 };
+
+/// The certificates of the network backends, and their trust in a server.
+pub mod tls {
+    pub use crate::tls::{Certificates, Pem, may_be_key};
+    #[cfg(feature = "__tls")]
+    pub use crate::tls::{Reloading, Trust, client_config};
+}
 
 /// What the macros of [`observe`](crate::observe) expand to.
 pub mod event {

@@ -1,11 +1,11 @@
-//! Removes passwords from error messages, which may quote a URL that was given in the wrong place.
+//! Removes passwords and private keys from error messages, which may quote a misplaced value.
 
 use std::{cmp::Reverse, env};
 
 use crate::address::{LOCKER_PREFIX, has_password};
 
-/// Hides each connection string with a password that `message` quotes from this process's arguments
-/// or settings.
+/// Hides each connection string with a password, and each private key, that `message` quotes from
+/// this process's arguments or settings.
 pub(crate) fn redact(message: &str) -> String {
     let settings = env::vars_os()
         .filter(|(name, _)| name.to_string_lossy().starts_with(LOCKER_PREFIX))
@@ -16,6 +16,7 @@ pub(crate) fn redact(message: &str) -> String {
     // The longest comes first, because it may contain a shorter one.
     let mut secrets: Vec<_> =
         inputs.iter().flat_map(|input| secret_parts(input)).flatten().collect();
+    secrets.extend(inputs.iter().flat_map(|input| key_lines(input)));
     secrets.sort_by_key(|secret| Reverse(secret.len()));
 
     secrets.into_iter().fold(message.to_owned(), |message, secret| {
@@ -24,6 +25,12 @@ pub(crate) fn redact(message: &str) -> String {
         let escaped = &quoted[1..quoted.len() - 1];
         message.replace(escaped, "***").replace(secret, "***")
     })
+}
+
+/// The encoded lines of a private key in PEM form. A message may quote only some of them.
+fn key_lines(input: &str) -> impl Iterator<Item = &str> {
+    let (_, body) = input.split_once("PRIVATE KEY-----").unwrap_or_default();
+    body.split(['\r', '\n', '\\', ' ', '=', '-']).filter(|line| line.len() > "PRIVATE".len())
 }
 
 /// The parts of an argument to hide. The parser splits a long option at its first `=`, even if that

@@ -57,10 +57,12 @@ mod startup;
 mod vectors;
 
 pub use backend::RedisBackend;
-pub use config::{Credentials, RedisConfig, UnsafeSettings};
+pub use config::{RedisConfig, UnsafeSettings};
 pub use fenced::FencedRedis;
-pub use fitness::{Check, Finding, Preflight, Severity};
+pub use fitness::{Check, Finding, Preflight};
 pub use health::Health;
+#[doc(inline)]
+pub use leasehold::__internal::{Credentials, Severity};
 pub use plain::PlainRedis;
 pub use quorum::{QuorumHealth, RedisQuorum};
 

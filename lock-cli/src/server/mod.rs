@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Error, ErrorKind, setting};
+use leasehold::{__internal::tls::may_be_key, Error, ErrorKind, setting};
 use leasehold_postgres::PostgresConfig;
 use leasehold_redis::RedisConfig;
 
@@ -221,5 +221,7 @@ fn read_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn unreadable(file: &Path, why: impl Display) -> Failure {
-    Failure::new(CONFIG, format!("can't read {}: {why}", file.display()))
+    let file = file.to_string_lossy();
+    let shown = if may_be_key(&file) { "a file whose name looks like a key" } else { &file };
+    Failure::new(CONFIG, format!("can't read {shown}: {why}"))
 }

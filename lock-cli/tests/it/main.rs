@@ -3,6 +3,7 @@
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 mod admin;
+mod certificates;
 #[cfg(feature = "__slow_tests")]
 mod descendants;
 mod elect;

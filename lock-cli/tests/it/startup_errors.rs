@@ -100,6 +100,24 @@ fn certificate_flags_apply_and_errors_name_the_missing_one() {
 }
 
 #[test]
+fn private_key_in_place_of_a_file_is_not_printed() {
+    let env = TestEnv::new();
+    let key = leasehold_test_servers::secured::Identity::self_signed(2100).key;
+    let lines: Vec<_> = key.lines().filter(|line| !line.starts_with('-')).collect();
+
+    for args in [
+        &["--key", &key][..],
+        &[&format!("--key={key}")],
+        &["--cert", &lines.concat()],
+        &["--cacert", &lines.concat()],
+    ] {
+        let output = env.run(&[&["list"], args].concat());
+        assert!(matches!(output.status, 64 | 78), "{output:?}");
+        assert!(!lines.iter().any(|line| output.stderr.contains(&line[..16])), "{output:?}");
+    }
+}
+
+#[test]
 fn sentinel_password_is_read_from_the_environment() {
     let env = TestEnv::new();
     let start = leasehold_test_servers::secured::SecuredSentinel::start;

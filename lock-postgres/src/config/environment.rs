@@ -1,7 +1,7 @@
 //! Reads settings from environment variables. They are validated later, like all others.
 
 use leasehold::{
-    __internal::Timeout,
+    __internal::{Timeout, tls::Pem},
     Result,
     setting::{self, Setting, read},
 };
@@ -11,7 +11,6 @@ use super::{
     address::Address,
     libpq::{EnvUsage, Libpq},
 };
-use crate::connect::Pem;
 
 /// Cron and environment files keep trailing comments and unexpanded variables in a value. The
 /// result is still a valid schema name, with locks of its own.
@@ -74,11 +73,8 @@ impl PostgresConfig {
         let lookup = &lookup;
         let old = self;
         let pem = |field| {
-            let pem = read(field, lookup)?.map(|text: String| match text.contains("-----") {
-                true => Ok(Pem::new(field, text.into_bytes())),
-                false => Pem::read(field, &text),
-            });
-            pem.transpose()
+            let given: Option<String> = read(field, lookup)?;
+            given.map(|given| Pem::read(field, given.as_bytes())).transpose()
         };
 
         Ok(Self {
@@ -86,9 +82,9 @@ impl PostgresConfig {
             listen_url: read("listen_url", lookup)?.or(old.listen_url),
             lock_schema: read("lock_schema", lookup)?
                 .map_or(old.lock_schema, |SchemaName(name)| name),
-            root_certificate: pem("root_certificate")?.or(old.root_certificate),
-            client_certificate: pem("client_certificate")?.or(old.client_certificate),
-            client_key: pem("client_key")?.or(old.client_key),
+            root_certificate: pem("root_certificate")?.map(Ok).or(old.root_certificate),
+            client_certificate: pem("client_certificate")?.map(Ok).or(old.client_certificate),
+            client_key: pem("client_key")?.map(Ok).or(old.client_key),
             response_timeout: read("response_timeout", lookup)?
                 .map_or(old.response_timeout, Timeout::Set),
             connection_timeout: read("connection_timeout", lookup)?

@@ -11,13 +11,12 @@ mod validation;
 use std::{error::Error as StdError, fmt, time::Duration};
 
 use futures::future::BoxFuture;
-use leasehold::{__internal::Timeout, Result, Runtime};
-
-use crate::{
-    Credentials, Finding, PostgresBackend,
-    connect::{CredentialsProvider, Pem, Pipeline},
-    preflight, schema,
+use leasehold::{
+    __internal::{CredentialsProvider, Timeout, tls::Pem},
+    Result, Runtime,
 };
+
+use crate::{Credentials, Finding, PostgresBackend, connect::Pipeline, preflight, schema};
 use address::Address;
 use libpq::Libpq;
 
@@ -41,9 +40,10 @@ pub struct PostgresConfig {
     url: String,
     listen_url: Option<String>,
     lock_schema: String,
-    root_certificate: Option<Pem>,
-    client_certificate: Option<Pem>,
-    client_key: Option<Pem>,
+    /// These are read when they are set, since a pipe can be read only once.
+    root_certificate: Option<Result<Pem>>,
+    client_certificate: Option<Result<Pem>>,
+    client_key: Option<Result<Pem>>,
     credentials: Option<CredentialsProvider>,
     has_fixed_user: bool,
     libpq: Libpq,
@@ -180,7 +180,7 @@ impl PostgresConfig {
     /// the bundled web PKI roots. A file is read for every new connection, so you can rotate it.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.root_certificate = Some(Pem::or_path("root_certificate", pem.into()));
+        self.root_certificate = Some(Pem::read("root_certificate", &pem.into()));
         self
     }
 
@@ -193,8 +193,8 @@ impl PostgresConfig {
         certificate: impl Into<Vec<u8>>,
         key: impl Into<Vec<u8>>,
     ) -> Self {
-        self.client_certificate = Some(Pem::or_path("client_certificate", certificate.into()));
-        self.client_key = Some(Pem::or_path("client_key", key.into()));
+        self.client_certificate = Some(Pem::read("client_certificate", &certificate.into()));
+        self.client_key = Some(Pem::read("client_key", &key.into()));
         self
     }
 

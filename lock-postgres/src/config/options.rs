@@ -2,12 +2,15 @@
 
 use std::{error::Error as _, path::PathBuf, time::Duration};
 
-use leasehold::{Error, Result};
+use leasehold::{
+    __internal::tls::{Certificates, Pem},
+    Error, Result,
+};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio_postgres::{Config, config::TargetSessionAttrs};
 
 use super::address::Address;
-use crate::connect::{Mode, Pem, Server, TlsSettings, is_private};
+use crate::connect::{Mode, Server, TlsSettings, is_private};
 
 /// Options of libpq, of other drivers and of poolers that change nothing for locks.
 const HARMLESS: [&str; 21] = [
@@ -99,7 +102,7 @@ impl Address<'_> {
         let system = self.get("sslrootcert") == Some("system");
         let mut pem = |given: Option<Pem>, option: &'static str| {
             let file = self.take(option).filter(|file| file != "system");
-            given.map(Ok).or_else(|| file.map(|file| pem_of(option, file))).transpose()
+            given.map(Ok).or_else(|| file.map(|file| pem_of(option, &file))).transpose()
         };
 
         let root = pem(root, "sslrootcert")?;
@@ -128,7 +131,7 @@ impl Address<'_> {
                 return Err(Error::invalid("sslmode", other.escape_debug(), modes));
             }
         };
-        Ok(TlsSettings { mode, root, identity })
+        Ok(TlsSettings { mode, certificates: Certificates { root, identity } })
     }
 
     /// The option by which the address chooses the schema of an application's own tables.
@@ -229,16 +232,13 @@ fn parsed<'a>(
     format!("postgres://?{}", pairs.collect::<Vec<_>>().join("&")).parse()
 }
 
-fn pem_of(option: &'static str, value: String) -> Result<Pem> {
-    match pem_path(&value) {
-        Some(path) => Pem::read(option, path),
-        None => Ok(Pem::new(option, value.into_bytes())),
-    }
+fn pem_of(option: &'static str, value: &str) -> Result<Pem> {
+    Pem::read(option, pem_path(value).unwrap_or(value).as_bytes())
 }
 
 /// The path in a certificate option, which sqlx writes as `file: PATH`. `None` for PEM text.
 pub(super) fn pem_path(value: &str) -> Option<&str> {
-    (!value.contains("-----BEGIN")).then(|| value.strip_prefix("file: ").unwrap_or(value))
+    (!Pem::is_text(value)).then(|| value.strip_prefix("file: ").unwrap_or(value))
 }
 
 const BOTH_REQUIRED: &str = "set too: a client's certificate (`sslcert`) needs its key (`sslkey`)";

@@ -47,9 +47,10 @@ impl PostgresConfig {
     fn dialer_for(&self, mut url: Address<'_>, env_hints: EnvHints) -> Result<Dialer> {
         let servers = url.servers()?;
         let passfile = url.passfile()?;
-        let certificate = self.client_certificate.clone();
-        let key = self.client_key.clone();
-        let tls = url.tls(self.root_certificate.clone(), certificate, key)?;
+        let root = self.root_certificate.clone().transpose()?;
+        let certificate = self.client_certificate.clone().transpose()?;
+        let key = self.client_key.clone().transpose()?;
+        let tls = url.tls(root, certificate, key)?;
 
         let endpoints: Vec<_> =
             servers.iter().map(|server| format!("{}:{}", server.host, server.port)).collect();

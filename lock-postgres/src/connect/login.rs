@@ -1,69 +1,17 @@
 //! Credential providers and password files, which are consulted for every new connection.
 
 use std::{
-    env,
-    error::Error as StdError,
-    fmt, fs,
+    env, fs,
     path::{Path, PathBuf},
-    sync::Arc,
 };
 
-use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use leasehold::{Effect, Error, ErrorKind, Result};
-use tokio::{runtime::Handle, sync::oneshot};
+use leasehold::{
+    __internal::{CredentialsProvider, expose_credentials},
+    Result,
+};
 use tokio_postgres::Config;
 
 use super::Server;
-
-/// A user name and a password or token. The `Debug` output hides both.
-#[derive(Clone)]
-pub struct Credentials {
-    user: String,
-    password: String,
-}
-
-impl Credentials {
-    /// Creates credentials. Neither value needs percent-encoding.
-    pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self { user: user.into(), password: password.into() }
-    }
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").finish_non_exhaustive()
-    }
-}
-
-type Provided = Result<Credentials, Box<dyn StdError + Send + Sync>>;
-
-/// A user-supplied callback that returns the current credentials.
-#[derive(Clone)]
-pub(crate) struct CredentialsProvider(Arc<dyn Fn() -> BoxFuture<'static, Provided> + Send + Sync>);
-
-impl CredentialsProvider {
-    pub(crate) fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Credentials, E>> + Send + 'static,
-        E: Into<Box<dyn StdError + Send + Sync>>,
-    {
-        Self(Arc::new(move || provide().map_err(|error| error.into()).boxed()))
-    }
-
-    /// Calls it on another thread, since it may block. Dropping the future ends the call.
-    async fn fetch(&self) -> Provided {
-        let provide = Arc::clone(&self.0);
-        let (_caller, caller_gone) = oneshot::channel::<()>();
-        let call = async move {
-            tokio::select! {
-                provided = provide() => provided,
-                _ = caller_gone => Err("nobody waits for it".into()),
-            }
-        };
-
-        tokio::task::spawn_blocking(|| Handle::current().block_on(call)).await?
-    }
-}
 
 #[derive(Clone)]
 pub(crate) struct Login {
@@ -78,10 +26,7 @@ impl Login {
     /// Replaces user and password with those of the provider, if there is one.
     pub(super) async fn with_credentials(&self, mut config: Config) -> Result<Config> {
         if let Some(provider) = &self.provider {
-            let Credentials { user, password } = provider.fetch().await.map_err(|error| {
-                let message = "the provider of credentials failed";
-                Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
-            })?;
+            let (user, password) = expose_credentials(provider.fetch().await?);
             config.user(user).password(password);
         }
         Ok(config)

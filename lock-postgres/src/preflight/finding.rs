@@ -2,27 +2,7 @@
 
 use std::fmt;
 
-/// The severity of a [`Finding`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Severity {
-    /// Informational.
-    Note,
-    /// The database is usable, with the risk that the finding describes.
-    Warn,
-    /// The database is unsuitable for locks. Connecting fails too, unless the check is `hosts` or
-    /// `lock`.
-    Refuse,
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Note => "note",
-            Self::Warn => "warn",
-            Self::Refuse => "refuse",
-        })
-    }
-}
+use crate::Severity;
 
 /// An issue reported by [`PostgresConfig::preflight`](crate::PostgresConfig::preflight).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +12,8 @@ pub struct Finding {
     /// `permissions`, `replicas`, `hosts`, `publication`, `vacuum`, `encryption`, `lock`, `clock`
     /// or `listen`.
     pub check: &'static str,
-    /// How serious the issue is.
+    /// How serious the issue is. With `Refuse`, connecting fails too, unless the check is `hosts`
+    /// or `lock`.
     pub severity: Severity,
     /// The issue and its possible consequences.
     pub reason: String,

@@ -11,11 +11,12 @@ mod trial;
 use std::{cmp::Reverse, time::Duration};
 
 use facts::{Facts, Schema};
-pub use finding::{Finding, Severity};
+pub use finding::Finding;
 use leasehold::{Effect, Error, ErrorKind, Result, observe};
 use rules::evaluate;
 
 use crate::{
+    Severity,
     connect::{Link, ValidatedConfig},
     schema,
 };

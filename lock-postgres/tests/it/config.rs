@@ -121,7 +121,7 @@ fn every_setting_is_read_from_its_variable() {
     );
 
     assert_eq!(from_variables(&[("INSTALL", "perhaps")]).unwrap_err().argument(), Some("install"));
-    from_variables(&[("URL", url), ("ROOT_CERTIFICATE", "-----no pem")])
+    from_variables(&[("URL", url), ("ROOT_CERTIFICATE", "-----BEGIN no pem")])
         .unwrap()
         .validate()
         .unwrap_err();

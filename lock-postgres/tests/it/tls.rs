@@ -18,7 +18,7 @@ mod enabled {
     use leasehold::{ErrorKind, LockBackend as _, Runtime};
     use leasehold_postgres::{PostgresConfig, Severity};
     use leasehold_test_servers::{
-        PostgresServer,
+        Log, PostgresServer,
         secured::{Authority, Identity},
     };
     use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -435,6 +435,30 @@ mod enabled {
             let outcome = backend.health().await.map(drop).map_err(|error| error.kind());
             assert_eq!(outcome, expected, "{later:?}");
         }
+    }
+
+    /// The backend's task runs on this thread, where the log is captured.
+    #[tokio::test]
+    async fn damaged_root_file_warns_once_and_keeps_last_usable_content() {
+        let log = Log::start();
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust";
+        let (mut server, root) =
+            tls_server(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+        let root = format!("{root}.client");
+        fs::write(&root, Authority::default().certificate).unwrap();
+        let config = lenient_config(server.url()).root_certificate(&*root);
+        let backend = config.runtime(Runtime::tokio()).connect_lazy().unwrap();
+
+        fs::write(&root, &authority.certificate).unwrap();
+        backend.health().await.unwrap();
+
+        fs::write(&root, &authority.certificate[..100]).unwrap();
+        for _ in 0..2 {
+            server.restart();
+            wait_until("the backend reconnects", || async { backend.health().await.is_ok() }).await;
+        }
+        assert_eq!(log.count("a changed certificate file is unusable"), 1);
     }
 
     #[test]

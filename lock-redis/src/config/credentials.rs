@@ -1,39 +1,21 @@
-//! User and password, which may change while the program runs.
+//! The settings for user and password.
 
-use std::{error::Error as StdError, fmt, future::Future, pin::pin, sync::Arc};
+use std::error::Error as StdError;
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, Either, select},
+use leasehold::{
+    __internal::{Credentials, CredentialsProvider, expose_credentials},
+    Error, Result,
 };
-use leasehold::{Effect, Error, ErrorKind, Result};
 use redis::RedisConnectionInfo;
-use tokio::{runtime::Handle, sync::oneshot};
 
 use super::RedisConfig;
 
-/// A username with a password or token. The `Debug` output hides both.
-#[derive(Clone)]
-pub struct Credentials {
-    user: String,
-    password: String,
-}
-
-impl Credentials {
-    /// Creates credentials. If the server has only a password, use the username `default`.
-    pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self { user: user.into(), password: password.into() }
-    }
-
-    pub(crate) fn apply_to(&self, settings: RedisConnectionInfo) -> RedisConnectionInfo {
-        settings.set_username(&self.user).set_password(&self.password)
-    }
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").finish_non_exhaustive()
-    }
+pub(crate) fn apply_credentials(
+    credentials: Credentials,
+    settings: RedisConnectionInfo,
+) -> RedisConnectionInfo {
+    let (user, password) = expose_credentials(credentials);
+    settings.set_username(user).set_password(password)
 }
 
 impl RedisConfig {
@@ -78,7 +60,7 @@ impl RedisConfig {
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
-        self.credentials = Some(Provider::new(provide));
+        self.credentials = Some(CredentialsProvider::new(provide));
         self
     }
 
@@ -88,8 +70,9 @@ impl RedisConfig {
     /// configuration files and environment variables, these settings are named `sentinel_user` and
     /// `sentinel_password`.
     pub fn sentinel_login(mut self, login: Credentials) -> Self {
-        self.sentinel_user = Some(login.user);
-        self.sentinel_password = Some(login.password);
+        let (user, password) = expose_credentials(login);
+        self.sentinel_user = Some(user);
+        self.sentinel_password = Some(password);
         self
     }
 
@@ -103,44 +86,5 @@ impl RedisConfig {
                 .as_ref()
                 .map(|password| Credentials::new(user.unwrap_or("default"), password))),
         }
-    }
-}
-
-type ProviderResult = Result<Credentials, Box<dyn StdError + Send + Sync>>;
-
-/// A function that returns the current credentials.
-#[derive(Clone)]
-pub(crate) struct Provider(Arc<dyn Fn() -> BoxFuture<'static, ProviderResult> + Send + Sync>);
-
-impl Provider {
-    pub(crate) fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Credentials, E>> + Send + 'static,
-        E: Into<Box<dyn StdError + Send + Sync>>,
-    {
-        Self(Arc::new(move || {
-            let future = provide();
-            async move { future.await.map_err(Into::into) }.boxed()
-        }))
-    }
-
-    /// Calls the function on a thread of its own: if it blocks, leases are still renewed.
-    pub(crate) async fn fetch(&self) -> Result<Credentials> {
-        let provide = Arc::clone(&self.0);
-        let (mut sender, receiver) = oneshot::channel();
-        tokio::task::spawn_blocking(move || {
-            let result = Handle::current().block_on(async {
-                match select(provide(), pin!(sender.closed())).await {
-                    Either::Left((result, _)) => Some(result),
-                    Either::Right(_) => None,
-                }
-            });
-            let _nobody_waits = result.map(|result| sender.send(result));
-        });
-
-        receiver.await.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
-            let message = "the provider of credentials failed";
-            Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
-        })
     }
 }

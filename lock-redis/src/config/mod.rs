@@ -13,18 +13,18 @@ mod unsafe_settings;
 mod url;
 mod url_options;
 mod validate;
-#[cfg(feature = "__tls")]
-mod verifier;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use leasehold::{__internal::Timeout, Runtime};
+use leasehold::{
+    __internal::{CredentialsProvider, Timeout},
+    Runtime,
+};
 
 pub(crate) use address_map::AddressMap;
 #[cfg(feature = "__tls")]
-pub(crate) use certificates::Certificates;
-pub use credentials::Credentials;
-pub(crate) use credentials::Provider;
+pub(crate) use certificates::{CertificateSettings, tls_config};
+pub(crate) use credentials::apply_credentials;
 pub use machine::{Machine, Socket};
 pub(crate) use server::ServerSource;
 pub use unsafe_settings::UnsafeSettings;
@@ -56,7 +56,7 @@ const RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 #[must_use = "settings do nothing until `connect` is called"]
 pub struct RedisConfig {
     pub(crate) server: ServerSource,
-    pub(crate) credentials: Option<Provider>,
+    pub(crate) credentials: Option<CredentialsProvider>,
     sentinel_user: Option<String>,
     sentinel_password: Option<String>,
     pub(crate) address_map: AddressMap,
@@ -80,7 +80,7 @@ pub struct RedisConfig {
     /// `None` outside of a simulation.
     pub(crate) machine: Option<Arc<dyn Machine>>,
     #[cfg(feature = "__tls")]
-    pub(crate) certificates: Certificates,
+    pub(crate) certificates: CertificateSettings,
     pub(crate) stores: Stores,
     clock: Option<String>,
     pub(crate) script_path: ScriptPath,

@@ -5,25 +5,19 @@
 
 use std::{io, sync::Arc};
 
-use leasehold::{__internal::Mutex, Result, observe};
+use leasehold::{__internal::tls::Reloading, Result};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::config::Certificates;
+use crate::config::{CertificateSettings, tls_config};
 
-/// The TLS settings of a backend.
-pub(super) struct Tls {
-    given: Certificates,
-    /// The last valid content of the certificate files, and the configuration built from it.
-    current: Mutex<(Certificates, Arc<ClientConfig>)>,
-}
+/// The TLS settings of a backend. Its connections share a configuration, so they resume sessions.
+pub(super) struct Tls(Reloading<Arc<ClientConfig>>);
 
 impl Tls {
-    pub(super) fn new(given: &Certificates) -> Result<Self> {
-        let loaded = given.load()?;
-        let config = Arc::new(loaded.client_config()?);
-        Ok(Self { given: given.clone(), current: Mutex::new((loaded, config)) })
+    pub(super) fn new(settings: &CertificateSettings) -> Result<Self> {
+        Reloading::new(settings.read()?, tls_config).map(Self)
     }
 
     /// Performs the TLS handshake with `host`.
@@ -33,24 +27,6 @@ impl Tls {
         stream: TcpStream,
     ) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        TlsConnector::from(self.config()).connect(name, stream).await
-    }
-
-    /// Reloads the certificate files. A certificate and its key may not match while they are being
-    /// replaced, so the last valid configuration then stays in use.
-    fn config(&self) -> Arc<ClientConfig> {
-        let mut current = self.current.lock();
-        let renewed = self.given.load().and_then(|loaded| {
-            if loaded != current.0 {
-                let config = Arc::new(loaded.client_config()?);
-                *current = (loaded, config);
-            }
-            Ok(())
-        });
-
-        if let Err(error) = renewed {
-            observe::debug!(%error, "the certificates that were read before stay in use");
-        }
-        Arc::clone(&current.1)
+        TlsConnector::from(self.0.current()).connect(name, stream).await
     }
 }

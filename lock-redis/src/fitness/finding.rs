@@ -2,28 +2,8 @@
 
 use std::fmt;
 
+pub(crate) use leasehold::__internal::Severity;
 use leasehold::{Effect, Error, ErrorKind, Result};
-
-/// The severity of a [`Finding`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Severity {
-    /// The finding is informational.
-    Note,
-    /// The server is usable, with the risk that the finding describes.
-    Warn,
-    /// The server must not be used for locks until this is fixed.
-    Refuse,
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Note => "note",
-            Self::Warn => "warn",
-            Self::Refuse => "refuse",
-        })
-    }
-}
 
 /// The category of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

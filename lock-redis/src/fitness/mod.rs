@@ -9,5 +9,6 @@ mod shards;
 
 pub(crate) use checks::{at_connect, check_info, check_settings, cluster_clocks, stored_epoch_id};
 pub(crate) use facts::{Facts, Offset};
-pub use finding::{Check, Finding, Preflight, Severity};
+pub(crate) use finding::Severity;
+pub use finding::{Check, Finding, Preflight};
 pub(crate) use shards::{sharding, sharding_error};

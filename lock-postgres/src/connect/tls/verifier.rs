@@ -1,13 +1,11 @@
-//! Decides whether a server's certificate is accepted.
+//! Accepts a server's certificate with or without verification, and records which it was.
 
 use std::sync::{Arc, OnceLock};
 
+use leasehold::__internal::tls::Trust;
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
-    },
+    CertificateError, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
@@ -16,17 +14,9 @@ use x509_cert::{Certificate, der::Decode as _};
 
 use super::Encryption;
 
-/// What a certificate is verified against.
-#[derive(Debug)]
-pub(super) struct Trust {
-    pub(super) roots: RootCertStore,
-    /// A server may show one of these itself, though it calls itself an authority.
-    pub(super) given: Vec<CertificateDer<'static>>,
-    pub(super) checks_name: bool,
-}
-
 #[derive(Debug)]
 pub(super) struct Verifier {
+    /// `None` if any certificate is accepted.
     pub(super) trust: Option<Arc<Trust>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) outcome: Arc<OnceLock<Encryption>>,
@@ -62,7 +52,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _ocsp: &[u8],
+        ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trust) = &self.trust else {
@@ -70,27 +60,9 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
 
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let algorithms = self.algorithms.all;
-        let is_given = trust.given.iter().any(|given| given == certificate);
-        match verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &trust.roots,
-            chain,
-            now,
-            algorithms,
-        ) {
-            // This error says that the certificate is that of an authority. Its dates were checked
-            // before, and have errors of their own.
-            Err(Error::InvalidCertificate(CertificateError::Other(_))) if is_given => {}
-            verified => verified?,
-        }
-
-        if trust.checks_name && !is_given {
-            verify_server_name(&parsed, name)?;
-        }
+        let verified = trust.verify_server_cert(certificate, chain, name, ocsp, now)?;
         self.outcome.get_or_init(|| Encryption::Verified);
-        Ok(ServerCertVerified::assertion())
+        Ok(verified)
     }
 
     fn verify_tls12_signature(

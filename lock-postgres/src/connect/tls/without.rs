@@ -13,9 +13,8 @@ pub(crate) struct Tls;
 
 impl Tls {
     pub(crate) fn new(settings: TlsSettings) -> Result<Self> {
-        match settings {
-            TlsSettings { mode: Mode::Disable, .. }
-            | TlsSettings { mode: Mode::Prefer, identity: None, root: None | Some(_) } => Ok(Self),
+        match (settings.mode, settings.certificates.identity) {
+            (Mode::Disable, _) | (Mode::Prefer, None) => Ok(Self),
             _ => Err(Error::unsupported(
                 "TLS needs the feature `tls` of leasehold-postgres, or `tls-aws-lc-rs`",
             )),
