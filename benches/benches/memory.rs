@@ -25,11 +25,7 @@ fn uncontended(criterion: &mut Criterion) {
         let backend = MemoryBackend::new();
         bench.to_async(&runtime).iter(async || assert!(pair_on_backend(&backend).await.is_ok()));
     });
-    group.bench_function("locker, typed", |bench| {
-        let locker = Locker::new(MemoryBackend::new());
-        bench.to_async(&runtime).iter(async || assert!(pair_through_locker(&locker).await.is_ok()));
-    });
-    group.bench_function("locker, dyn", |bench| {
+    group.bench_function("locker", |bench| {
         let locker = Locker::new(MemoryBackend::new());
         bench.to_async(&runtime).iter(async || assert!(pair_through_locker(&locker).await.is_ok()));
     });

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expiry_keeps_its_opening_and_names_a_likely_cause() {
+    fn expiry_names_a_likely_cause() {
         let message = Error::from(Loss::Expired).to_string();
         assert!(message.starts_with("the lease ran out: ") && message.contains("unreachable"));
     }

@@ -209,19 +209,17 @@ async fn lost_response_is_unknown_effect_and_leaves_key_free() {
 }
 
 #[tokio::test]
-async fn locker_works_with_static_and_dynamic_dispatch() {
+async fn lockers_can_share_a_trait_object() {
     async fn token_of(locker: &Locker) -> Result<u64> {
         locker.with("k", async |lease| lease.token().get()).await
     }
 
     let shared: Arc<dyn LockBackend> = Arc::new(MemoryBackend::new());
-    let dynamic: Locker = Locker::new(Arc::clone(&shared));
-    let typed: Locker = Locker::new(Arc::clone(&shared));
-    let unsized_: Locker = Locker::from_arc(shared, Config::default());
+    let by_value = Locker::new(Arc::clone(&shared));
+    let from_arc = Locker::from_arc(shared, Config::default());
 
-    let first = token_of(&dynamic).await.unwrap();
-    let second = token_of(&typed).await.unwrap();
-    assert!(first < second && second < token_of(&unsized_).await.unwrap());
+    let first = token_of(&by_value).await.unwrap();
+    assert!(first < token_of(&from_arc).await.unwrap());
 }
 
 #[tokio::test]

@@ -55,9 +55,7 @@ impl Election {
         }
         Ok(self.clone().changes(interval))
     }
-}
 
-impl Election {
     fn changes(self, interval: Duration) -> LeaderChanges {
         // An observer must not keep an ownership alive.
         let election = Self { owner: Arc::default(), ..self };

@@ -122,9 +122,7 @@ impl Election {
     pub async fn resign_ownership(&self) -> Result<bool> {
         self.clone().resign_ownership_boxed().await
     }
-}
 
-impl Election {
     fn claim_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
             let _changing = self.owner.lock_for_change().await;

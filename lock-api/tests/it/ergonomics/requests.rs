@@ -13,7 +13,7 @@ fn locker() -> Locker {
     Locker::new(MemoryBackend::new())
 }
 
-/// `LockRequest` can be named in a signature without a backend type.
+/// `LockRequest` can be named in a signature.
 fn with_long_wait(request: LockRequest) -> LockRequest {
     request.wait(SECOND * 20).keep_alive()
 }

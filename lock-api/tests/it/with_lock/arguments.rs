@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
 use leasehold::{Locker, with_lock};
-use leasehold_memory::MemoryBackend;
 
 use super::{Order, PayError, Shop, drive, order};
 use crate::support::{manual_locker, secs};
@@ -134,9 +133,6 @@ async fn arguments_can_be_moved_borrowed_mutable_or_generic() {
     let mut values = vec!["a"];
     assert_eq!(*generic(&locker, 5_u8, &mut values, "b").await.unwrap(), "b");
     assert_eq!(elided(&locker, 2, "k").await.unwrap().to_string(), "0");
-
-    let erased = Locker::new(MemoryBackend::new());
-    assert_eq!(*generic(&erased, "x", &mut values, "c").await.unwrap(), "c");
 }
 
 #[tokio::test]
