@@ -4,11 +4,13 @@ use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use leasehold_memory::MemoryBackend;
+use leasehold_selftest::{
+    differential::{Shape, busy_history},
+    models::{Register, RegisterOp, RegisterRet},
+};
 use leasehold_testkit::{
-    check::lock,
-    generate::{Profile, generate, on_virtual_time},
-    model::{Model as _, Register, RegisterOp, RegisterRet, Window},
-    selftest::differential::{Shape, busy_history},
+    __internal::{Profile, generate, on_virtual_time},
+    history::{Model as _, Options, Window, check},
 };
 
 /// Operations, clients, and lost responses per thousand.
@@ -23,8 +25,7 @@ fn checkers(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(operations as u64));
         let name = format!("lock, {operations} operations of {clients} clients, {lost} ‰ lost");
         group.bench_function(name, |bench| {
-            bench
-                .iter(|| assert!(lock::check(&history, &lock::Options::default()).verdict.is_ok()));
+            bench.iter(|| assert!(check(&history, &Options::default()).verdict.is_ok()));
         });
     }
     group.throughput(Throughput::Elements(1));

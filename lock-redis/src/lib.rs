@@ -14,7 +14,6 @@
 //! | Share locks with other libraries | [`PlainRedis`] |
 //! | Reject writes from stale holders | [`FencedRedis`] |
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![allow(unexpected_cfgs, reason = "`.ci/semver` sets `--cfg semver`")]
 
 // First, so that its methods come first in the API docs. It belongs to the highest layer.
 mod backend;

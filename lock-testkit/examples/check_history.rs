@@ -18,11 +18,9 @@ use std::fs::File;
 use std::io::{BufReader, Write};
 use std::process::ExitCode;
 
-use leasehold_testkit::check::Limits;
-use leasehold_testkit::check::lock::{Options, Verdict, check};
-use leasehold_testkit::history::{History, HistoryError};
-use leasehold_testkit::model::lock::{Policy, Slack};
-use leasehold_testkit::report::{Replay, Report, html};
+use leasehold_testkit::history::{
+    History, HistoryError, Limits, Options, Policy, Replay, Report, Slack, Verdict, check, html,
+};
 
 struct Arguments {
     files: Vec<String>,

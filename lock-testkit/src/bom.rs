@@ -1,6 +1,7 @@
 //! The byte-order mark with which Windows editors begin a UTF-8 file.
 
 /// Returns `text` without a leading byte-order mark.
-pub(crate) fn strip_bom(text: &str) -> &str {
+#[must_use]
+pub fn strip_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }

@@ -7,7 +7,7 @@ use proptest::{
 
 /// The value that `strategy` makes from `seed`, as a tree that can be simplified. `None` if a
 /// filter of the strategy rejects too many values.
-pub(crate) fn tree<S: Strategy>(strategy: &S, seed: u64) -> Option<S::Tree> {
+pub fn tree<S: Strategy>(strategy: &S, seed: u64) -> Option<S::Tree> {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
@@ -27,7 +27,7 @@ pub(crate) fn tree<S: Strategy>(strategy: &S, seed: u64) -> Option<S::Tree> {
 
 /// Shrinks the value of a tree: simplifies it while it `fails`, and complicates it when it no
 /// longer does. Stops when `fails` returns `None`.
-pub(crate) fn simplify<T: ValueTree>(mut tree: T, mut fails: impl FnMut(T::Value) -> Option<bool>) {
+pub fn simplify<T: ValueTree>(mut tree: T, mut fails: impl FnMut(T::Value) -> Option<bool>) {
     let mut more = tree.simplify();
     while more && let Some(fails) = fails(tree.current()) {
         more = if fails { tree.simplify() } else { tree.complicate() };

@@ -6,14 +6,13 @@ use leasehold::{
     LeaseId, LockBackend as _, LockKey, Locker, Timestamp, Ttl, backend::AcquireRequest,
 };
 use leasehold_memory::{MemoryBackend, state::State};
-use leasehold_testkit::{
-    check::{
-        Limits,
-        linear::{self, Moment, Recorded},
-        lock,
-    },
-    model::{Kv, KvOp, KvRet, Model as _, Register, RegisterOp, RegisterRet, Window},
-    selftest::differential::{Shape, busy_history},
+use leasehold_selftest::{
+    differential::{Shape, busy_history},
+    models::{Kv, KvOp, KvRet, Register, RegisterOp, RegisterRet},
+};
+use leasehold_testkit::history::{
+    Limits, Model as _, Options, Window, check,
+    linear::{self, Moment, Recorded},
 };
 
 use crate::{Outcome, measure};
@@ -95,7 +94,7 @@ fn lock_checker(iterations: u64) -> Outcome<()> {
         Shape { operations: HISTORY_LEN, clients: 10, ttl_ns: 3_000, lost: 0, waits: false };
     let history = busy_history(shape, 1)?;
     for _ in 0..iterations {
-        black_box(lock::check(&history, &lock::Options::default()));
+        black_box(check(&history, &Options::default()));
     }
     Ok(())
 }

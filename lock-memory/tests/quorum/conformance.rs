@@ -54,7 +54,7 @@ leasehold_testkit::conformance! {
         shared: "a quorum has exclusive leases only",
         several_keys: "a quorum takes one key at a time",
         min_hold: "a quorum has no minimum hold",
-        revoke: "leases are revoked at the nodes",
+        admin: "leases are revoked at the nodes",
         batch: "each lease is extended by itself",
         downgrade: "a quorum has exclusive leases only",
     ],

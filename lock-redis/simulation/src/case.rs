@@ -3,9 +3,8 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold_testkit::{
-    __internal::{Observer, on_tuned_redis},
+    __internal::{Attempt, Observer, on_tuned_redis},
     harness::{FaultPlan, Run, Sim, SimRedis},
-    sim::Attempt,
 };
 
 use crate::{
@@ -149,10 +148,9 @@ impl Case {
         let sim = Sim::new(0)
             .clients(deployment.clients)
             .latency(deployment.latency)
-            .attempt(attempt)
             .phases(self.faults_end, Duration::from_secs(200));
 
-        on_tuned_redis(sim, self.redis(), |tuning| {
+        on_tuned_redis(attempt.on(sim), self.redis(), |tuning| {
             tuning.replicas = deployment.replicas as usize;
             tuning.failover_timeout = Duration::from_millis(deployment.failover_timeout.into());
             tuning.sentinels_in_url = deployment.sentinels_in_url;

@@ -4,9 +4,8 @@ use std::{fmt::Write as _, mem, sync::Arc, time::Duration};
 
 use leasehold::__internal::Mutex;
 use leasehold_testkit::{
-    __internal::{Event, Observer, View, steps},
+    __internal::{Attempt, Event, Observer, View, steps},
     harness::Run,
-    sim::Attempt,
 };
 
 use crate::case::Case;

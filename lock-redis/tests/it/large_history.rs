@@ -14,12 +14,9 @@ use leasehold::{
     FencingToken, LockBackend, LockKey, Runtime, Ttl,
     backend::{Acquire, AcquireRequest, TryAcquire},
 };
-use leasehold_testkit::{
-    check::lock::{Options, Verdict, check},
-    history::{Call, History, Operation, Outcome},
-    model::lock::Slack,
-    record::{Recorder, Recording},
-    report::Evidence,
+use leasehold_testkit::history::{
+    Call, Evidence, History, Operation, Options, Outcome, Recorder, Recording, Slack, Verdict,
+    check,
 };
 
 use crate::support::{self, RedisServer, without_recovery};

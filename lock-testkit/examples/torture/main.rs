@@ -26,7 +26,10 @@ use std::{process::ExitCode, time::Duration};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use leasehold::Runtime;
-use leasehold_testkit::generate::{Profile, Program, generate};
+use leasehold_testkit::{
+    __internal::{Profile, generate},
+    suite::Program,
+};
 
 /// Runs generated programs of lock operations on a backend and checks what was recorded.
 #[derive(Debug, Parser)]
@@ -87,7 +90,7 @@ fn parse_program(text: &str) -> Result<Program, String> {
     let Some((profile, seed)) = text.split_once(':') else {
         return text
             .parse()
-            .map_err(|error: leasehold_testkit::generate::ParseProgramError| error.to_string());
+            .map_err(|error: leasehold_testkit::suite::ParseProgramError| error.to_string());
     };
 
     let profile: Profile = profile.parse().map_err(|error: leasehold::Error| error.to_string())?;

@@ -9,9 +9,10 @@ use std::{
 
 use leasehold::Runtime;
 use leasehold_memory::{MemoryBackend, state::Retention};
+use leasehold_selftest::{broken::nth_program, programs::shrink};
 use leasehold_testkit::{
-    generate::{CheckedRun, Program, on_virtual_time, shrink, virtual_criteria},
-    selftest::broken::nth_program,
+    __internal::{on_virtual_time, virtual_criteria},
+    suite::{CheckedRun, Program},
 };
 
 use crate::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::Result;
 use leasehold_redis::RedisBackend;
-use leasehold_testkit::generate::{Program, ServerCheck};
+use leasehold_testkit::suite::{Program, ServerCheck};
 
 use crate::{
     SearchOptions, Timer, bar,

@@ -11,9 +11,8 @@ use std::{
 };
 
 use leasehold_testkit::{
-    generate::{CheckedRun, Criteria, Program},
-    history::HistoryError,
-    report::{Evidence, Replay},
+    history::{Evidence, HistoryError, Replay},
+    suite::{CheckedRun, Criteria, Program},
 };
 
 /// The sum over many programs.

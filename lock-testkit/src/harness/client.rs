@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use leasehold::__internal::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
-use crate::sim::{Node, RequestFaults, RetainedLease};
+use crate::harness::sim::{Node, RequestFaults, RetainedLease};
 
 /// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
 /// is whether the service has a point that is named as requests are in plans. If there is

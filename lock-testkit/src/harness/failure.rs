@@ -10,9 +10,8 @@ use std::{
 
 use super::{Case, CaseResult, explain, faults::fault_notes, fold::folded, table::table};
 use crate::{
-    check::lock::{Checked, Options, Verdict, check},
-    report::{FaultBand, Replay, Report, html},
-    sim::{FaultNote, Finding},
+    harness::sim::{FaultNote, Finding},
+    history::{Checked, FaultBand, Options, Replay, Report, Verdict, checker::lock::check, html},
 };
 
 /// A failing case after shrinking. Its `Display` output is the report.
@@ -50,7 +49,7 @@ impl Size {
         Self {
             faults: case.plan.faults.len(),
             operations: case.programs.iter().map(Vec::len).sum(),
-            choices: case.choices.as_ref().map_or(0, crate::sim::Choices::unusual),
+            choices: case.choices.as_ref().map_or(0, crate::harness::sim::Choices::unusual),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::faults::describe;
-use crate::sim::{CallOutcome, Content, Origin, Run, Step};
+use crate::harness::sim::{CallOutcome, Content, Origin, Run, Step};
 
 /// How often a line is shown after something new has happened, and how many lines before that.
 const KEPT: usize = 4;

@@ -2,7 +2,7 @@
 //! or a leader. A lease is leaked if the same request releases it when nothing goes wrong.
 
 use super::{Called, Case, Harness, Subject};
-use crate::sim::{Action, FaultPlan, Finding, RetainedLease, Step, Who};
+use crate::harness::sim::{Action, FaultPlan, Finding, RetainedLease, Step, Who};
 
 impl<S: Subject> Harness<S> {
     /// The finding for this lease of a run of `case`, if it was leaked.
@@ -36,6 +36,6 @@ fn undisturbed<Op: Clone, Out>(
     let mut programs: Vec<_> = (1..kept.client).map(|_| Vec::new()).collect();
     programs.push(own.map(|call| call.op.clone()).collect());
 
-    let warm_up = case.plan.lines().filter(|line| line.what == Action::Start(Who::Clients));
-    Case { seed: case.seed, plan: FaultPlan::of(warm_up), choices: None, programs }
+    let warm_up = case.plan.faults.iter().filter(|line| line.what == Action::Start(Who::Clients));
+    Case { seed: case.seed, plan: FaultPlan::of(warm_up.cloned()), choices: None, programs }
 }

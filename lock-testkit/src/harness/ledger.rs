@@ -1,6 +1,6 @@
 //! Records the service's requests and responses.
 
-use crate::{check::linear::Moment, sim::Node};
+use crate::{harness::sim::Node, history::linear::Moment};
 
 use leasehold::__internal::Mutex;
 

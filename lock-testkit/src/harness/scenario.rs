@@ -9,7 +9,7 @@ use futures::{
 use proptest::strategy::{SBoxedStrategy, Strategy};
 
 use super::{End, SimStore, Subject};
-use crate::sim::Node;
+use crate::harness::sim::Node;
 
 /// A [`Subject`] built from closures for the data, the service, its operations and its invariants.
 ///

@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, hash::Hash, marker::PhantomData};
 
-use crate::model::{Model, Window};
+use crate::history::{Model, Window};
 
 /// A model made of a first state and a function. Its operations are not divided into independent
 /// parts.

@@ -15,7 +15,7 @@ use leasehold::{
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::sim::{NO_DB_RESPONSE, Node};
+use crate::harness::sim::{NO_DB_RESPONSE, Node};
 
 /// How long a real database may take for an answer, in real time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);

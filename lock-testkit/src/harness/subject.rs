@@ -5,7 +5,7 @@ use std::{fmt::Debug, future};
 use proptest::strategy::Strategy;
 
 use super::{End, SimStore};
-use crate::sim::Node;
+use crate::harness::sim::Node;
 
 pub(super) const DEFAULT_POINTS: &[&str] = &["read", "write"];
 

@@ -70,34 +70,34 @@
 
 mod builder;
 mod call;
+pub(crate) mod checker;
 mod error;
 mod event;
 mod line;
+pub mod linear;
 mod merge;
+mod model;
 mod outcome;
 mod read;
+mod record;
+pub(crate) mod report;
+#[cfg(test)]
+mod samples;
 mod waiters;
 mod write;
 
 pub use builder::HistoryBuilder;
 pub use call::{Call, LeaseRequest, Mode};
+pub use checker::{
+    LimitReached, Limits, Policy, Slack, Span,
+    lock::{CandidateState, Checked, Impasse, Options, PossibleLease, Verdict, check},
+};
 pub use error::HistoryError;
 pub(crate) use event::EventKind;
+pub use model::{Model, Window};
 pub use outcome::{ContentionReason, Effect, LeaseView, Outcome};
-
-#[doc(inline)]
-pub use crate::{
-    check::{
-        LimitReached, Limits, linear,
-        lock::{CandidateState, Checked, Impasse, Options, PossibleLease, Verdict, check},
-    },
-    model::{
-        Model, Window,
-        lock::{Policy, Slack, Span},
-    },
-    record::{QueueProbe, Recorder, Recording},
-    report::{Core, Evidence, FaultBand, Replay, Report, html},
-};
+pub use record::{QueueProbe, Recorder, Recording};
+pub use report::{Core, Evidence, FaultBand, Replay, Report, html};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -79,7 +79,7 @@ macro_rules! capability {
     (min_hold) => {
         Capability::MinHold
     };
-    (revoke) => {
+    (admin) => {
         Capability::Admin
     };
     (batch) => {

@@ -8,7 +8,7 @@
 /// In `without`, list each capability that your backend does not declare in its
 /// [`Capabilities`](leasehold::Capabilities), with a reason. Cases that need one of them become
 /// ignored tests that show the reason. The names are `queue`, `shared`, `several_keys`, `min_hold`,
-/// `admin` (formerly `revoke`), `batch` and `downgrade`. An additional test,
+/// `admin`, `batch` and `downgrade`. An additional test,
 /// `the_without_list_is_exactly_what_the_backend_lacks`, verifies the list.
 ///
 /// # Examples
@@ -77,39 +77,36 @@ macro_rules! conformance {
 /// Sorts the `without` list into fixed slots, where `__conformance_test!` looks up the reasons.
 ///
 /// Each slot is `["reason"]`, or `[]` if the capability is not listed. The slots are `$q` (queue),
-/// `$s` (shared), `$k` (several keys), `$m` (minimum hold), `$r` (revoke), `$b` (batch) and `$d`
+/// `$s` (shared), `$k` (several keys), `$m` (minimum hold), `$a` (admin), `$b` (batch) and `$d`
 /// (downgrade). `$f` is the fixture.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __sort_without_list {
-    ([queue $why:literal $($more:tt)*] $f:tt [] $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt) => {
-        $crate::__sort_without_list! { [$($more)*] $f [$why] $s $k $m $r $b $d }
+    ([queue $why:literal $($more:tt)*] $f:tt [] $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt) => {
+        $crate::__sort_without_list! { [$($more)*] $f [$why] $s $k $m $a $b $d }
     };
-    ([shared $why:literal $($more:tt)*] $f:tt $q:tt [] $k:tt $m:tt $r:tt $b:tt $d:tt) => {
-        $crate::__sort_without_list! { [$($more)*] $f $q [$why] $k $m $r $b $d }
+    ([shared $why:literal $($more:tt)*] $f:tt $q:tt [] $k:tt $m:tt $a:tt $b:tt $d:tt) => {
+        $crate::__sort_without_list! { [$($more)*] $f $q [$why] $k $m $a $b $d }
     };
-    ([several_keys $why:literal $($more:tt)*] $f:tt $q:tt $s:tt [] $m:tt $r:tt $b:tt $d:tt) => {
-        $crate::__sort_without_list! { [$($more)*] $f $q $s [$why] $m $r $b $d }
+    ([several_keys $why:literal $($more:tt)*] $f:tt $q:tt $s:tt [] $m:tt $a:tt $b:tt $d:tt) => {
+        $crate::__sort_without_list! { [$($more)*] $f $q $s [$why] $m $a $b $d }
     };
-    ([min_hold $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt [] $r:tt $b:tt $d:tt) => {
-        $crate::__sort_without_list! { [$($more)*] $f $q $s $k [$why] $r $b $d }
+    ([min_hold $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt [] $a:tt $b:tt $d:tt) => {
+        $crate::__sort_without_list! { [$($more)*] $f $q $s $k [$why] $a $b $d }
     };
-    ([admin $($more:tt)*] $($rest:tt)*) => {
-        $crate::__sort_without_list! { [revoke $($more)*] $($rest)* }
-    };
-    ([revoke $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt [] $b:tt $d:tt) => {
+    ([admin $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt [] $b:tt $d:tt) => {
         $crate::__sort_without_list! { [$($more)*] $f $q $s $k $m [$why] $b $d }
     };
-    ([batch $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt $r:tt [] $d:tt) => {
-        $crate::__sort_without_list! { [$($more)*] $f $q $s $k $m $r [$why] $d }
+    ([batch $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt $a:tt [] $d:tt) => {
+        $crate::__sort_without_list! { [$($more)*] $f $q $s $k $m $a [$why] $d }
     };
-    ([downgrade $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt $r:tt $b:tt []) => {
-        $crate::__sort_without_list! { [$($more)*] $f $q $s $k $m $r $b [$why] }
+    ([downgrade $why:literal $($more:tt)*] $f:tt $q:tt $s:tt $k:tt $m:tt $a:tt $b:tt []) => {
+        $crate::__sort_without_list! { [$($more)*] $f $q $s $k $m $a $b [$why] }
     };
     // The whole list is sorted.
-    ([] $f:tt $q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt) => {
+    ([] $f:tt $q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt) => {
         $crate::__pass_conformance_cases_to! {
-            [$crate::__conformance_tests] { $f [$q $s $k $m $r $b $d] }
+            [$crate::__conformance_tests] { $f [$q $s $k $m $a $b $d] }
         }
     };
     // The next name matches none of the rules above.
@@ -145,26 +142,26 @@ macro_rules! __conformance_test {
             $crate::suite::run_case(&$fixture, stringify!($case));
         }
     };
-    ($case:ident [queue $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $q $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [queue $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $q $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [shared $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $s $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [shared $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $s $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [several_keys $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $k $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [several_keys $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $k $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [min_hold $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $m $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [min_hold $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $m $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [revoke $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $r $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [admin $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $a $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [batch $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $b $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [batch $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $b $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
-    ($case:ident [downgrade $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $r:tt $b:tt $d:tt]) => {
-        $crate::__conformance_test! { @reason $d $case [$($needs)*] $f [$q $s $k $m $r $b $d] }
+    ($case:ident [downgrade $($needs:ident)*] $f:tt [$q:tt $s:tt $k:tt $m:tt $a:tt $b:tt $d:tt]) => {
+        $crate::__conformance_test! { @reason $d $case [$($needs)*] $f [$q $s $k $m $a $b $d] }
     };
     // The backend has this capability, so continue with the next one.
     (@reason [] $case:ident $needs:tt $f:tt $without:tt) => {

@@ -33,8 +33,10 @@ mod auto_advance;
 mod case;
 mod cases;
 mod conformance;
+pub(crate) mod execute;
 mod fenced;
 mod fixture;
+pub(crate) mod generate;
 mod list;
 pub(crate) mod progress;
 mod run;
@@ -43,12 +45,14 @@ mod spec;
 mod trial;
 
 pub use case::Case;
+pub use execute::Stuck;
 pub use fenced::check_fenced_store;
 pub use fixture::{Erased, Fixture, InArc, InBox, Running, TestTime};
+pub use generate::{
+    Action, CheckedRun, Counterexample, Criteria, Finding, LeaseRef, LeaseSpec, Link,
+    ParseProgramError, Program, ServerCheck, Sharing, Step, check_linearizable,
+};
 pub(crate) use run::check_sequences;
 pub use run::{Report, Suite, check_without, run_case};
 
-#[doc(inline)]
-pub use crate::generate::{
-    CheckedRun, Counterexample, Criteria, Program, ServerCheck, check_linearizable,
-};
+pub use crate::history::checker::invariants::{Bounds, Broken, Guarantee};

@@ -11,9 +11,8 @@ use leasehold::Capability;
 use serde::Deserialize;
 
 use super::{
-    Operation,
-    step::{RawStep, Step, Terms},
-    words,
+    Operation, describe,
+    step::{Mapping, RawStep, Step},
 };
 
 /// The version of the format that is read.
@@ -58,15 +57,16 @@ pub enum VectorError {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct RawFile {
     version: u32,
     topic: String,
-    vectors: Vec<Body>,
+    vectors: Vec<RawVector>,
 }
 
+/// A vector as the file has it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body {
+struct RawVector {
     name: String,
     #[serde(default)]
     cases: Vec<String>,
@@ -79,8 +79,9 @@ struct Body {
 #[derive(Clone, Debug)]
 pub struct Vector {
     topic: String,
-    body: Arc<Body>,
-    pub(super) terms: Terms,
+    raw: Arc<RawVector>,
+    pub(super) mapping: Mapping,
+    /// The steps of `raw` under `mapping`.
     pub(super) steps: Vec<Step>,
 }
 
@@ -91,13 +92,15 @@ impl Vector {
     /// A file that can't be read, or does not follow the format.
     pub fn read_all(folder: impl AsRef<Path>) -> Result<Vec<Self>, VectorError> {
         let folder = folder.as_ref();
-        let failed = |source| VectorError::Read { path: folder.to_owned(), source };
+        let unreadable = |source| VectorError::Read { path: folder.to_owned(), source };
+
         let mut paths = Vec::new();
-        for entry in fs::read_dir(folder).map_err(failed)? {
-            paths.push(entry.map_err(failed)?.path());
+        for entry in fs::read_dir(folder).map_err(unreadable)? {
+            paths.push(entry.map_err(unreadable)?.path());
         }
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
         paths.sort_unstable();
+
         let mut vectors = Vec::new();
         for path in paths {
             vectors.extend(Self::read(&path)?);
@@ -121,27 +124,30 @@ impl Vector {
 
     /// Every vector in `text`, which was read from the file at `path`.
     pub(super) fn parse(text: &str, path: PathBuf) -> Result<Vec<Self>, VectorError> {
-        let file: File = match serde_json::from_str(text) {
+        let file: RawFile = match serde_json::from_str(text) {
             Ok(file) => file,
             Err(source) => return Err(VectorError::Format { path, source }),
         };
         if file.version != VERSION {
             return Err(VectorError::Version { path, found: file.version });
         }
-        let vectors = file.vectors.into_iter().map(|body| {
-            let (topic, terms, steps) = (file.topic.clone(), Terms::default(), Vec::new());
-            let vector = Self { topic, body: Arc::new(body), terms, steps };
-            let named = |source| VectorError::Value { vector: vector.name().to_owned(), source };
-            vector.on(Terms::default()).map_err(named)
-        });
-        vectors.collect()
+
+        let build = |raw: RawVector| {
+            let name = raw.name.clone();
+            Self::new(file.topic.clone(), Arc::new(raw), Mapping::default())
+                .map_err(|source| VectorError::Value { vector: name, source })
+        };
+        file.vectors.into_iter().map(build).collect()
     }
 
-    /// The same vector with other names and times.
-    pub(crate) fn on(&self, terms: Terms) -> leasehold::Result<Self> {
-        let steps = self.body.steps.iter().map(|step| step.on(&terms));
-        let steps = steps.collect::<leasehold::Result<_>>()?;
-        Ok(Self { topic: self.topic.clone(), body: Arc::clone(&self.body), terms, steps })
+    /// Returns the same vector with other keys, ids and times.
+    pub(crate) fn with_mapping(&self, mapping: Mapping) -> leasehold::Result<Self> {
+        Self::new(self.topic.clone(), Arc::clone(&self.raw), mapping)
+    }
+
+    fn new(topic: String, raw: Arc<RawVector>, mapping: Mapping) -> leasehold::Result<Self> {
+        let steps = raw.steps.iter().map(|step| step.map(&mapping)).collect::<Result<_, _>>()?;
+        Ok(Self { topic, raw, mapping, steps })
     }
 
     /// What the vector's file is about.
@@ -153,12 +159,12 @@ impl Vector {
     /// What the vector shows, as a sentence.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.body.name
+        &self.raw.name
     }
 
     /// The cases of the [conformance suite](crate::suite) that run this vector against a backend.
     pub fn cases(&self) -> impl Iterator<Item = &str> {
-        self.body.cases.iter().map(String::as_str)
+        self.raw.cases.iter().map(String::as_str)
     }
 
     /// How many steps the vector has.
@@ -169,18 +175,18 @@ impl Vector {
 
     /// The capabilities that an implementation needs to run the vector.
     pub fn needs(&self) -> impl Iterator<Item = Capability> {
-        let named =
-            |capability: &Capability| self.body.needs.iter().any(|name| name == capability.name());
-        Capability::ALL.iter().copied().filter(named)
+        let is_needed =
+            |capability: &Capability| self.raw.needs.iter().any(|name| name == capability.name());
+        Capability::ALL.iter().copied().filter(is_needed)
     }
 
-    /// When the last step comes.
-    pub(crate) fn length(&self) -> Duration {
+    /// The time of the last step.
+    pub(crate) fn duration(&self) -> Duration {
         self.steps.last().map_or(Duration::ZERO, |step| step.at)
     }
 
-    /// The shortest ttl, minimum hold or wait in the vector.
-    pub(crate) fn shortest(&self) -> Duration {
+    /// The shortest TTL, minimum hold or wait in the vector.
+    pub(crate) fn shortest_interval(&self) -> Duration {
         let lengths = self.steps.iter().flat_map(|step| match &step.operation {
             Operation::TryAcquire(request) => [Some(request.ttl().get()), request.min_hold(), None],
             Operation::Acquire { request, deadline } => {
@@ -193,8 +199,8 @@ impl Vector {
         lengths.flatten().filter(|length| !length.is_zero()).min().unwrap_or(Duration::MAX)
     }
 
-    /// The longest ttl or minimum hold in the vector.
-    pub(crate) fn longest(&self) -> Duration {
+    /// The longest TTL or minimum hold in the vector.
+    pub(crate) fn longest_lease(&self) -> Duration {
         let lengths = self.steps.iter().map(|step| match &step.operation {
             Operation::TryAcquire(request) | Operation::Acquire { request, .. } => {
                 request.ttl().get().max(request.min_hold().unwrap_or_default())
@@ -205,12 +211,9 @@ impl Vector {
         lengths.max().unwrap_or_default()
     }
 
-    /// The first `steps` steps in words, one per line.
-    pub(crate) fn story(&self, steps: usize) -> String {
-        let asked = self.steps.iter().take(steps).enumerate();
-        let lines: Vec<_> = asked
-            .map(|(index, step)| format!("  {}. {}", index + 1, words::asked(step, &self.terms)))
-            .collect();
-        lines.join("\n")
+    /// Describes the first `count` steps for a failure message, as a numbered list.
+    pub(crate) fn describe_steps(&self, count: usize) -> String {
+        let line = |(number, step)| format!("  {number}. {}", describe::step(step, &self.mapping));
+        (1..=count).zip(&self.steps).map(line).collect::<Vec<_>>().join("\n")
     }
 }

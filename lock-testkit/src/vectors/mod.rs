@@ -21,17 +21,17 @@
 
 mod backend;
 mod calls;
+mod describe;
 mod format;
 mod machine;
 mod run;
 mod specification;
 mod step;
 mod tokens;
-mod words;
 
 pub use backend::BackendMachine;
 pub(crate) use calls::Calls;
 pub use format::{Vector, VectorError};
 pub use machine::{Answer, Event, Machine, Operation, Outcome};
 pub use run::{Mismatch, run};
-pub(crate) use step::Terms;
+pub(crate) use step::Mapping;

@@ -6,7 +6,7 @@ use leasehold::{KeyState, LeaseId, LeaseInfo, LockKey, backend::AcquireRequest};
 
 use super::{
     Answer, Event, Machine, Operation, Outcome, Vector,
-    step::{Expected, ExpectedEvent, ExpectedLease, ExpectedState, Step, Terms},
+    step::{Expected, ExpectedEvent, ExpectedLease, ExpectedState, Mapping, Step},
     tokens::Tokens,
 };
 
@@ -34,7 +34,7 @@ pub async fn run(vector: &Vector, machine: &mut dyn Machine) -> Result<bool, Mis
         return Ok(false);
     }
     let mut runner =
-        Runner { terms: &vector.terms, tokens: Tokens::default(), keys: BTreeMap::new() };
+        Runner { mapping: &vector.mapping, tokens: Tokens::default(), keys: BTreeMap::new() };
     for (index, step) in vector.steps.iter().enumerate() {
         let done = runner.step(step, machine).await;
         done.map_err(|what| Mismatch {
@@ -48,7 +48,7 @@ pub async fn run(vector: &Vector, machine: &mut dyn Machine) -> Result<bool, Mis
 }
 
 struct Runner<'a> {
-    terms: &'a Terms,
+    mapping: &'a Mapping,
     tokens: Tokens,
     keys: BTreeMap<LeaseId, Vec<LockKey>>,
 }
@@ -98,7 +98,7 @@ impl Runner<'_> {
             }
             return waits
                 .and_then(|()| self.leases(at, expected, &state, machine))
-                .map_err(|what| format!("{}: {what} in {state:?}", self.terms.key_name(key)));
+                .map_err(|what| format!("{}: {what} in {state:?}", self.mapping.key_name(key)));
         }
     }
 
@@ -147,7 +147,7 @@ impl Runner<'_> {
         match (then, event) {
             (ExpectedEvent::Granted { id: name, .. }, Event::Granted { id, .. })
             | (ExpectedEvent::TimedOut { id: name }, Event::TimedOut { id }) => {
-                self.terms.id(name) == *id
+                self.mapping.id(name) == *id
             }
             _ => false,
         }
@@ -155,8 +155,8 @@ impl Runner<'_> {
 
     fn describe_event(&self, event: &Event) -> String {
         match event {
-            Event::Granted { id, token } => format!("{} granted {token}", self.terms.name(*id)),
-            Event::TimedOut { id } => format!("{} timed out", self.terms.name(*id)),
+            Event::Granted { id, token } => format!("{} granted {token}", self.mapping.name(*id)),
+            Event::TimedOut { id } => format!("{} timed out", self.mapping.name(*id)),
         }
     }
 
@@ -181,11 +181,11 @@ impl Runner<'_> {
     ) -> Result<(), String> {
         self.tokens.check(expected.token, shown.token)?;
         let mode = expected.mode.mode().map_err(|error| error.to_string())?;
-        let asked = (&expected.id, mode, expected.permits, expected.released);
+        let wanted = (&expected.id, mode, expected.permits, expected.released);
         let holder = shown.holder.to_string();
         let got = (&holder, shown.mode, shown.permits, shown.released);
-        check_same(asked == got, &asked, &got)?;
-        let ends = self.terms.time(expected.ends);
+        check_same(wanted == got, &wanted, &got)?;
+        let ends = self.mapping.time(expected.ends);
         if machine.ends(at, shown.remaining, ends) {
             return Ok(());
         }

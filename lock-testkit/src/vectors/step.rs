@@ -7,24 +7,24 @@ use serde::Deserialize;
 
 use super::Operation;
 
-/// The names and times of one run of a vector.
+/// Maps a vector's key names, ids and times to those of one run. The default changes nothing.
 #[derive(Clone, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct Mapping {
     /// How many microseconds a microsecond of the vector takes.
     pub(crate) scale: u32,
     /// What every key begins with.
-    pub(crate) keys: String,
+    pub(crate) key_prefix: String,
     /// Combined with every id by XOR, so that no id occurs twice on a shared server.
-    pub(crate) ids: [u8; 16],
+    pub(crate) id_mask: [u8; 16],
 }
 
-impl Default for Terms {
+impl Default for Mapping {
     fn default() -> Self {
-        Self { scale: 1, keys: String::new(), ids: [0; 16] }
+        Self { scale: 1, key_prefix: String::new(), id_mask: [0; 16] }
     }
 }
 
-impl Terms {
+impl Mapping {
     pub(super) fn time(&self, micros: u64) -> Duration {
         Duration::from_micros(micros.saturating_mul(u64::from(self.scale)))
     }
@@ -34,17 +34,17 @@ impl Terms {
     }
 
     fn key(&self, name: &str) -> leasehold::Result<LockKey> {
-        LockKey::new(format!("{}{name}", self.keys))
+        LockKey::new(format!("{}{name}", self.key_prefix))
     }
 
     /// The key's name in the vector.
     pub(super) fn key_name<'a>(&self, key: &'a LockKey) -> &'a str {
-        key.as_str().strip_prefix(&self.keys).unwrap_or(key.as_str())
+        key.as_str().strip_prefix(&self.key_prefix).unwrap_or(key.as_str())
     }
 
-    /// The id of this name: the bytes of the name, filled up with zeros and combined with `ids`.
+    /// The id of this name: the bytes of the name, filled up with zeros and combined with the mask.
     pub(super) fn id(&self, name: &str) -> LeaseId {
-        let mut bytes = self.ids;
+        let mut bytes = self.id_mask;
         for (byte, character) in bytes.iter_mut().zip(name.bytes()) {
             *byte ^= character;
         }
@@ -53,7 +53,7 @@ impl Terms {
 
     /// The id's name in the vector.
     pub(super) fn name(&self, id: LeaseId) -> String {
-        let bytes = id.expose_bytes().into_iter().zip(self.ids).map(|(byte, ours)| byte ^ ours);
+        let bytes = id.expose_bytes().into_iter().zip(self.id_mask).map(|(byte, ours)| byte ^ ours);
         bytes.take_while(|byte| *byte != 0).map(char::from).collect()
     }
 }
@@ -83,15 +83,15 @@ pub(super) struct RawStep {
 }
 
 impl RawStep {
-    pub(super) fn on(&self, terms: &Terms) -> leasehold::Result<Step> {
+    pub(super) fn map(&self, mapping: &Mapping) -> leasehold::Result<Step> {
         let state = self.state.iter();
         Ok(Step {
-            at: terms.time(self.at),
-            operation: self.action.operation(terms)?,
+            at: mapping.time(self.at),
+            operation: self.action.operation(mapping)?,
             expect: self.expect.clone(),
             then: self.then.clone(),
             state: state
-                .map(|(key, state)| Ok((terms.key(key)?, state.clone())))
+                .map(|(key, state)| Ok((mapping.key(key)?, state.clone())))
                 .collect::<leasehold::Result<_>>()?,
         })
     }
@@ -100,8 +100,8 @@ impl RawStep {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Action {
-    TryAcquire(Ask),
-    Acquire(Ask),
+    TryAcquire(RawRequest),
+    Acquire(RawRequest),
     Extend {
         #[serde(default = "default_key")]
         key: String,
@@ -132,7 +132,7 @@ enum Action {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Ask {
+struct RawRequest {
     #[serde(default = "default_keys")]
     keys: Vec<String>,
     id: String,
@@ -179,41 +179,43 @@ impl RawMode {
     }
 }
 
-impl Ask {
+impl RawRequest {
     /// The holder gets the id as its name, so that an `inspect` shows whose lease it is.
-    fn request(&self, terms: &Terms) -> leasehold::Result<AcquireRequest> {
-        let keys = self.keys.iter().map(|key| terms.key(key));
+    fn request(&self, mapping: &Mapping) -> leasehold::Result<AcquireRequest> {
+        let keys = self.keys.iter().map(|key| mapping.key(key));
         let keys = keys.collect::<leasehold::Result<Vec<_>>>()?;
-        AcquireRequest::for_keys(keys, terms.id(&self.id), terms.ttl(self.ttl)?)?
+        AcquireRequest::for_keys(keys, mapping.id(&self.id), mapping.ttl(self.ttl)?)?
             .with_mode(self.mode.mode()?, self.permits)?
-            .with_min_hold(terms.time(self.min_hold))
+            .with_min_hold(mapping.time(self.min_hold))
             .and_then(|request| Ok(request.with_holder(Holder::new(&self.id)?)))
     }
 }
 
 impl Action {
-    fn operation(&self, terms: &Terms) -> leasehold::Result<Operation> {
+    fn operation(&self, mapping: &Mapping) -> leasehold::Result<Operation> {
         Ok(match self {
-            Self::TryAcquire(ask) if ask.deadline.is_some() => {
+            Self::TryAcquire(request) if request.deadline.is_some() => {
                 return Err(Error::invalid("deadline", "", "absent: nobody waits"));
             }
-            Self::TryAcquire(ask) => Operation::TryAcquire(ask.request(terms)?),
-            Self::Acquire(ask) => Operation::Acquire {
-                request: ask.request(terms)?,
-                deadline: ask.deadline.map_or(Duration::MAX, |deadline| terms.time(deadline)),
+            Self::TryAcquire(request) => Operation::TryAcquire(request.request(mapping)?),
+            Self::Acquire(request) => Operation::Acquire {
+                request: request.request(mapping)?,
+                deadline: request.deadline.map_or(Duration::MAX, |deadline| mapping.time(deadline)),
             },
-            Self::Extend { key, id, ttl } => {
-                Operation::Extend { key: terms.key(key)?, id: terms.id(id), ttl: terms.ttl(*ttl)? }
-            }
+            Self::Extend { key, id, ttl } => Operation::Extend {
+                key: mapping.key(key)?,
+                id: mapping.id(id),
+                ttl: mapping.ttl(*ttl)?,
+            },
             Self::Downgrade { key, id } => {
-                Operation::Downgrade { key: terms.key(key)?, id: terms.id(id) }
+                Operation::Downgrade { key: mapping.key(key)?, id: mapping.id(id) }
             }
             Self::Release { key, id } => {
-                Operation::Release { key: terms.key(key)?, id: terms.id(id) }
+                Operation::Release { key: mapping.key(key)?, id: mapping.id(id) }
             }
-            Self::Revoke { key } => Operation::Revoke { key: terms.key(key)? },
+            Self::Revoke { key } => Operation::Revoke { key: mapping.key(key)? },
             Self::Cancel { key, id } => {
-                Operation::Cancel { key: terms.key(key)?, id: terms.id(id) }
+                Operation::Cancel { key: mapping.key(key)?, id: mapping.id(id) }
             }
             Self::Tick => Operation::Tick,
         })

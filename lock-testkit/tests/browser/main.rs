@@ -8,8 +8,7 @@ mod pages;
 mod screen;
 
 use chromium::Chromium;
-use leasehold_testkit::history::History;
-use leasehold_testkit::report::{FaultBand, html};
+use leasehold_testkit::history::{FaultBand, History, html};
 use screen::{
     PIXELS, assert_violation_visible, chart_centre, click, count_pixels, point_of, view_width,
 };

@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use leasehold_testkit::check::lock::{Options, check};
+use leasehold_selftest::differential::{Shape, busy_history};
 use leasehold_testkit::history::{
-    Call, ContentionReason, History, HistoryBuilder, LeaseRequest, Outcome,
+    Call, ContentionReason, FaultBand, History, HistoryBuilder, LeaseRequest, Options, Outcome,
+    Replay, Report, check, html,
 };
-use leasehold_testkit::report::{FaultBand, Replay, Report, html};
-use leasehold_testkit::selftest::differential::{Shape, busy_history};
 use tempfile::TempDir;
 
 /// Above 2^53, so that a page which stored it as a double would round it.

@@ -2,11 +2,11 @@
 
 use std::{fmt::Debug, fs, path::Path, str::FromStr};
 
+use leasehold_selftest::read_kv;
 use leasehold_testkit::{
-    generate::Program,
+    harness::{FaultPlan, SimReplay},
     history::History,
-    selftest::read_kv,
-    sim::{FaultPlan, SimReplay},
+    suite::Program,
 };
 
 fn saved_on_windows(text: &str) -> String {

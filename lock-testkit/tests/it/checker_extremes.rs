@@ -1,12 +1,8 @@
 //! Tests the checkers with the largest token, long durations and many leases.
 
-use leasehold_testkit::{
-    check::{
-        Limits,
-        lock::{Options, check},
-    },
-    history::{Call, ContentionReason, HistoryBuilder, LeaseRequest, Mode, Outcome},
-    selftest::brute::allows,
+use leasehold_selftest::brute::allows;
+use leasehold_testkit::history::{
+    Call, ContentionReason, HistoryBuilder, LeaseRequest, Limits, Mode, Options, Outcome, check,
 };
 
 fn try_acquire(lease: &str) -> Call {

@@ -1,8 +1,7 @@
 //! Tests that the lock checker explores a bounded number of configurations per operation.
 
-use leasehold_testkit::check::lock::{Options, check};
-use leasehold_testkit::history::Outcome;
-use leasehold_testkit::selftest::differential::{Shape, busy_history};
+use leasehold_selftest::differential::{Shape, busy_history};
+use leasehold_testkit::history::{Options, Outcome, check};
 
 /// A TTL that outlasts every history, in nanoseconds.
 const ENDLESS_TTL: u64 = 1 << 50;

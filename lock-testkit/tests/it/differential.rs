@@ -1,6 +1,6 @@
 //! Tests that the checkers agree on small random histories, both linearizable and corrupted.
 
-use leasehold_testkit::selftest::differential::{compare, random_history};
+use leasehold_selftest::differential::{compare, random_history};
 
 use crate::searches::seeds;
 

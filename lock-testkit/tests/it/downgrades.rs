@@ -1,13 +1,12 @@
 //! Tests how the checkers treat `downgrade` in a history.
 
 use leasehold_testkit::{
-    check::{
-        invariants::{Bounds, broken},
-        lock::{Options, Verdict, check},
-    },
+    __internal::broken,
     history::{
-        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, Outcome,
+        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, Options,
+        Outcome, Verdict, check,
     },
+    suite::Bounds,
 };
 
 const READ: Mode = Mode::Shared { limit: None };

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use leasehold::{LockBackend, Runtime};
+use leasehold_selftest::broken::{BrokenBackend, Bug};
 use leasehold_testkit::{
-    check::lock::{Options, check},
-    generate::{CheckedRun, Criteria, Profile, Program, generate, in_real_time},
-    history::{Call, HistoryBuilder, LeaseRequest, OpId, Outcome},
-    model::lock::Slack,
-    selftest::broken::{BrokenBackend, Bug},
+    __internal::{Profile, generate, in_real_time},
+    history::{Call, HistoryBuilder, LeaseRequest, OpId, Options, Outcome, Slack, check},
+    suite::{CheckedRun, Criteria, Program},
 };
 
 /// The recorder and the backend share a process, so their clocks differ only by rounding.

@@ -15,11 +15,14 @@ use std::{
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::{MemoryBackend, state::Retention};
+use leasehold_selftest::{
+    broken::{BrokenBackend, Bug, nth_program},
+    programs::{Hunt, hunt},
+};
 use leasehold_testkit::{
-    generate::{CheckedRun, Hunt, Profile, Program, generate, hunt, on_virtual_time},
-    history::History,
-    report::Evidence,
-    selftest::broken::{BrokenBackend, Bug, nth_program},
+    __internal::{Profile, generate, on_virtual_time},
+    history::{Evidence, History},
+    suite::{CheckedRun, Program},
 };
 
 use crate::searches::seeds;

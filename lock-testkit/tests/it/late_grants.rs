@@ -1,13 +1,10 @@
 //! Tests the checker on grants that a waiter has not received yet. On a real server, such a grant
 //! can expire, be revoked or be extended before `acquire` returns.
 
-use leasehold_testkit::{
-    check::lock::{Options, Verdict, check},
-    history::{
-        Call, ContentionReason, Effect, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome,
-    },
-    model::lock::Slack,
-    selftest::differential::{Case, Compared, compare, random_history},
+use leasehold_selftest::differential::{Case, Compared, compare, random_history};
+use leasehold_testkit::history::{
+    Call, ContentionReason, Effect, HistoryBuilder, LeaseRequest, LeaseView, OpId, Options,
+    Outcome, Slack, Verdict, check,
 };
 
 const TTL: u64 = 100;

@@ -1,16 +1,14 @@
 //! Tests that every checker applies `min_hold` only once the client knows of its grant, with and
 //! without clock slack.
 
+use leasehold_selftest::differential::{Case, Compared, compare};
 use leasehold_testkit::{
-    check::{
-        invariants::{Bounds, Guarantee, broken},
-        lock::Options,
-    },
+    __internal::broken,
     history::{
-        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome,
+        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, OpId, Options,
+        Outcome, Slack,
     },
-    model::lock::Slack,
-    selftest::differential::{Case, Compared, compare},
+    suite::{Bounds, Guarantee},
 };
 
 const TTL: u64 = 9;

@@ -1,11 +1,9 @@
 //! Tests the checkers on offers: short leases that get their full TTL when the waiter accepts them.
 
+use leasehold_selftest::brute;
 use leasehold_testkit::{
-    check::lock::Options,
-    generate::Criteria,
-    history::{Call, History, HistoryBuilder, LeaseRequest, LeaseView, Outcome},
-    model::lock::Slack,
-    selftest::brute,
+    history::{Call, History, HistoryBuilder, LeaseRequest, LeaseView, Options, Outcome, Slack},
+    suite::Criteria,
 };
 
 const SECOND: u64 = 1_000_000_000;

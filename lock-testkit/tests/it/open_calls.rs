@@ -1,13 +1,9 @@
 //! Tests the checker on calls that never return, such as those of a crashed client.
 
-use leasehold_testkit::{
-    check::{
-        LimitReached, Limits,
-        lock::{Options, Verdict, check},
-    },
-    history::{Call, ContentionReason, History, HistoryBuilder, LeaseRequest, Mode, Outcome},
-    model::lock::Slack,
-    selftest::differential::{Case, compare, random_history},
+use leasehold_selftest::differential::{Case, compare, random_history};
+use leasehold_testkit::history::{
+    Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LimitReached, Limits, Mode,
+    Options, Outcome, Slack, Verdict, check,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
+use leasehold_testkit::harness::{FaultPlan, Run, Sim, SimReplay};
 
 use crate::simulation::workloads::{plan, work};
 
@@ -52,6 +52,8 @@ fn each_line_round_trips_through_plan_and_replay_text() {
 
     assert_eq!(plan("  flush   server at 2s # why").to_string(), "flush server at 2s");
     assert_eq!(plan("crash client 1 on opening").to_string(), "crash client 1 on opening 1");
+
+    assert_eq!(plan("stop server for 2000ms").to_string(), "stop server for 2s at 0s");
 
     let replay = SimReplay { seed: 7, plan: plan(&LINES.join("\n")), ..SimReplay::default() };
     assert_eq!(replay.plan.faults.len(), LINES.len());

@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use leasehold_testkit::check::lock::{Options, Verdict, check};
-use leasehold_testkit::history::{Call, History, HistoryError};
-use leasehold_testkit::model::lock::Slack;
-use leasehold_testkit::report::{Replay, Report};
+use leasehold_testkit::history::{
+    Call, History, HistoryError, Options, Replay, Report, Slack, Verdict, check,
+};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("samples")

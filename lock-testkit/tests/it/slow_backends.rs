@@ -4,10 +4,7 @@
 use std::time::Duration;
 
 use leasehold::Runtime;
-use leasehold_testkit::{
-    generate::ServerCheck,
-    suite::{Case, Fixture, Running, Suite, check_linearizable},
-};
+use leasehold_testkit::suite::{Case, Fixture, Running, ServerCheck, Suite, check_linearizable};
 
 use crate::{
     buggy::{

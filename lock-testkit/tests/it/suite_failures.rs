@@ -2,10 +2,8 @@
 
 use leasehold::{Runtime, wrap::QuorumBackend};
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::{
-    selftest::broken::{BrokenBackend, Bug},
-    suite::{Fixture, Running, run_case},
-};
+use leasehold_selftest::broken::{BrokenBackend, Bug};
+use leasehold_testkit::suite::{Fixture, Running, run_case};
 
 /// Sets `Grant::since` when a waiter wakes up.
 struct LateSince;

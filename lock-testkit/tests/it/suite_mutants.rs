@@ -3,10 +3,8 @@
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::{
-    selftest::broken::{BrokenBackend, Bug},
-    suite::{Fixture, Report, Running, Suite},
-};
+use leasehold_selftest::broken::{BrokenBackend, Bug};
+use leasehold_testkit::suite::{Fixture, Report, Running, Suite};
 
 use crate::buggy::wrapped::{Wrapped, WrapperBug};
 

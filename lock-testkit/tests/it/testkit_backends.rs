@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
+use leasehold_selftest::broken::BrokenBackend;
 use leasehold_testkit::{
-    generate::{Link, Network},
-    record::{QueueProbe, Recorder, Recording},
-    selftest::broken::BrokenBackend,
-    suite::{Fixture, Running},
+    __internal::Network,
+    history::{QueueProbe, Recorder, Recording},
+    suite::{Fixture, Link, Running},
 };
 
 /// Starts a backend on a manual clock.

@@ -8,9 +8,9 @@ use std::{
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
-    generate::{Link, Network, ServerCheck, check_linearizable, in_real_time},
+    __internal::{Network, in_real_time},
     history::{Call, Outcome},
-    suite::{Fixture, Running, Suite},
+    suite::{Fixture, Link, Running, ServerCheck, Suite, check_linearizable},
 };
 
 use crate::{

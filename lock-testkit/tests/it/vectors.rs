@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use leasehold::{LockBackend, Runtime, VirtualClock};
 use leasehold_memory::MemoryBackend;
+use leasehold_selftest::broken::{BrokenBackend, Bug};
 use leasehold_testkit::{
-    check::lock::{Options, Verdict, check},
-    record::Recorder,
-    selftest::broken::{BrokenBackend, Bug},
+    history::{Options, Recorder, Verdict, check},
     suite::{Fixture, Running, Suite},
     vectors::{BackendMachine, Vector, VectorError, run},
 };

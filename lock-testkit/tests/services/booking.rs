@@ -59,7 +59,7 @@ impl BoxOffice {
     }
 }
 
-fn harness(buggy: bool) -> Harness<impl Subject<Op = usize>> {
+pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = usize>> {
     let start = move |node: Node, store| async move {
         BoxOffice { locker: node.locker_with(Config::default()), store, buggy }
     };

@@ -5,9 +5,8 @@ use std::sync::{Arc, LazyLock};
 use leasehold::Config;
 use leasehold_test_servers::{PostgresServer, RedisServer};
 use leasehold_testkit::{
-    harness::{Case, Harness, Scenario, SimStore, Subject},
+    harness::{Case, Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
-    sim::Node,
 };
 use redis::{AsyncCommands as _, RedisConnectionInfo, aio::MultiplexedConnection};
 use tokio_postgres::NoTls;

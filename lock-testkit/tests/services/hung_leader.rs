@@ -2,9 +2,8 @@
 
 use leasehold::Config;
 use leasehold_testkit::{
-    harness::{Case, Harness, Node, Scenario, SimStore, Subject},
+    harness::{Case, Finding, Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
-    sim::Finding,
 };
 use tokio::time::{sleep, timeout};
 

@@ -3,9 +3,8 @@
 use leasehold::Config;
 use leasehold_test_servers::PostgresServer;
 use leasehold_testkit::{
-    harness::{Harness, Scenario, SimStore, Subject},
+    harness::{Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
-    sim::Node,
 };
 use tokio::sync::Mutex;
 use tokio_postgres::NoTls;

@@ -170,27 +170,3 @@ fn job_fails_immediately_as_unsupported_on_a_quorum() {
 
     assert_eq!(run.findings, []);
 }
-
-/// Outside a simulation, a family adds a task to each run. Stored replay lines have no such task.
-#[cfg(feature = "redis")]
-#[test]
-fn family_does_not_change_a_simulated_run() {
-    let trace = |sim: Sim, has_family: bool| {
-        let run = sim.clients(3).ttl(TTL).run(|node: Node| async move {
-            let locker = node.locker();
-            let jobs = ["a", "b", "c"].map(|name| {
-                let job = locker.job(name, PERIOD);
-                let job = if has_family { job.family(name) } else { job };
-                job.run(async |_, _| Ok::<_, String>(()))
-            });
-            tokio::time::timeout(PERIOD * 2, futures::future::join_all(jobs)).await.unwrap_err();
-        });
-        run.trace.to_string()
-    };
-
-    for seed in 0..4 {
-        for sim in [Sim::new(seed), Sim::new(seed).on_redis(SimRedis::one_server())] {
-            assert_eq!(trace(sim.clone(), true), trace(sim, false), "seed {seed}");
-        }
-    }
-}

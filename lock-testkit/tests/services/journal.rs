@@ -67,7 +67,7 @@ impl Bank {
     }
 }
 
-fn harness(buggy: bool) -> Harness<impl Subject<Op = i64>> {
+pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = i64>> {
     let start = move |node: Node, store| async move {
         Bank { locker: node.locker_with(Config::default()), store, buggy }
     };

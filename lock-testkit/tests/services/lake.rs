@@ -72,7 +72,7 @@ impl Writer {
     }
 }
 
-fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
+pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
     let start = move |node: Node, table| async move {
         Writer { locker: node.locker_with(Config::default()), table, buggy }
     };

@@ -42,7 +42,7 @@ async fn lead(lease: &Lease, store: &SimStore<Journal>, cache: &Mutex<Option<u32
 }
 
 /// If `keeps_cache` is true, a re-elected leader reuses the number from its previous term.
-fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
+pub(crate) fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
     let start = move |node: Node, store| async move {
         let election = node.locker_with(Config::default()).election("journal");
         tokio::spawn(async move {

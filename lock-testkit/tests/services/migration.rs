@@ -57,7 +57,7 @@ impl Migrator {
     }
 }
 
-fn harness(attempts: u32, buggy: bool) -> Harness<impl Subject<Op = ()>> {
+pub(crate) fn harness(attempts: u32, buggy: bool) -> Harness<impl Subject<Op = ()>> {
     let start = move |node: Node, table| async move {
         Migrator { locker: node.locker_with(Config::default()), table, attempts, buggy }
     };

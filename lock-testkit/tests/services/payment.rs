@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use leasehold::Config;
-use leasehold_testkit::{
-    harness::{Harness, Scenario, SimStore, Subject},
-    sim::Node,
-};
+use leasehold_testkit::harness::{Harness, Node, Scenario, SimStore, Subject};
 
 use crate::{
     TTL, assert_caught, check_unique,

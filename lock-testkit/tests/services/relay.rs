@@ -5,9 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use leasehold::Config;
 use leasehold_testkit::{
-    harness::{Harness, Scenario, SimStore, Subject},
+    harness::{Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
-    sim::Node,
 };
 use tokio_util::sync::CancellationToken;
 

@@ -64,7 +64,7 @@ impl Payer {
     }
 }
 
-fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
+pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         let payer = Payer { client: node.number(), locker, store };

@@ -26,10 +26,10 @@ struct Orders {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Options {
+pub(crate) struct Options {
     /// The number of additional reads per request, each with an ID in its name.
-    lookups: u32,
-    is_idempotent: bool,
+    pub(crate) lookups: u32,
+    pub(crate) is_idempotent: bool,
 }
 
 /// Numbers an order behind a fence, and publishes it with one retry.
@@ -57,7 +57,7 @@ async fn place_order(locker: &Locker, store: &SimStore<Orders>, options: Options
     None
 }
 
-fn harness(options: Options) -> Harness<impl Subject<Op = ()>> {
+pub(crate) fn harness(options: Options) -> Harness<impl Subject<Op = ()>> {
     let start = |node: Node, store| async move { (node.locker_with(Config::default()), store) };
     let call = move |service: Arc<(Locker, SimStore<Orders>)>, ()| async move {
         place_order(&service.0, &service.1, options).await

@@ -35,7 +35,7 @@ async fn refresh(locker: Locker, tokens: SimStore<Tokens>) -> Option<()> {
     Some(())
 }
 
-fn harness(buggy: bool, excuses_crashes: bool) -> Harness<impl Subject<Op = ()>> {
+pub(crate) fn harness(buggy: bool, excuses_crashes: bool) -> Harness<impl Subject<Op = ()>> {
     let start = |node: Node, tokens| async move { (node.locker_with(Config::default()), tokens) };
     let request = move |service: Arc<(Locker, SimStore<Tokens>)>, ()| async move {
         let refresh = refresh(service.0.clone(), service.1.clone());

@@ -6,9 +6,8 @@ use async_trait::async_trait;
 use axum::{body::Body, http::Request};
 use leasehold::Config;
 use leasehold_testkit::{
-    harness::{Harness, Scenario, SimStore, Subject},
+    harness::{Harness, Node, Scenario, SimStore, Subject},
     proptest::strategy::Just,
-    sim::Node,
 };
 use tower::ServiceExt as _;
 

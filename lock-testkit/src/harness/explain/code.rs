@@ -1,7 +1,7 @@
 //! Says which code made the accesses.
 
 use super::facts::Facts;
-use crate::sim::quote_name;
+use crate::harness::sim::quote_name;
 
 /// How many lines of code a story lists. The trace has all.
 const MOST: usize = 10;

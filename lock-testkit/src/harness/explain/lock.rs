@@ -6,8 +6,8 @@ use super::{
     facts::{Facts, Lease},
     marks::Marks,
 };
-use crate::{
-    harness::Called,
+use crate::harness::{
+    Called,
     sim::{CallOutcome, Caller, Operation, RequestSummary, Run, Step, quote_name},
 };
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use leasehold::LockKey;
 
-use crate::sim::{KeyList, Run, Step};
+use crate::harness::sim::{KeyList, Run, Step};
 
 /// Tells which keys of a run are marks. Only acquires carry a mark's label, so releases and
 /// inspections are recognized by their key, `NAME:ID`.

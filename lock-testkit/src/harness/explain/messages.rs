@@ -5,7 +5,7 @@ use super::{
     Story,
     sequence::{label, repetitions},
 };
-use crate::sim::{AccessRecord, Change, Ending, Leg, quote_name};
+use crate::harness::sim::{AccessRecord, Change, Ending, Leg, quote_name};
 
 /// How many of the following accesses are named, not counting repetitions.
 const FOLLOWING: usize = 4;

@@ -5,8 +5,8 @@
 use std::{collections::BTreeSet, fmt::Debug};
 
 use super::facts::{Access, Facts};
-use crate::{
-    harness::Called,
+use crate::harness::{
+    Called,
     sim::{AccessRecord, Caller, Ending, quote_name},
 };
 

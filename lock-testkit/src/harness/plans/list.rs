@@ -14,9 +14,12 @@ use super::{
     routine::{cancellations, traffic},
     targeted::{aimed_plans, slow, slow_plans},
 };
-use crate::{
-    harness::{Harness, Subject, baseline::RunSummary, seed::Seed, unfenced::limit_for_unfenced},
+use crate::harness::{
+    Harness, Subject,
+    baseline::RunSummary,
+    seed::Seed,
     sim::{Fault, Kinds, Operation},
+    unfenced::limit_for_unfenced,
 };
 
 /// A strategy for the lines of a plan.

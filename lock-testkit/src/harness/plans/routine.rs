@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use crate::sim::{Action, Fault, Point, Span, Trigger};
+use crate::harness::sim::{Action, Fault, Point, Span, Trigger};
 
 /// The longest time that an access takes: about as long as a handoff of the lock.
 const LATENCY: Duration = Duration::from_millis(10);

@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use crate::sim::{Action, Change, Fault, Kinds, Leg, Point, Span, Trigger, Who, lines};
+use crate::harness::sim::{Action, Change, Fault, Kinds, Leg, Point, Span, Trigger, Who, lines};
 
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients
 /// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`

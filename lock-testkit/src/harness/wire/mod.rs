@@ -18,7 +18,7 @@ use leasehold::{__internal::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
 use super::{SimStore, store::TIMEOUT};
-use crate::sim::{CallSite, Content, NO_DB_RESPONSE, Node};
+use crate::harness::sim::{CallSite, Content, NO_DB_RESPONSE, Node};
 
 /// The name of the point at which each round trip to a real database stops.
 const POINT: &str = "db";

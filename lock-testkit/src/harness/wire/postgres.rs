@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{Protocol, Socket, TIMEOUT, open, statements::Statements};
-use crate::sim::Content;
+use crate::harness::sim::Content;
 
 /// How often to check whether a statement without a response is waiting for a lock.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read as _};
 
 use super::{Protocol, Socket};
-use crate::sim::Content;
+use crate::harness::sim::Content;
 
 /// The commands with which a driver sets up its connection.
 const LOGIN: [&[u8]; 4] = [b"AUTH", b"CLIENT", b"HELLO", b"SELECT"];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::sim::Content;
+use crate::harness::sim::Content;
 
 /// How many characters of an access's statements a report shows.
 const SHOWN: usize = 80;

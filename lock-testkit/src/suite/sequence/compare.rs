@@ -3,77 +3,22 @@
 //! Holders, modes, permits and waiters must be equal. Tokens and times differ between backends, so
 //! they are checked against earlier observations and tolerances instead.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
 use leasehold::{
-    FencingToken, Holder, KeyState, KeySummary, LeaseInfo, LockKey, Timestamp,
+    KeyState, KeySummary, LeaseInfo, LockKey, Timestamp,
     backend::{AcquireRequest, Raise},
 };
 
 use super::{
     linearize::{Event, Outcome, linearizations},
     model::{Change, Model},
+    observed::{Observed, ObservedLease},
     player::Player,
+    tolerance::Tolerance,
 };
 use crate::call::{Request, Response};
-
-/// What the backend has reported that the model cannot predict: tokens and timing.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Observed {
-    /// Every lease seen so far, by key and holder.
-    leases: BTreeMap<(LockKey, String), ObservedLease>,
-    /// The greatest token of each key before the current round.
-    max_token: BTreeMap<LockKey, FencingToken>,
-    /// How much later a call may have taken effect in the backend than in the model.
-    lag: Duration,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct ObservedLease {
-    token: FencingToken,
-    /// When the lease was first seen, which gives a lower bound on its age.
-    since: Timestamp,
-}
-
-impl Observed {
-    pub(super) fn token(&self, key: &LockKey, holder: &Holder) -> Option<FencingToken> {
-        self.leases.get(&(key.clone(), holder.to_string())).map(|lease| lease.token)
-    }
-
-    pub(super) fn allow_lag(&mut self, lag: Duration) {
-        self.lag = self.lag.max(lag);
-    }
-
-    /// Counts the age of every lease from `now`, as a restarted server may.
-    pub(super) fn reset_ages(&mut self, now: Timestamp) {
-        self.leases.values_mut().for_each(|lease| lease.since = now);
-    }
-
-    /// Returns the first observation of a lease. A new token must exceed those of earlier rounds.
-    fn record(
-        &mut self,
-        key: &LockKey,
-        holder: &Holder,
-        token: FencingToken,
-        now: Timestamp,
-    ) -> Result<ObservedLease, String> {
-        let max_token = self.max_token.get(key).copied();
-        if self.token(key, holder).is_none() && Some(token) <= max_token {
-            return Err(format!("has the token {token}, which is not above {max_token:?}"));
-        }
-
-        let entry = self.leases.entry((key.clone(), holder.to_string()));
-        Ok(*entry.or_insert(ObservedLease { token, since: now }))
-    }
-
-    fn end_round(&mut self) {
-        for ((key, _), ObservedLease { token, .. }) in &self.leases {
-            let max_token = self.max_token.entry(key.clone()).or_insert(*token);
-            *max_token = (*max_token).max(*token);
-        }
-    }
-}
 
 /// The backend's state, read between `sent` and `received`.
 struct Snapshot {
@@ -247,17 +192,11 @@ impl Player<'_> {
         &Snapshot { sent, received, .. }: &Snapshot,
         observed: &mut Observed,
     ) -> Result<(), String> {
-        let trial = self.trial;
-
-        // In real time, allow an error of 1% of the long TTL, and 5% drift of the backend's clock.
-        let slack = if trial.is_virtual() { Duration::ZERO } else { trial.long_ttl().get() / 100 };
-        let drift =
-            if trial.is_virtual() { Duration::ZERO } else { received.since(self.started_at) / 20 };
-        let slack = slack + trial.resolution();
+        let tolerance = Tolerance::new(self.trial, received.since(self.started_at), observed.lag);
 
         // The backend read its clock at some time between `sent` and `received`.
-        let max = (expiry + (observed.lag + drift + trial.resolution() + slack / 6)).since(sent);
-        let min = expiry.since(received).saturating_sub(drift + slack);
+        let min = expiry.since(received).saturating_sub(tolerance.early_expiry());
+        let max = (expiry + tolerance.late_expiry()).since(sent);
         if !(min..=max).contains(&actual.remaining) {
             return Err(format!("has {:?} left, not {min:?} to {max:?}", actual.remaining));
         }
@@ -266,9 +205,9 @@ impl Player<'_> {
             observed.record(key, &actual.holder, actual.token, received)?;
         check_eq("has the token", &actual.token, &token)?;
 
-        let age = sent.since(since) * 19 / 20;
-        if actual.age + slack < age {
-            return Err(format!("is {:?} old, not {age:?} or more", actual.age));
+        let min_age = tolerance.min_age(sent.since(since));
+        if actual.age < min_age {
+            return Err(format!("is {:?} old, not {min_age:?} or more", actual.age));
         }
         Ok(())
     }

@@ -20,10 +20,12 @@ mod listing;
 mod metadata;
 mod model;
 mod names;
+mod observed;
 mod player;
 mod restart;
 mod send;
 mod step;
+mod tolerance;
 mod waiter;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};

@@ -11,10 +11,10 @@ use leasehold::{
 
 use super::{
     arguments::{DescribedCall, Target},
-    compare::Observed,
     linearize::Event,
     model::Model,
     names::key_names,
+    observed::Observed,
     send::{abandon, send, uncertain_event},
     step::{Interruption, KEY_COUNT, Rng, Step, Verb},
     waiter::Waiter,

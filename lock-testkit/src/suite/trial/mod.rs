@@ -28,7 +28,7 @@ use leasehold::{
 
 use self::clients::TwoClients;
 use super::{Running, TestTime, fixture::Restart};
-use crate::generate::MAX_POLL_INTERVAL;
+use crate::suite::generate::MAX_POLL_INTERVAL;
 
 pub(crate) use time::{LONG_TTL, MAX_TRANSIT, Moment, is_simulated};
 pub(crate) use timed::TimedMachine;

@@ -19,7 +19,7 @@ use leasehold::{
 use tokio::task::JoinHandle;
 
 use super::{Lease, Trial, expect_ok};
-use crate::generate::MAX_POLL_INTERVAL;
+use crate::suite::generate::MAX_POLL_INTERVAL;
 
 /// A spawned `acquire` call.
 pub(crate) type AcquireTask = JoinHandle<Result<Acquire>>;

@@ -1,7 +1,11 @@
 //! Runs generated programs on unusual but correct backends.
 
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::generate::{Hunt, Profile, Program, hunt, on_virtual_time};
+use leasehold_selftest::programs::{Hunt, hunt};
+use leasehold_testkit::{
+    __internal::{Profile, on_virtual_time},
+    suite::Program,
+};
 
 use crate::{generated, searches::seeds, third_party::MapBackend};
 

@@ -6,7 +6,8 @@ use leasehold::{
     LockKey, Ttl,
     backend::{Acquire, AcquireRequest, TryAcquire},
 };
-use leasehold_testkit::sim::{Kinds, Node, Sim, generate_plan};
+use leasehold_selftest::plans::generate_plan;
+use leasehold_testkit::harness::{Kinds, Node, Sim};
 
 use crate::{searches::seeds, simulation::workloads::plan};
 

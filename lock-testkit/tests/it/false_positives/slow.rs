@@ -5,8 +5,8 @@ use std::time::Duration;
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
-    generate::{Link, Network},
-    suite::{Fixture, Running, Suite},
+    __internal::Network,
+    suite::{Fixture, Link, Running, Suite},
 };
 
 use crate::{

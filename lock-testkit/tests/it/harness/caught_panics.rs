@@ -3,7 +3,7 @@
 use std::panic::AssertUnwindSafe;
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold_testkit::{harness::Case, sim::Finding};
+use leasehold_testkit::harness::{Case, Finding};
 use tokio::runtime::Runtime;
 
 use super::log_service::{LogHarness, Service, assert_passes, harness};

@@ -1,9 +1,8 @@
 //! Tests that a request to the store takes effect even if its sender has crashed or lost its lease.
 
 use leasehold::Locker;
-use leasehold_testkit::{
-    harness::{Case, CaseResult, End, Harness, SimStore, Subject},
-    sim::{Choices, Finding, Kinds, Node},
+use leasehold_testkit::harness::{
+    Case, CaseResult, Choices, End, Finding, Harness, Kinds, Node, SimStore, Subject,
 };
 use proptest::strategy::{Just, Strategy};
 

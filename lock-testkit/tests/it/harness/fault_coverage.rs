@@ -11,10 +11,7 @@ use std::{
 };
 
 use leasehold::Lease;
-use leasehold_testkit::{
-    harness::Case,
-    sim::{Choices, FaultPlan},
-};
+use leasehold_testkit::harness::{Case, Choices, FaultPlan};
 
 use super::log_service::{
     LogHarness, Service, TTL, assert_passes, expect_report, harness, harness_with_startup,

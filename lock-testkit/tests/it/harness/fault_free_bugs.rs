@@ -5,9 +5,9 @@
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use leasehold::{Locker, ReentrantScope};
-use leasehold_testkit::{
-    harness::{Failure, Harness, Scenario, SimStore, Size},
-    sim::{FaultPlan, Finding, Kinds, Node, generate_plan},
+use leasehold_selftest::plans::generate_plan;
+use leasehold_testkit::harness::{
+    Failure, FaultPlan, Finding, Harness, Kinds, Node, Scenario, SimStore, Size,
 };
 use proptest::strategy::Just;
 use tokio::time::{sleep, timeout};

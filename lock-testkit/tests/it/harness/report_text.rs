@@ -1,10 +1,7 @@
 //! Tests how a report describes a service's misuse of locks.
 
 use leasehold::Locker;
-use leasehold_testkit::{
-    harness::{End, Failure, Harness, SimStore, Subject},
-    sim::{Kinds, Node},
-};
+use leasehold_testkit::harness::{End, Failure, Harness, Kinds, Node, SimStore, Subject};
 use proptest::strategy::{Just, Strategy};
 
 use super::simulate::{harness, inventory::Inventory, payment::Paying};

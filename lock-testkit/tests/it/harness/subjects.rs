@@ -6,9 +6,8 @@ use std::{sync::Arc, time::Duration};
 use leasehold::fenced::{Fence, FencedAccess, FencedStore};
 use leasehold::{FencingToken, LeaseId, Locker};
 use leasehold_memory::FencedMemory;
-use leasehold_testkit::{
-    harness::{Case, End, Failure, Harness, SimStore, Size, Subject},
-    sim::{Choices, FaultPlan, Finding, Node},
+use leasehold_testkit::harness::{
+    Case, Choices, End, Failure, FaultPlan, Finding, Harness, Node, SimStore, Size, Subject,
 };
 use proptest::strategy::Strategy;
 

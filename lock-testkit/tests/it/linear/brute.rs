@@ -1,7 +1,6 @@
 //! A brute-force linearizability checker, as the oracle for small histories.
 
-use leasehold_testkit::check::linear::Recorded;
-use leasehold_testkit::model::{Model, Window};
+use leasehold_testkit::history::{Model, Window, linear::Recorded};
 
 /// Whether any order of the operations that are not `done` is valid from `state`.
 pub(crate) fn brute_force<M: Model>(

@@ -1,8 +1,10 @@
 //! Tests that `Model::commute` prunes the search without changing a verdict.
 
-use leasehold_testkit::check::Limits;
-use leasehold_testkit::check::linear::{Moment, Recorded, Verdict, check};
-use leasehold_testkit::model::{Kv, KvOp, KvRet, Model, WholeKv, Window};
+use leasehold_selftest::models::{Kv, KvOp, KvRet, WholeKv};
+use leasehold_testkit::history::{
+    Limits, Model, Window,
+    linear::{Moment, Recorded, Verdict, check},
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -6,11 +6,13 @@ mod commute;
 
 use std::sync::Arc;
 
-use leasehold_testkit::check::linear::{Checked, Moment, Recorded, Verdict, check};
-use leasehold_testkit::check::{LimitReached, Limits};
-use leasehold_testkit::model::{
-    Cas, CasOp, CasRet, Kv, KvOp, KvRet, Model, Mutex, MutexOp, MutexRet, Permits, PermitsOp,
-    PermitsRet, Register, RegisterOp, RegisterRet, Window,
+use leasehold_selftest::models::{
+    Cas, CasOp, CasRet, Kv, KvOp, KvRet, Mutex, MutexOp, MutexRet, Permits, PermitsOp, PermitsRet,
+    Register, RegisterOp, RegisterRet,
+};
+use leasehold_testkit::history::{
+    LimitReached, Limits, Model, Window,
+    linear::{Checked, Moment, Recorded, Verdict, check},
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -3,7 +3,7 @@
 mod faults;
 mod overload;
 mod setups;
-mod stored;
+mod timed_plans;
 
 use std::time::Duration;
 

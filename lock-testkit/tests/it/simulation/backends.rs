@@ -6,12 +6,13 @@ use std::{
 };
 
 use leasehold::Lease;
+use leasehold_selftest::{
+    broken::{BrokenBackend, Bug},
+    plans::{PlanHunt, PlanSearchResult, generate_plan, hunt_plans},
+};
 use leasehold_testkit::{
-    selftest::broken::{BrokenBackend, Bug},
-    sim::{
-        Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanSearchResult, Sim, generate_plan,
-        hunt_plans,
-    },
+    __internal::Attempt,
+    harness::{Fault, Finding, Kinds, Node, Sim},
 };
 
 use super::workloads::{POINTS, mixed_workload};
@@ -62,7 +63,7 @@ fn first_finding(bug: Option<Bug>, hunt: &PlanHunt) -> Option<(u64, Finding)> {
     let sim = sim_with(bug);
     (0..hunt.plans).find_map(|seed| {
         let plan = generate_plan(seed, hunt.kinds, hunt.clients, hunt.faults, hunt.points);
-        let run = sim.clone().attempt(&Attempt { seed, plan, choices: None }).run(mixed_workload);
+        let run = Attempt { seed, plan, choices: None }.on(sim.clone()).run(mixed_workload);
         Some((seed + 1, run.finding()?.clone()))
     })
 }
@@ -84,7 +85,7 @@ fn bugs_that_need_faults_do_not_show_without_them() {
     for (bug, _) in NEED_FAULTS {
         for seed in seeds(20) {
             let attempt = Attempt { seed, ..Attempt::default() };
-            let run = sim_with(Some(*bug)).attempt(&attempt).run(mixed_workload);
+            let run = attempt.on(sim_with(Some(*bug))).run(mixed_workload);
             assert_eq!(run.findings, [], "{bug:?} needs no fault: seed {seed}");
         }
     }
@@ -132,7 +133,7 @@ fn hunt_double_grant(sim: &Sim) -> PlanSearchResult {
         let mut attempt = attempt.clone();
         attempt.plan.faults.retain(keeps_validity_reliable);
         let latest = LatestLease::default();
-        sim.clone().attempt(&attempt).run(|node| check_exclusion(node, Arc::clone(&latest)))
+        attempt.on(sim.clone()).run(|node| check_exclusion(node, Arc::clone(&latest)))
     })
 }
 

@@ -1,6 +1,7 @@
 //! Tests that a correct locker on a correct backend passes generated plans.
 
-use leasehold_testkit::sim::{Kinds, Sim, Storm, generate_plan};
+use leasehold_selftest::plans::generate_plan;
+use leasehold_testkit::harness::{Kinds, Sim, Storm};
 
 use super::workloads::{POINTS, work};
 use crate::searches::seeds;

@@ -6,10 +6,8 @@ use std::{
     process::Command,
 };
 
-use leasehold_testkit::{
-    harness::{Harness, Scenario, SimStore},
-    sim::{Kinds, Sim, SimReplay, Storm, generate_plan},
-};
+use leasehold_selftest::plans::generate_plan;
+use leasehold_testkit::harness::{Harness, Kinds, Scenario, Sim, SimReplay, SimStore, Storm};
 use proptest::strategy::Strategy as _;
 
 use super::workloads::{POINTS, transcript, work};

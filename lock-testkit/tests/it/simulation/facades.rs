@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_testkit::{
-    selftest::broken::facade::{
+use leasehold_selftest::{
+    broken::facade::{
         FACADE_PLANS, FacadeBug, hunt_facade_bug, put_facade_to_the_test, simulate_facade,
     },
-    sim::{Attempt, Kinds, PlanHunt, Sim, hunt_plans},
+    plans::{PlanHunt, hunt_plans},
+};
+use leasehold_testkit::{
+    __internal::Attempt,
+    harness::{Kinds, Sim},
 };
 
 use super::workloads::mixed_workload;
@@ -45,7 +49,7 @@ fn locker_passes_every_facade_plan() {
     for kinds in [Kinds::Survivable, Kinds::All] {
         let hunt = PlanHunt { kinds, plans: seeds(200).end, ..FACADE_PLANS };
         let sim = Sim::new(0).clients(3);
-        let result = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(mixed_workload));
+        let result = hunt_plans(&hunt, |attempt| attempt.on(sim.clone()).run(mixed_workload));
         assert!(result.failure.is_none(), "{}", result.failure.unwrap());
     }
 }

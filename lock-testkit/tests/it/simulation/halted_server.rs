@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::{
-    selftest::broken::{BrokenBackend, Bug},
-    sim::{Finding, Run, Sim},
-};
+use leasehold_selftest::broken::{BrokenBackend, Bug};
+use leasehold_testkit::harness::{Finding, Run, Sim};
 
 use super::workloads::plan;
 

@@ -1,12 +1,15 @@
 //! Tests the parsing and printing of fault plans.
 
-use leasehold_testkit::sim::{FaultPlan, Kinds, SimReplay, plans};
+use leasehold_testkit::{
+    __internal::plans,
+    harness::{FaultPlan, Kinds, SimReplay},
+};
 use proptest::{option, prelude::*};
 
 #[test]
 fn holder_fault_requires_a_trigger() {
     let error = "pause holder for 2 ttl".parse::<FaultPlan>().unwrap_err().to_string();
-    let expected = "no fault plan: line 1, column 23: `at`, `after` or `before`, when there is a holder, is expected, \
+    let expected = "invalid fault plan: line 1, column 23: `at`, `after` or `before`, when there is a holder, is expected, \
                     not the end";
     assert_eq!(error, expected);
 }

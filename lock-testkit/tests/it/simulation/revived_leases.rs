@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::sim::{Finding, Node, Sim};
+use leasehold_testkit::harness::{Finding, Node, Sim};
 
 use super::workloads::plan;
 

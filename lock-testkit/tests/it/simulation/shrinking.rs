@@ -1,9 +1,13 @@
 //! Tests that `hunt_plans` finds bugs and shrinks their plans.
 
 use leasehold::backend::AcquireRequest;
+use leasehold_selftest::{
+    broken::{BrokenBackend, Bug},
+    plans::{PlanHunt, hunt_plans},
+};
 use leasehold_testkit::{
-    selftest::broken::{BrokenBackend, Bug},
-    sim::{Attempt, Finding, Kinds, PlanHunt, Sim, hunt_plans},
+    __internal::Attempt,
+    harness::{Finding, Kinds, Sim},
 };
 
 use super::workloads::{POINTS, work};
@@ -17,7 +21,7 @@ fn backend_bug_is_found_and_its_plan_shrunk() {
         .clients(3)
         .backend(|runtime| BrokenBackend::with_bug(Bug::ExtendRevivesExpired, runtime));
 
-    let result = hunt_plans(&HUNT, |attempt| sim.clone().attempt(attempt).run(work));
+    let result = hunt_plans(&HUNT, |attempt| attempt.on(sim.clone()).run(work));
     let failure = result.failure.expect("the bug is found");
     assert!(matches!(failure.finding, Finding::Backend(_)), "{failure}");
     assert_eq!(failure.run.replay.plan.faults.len(), 1, "{failure}");
@@ -36,7 +40,7 @@ fn findings_are_grouped_by_message_prefix() {
 }
 
 /// Checks its lease, and writes without a fence.
-async fn check_then_write(node: leasehold_testkit::sim::Node) {
+async fn check_then_write(node: leasehold_testkit::harness::Node) {
     let backend = node.backend();
     let locker = node.locker();
     let Ok(guard) = locker.acquire("job").await else { return };
@@ -57,7 +61,7 @@ async fn check_then_write(node: leasehold_testkit::sim::Node) {
 #[test]
 fn stale_write_shrinks_to_one_pause() {
     let sim = Sim::new(0).clients(3);
-    let run = |attempt: &Attempt| sim.clone().attempt(attempt).run(check_then_write);
+    let run = |attempt: &Attempt| attempt.on(sim.clone()).run(check_then_write);
 
     let result = hunt_plans(&PlanHunt { points: &["write"], ..HUNT }, run);
     let failure = result.failure.expect("random pauses before the write are common enough");
@@ -73,7 +77,7 @@ fn correct_backend_passes_survivable_plans() {
     let sim = Sim::new(0).clients(3).backend(BrokenBackend::correct);
     let hunt = PlanHunt { kinds: Kinds::Survivable, ..HUNT };
 
-    let result = hunt_plans(&hunt, |attempt| sim.clone().attempt(attempt).run(work));
+    let result = hunt_plans(&hunt, |attempt| attempt.on(sim.clone()).run(work));
     assert!(result.failure.is_none(), "{}", result.failure.unwrap());
 }
 
@@ -81,7 +85,7 @@ fn correct_backend_passes_survivable_plans() {
 fn token_counter_reset_is_found_by_one_data_loss() {
     let sim = Sim::new(0).clients(3).backend(BrokenBackend::correct);
 
-    let result = hunt_plans(&HUNT, |attempt| sim.clone().attempt(attempt).run(work));
+    let result = hunt_plans(&HUNT, |attempt| attempt.on(sim.clone()).run(work));
     let failure = result.failure.expect("the tokens restart at 1");
     let plan = &failure.run.replay.plan;
     assert_eq!(plan.faults.len(), 1, "{failure}");

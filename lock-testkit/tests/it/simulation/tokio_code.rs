@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_testkit::sim::{Finding, Node, Run, Sim};
+use leasehold_testkit::harness::{Finding, Node, Run, Sim};
 use tokio::time::{interval, sleep, timeout};
 
 use super::workloads::plan;

@@ -9,7 +9,7 @@ use leasehold::{
     LockKey, Timestamp, Ttl,
     backend::{AcquireRequest, TryAcquire},
 };
-use leasehold_testkit::sim::{Finding, Node, Run, Sim};
+use leasehold_testkit::harness::{Finding, Node, Run, Sim};
 
 /// The time until which a client claims that its lease is valid.
 type ValidUntil = Arc<Mutex<Option<Timestamp>>>;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::timeout_at;
-use leasehold_testkit::sim::{FaultPlan, Node, Run};
+use leasehold_testkit::harness::{FaultPlan, Node, Run};
 
 /// The points that [`work`] reaches.
 pub(crate) const POINTS: [&str; 2] = ["check", "write"];

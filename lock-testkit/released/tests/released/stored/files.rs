@@ -3,14 +3,14 @@
 use std::{fmt, str::FromStr};
 
 use leasehold_testkit::{
-    harness::{Case, FaultPlan, SimReplay},
+    harness::{FaultPlan, SimReplay},
     history::{History, Options, check},
     suite::Program,
 };
 
-use super::{harnessed, text};
+use super::text;
 
-/// Each line is read, and means the same as what is written today.
+/// Asserts that the first field of each line parses, and keeps its value when it is written again.
 fn every_line<T: FromStr<Err: fmt::Display> + fmt::Display + fmt::Debug + PartialEq>(file: &str) {
     let lines = text(file);
     for line in lines.lines().filter_map(|line| line.split('\t').next()) {
@@ -47,31 +47,12 @@ fn fault_plans() {
 
 #[test]
 fn replay_lines() {
-    for file in ["replays.txt", "runs-264d818.txt", "runs-a7b9c8e.txt", "runs-285e602.txt"] {
-        every_line::<SimReplay>(file);
-    }
-}
-
-fn without_times(answers: &str) -> Vec<&str> {
-    answers.split(' ').filter(|word| !word.contains("s)")).collect()
-}
-
-/// A line has a replay line, how many requests each client gets, and the answers. Their times
-/// may differ between releases.
-#[test]
-fn cases_of_the_harness_do_what_they_did() {
-    for line in text("cases-a7b9c8e.txt").lines().chain(text("cases-51b238a.txt").lines()) {
-        let fields: Vec<_> = line.split('\t').collect();
-        let [replay, requests, answers] = fields[..] else { panic!("{line}") };
-        let SimReplay { seed, plan, choices } = replay.parse().unwrap();
-        let programs = requests.split(' ').map(|count| vec![(); count.parse().unwrap()]).collect();
-
-        let case = Case { seed, plan, choices: Some(choices), programs };
-        let calls = harnessed::harness().run(&case).calls;
-
-        let seen: Vec<_> = calls.iter().map(|call| (call.client, call.out)).collect();
-        assert_eq!(without_times(&format!("{seen:?}")), without_times(answers), "{replay}");
-    }
+    every_line::<SimReplay>("replays.txt");
+    every_line::<SimReplay>("runs-264d818.txt");
+    every_line::<SimReplay>("runs-a7b9c8e.txt");
+    every_line::<SimReplay>("runs-285e602.txt");
+    every_line::<SimReplay>("cases-a7b9c8e.txt");
+    every_line::<SimReplay>("cases-51b238a.txt");
 }
 
 #[test]

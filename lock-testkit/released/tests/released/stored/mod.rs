@@ -1,7 +1,6 @@
-//! What the released version has stored, opened by this one. The files are in `stored`; they are never written anew.
+//! Tests that what earlier releases stored still opens. The files in `stored` never change.
 
 mod files;
-mod harnessed;
 mod records;
 
 use std::{fs, path::PathBuf};

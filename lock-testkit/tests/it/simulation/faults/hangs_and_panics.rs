@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::sim::Finding;
+use leasehold_testkit::harness::Finding;
 
 use super::run_one_client;
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::ErrorKind;
-use leasehold_testkit::sim::Sim;
+use leasehold_testkit::harness::Sim;
 
 use super::{Node, Notes, note, plan, request, run_one_client, try_once};
 

@@ -13,7 +13,7 @@ use leasehold::{
     LockKey, Ttl,
     backend::{AcquireRequest, TryAcquire},
 };
-use leasehold_testkit::sim::{Finding, Node, Run, Sim, Storm};
+use leasehold_testkit::harness::{Finding, Node, Run, Sim, Storm};
 
 use super::workloads::{plan, work};
 

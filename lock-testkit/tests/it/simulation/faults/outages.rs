@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{LockKey, Ttl, backend::AcquireRequest};
-use leasehold_testkit::sim::Sim;
+use leasehold_testkit::harness::Sim;
 
 use super::{Node, Notes, key, note, plan, run_one_client, try_once};
 
