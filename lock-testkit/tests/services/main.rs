@@ -48,6 +48,8 @@ mod session;
 #[cfg(feature = "__slow_tests")]
 mod shop;
 #[cfg(feature = "__slow_tests")]
+mod stored_cases;
+#[cfg(feature = "__slow_tests")]
 mod strict;
 
 use std::{collections::BTreeSet, time::Duration};
