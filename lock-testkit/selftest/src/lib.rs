@@ -5,7 +5,8 @@
 //! - [`lease_model`]: the specification of leases. [`brute`] runs it for every order of the
 //!   operations and every instant of a small history.
 //! - [`differential`]: compares the verdicts of the checkers with those of brute force.
-//! - [`models`] and [`read_kv`]: small objects and recorded histories, to try the general checker on.
+//! - [`models`] and [`read_kv`]: small objects and recorded histories, to try the general checker
+//!   on.
 
 #[cfg(feature = "harness")]
 pub mod broken;

@@ -82,7 +82,8 @@ pub fn compare(case: &Case, general: bool) -> Compared {
     Compared { brute, lock, linear }
 }
 
-/// The general checker's verdict, over the specification as a [`Model`](leasehold_testkit::history::Model).
+/// The general checker's verdict, over the specification as a
+/// [`Model`](leasehold_testkit::history::Model).
 fn general_verdict(case: &Case) -> Option<bool> {
     let rules = brute::Rules::new(&case.history, &case.options);
     let model = ticks::Ticks::new(&rules);

@@ -10,7 +10,7 @@ pub struct Coverage {
     /// How many leases expired before their client released them, excluding those of crashed
     /// clients.
     pub outlived: u64,
-    /// The names of the [points](crate::harness::sim::Node::point) that clients reached.
+    /// The names of the [points](crate::harness::Node::point) that clients reached.
     pub points: BTreeSet<Arc<str>>,
 }
 

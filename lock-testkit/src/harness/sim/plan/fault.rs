@@ -95,7 +95,7 @@ pub(crate) enum Trigger {
 /// A trigger other than a time, a grant or a lock request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Point {
-    /// An access or a [`Node::point`](crate::harness::sim::Node::point) of this name.
+    /// An access or a [`Node::point`](crate::harness::Node::point) of this name.
     Named(String),
     /// `while sending NAME`.
     Sending(String),

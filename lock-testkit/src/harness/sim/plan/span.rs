@@ -7,7 +7,7 @@ use std::{fmt, time::Duration};
 pub(crate) enum Span {
     /// `300ms`: in whole nanoseconds, at most an hour.
     Time(Duration),
-    /// `1.5 ttl`: in thousandths of the [run's TTL](crate::harness::sim::Sim::ttl), at most 1000 TTLs.
+    /// `1.5 ttl`: in thousandths of the [run's TTL](crate::harness::Sim::ttl), at most 1000 TTLs.
     Ttls(u32),
 }
 

@@ -20,7 +20,7 @@ pub enum Kinds {
 
 /// Returns a strategy for plans of up to `max_faults` faults on `clients` clients.
 ///
-/// `points` names the [points](crate::harness::sim::Node::point) in the clients' code. Most faults are
+/// `points` names the [points](crate::harness::Node::point) in the clients' code. Most faults are
 /// triggered by an event, such as a grant, rather than by time. Plans shrink to fewer, simpler and
 /// shorter faults.
 pub fn plans(

@@ -1,7 +1,7 @@
 //! Shortens the initial quarantine of new servers to one second.
 //!
-//! The manual promises that value, so that users can time their plans whatever the backend's minimum
-//! quarantine is. It is safe because no lease can be older than these servers.
+//! The manual promises that value, so that users can time their plans whatever the backend's
+//! minimum quarantine is. It is safe because no lease can be older than these servers.
 
 use leasehold_redis::__internal::{LEAST_QUARANTINE_INDEX, SHORTEST_QUARANTINE};
 

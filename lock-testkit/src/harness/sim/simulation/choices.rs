@@ -7,12 +7,12 @@ use crate::suite::generate::split_mix;
 
 /// The random decisions of a run, such as task order and latencies, as a sequence of numbers.
 ///
-/// A run records its choices, and [`Sim::choices`](crate::harness::sim::Sim::choices) replays them. 0 is
+/// A run records its choices, and [`Sim::choices`](crate::harness::Sim::choices) replays them. 0 is
 /// always the simplest choice: FIFO order, no delay, no fault. All choices beyond the end of the
 /// sequence are 0.
 ///
-/// The text form separates the numbers with commas, and writes five zeros as `0x5`. A leading `w` or
-/// `q`, which stored lines may have, is ignored.
+/// The text form separates the numbers with commas, and writes five zeros as `0x5`. A leading `w`
+/// or `q`, which stored lines may have, is ignored.
 ///
 /// ```
 /// use leasehold_testkit::harness::Choices;

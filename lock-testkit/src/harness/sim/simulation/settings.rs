@@ -95,8 +95,8 @@ pub struct Storm {
     pub reorder: u32,
     /// The rate of messages that are delivered twice.
     pub duplicate: u32,
-    /// The rate of grants and [points](crate::harness::sim::Node::point) at which the client is paused, for
-    /// up to two TTLs.
+    /// The rate of grants and [points](crate::harness::Node::point) at which the client is paused,
+    /// for up to two TTLs.
     pub pause: u32,
 }
 
