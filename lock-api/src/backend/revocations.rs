@@ -7,7 +7,8 @@ use crate::{LeaseId, LockKey, Timestamp, mutex::Mutex};
 /// Receives notifications as soon as leases end early. Every [`Locker`](crate::Locker) registers
 /// one.
 pub trait RevocationListener: Debug + Send + Sync {
-    /// Called when the lease `id` is revoked. The ID may be unknown to the listener.
+    /// Called when the lease `id` is revoked. The ID may be unknown to the listener, and one
+    /// revocation may be reported more than once.
     ///
     /// This method must not block.
     fn revoked(&self, id: LeaseId);

@@ -115,7 +115,7 @@ impl Core {
                 let (ids, left) = reply::revoked(&value)?;
 
                 // Notifies the holders in this process. Others receive a message from the server.
-                ids.iter().for_each(|id| self.process.revoked_on(*id, key));
+                ids.iter().for_each(|id| self.process.revoked(*id, Some(key)));
                 Ok((Revoked { leases: ids.len() }, Outcome::Revoked(ids, left)))
             })
             .await

@@ -1,7 +1,7 @@
 //! This process's recovery state behind its single mutex, and the listeners for lost leases.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::BTreeSet,
     fmt, mem,
     sync::{
         Arc, Weak,
@@ -29,9 +29,6 @@ use crate::{
     watch,
 };
 
-/// How many revocations are remembered at most, since their messages may never arrive.
-const MAX_ANNOUNCEMENTS: usize = 4096;
-
 /// The state that a backend's registrations share. Without quarantine, no lease is recorded here.
 pub(crate) struct Process {
     /// The process's pub/sub channel, which is the same on every server.
@@ -57,8 +54,6 @@ pub(super) struct ProcessState {
     has_listener: bool,
     /// Whether this backend has voted in a quorum, which does not forward notifications.
     pub(super) has_voted: bool,
-    /// Revoked leases whose holders were notified before the message arrived.
-    announced: HashSet<LeaseId>,
 }
 
 /// A server, and its epoch as the connections see it.
@@ -92,13 +87,6 @@ impl ProcessState {
     /// Whether holders are notified when their leases are given up as unconfirmed.
     pub(super) const fn notifies_holders(&self) -> bool {
         self.has_listener && !self.has_voted
-    }
-
-    fn announced(&mut self) -> &mut HashSet<LeaseId> {
-        if self.announced.len() >= MAX_ANNOUNCEMENTS {
-            self.announced.clear();
-        }
-        &mut self.announced
     }
 }
 
@@ -262,33 +250,13 @@ impl Process {
         })
     }
 
-    /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or
-    /// a message has named the key.
-    pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
-        if self.remove_if_new(id, |announced| announced.insert(id)) {
-            self.revocations.notify_revoked_on(id, key);
+    /// Forgets a revoked lease, and notifies its holder. The messages about plain keys have no key.
+    pub(crate) fn revoked(&self, id: LeaseId, key: Option<&LockKey>) {
+        self.with(|state| state.leases.lost(id));
+        match key {
+            Some(key) => self.revocations.notify_revoked_on(id, key),
+            None => self.revocations.notify_revoked(id),
         }
-    }
-
-    /// Removes a lease unless its revocation was already handled, and returns whether it is new.
-    fn remove_if_new(
-        &self,
-        id: LeaseId,
-        is_new: impl FnOnce(&mut HashSet<LeaseId>) -> bool,
-    ) -> bool {
-        self.with(|state| {
-            let is_new = is_new(state.announced());
-            if is_new {
-                state.leases.lost(id);
-            }
-            is_new
-        })
-    }
-
-    /// Called when a subscription begins. Earlier messages may have been lost.
-    pub(crate) fn on_subscribed(&self) {
-        self.with(|state| state.announced.clear());
-        self.revocations.notify_may_have_missed();
     }
 }
 

@@ -1,9 +1,13 @@
 //! Tests `list` and `revoke` on plain keys.
 
-use leasehold::{ErrorKind, ListRequest, LockBackend, Release, backend::AdminBackend};
+use std::time::Duration;
+
+use leasehold::{
+    ErrorKind, ListRequest, LockBackend, Locker, Loss, Release, backend::AdminBackend, timeout_at,
+};
 
 use super::{ForeignClient, connect};
-use crate::support::{RedisServer, exclusive, expect_granted, key};
+use crate::support::{RedisServer, eventually, exclusive, expect_granted, key, runtime};
 
 #[tokio::test]
 async fn list_shows_the_current_holder_of_previously_locked_keys() {
@@ -44,4 +48,20 @@ async fn revoked_id_and_shared_request_are_rejected() {
 
     let shared = plain.try_acquire(&crate::support::shared("k", 1, 2)).await.unwrap_err();
     assert!(shared.to_string().contains("shared leases: use `RedisBackend`"), "{shared}");
+}
+
+/// The lease is not renewed, so only the message can tell its holder.
+#[tokio::test]
+async fn revoke_notifies_the_holder_in_another_process() {
+    let server = RedisServer::start();
+    let holder = Locker::new(connect(&server).await);
+    holder.acquire("first").await.unwrap().finish().await.unwrap();
+    let subscribers = || server.command(&["PUBSUB", "NUMSUB", "lh:revoked"]).list().remove(1).int();
+    eventually("the holder subscribes", async || subscribers() == 1).await;
+    let guard = holder.lock("k").ttl(Duration::from_secs(60)).await.unwrap();
+
+    assert_eq!(connect(&server).await.revoke(&key("k")).await.unwrap().leases, 1);
+    let runtime = runtime();
+    let deadline = runtime.now() + Duration::from_secs(10);
+    assert_eq!(timeout_at(runtime.clock(), deadline, guard.lost()).await.unwrap(), Loss::Revoked);
 }
