@@ -30,7 +30,8 @@ pub(crate) use server::ServerSource;
 pub use unsafe_settings::UnsafeSettings;
 pub(crate) use url::Endpoints;
 
-const RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The shortest Redis TTL of a record in use.
+const MIN_RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Configuration for a [`RedisBackend`](crate::RedisBackend).
 ///

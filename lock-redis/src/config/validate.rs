@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Error, Result, Ttl};
 
-use super::{RECORD_TTL, RedisConfig, ScriptPath, Stores, server};
+use super::{MIN_RECORD_TTL, RedisConfig, ScriptPath, Stores, server};
 use crate::{key::Keyspace, scripts::Settings};
 
 const MAX_LANES: usize = 16;
@@ -98,8 +98,7 @@ impl RedisConfig {
         is_limited.then(|| self.covered_ttl())
     }
 
-    /// The longest TTL that a full quarantine covers. Releases without a registry grant no longer
-    /// one.
+    /// The longest TTL that a full quarantine covers.
     fn covered_ttl(&self) -> Duration {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }
@@ -112,12 +111,12 @@ impl RedisConfig {
         self.quarantined.then_some(quarantine)
     }
 
-    /// How long records are kept: a day, but at least one longest lease and the quarantine
-    /// after it.
-    fn effective_retention(&self) -> Duration {
+    /// How long a record in use is kept: a day, or the longest lease and its quarantine if that is
+    /// longer.
+    fn record_ttl(&self) -> Duration {
         let longest =
             self.quarantine().map_or(Duration::ZERO, |quarantine| self.covered_ttl() + quarantine);
-        RECORD_TTL.max(longest)
+        MIN_RECORD_TTL.max(longest)
     }
 
     const fn is_plain(&self) -> bool {
@@ -142,7 +141,7 @@ impl RedisConfig {
 
     pub(crate) fn script_settings(&self, cluster: bool) -> Settings {
         Settings {
-            retention: self.effective_retention(),
+            record_ttl: self.record_ttl(),
             tombstone_ttl: self.max_transit(),
             prefix: self.prefix.clone(),
             plain: self.is_plain(),

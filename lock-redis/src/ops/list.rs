@@ -37,7 +37,10 @@ const INSPECT_CONCURRENCY: usize = 64;
 pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
     let scan_end = core.runtime.now() + SCAN_TIME;
     let (mut cursor, run_id) = match request.cursor() {
-        Some(cursor) => parse_cursor(cursor).ok_or_else(|| cursor.refused())?,
+        Some(cursor) => {
+            let (position, process) = parse_cursor(cursor).ok_or_else(|| cursor.refused())?;
+            (position, Some(process))
+        }
         None => (0, None),
     };
 
@@ -110,13 +113,10 @@ async fn page(
     Ok((read(core, link, found).await?, cursor))
 }
 
-/// Parses a cursor into the `SCAN` cursor and the server's process id, which cursors of older
-/// versions lack.
-fn parse_cursor(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
-    match cursor.as_str().split_once('-') {
-        Some((position, process)) => Some((position.parse().ok()?, Some(process))),
-        None => Some((cursor.as_str().parse().ok()?, None)),
-    }
+/// Parses a cursor into the `SCAN` cursor and the server's process id.
+fn parse_cursor(cursor: &Cursor) -> Option<(u64, &str)> {
+    let (position, process) = cursor.as_str().split_once('-')?;
+    Some((position.parse().ok()?, process))
 }
 
 /// The id of the server's process: the first digits of its `run_id`, which a restart changes.

@@ -119,15 +119,15 @@ end
 local function record_ttl_ms(record)
   local needed_until = math.max(record.expiry, record.latest, now_us)
 
-  -- Older versions pass such a record to the next holder without renewing its TTL.
+  -- The format lets a script pass such a record to the next holder without renewing its TTL.
   if record.count > 0 or (record.expiry > now_us and record.hold ~= '{{HOLD_RELEASED}}') then
     return string.format('%d', math.max(
       {{long_ttl_ms}},
       math.ceil((needed_until - now_us) / 1000) + {{RECORD_MARGIN_MS}}))
   end
 
-  -- An idle record stays only to reject delayed duplicates of its requests. But older versions
-  -- don't read the floor, so a token that is ahead of the clock stays until the clock passes it.
+  -- An idle record stays only to reject delayed duplicates of its requests. But the format does
+  -- not require a reader to use the floor, so a token also stays until the clock passes it.
   needed_until = math.max(needed_until, math.min(record.last, now_us + {{long_ttl_ms}} * 1000))
   return string.format('%d', math.max(
     math.ceil((needed_until - now_us) / 1000) + {{idle_ttl_ms}},
@@ -168,8 +168,8 @@ local function save_record(record)
       string.format('%016d', math.max(record.last, read_floor())){{xx_option}}{{ttl_option}})
   end
 
-  -- If older versions found a grant time, they would write their next lease in place, and it would
-  -- inherit the short TTL.
+  -- The format lets a script overwrite a record with a grant time in place, so that the next
+  -- lease would inherit the short TTL.
   if record.expiry <= now_us then record.granted = 0 end
 
   local text = string.format('{{MAGIC}} %s %s %016d %016d %016d %s%s %s %s %s',

@@ -21,7 +21,7 @@ if has_exclusive_lease(record) then
   -- A lease that was released during its minimum hold must still count as released.
   if record.hold == '{{HOLD_RELEASED}}' then remember_released(record, record.id) end
   record.id, record.expiry, record.hold = NO_ID, 0, '0'
-  -- Older versions ignore the tombstone when they reclaim a lease, but yield to a greater token.
+  -- In the format `lh1`, a reclaim need not read the tombstone, but must yield to a greater token.
   record.last = record.last + 1
 elseif record.used > 0 then
   for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, -1)) do reply[#reply + 1] = id end

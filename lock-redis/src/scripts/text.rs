@@ -15,9 +15,9 @@ use crate::timing::{
     CONFIRMATION_TTL, CONTACT_LOSS_LIMIT, MAX_PREPUBLISHED_TTL, RENEWAL_PAUSE, SHORTEST_QUARANTINE,
 };
 
-/// How much longer than the retention a record in use is kept. Older versions rely on it: they
-/// renew the record's TTL only with the first grant in each 1000 s of the server's clock.
-const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
+/// How much longer than `record_ttl` a record in use is kept. The format `lh1` lets a writer renew
+/// the record's TTL only with the first grant in each 1000 s of the server's clock.
+const EXTRA_RECORD_TTL: Duration = Duration::from_secs(1_000);
 
 /// The longest lease TTL that the fast paths grant. They give every record the same Redis TTL, at
 /// least 24 h, and the record must outlive the lease.
@@ -91,7 +91,7 @@ fn strip_comments(template: &str) -> String {
 
 /// The Lua code for a placeholder. Durations are in µs, unless the name ends in `_ms`.
 fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<String> {
-    let long_ttl = settings.retention + EXTRA_RETENTION;
+    let long_ttl = settings.record_ttl + EXTRA_RECORD_TTL;
     let either = |condition, yes: &str, no: &str| if condition { yes } else { no }.to_owned();
 
     Some(match placeholder {
@@ -130,7 +130,7 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// How long the record of a key is kept at least after a grant, unless the lease is released.
-    pub(crate) retention: Duration,
+    pub(crate) record_ttl: Duration,
     /// How long an id that was given up is remembered.
     pub(crate) tombstone_ttl: Duration,
     /// The prefix of every Redis key that the scripts use, except plain lock keys.
@@ -195,7 +195,7 @@ mod tests {
 
         for plain in [false, true] {
             let settings = Settings {
-                retention: Duration::from_secs(60),
+                record_ttl: Duration::from_secs(60),
                 tombstone_ttl: Duration::from_secs(10),
                 prefix: "lh".to_owned(),
                 plain,

@@ -160,7 +160,7 @@ async fn stale_permit_totals_are_repaired() {
     expect_granted(&fixture.backend, &shared("k", 3, 3)).await;
 }
 
-/// The record can expire before its shared leases if clients differ in their `retention`.
+/// The record can be gone before its shared leases, for example if somebody deletes it.
 #[tokio::test]
 async fn expired_lease_that_outlived_its_record_does_not_affect_others() {
     let fixture = ManualClockFixture::at(1_000).await;

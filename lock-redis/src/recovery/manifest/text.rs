@@ -10,9 +10,9 @@
 //! `ahead` after the head was written if that is later. A line `-<id>` marks a lease as ended. The
 //! last piece that lists an id overrides all earlier ones.
 //!
-//! Older versions write no pieces. Their leases follow the head, each as `<token> <left> <age>
-//! <mode> <claim>` and the name of its key, with times that count from `written`. There `rest` is
-//! only for the leases that the manifest has no room for.
+//! A head without `<first>x<last>` begins an *inline* manifest, which is read but never written.
+//! Its leases follow the head, each as `<token> <left> <age> <mode> <claim>` and the name of its
+//! key, with times that count from `written`. Its `rest` is only for leases that it does not list.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -55,9 +55,9 @@ pub(crate) struct Manifest<'a> {
     written: u64,
     pub(crate) number: u64,
     rest: u64,
-    /// `None` if an older version has written it.
+    /// `None` for an inline manifest.
     pub(crate) pieces: Option<RangeInclusive<u64>>,
-    /// The leases of such a manifest.
+    /// The leases of an inline manifest.
     lines: &'a str,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Manifest<'a> {
     ) -> Option<Vec<Claim>> {
         let passed = now.saturating_sub(self.written);
 
-        // An older version has its leases right after the head.
+        // An inline manifest has its leases right after the head.
         let mut claims = Vec::new();
         let mut lines = self.lines.lines();
         while let Some(line) = lines.next() {

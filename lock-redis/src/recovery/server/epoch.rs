@@ -144,11 +144,7 @@ impl EpochStatus {
 
 /// Decodes a process's registry name into a holder.
 pub(crate) fn decode_holder(name: &str) -> Holder {
-    match name.split_once(' ') {
-        Some((_id, holder)) => Holder::decode(holder),
-        // An entry for older versions, which do not register.
-        None => Holder::new(format!("{name} versions of leasehold-redis")).unwrap_or_default(),
-    }
+    Holder::decode(name.split_once(' ').map_or(name, |(_id, holder)| holder))
 }
 
 impl KnownEpoch {

@@ -47,17 +47,14 @@ local function update_unnamed(fleet_arg)
     redis.call('ZADD', awaited_key, 'GT', string.format('%d', now + remaining), UNNAMED)
   end
 
-  -- Older versions record their copy only in `merged`.
-  if awaits_unnamed()
-    and math.max(stored_time('has'), stored_time('merged')) >= stored_time('needs')
-  then
+  if awaits_unnamed() and stored_time('has') >= stored_time('needs') then
     redis.call('ZREM', awaited_key, UNNAMED)
   end
 end
 
 -- Returns true if the registry is large and another process has just read it. Otherwise records
 -- that the caller reads it now. So some process always has a recent copy, even if few reach the
--- server, or few run a version that records its reads.
+-- server.
 local function skip_or_record_read(max_entries)
   if max_entries == 'all' then return false end
 

@@ -35,7 +35,7 @@ local function parse_manifest(text)
     first = first,
     last = last,
     has_pieces = has_pieces,
-    -- Older versions list their leases right after the head.
+    -- An inline manifest lists its leases right after the head.
     empty = body_start > #text and not has_pieces,
   }
 end
@@ -124,8 +124,8 @@ local function store_revocations()
   if added_count > 0 then redis.call('HSET', manifests_key, 'revoked', now) end
 end
 
--- Returns the manifest of a registry entry, unless it is too old for that entry. Older versions
--- copy entries without manifests, so an entry can be much newer than a manifest from a snapshot.
+-- Returns the manifest of a registry entry, unless it is too old for that entry. An entry may
+-- be copied without a manifest, so it can be much newer than a manifest from a snapshot.
 local function current_manifest(process, entry_expiry)
   local manifest = stored_manifest(process)
   return manifest

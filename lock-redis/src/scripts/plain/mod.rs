@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn reclaim_succeeds_with_less_than_a_microsecond_left() {
         let settings = Settings {
-            retention: Duration::from_secs(60),
+            record_ttl: Duration::from_secs(60),
             tombstone_ttl: Duration::from_secs(10),
             prefix: "lh".to_owned(),
             plain: true,

@@ -45,8 +45,8 @@ local function store_token(key, token, ttl_ms)
     redis.call('SET', FLOOR, token{{xx_option}}{{ttl_option}})
   end
 
-  -- Older versions don't read the floor, so a token that is ahead of the clock stays until the
-  -- clock passes it.
+  -- The format does not require a reader to use the floor, so a token that is ahead of the clock
+  -- stays until the clock passes it.
   redis.call('SET', companion_prefix(key) .. ':plain', token,
     'PX', math.max(ttl_ms, math.min(to_ms(token - now_us), {{long_ttl_ms}})) + {{idle_ttl_ms}})
 end

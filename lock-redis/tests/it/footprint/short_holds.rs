@@ -44,6 +44,20 @@ async fn short_holds_leave_no_records() {
     assert_eq!(server.calls("msetnx") > 0, has_acl_check_cmd);
 }
 
+/// Neither process has a manifest, and the second finds the first in the registry.
+#[tokio::test(flavor = "multi_thread")]
+async fn short_holds_leave_no_records_among_peers_with_a_full_quarantine() {
+    let server = RedisServer::start();
+    // This ends the quarantine of the first epoch, which would take over a minute.
+    server.command(&["SET", "lh:life", "open"]);
+    let config = defaults(server.url()).full_quarantine();
+    let peer = connect(config.clone()).await;
+    let _held = peer.lock("held").keep_alive().await.unwrap();
+
+    let left = lock_and_count_leftovers(&connect(config).await, &[&server]).await;
+    assert!(left < MAX_LEFTOVERS, "{left}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn short_holds_leave_no_metadata_with_plain_redis() {
     let server = RedisServer::start();

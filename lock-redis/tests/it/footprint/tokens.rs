@@ -124,7 +124,7 @@ async fn tokens_increase_after_a_quorum_raised_the_token() {
     let raised = FencingToken::new(token + u64::try_from(ahead.as_micros()).unwrap()).unwrap();
     let _raised = backend.raise(request.key(), request.id(), raised).await.unwrap();
     backend.release(request.key(), request.id()).await.unwrap();
-    assert!(pttl(&server, "lh:{k}") > 1_700_000, "older versions know only the record");
+    assert!(pttl(&server, "lh:{k}") > 1_700_000, "the record must outlast its token");
 
     server.command(&["DEL", "lh:{k}"]);
     assert!(acquire_and_release(&backend).await > raised);

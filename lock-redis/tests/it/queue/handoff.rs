@@ -130,7 +130,7 @@ fn retry_with_a_different_ttl_returns_the_queued_ttl() {
 }
 
 #[test]
-fn record_outlives_a_handed_off_lease_longer_than_the_retention() {
+fn record_outlives_a_handed_off_lease_longer_than_its_default_ttl() {
     let (server, holder, waiter) = two_processes(push_only_config);
     let day = 24 * 60 * 60 * 1_000;
     let first = hold(&holder, "k");

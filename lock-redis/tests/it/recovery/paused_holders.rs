@@ -13,7 +13,7 @@ fn start_paused_holder(server: &RedisServer, request: &AcquireRequest) -> Proces
     process
 }
 
-/// Makes the registered processes look like an older version, which has no manifests.
+/// Leaves the registered processes without manifests.
 fn delete_manifests(server: &RedisServer) {
     server.command(&["DEL", "lh:notes"]);
 }
