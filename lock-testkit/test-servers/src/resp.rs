@@ -107,10 +107,17 @@ impl Client {
     ///
     /// Fails if the connection is closed.
     pub fn send(&mut self, args: &[&str]) -> io::Result<()> {
+        self.send_bytes(args)
+    }
+
+    /// Like [`send`](Self::send), for arguments that need not be UTF-8.
+    #[doc(hidden)]
+    pub fn send_bytes(&mut self, args: &[impl AsRef<[u8]>]) -> io::Result<()> {
         if args.is_empty() {
             return Err(io::Error::other("empty command"));
         }
 
+        let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
         let command = redis::Cmd::new().arg(args).get_packed_command();
         self.stream.write_all(&command).map_err(to_io_error)
     }
@@ -139,10 +146,16 @@ impl Client {
     ///
     /// Panics if the response has a type that only RESP3 defines.
     pub fn read(&mut self) -> io::Result<Reply> {
+        self.read_value().map(Reply::from_value)
+    }
+
+    /// Like [`read`](Self::read), but keeps binary strings and the types of RESP3.
+    #[doc(hidden)]
+    pub fn read_value(&mut self) -> io::Result<Value> {
         loop {
             match self.parser.parse_value(RetryInterrupted(&self.stream)) {
                 Ok(_) if self.overdue > 0 => self.overdue -= 1,
-                Ok(value) => return Ok(Reply::from_value(value)),
+                Ok(value) => return Ok(value),
                 Err(error) => {
                     self.overdue += usize::from(error.is_timeout());
                     return Err(to_io_error(error));

@@ -1,47 +1,33 @@
-//! A minimal RESP3 client. Unlike the `redis` crate, it sends no commands of its own, and returns
-//! each reply unchanged.
+//! A connection to a real server, whose replies have the simulated server's type.
 
-use std::{
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    path::Path,
-};
+use std::{io::ErrorKind, path::Path};
 
+use leasehold_test_servers::resp::Client;
 use leasehold_testkit::__internal::{Bytes, Reply};
+use redis::{PushKind, Value};
 
 use super::Result;
 
-#[cfg(unix)]
-type Stream = std::os::unix::net::UnixStream;
-/// Only lets this compile. On these systems, `mirror` exits before it connects.
-#[cfg(not(unix))]
-type Stream = std::net::TcpStream;
-
 pub(super) struct RespConnection {
-    stream: BufReader<Stream>,
+    client: Client,
     /// The pub/sub messages that have arrived, with their channels.
-    pub(super) messages: Vec<Reply>,
+    messages: Vec<Reply>,
 }
 
 impl RespConnection {
     pub(super) fn connect(socket: &Path) -> Result<Self> {
-        let stream = Stream::connect(&*socket.to_string_lossy())?;
-        // This only ends the wait for a server that hangs.
-        stream.set_read_timeout(Some(std::time::Duration::from_secs(120)))?;
-        Ok(Self { stream: BufReader::new(stream), messages: Vec::new() })
+        Ok(Self { client: Client::connect(socket)?, messages: Vec::new() })
     }
 
     /// Sends a command and returns its reply. Collects any pub/sub messages that arrive first.
     pub(super) fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply> {
-        let mut bytes = Vec::new();
-        Reply::Array(words.iter().map(bulk).collect()).write(&mut bytes);
-        self.stream.get_mut().write_all(&bytes)?;
-
+        self.client.send_bytes(words)?;
         loop {
-            match self.read()? {
-                Reply::Push(parts) if parts.first() == Some(&bulk("message")) => {
-                    self.messages.push(Reply::Array(parts[1..].to_vec()));
+            match self.client.read_value()? {
+                Value::Push { kind: PushKind::Message, data } => {
+                    self.messages.push(Reply::Array(convert_all(data)?));
                 }
-                reply => return Ok(reply),
+                value => return convert(value),
             }
         }
     }
@@ -50,42 +36,40 @@ impl RespConnection {
     /// messages that it has received.
     pub(super) fn close(mut self) -> Result<Vec<Reply>> {
         self.call(&["QUIT"])?;
-        self.stream.read_to_end(&mut Vec::new())?;
-        Ok(self.messages)
+        match self.client.read_value() {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(self.messages),
+            other => Err(format!("the connection is open after `QUIT`: {other:?}").into()),
+        }
     }
+}
 
-    fn read(&mut self) -> Result<Reply> {
-        let mut line = String::new();
-        self.stream.read_line(&mut line)?;
-        let line = line.strip_suffix("\r\n").and_then(|line| line.split_at_checked(1));
-        let (kind, rest) = line.ok_or("the real server has closed the connection")?;
+fn convert(value: Value) -> Result<Reply> {
+    Ok(match value {
+        Value::Nil => Reply::Nil,
+        Value::Int(number) => Reply::Int(number),
+        Value::Double(number) => Reply::Double(number),
+        Value::Okay => Reply::Status("OK".to_owned()),
+        Value::SimpleString(text) => Reply::Status(text),
+        Value::ServerError(error) => Reply::Error(match error.details() {
+            Some(details) => format!("{} {details}", error.code()),
+            None => error.code().to_owned(),
+        }),
+        Value::BulkString(bytes) => Reply::Bulk(bytes.into()),
+        // The backend treats this like any other string.
+        Value::VerbatimString { text, .. } => bulk(text),
+        Value::Array(values) => Reply::Array(convert_all(values)?),
+        Value::Map(pairs) => {
+            Reply::Array(convert_all(pairs.into_iter().flat_map(<[Value; 2]>::from))?)
+        }
+        Value::Push { kind, data } => {
+            Reply::Push([vec![bulk(kind.to_string())], convert_all(data)?].concat())
+        }
+        other => return Err(format!("the imitation has no reply like {other:?}").into()),
+    })
+}
 
-        Ok(match kind {
-            "_" => Reply::Nil,
-            ":" => Reply::Int(rest.parse()?),
-            "," => Reply::Double(rest.parse()?),
-            "+" => Reply::Status(rest.to_owned()),
-            "-" => Reply::Error(rest.to_owned()),
-            "$" => Reply::Bulk(self.read_bytes(rest.parse()?)?.into()),
-            // A verbatim string begins with `txt:`. The backend treats it like any other string.
-            "=" => bulk(self.read_bytes(rest.parse()?)?.get(4..).unwrap_or_default()),
-            "*" => Reply::Array(self.read_many(rest.parse()?)?),
-            "%" => Reply::Array(self.read_many(2 * rest.parse::<usize>()?)?),
-            ">" => Reply::Push(self.read_many(rest.parse()?)?),
-            _ => return Err(format!("the imitation has no reply like `{kind}{rest}`").into()),
-        })
-    }
-
-    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>> {
-        let mut bytes = vec![0; length + 2];
-        self.stream.read_exact(&mut bytes)?;
-        bytes.truncate(length);
-        Ok(bytes)
-    }
-
-    fn read_many(&mut self, count: usize) -> Result<Vec<Reply>> {
-        (0..count).map(|_| self.read()).collect()
-    }
+fn convert_all(values: impl IntoIterator<Item = Value>) -> Result<Vec<Reply>> {
+    values.into_iter().map(convert).collect()
 }
 
 pub(super) fn word(bytes: impl AsRef<[u8]>) -> Bytes {
