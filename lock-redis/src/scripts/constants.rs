@@ -57,7 +57,7 @@ constants! {
     const RAISE_LOST: u64 = 0;
     const RAISE_DONE: u64 = 1;
 
-    /// The lease has ended or was superseded. `reclaim.lua` relies on this being the lowest code.
+    /// The lease has ended or was superseded.
     const RECLAIM_LOST: u64 = 0;
     const RECLAIM_DONE: u64 = 1;
     /// The lease is restored, but its key may have had another holder in the meantime.

@@ -16,6 +16,13 @@
 --   RECLAIM_LATE
 --   RECLAIM_LOST
 --   an error message
+--
+-- These parts precede this one:
+--   `late.lua`    `epoch_start`, `was_absent`, and `is_late`, which tells whether a key may have
+--                 had another holder
+--   `record.lua`  loads and saves a record, and reads its tombstones and the floor
+--   `lease.lua`   finds, grants, updates and ends a lease; `narrow.lua` downgrades one
+--   `queue.lua`   finds and removes a waiter
 
 local epoch_id = ARGV[#ARGV]
 
@@ -47,8 +54,10 @@ local function is_narrower(request, lease)
   return request.permits == 1 and request.limit == 0
 end
 
-local function was_reclaimed_late(record, request)
-  return request.used and has_tombstone(record, 'late ' .. request.id)
+-- The outcome for a lease that is already stored, perhaps by a late reclaim.
+local function earlier_outcome(record, request)
+  local was_late = request.used and has_tombstone(record, 'late ' .. request.id)
+  return was_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 
 local function remove_shared_if(record, is_obsolete)
@@ -69,35 +78,35 @@ local function remove_permits_of_old_limit(record, request, token)
   end
 end
 
-local function restore_lease(record, request, token)
-  -- If the server has the lease, it may still have lost an extension, a downgrade or a release.
-  local lease = find_lease(record, request.id)
-  if lease then
-    if lease.hold == '{{HOLD_RELEASED}}' and request.hold ~= '{{HOLD_RELEASED}}' then
-      return {{RECLAIM_LOST}}
-    end
-
-    local expiry = request.hold == '{{HOLD_RELEASED}}' and now_us + request.ttl
-      or math.max(lease.expiry, now_us + request.ttl)
-    update_lease(record, request.id, lease, expiry,
-      request.hold == '{{HOLD_RELEASED}}' and '{{HOLD_RELEASED}}' or lease.hold)
-
-    -- In a quorum, the token may be a greater one from another server.
-    if not lease.permits then record.last = math.max(record.last, token) end
-    if is_narrower(request, lease) then
-      narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
-    end
-    record.dirty = true
-
-    -- Another process may have reclaimed it late. That did no harm if the work had already ended.
-    if not request.used and record.tombs > now_us then
-      redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
-    end
-    return was_reclaimed_late(record, request) and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
+-- The server has the lease, but may have lost an extension, a downgrade or a release.
+local function update_stored_lease(record, request, token, lease)
+  if lease.hold == '{{HOLD_RELEASED}}' and request.hold ~= '{{HOLD_RELEASED}}' then
+    return {{RECLAIM_LOST}}
   end
 
-  -- A missing lease is restored unless it has ended or was superseded. A minimum hold ignores its
-  -- own tombstone, since the release may have reached a flushed server before this call.
+  local expiry = request.hold == '{{HOLD_RELEASED}}' and now_us + request.ttl
+    or math.max(lease.expiry, now_us + request.ttl)
+  update_lease(record, request.id, lease, expiry,
+    request.hold == '{{HOLD_RELEASED}}' and '{{HOLD_RELEASED}}' or lease.hold)
+
+  -- In a quorum, the token may be a greater one from another server.
+  if not lease.permits then record.last = math.max(record.last, token) end
+  if is_narrower(request, lease) then
+    narrow_lease(record, request.id, find_lease(record, request.id), request.permits)
+  end
+  record.dirty = true
+
+  -- Another process may have reclaimed it late. That did no harm if the work had already ended.
+  if not request.used and record.tombs > now_us then
+    redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
+  end
+  return earlier_outcome(record, request)
+end
+
+-- Stores a lease that the server lacks, unless it has ended or was superseded.
+local function store_missing_lease(record, request, token)
+  -- A minimum hold ignores its own tombstone, since the release may have reached a flushed server
+  -- before this call.
   local has_ended = request.hold ~= '{{HOLD_RELEASED}}' and is_retired(record, request.id)
     or has_tombstone(record, 'revoked ' .. request.id)
   if not has_ended then remove_permits_of_old_limit(record, request, token) end
@@ -130,6 +139,12 @@ local function restore_lease(record, request, token)
   return late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 
+local function restore_lease(record, request, token)
+  local lease = find_lease(record, request.id)
+  if lease then return update_stored_lease(record, request, token, lease) end
+  return store_missing_lease(record, request, token)
+end
+
 local function restore_release(record, request, token, is_acknowledged)
   -- Clients remember only the latest exclusive release of a key, so it also ends older leases from
   -- earlier epochs. Their tokens identify those, since any acquire updates the record's epoch id.
@@ -151,11 +166,11 @@ local function restore_release(record, request, token, is_acknowledged)
   -- Replay both the grant and the release, so that a release that is still being retried finds
   -- its id released.
   local outcome = restore_lease(record, request, token)
-  if outcome > {{RECLAIM_LOST}} then
+  if outcome ~= {{RECLAIM_LOST}} then
     end_lease(record, request.id, find_lease(record, request.id))
   elseif was_released(record, request.id) then
     -- An earlier attempt has succeeded.
-    outcome = was_reclaimed_late(record, request) and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
+    outcome = earlier_outcome(record, request)
   end
 
   -- If a tombstone has prevented the replay, the older lease is still there.
@@ -171,6 +186,7 @@ local function reclaim(i)
   local request = {
     ttl = math.max(tonumber(remaining), 1),
     granted = now_us - age,
+    -- False if the holder's work ended before this epoch, so that the lease can't be late.
     used = usage ~= '{{USED_EARLIER}}' and usage,
   }
   request.id, request.hold, request.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(super) struct Count {
     /// Releases that a guard sends itself, or that are about to be handed to the reaper.
-    elsewhere: AtomicUsize,
+    outside_queue: AtomicUsize,
     unconfirmed: AtomicU64,
     ended: Notify,
 }
@@ -21,12 +21,12 @@ pub(crate) struct CountedRelease<'a>(&'a Count);
 
 impl Count {
     pub(super) fn count_as_pending(&self) -> CountedRelease<'_> {
-        self.elsewhere.fetch_add(1, Ordering::SeqCst);
+        self.outside_queue.fetch_add(1, Ordering::SeqCst);
         CountedRelease(self)
     }
 
-    pub(super) fn elsewhere(&self) -> usize {
-        self.elsewhere.load(Ordering::SeqCst)
+    pub(super) fn outside_queue(&self) -> usize {
+        self.outside_queue.load(Ordering::SeqCst)
     }
 
     /// Counts a release that ended without a response.
@@ -58,7 +58,7 @@ impl CountedRelease<'_> {
 
 impl Drop for CountedRelease<'_> {
     fn drop(&mut self) {
-        if self.0.elsewhere.fetch_sub(1, Ordering::SeqCst) == 1 {
+        if self.0.outside_queue.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.one_ended();
         }
     }

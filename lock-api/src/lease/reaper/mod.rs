@@ -80,7 +80,7 @@ impl Reaper {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
                 Poll::Pending => will_notify = true,
             }
-            release.started = Some(Exclusive::new(releasing));
+            release.first_try = Some(Exclusive::new(releasing));
         }
 
         runtime.with_exit_guard(|exit_guard| {
@@ -111,7 +111,7 @@ impl Reaper {
 
         loop {
             let one_sent = self.releases.count.next_end();
-            if !self.releases.is_starting(keys) {
+            if !self.releases.has_unsent(keys) {
                 break;
             }
             one_sent.await;
@@ -231,7 +231,7 @@ impl Drop for TaskState {
 /// Polls a release at once, which sends it: the next request for the key waits until then. Returns
 /// the rest of the try, unless that is over.
 fn begin<'a>(runtime: &'a Runtime, mut sending: Sending<'a>) -> Option<BoxFuture<'a, ()>> {
-    let _starting = sending.starting.take();
+    let _unsent = sending.unsent.take();
     let mut reaping = reap(runtime, sending).boxed();
     let completed = reaping.as_mut().now_or_never();
     completed.is_none().then_some(reaping)
@@ -240,7 +240,8 @@ fn begin<'a>(runtime: &'a Runtime, mut sending: Sending<'a>) -> Option<BoxFuture
 /// Sends a release once, and plans another try if that may help.
 async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
     let Some(release) = sending.release.as_mut() else { return };
-    let mut releasing = release.started.take().unwrap_or_else(|| Exclusive::new(try_once(release)));
+    let mut releasing =
+        release.first_try.take().unwrap_or_else(|| Exclusive::new(try_once(release)));
     let mut released = releasing.get_mut().await;
 
     let PendingRelease { keys, until, tried, .. } = &*release;

@@ -1,4 +1,18 @@
 //! The reaper's queue of unconfirmed releases.
+//!
+//! ```text
+//!          push         take               response, or given up
+//! guard ────────> ready ────> in flight ──────────────────────────> done
+//!                   ^           │ │ ^
+//!                   └─ cut off ─┘ │ └─ take, after a pause ─┐
+//!                                 └─ failed ─────────> retries
+//! ```
+//!
+//! A release in flight belongs to a [`Sending`]. It is also *unsent* until its first poll passes it
+//! to the backend, and a request for one of its keys waits for that. A release with a `first_try`
+//! was sent before it was pushed, and only awaits its response.
+//!
+//! A release that a guard sends itself never enters the queue. [`Count`] counts those.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -44,12 +58,12 @@ struct Queue {
     /// Releases that failed, and are tried again later.
     retries: Retries<PendingRelease>,
     /// How many releases were taken from the queue and have no response yet.
-    running: usize,
-    /// The latest `valid_until` of a release since none was running.
-    running_until: Timestamp,
+    in_flight: usize,
+    /// The latest `valid_until` of a release since none was in flight.
+    in_flight_until: Timestamp,
     /// The releases that were taken from the queue, but not sent to the backend yet, with their
     /// keys.
-    starting: VecDeque<(LeaseId, KeyList)>,
+    unsent: VecDeque<(LeaseId, KeyList)>,
     /// Each guard delays process exit until the first attempt of a release has completed. `None`
     /// after a shutdown.
     exit_guards: Option<HashMap<LeaseId, ExitGuard, RandomState>>,
@@ -72,7 +86,7 @@ pub(crate) struct PendingRelease {
     /// Lets later requests for its keys wait for it, if they could pass it.
     pub(crate) _index_entry: Option<Entry>,
     /// Its first try, if that was sent when it was handed over.
-    pub(crate) started: Option<Exclusive<Releasing>>,
+    pub(crate) first_try: Option<Exclusive<Releasing>>,
 }
 
 /// One try of a release. `None` if the backend has panicked.
@@ -108,7 +122,7 @@ impl Releases {
         let mut queue = self.queue.lock();
         let Queue { ready, retries, .. } = &mut *queue;
         let release = ready.pop_front().or_else(|| retries.next(|| runtime.now()))?;
-        Some(self.send(&mut queue, release))
+        Some(self.begin_flight(&mut queue, release))
     }
 
     /// Takes the releases for these keys that were not sent yet.
@@ -116,55 +130,50 @@ impl Releases {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.ready).into_iter();
         let (theirs, others): (Vec<_>, _) = new.partition(|release| {
-            release.started.is_none() && release.keys.iter().any(|key| keys.include(key))
+            release.first_try.is_none() && release.keys.iter().any(|key| keys.include(key))
         });
         queue.ready = others.into();
 
-        theirs.into_iter().map(|release| self.send(&mut queue, release)).collect()
+        theirs.into_iter().map(|release| self.begin_flight(&mut queue, release)).collect()
     }
 
     /// Takes all releases that were not sent yet.
     pub(super) fn take_all_new(&self) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.ready);
-        new.into_iter().map(|release| self.send(&mut queue, release)).collect()
+        new.into_iter().map(|release| self.begin_flight(&mut queue, release)).collect()
     }
 
-    fn send(&self, queue: &mut Queue, release: PendingRelease) -> Sending<'_> {
-        let starting = release.started.is_none().then(|| {
-            queue.starting.push_back((release.id, release.keys.clone()));
-            Starting { releases: self, id: release.id }
+    fn begin_flight(&self, queue: &mut Queue, release: PendingRelease) -> Sending<'_> {
+        let unsent = release.first_try.is_none().then(|| {
+            queue.unsent.push_back((release.id, release.keys.clone()));
+            Unsent { releases: self, id: release.id }
         });
 
-        let others = if queue.running > 0 { queue.running_until } else { Timestamp::ORIGIN };
-        queue.running += 1;
-        queue.running_until = others.max(release.valid_until);
+        let others = if queue.in_flight > 0 { queue.in_flight_until } else { Timestamp::ORIGIN };
+        queue.in_flight += 1;
+        queue.in_flight_until = others.max(release.valid_until);
 
-        Sending { releases: self, id: release.id, starting, release: Some(release) }
+        Sending { releases: self, id: release.id, unsent, release: Some(release) }
     }
 
     /// Whether every release was sent to the backend.
     pub(super) fn all_sent(&self) -> bool {
         let queue = self.queue.lock();
-        queue.ready.iter().all(|release| release.started.is_some()) && queue.starting.is_empty()
+        queue.ready.iter().all(|release| release.first_try.is_some()) && queue.unsent.is_empty()
     }
 
     /// Whether another thread is about to send a release for one of these keys.
-    pub(super) fn is_starting(&self, keys: Keys<'_>) -> bool {
-        self.queue
-            .lock()
-            .starting
-            .iter()
-            .flat_map(|(_, theirs)| theirs)
-            .any(|key| keys.include(key))
+    pub(super) fn has_unsent(&self, keys: Keys<'_>) -> bool {
+        self.queue.lock().unsent.iter().flat_map(|(_, theirs)| theirs).any(|key| keys.include(key))
     }
 
     /// Notes that the release of `id` was sent to the backend.
     fn sent(&self, id: LeaseId) {
         let mut queue = self.queue.lock();
         // The id is mostly the first, so this search is short even in a long list.
-        if let Some(at) = queue.starting.iter().position(|(other, _)| *other == id) {
-            queue.starting.remove(at);
+        if let Some(at) = queue.unsent.iter().position(|(other, _)| *other == id) {
+            queue.unsent.remove(at);
         }
         drop(queue);
         self.count.one_ended();
@@ -177,10 +186,9 @@ impl Releases {
 
     /// How many releases have no response yet.
     pub(super) fn pending(&self) -> usize {
-        // Read before the queue: a release that `elsewhere` no longer counts is in the queue by
-        // now.
-        let elsewhere = self.count.elsewhere();
-        elsewhere + self.queue.lock().len()
+        // Read before the queue: a release that `count` no longer has is in the queue by now.
+        let outside_queue = self.count.outside_queue();
+        outside_queue + self.queue.lock().len()
     }
 
     /// Whether a release could still free its key before the lease runs out. Until
@@ -190,12 +198,12 @@ impl Releases {
         now: Timestamp,
         first_try_deadline: Timestamp,
     ) -> bool {
-        let elsewhere = self.count.elsewhere();
+        let outside_queue = self.count.outside_queue();
         let queue = self.queue.lock();
-        let in_flight = queue.ready.len() + queue.running > 0;
-        elsewhere > 0
-            || (in_flight && now < first_try_deadline)
-            || (queue.running > 0 && now < queue.running_until)
+        let is_under_way = queue.ready.len() + queue.in_flight > 0;
+        outside_queue > 0
+            || (is_under_way && now < first_try_deadline)
+            || (queue.in_flight > 0 && now < queue.in_flight_until)
             || queue
                 .ready
                 .iter()
@@ -224,9 +232,9 @@ impl Default for Releases {
             queue: Mutex::new(Queue {
                 ready: VecDeque::new(),
                 retries: Retries::default(),
-                running: 0,
-                running_until: Timestamp::ORIGIN,
-                starting: VecDeque::new(),
+                in_flight: 0,
+                in_flight_until: Timestamp::ORIGIN,
+                unsent: VecDeque::new(),
                 exit_guards: Some(HashMap::default()),
             }),
             wake_signal: Arc::default(),
@@ -238,17 +246,17 @@ impl Default for Releases {
 
 impl Queue {
     fn len(&self) -> usize {
-        self.ready.len() + self.retries.len() + self.running
+        self.ready.len() + self.retries.len() + self.in_flight
     }
 }
 
 /// Holds up the requests for the keys of a release until it is dropped, which a panic does too.
-pub(super) struct Starting<'a> {
+pub(super) struct Unsent<'a> {
     releases: &'a Releases,
     id: LeaseId,
 }
 
-impl Drop for Starting<'_> {
+impl Drop for Unsent<'_> {
     fn drop(&mut self) {
         self.releases.sent(self.id);
     }
@@ -260,7 +268,7 @@ pub(super) struct Sending<'a> {
     releases: &'a Releases,
     id: LeaseId,
     /// To be dropped as soon as the backend has the release.
-    pub(super) starting: Option<Starting<'a>>,
+    pub(super) unsent: Option<Unsent<'a>>,
     /// `None` once the release is done.
     pub(super) release: Option<PendingRelease>,
 }
@@ -307,7 +315,7 @@ impl Drop for Sending<'_> {
         let wake = interrupted.is_some();
 
         let mut queue = self.releases.queue.lock();
-        queue.running -= 1;
+        queue.in_flight -= 1;
         if let Some(release) = interrupted {
             queue.ready.push_back(release);
         } else if let Some(exit_guards) = &mut queue.exit_guards {
