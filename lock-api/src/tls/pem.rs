@@ -78,7 +78,12 @@ impl fmt::Debug for Pem {
 #[must_use]
 pub fn may_be_key(text: &str) -> bool {
     let is_base64 = |character: char| character.is_ascii_alphanumeric() || "+/".contains(character);
-    text.split(|character| !is_base64(character)).any(|run| run.len() >= MIN_ENCODED_KEY)
+    // A long path is base64 too, but rarely has all of these.
+    let classes = [char::is_ascii_digit, char::is_ascii_lowercase, char::is_ascii_uppercase];
+    let is_mixed = |run: &str| classes.iter().all(|is_in| run.chars().any(|char| is_in(&char)));
+
+    let mut runs = text.split(|character| !is_base64(character));
+    runs.any(|run| run.len() >= MIN_ENCODED_KEY && is_mixed(run))
 }
 
 /// Undoes what editors, environment files and `cat` do to PEM text: byte-order marks, escaped

@@ -3,15 +3,22 @@
 use std::{fmt, path::Path};
 
 use super::{Certificates, Pem};
-use crate::{Result, mutex::Mutex, observe};
+use crate::{Error, Result, mutex::Mutex, observe};
 
 type Build<T> = dyn Fn(&Certificates) -> Result<T> + Send + Sync;
 
 /// A value that is built from certificates, and built again when their files change.
 pub struct Reloading<T> {
     build: Box<Build<T>>,
-    /// The content that was read last, and the value from the last content that was usable.
-    state: Mutex<(Certificates, T)>,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    /// The content that was read last.
+    seen: Certificates,
+    /// The content from which `value` was built.
+    used: Certificates,
+    value: T,
 }
 
 impl<T: Clone> Reloading<T> {
@@ -24,25 +31,31 @@ impl<T: Clone> Reloading<T> {
         build: impl Fn(&Certificates) -> Result<T> + Send + Sync + 'static,
     ) -> Result<Self> {
         let value = build(&certificates)?;
-        Ok(Self { build: Box::new(build), state: Mutex::new((certificates, value)) })
+        let state = State { seen: certificates.clone(), used: certificates, value };
+        Ok(Self { build: Box::new(build), state: Mutex::new(state) })
     }
 
-    /// The value for a new connection. Unusable content changes nothing, because a certificate and
-    /// its key may not match while they are being replaced.
+    /// The value for a new connection. An unusable root or identity keeps its last usable
+    /// content, because a certificate and its key may not match while they are being replaced.
     pub fn current(&self) -> T {
-        let (seen, value) = &mut *self.state.lock();
+        let State { seen, used, value } = &mut *self.state.lock();
         let now = Certificates {
             root: seen.root.as_ref().map(reread),
             identity: seen.identity.as_ref().map(|(chain, key)| (reread(chain), reread(key))),
         };
 
         if now != *seen {
-            match (self.build)(&now) {
-                Ok(rebuilt) => *value = rebuilt,
-                Err(error) => observe::warn!(
+            let rebuild = |content: Certificates| Ok(((self.build)(&content)?, content));
+            let rebuilt: Result<_> = rebuild(now.clone()).or_else(|error: Error| {
+                observe::warn!(
                     %error,
                     "a changed certificate file is unusable: the last usable content stays in use"
-                ),
+                );
+                rebuild(Certificates { root: now.root.clone(), ..used.clone() })
+                    .or_else(|_| rebuild(Certificates { root: used.root.clone(), ..now.clone() }))
+            });
+            if let Ok(rebuilt) = rebuilt {
+                (*value, *used) = rebuilt;
             }
             *seen = now;
         }

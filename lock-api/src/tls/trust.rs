@@ -18,8 +18,9 @@ use crate::observe;
 /// Checks as rustls does, but also trusts a certificate that was itself given as a root.
 ///
 /// Such a certificate identifies its server better than a name does. It needs no issuer and no
-/// name, and may call itself an authority, as those of `openssl req -x509` do. Any other fault
-/// still counts, and the handshake proves as always that the server has its key.
+/// name, and may call itself an authority, as those of `openssl req -x509` do. Its dates
+/// still count, as does its key usage unless it is an authority's. The handshake proves as always
+/// that the server has its key.
 #[derive(Debug)]
 pub struct Trust {
     roots: RootCertStore,

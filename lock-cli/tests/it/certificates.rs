@@ -149,3 +149,33 @@ fn no_error_shows_a_private_key_from_any_setting() {
         }
     }
 }
+
+#[test]
+fn unusable_client_key_does_not_block_a_new_root() {
+    use leasehold::__internal::tls::{Certificates, Pem, Reloading};
+
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &'static str, content: &str| {
+        let path = folder.path().join(name);
+        fs::write(&path, content).unwrap();
+        Pem::read(name, path.to_str().unwrap().as_bytes()).unwrap()
+    };
+    let identity = Some((write("certificate", "usable"), write("key", "usable")));
+    let first = Certificates { root: Some(write("root", "old")), identity: identity.clone() };
+    let reloading = Reloading::new(first, move |content| {
+        let is_usable = content.identity == identity;
+        is_usable.then(|| content.root.clone()).ok_or_else(|| leasehold::Error::unsupported("key"))
+    })
+    .unwrap();
+
+    write("key", "mismatched");
+    let new_root = write("root", "new");
+    assert_eq!(reloading.current(), Some(new_root));
+}
+
+#[test]
+fn error_shows_a_long_path_that_is_no_key() {
+    let path = "/srv/billing/releases/current/config/certificates/production/ca.pem";
+    let read = leasehold::__internal::tls::Pem::read("root_certificate", path.as_bytes());
+    assert!(read.unwrap_err().to_string().contains(path));
+}
