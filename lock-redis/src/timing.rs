@@ -1,6 +1,6 @@
 //! The timing constants of recovery. `docs/internals/invariants.md` explains why they are safe.
 //!
-//! Earlier releases rely on these values when they share a server with this one.
+//! The last release relies on these values when it shares a server with this one.
 
 use std::time::Duration;
 

@@ -8,7 +8,6 @@ pub enum ErrorKind {
     ///
     /// Give up or retry later. [`Error::held`](crate::Error::held) identifies the holder. The
     /// [`name`](Self::name) of this kind is `timeout`.
-    #[doc(alias = "Timeout")]
     Contended,
     /// The lease ended before the work finished.
     ///

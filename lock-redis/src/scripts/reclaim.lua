@@ -17,6 +17,10 @@
 --   RECLAIM_LOST
 --   an error message
 --
+-- Each lease is parsed into a `request`, as `grant` takes it (see `lease.lua`). Its field `usage` is
+-- the USED_ constant, or false if the holder's work ended before this epoch. Such a lease can't be
+-- late.
+--
 -- These parts precede this one:
 --   `late.lua`    `epoch_start`, `was_absent`, and `is_late`, which tells whether a key may have
 --                 had another holder
@@ -56,7 +60,7 @@ end
 
 -- The outcome for a lease that is already stored, perhaps by a late reclaim.
 local function earlier_outcome(record, request)
-  local was_late = request.used and has_tombstone(record, 'late ' .. request.id)
+  local was_late = request.usage and has_tombstone(record, 'late ' .. request.id)
   return was_late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 
@@ -97,7 +101,7 @@ local function update_stored_lease(record, request, token, lease)
   record.dirty = true
 
   -- Another process may have reclaimed it late. That did no harm if the work had already ended.
-  if not request.used and record.tombs > now_us then
+  if not request.usage and record.tombs > now_us then
     redis.call('ZREM', record.key .. ':t', 'late ' .. request.id)
   end
   return earlier_outcome(record, request)
@@ -118,7 +122,7 @@ local function store_missing_lease(record, request, token)
   -- Any grant in this epoch shows in the record or in the floor. A late lease is still stored,
   -- since its holder is still working. The tombstone informs a holder that misses this reply. It
   -- lasts as long as the lease, or for the tombstone TTL if the lease is being released.
-  local late = request.used and is_late(math.max(record.last, read_floor()), token, request.used)
+  local late = request.usage and is_late(math.max(record.last, read_floor()), token, request.usage)
   if late then
     add_tombstones(record, { 'late ' .. request.id }, request.ttl > 1 and now_us + request.ttl)
   end
@@ -145,6 +149,8 @@ local function restore_lease(record, request, token)
   return store_missing_lease(record, request, token)
 end
 
+-- Repeats a release that the server may have lost. That ends the lease itself, and the older leases
+-- that an exclusive one must have followed.
 local function restore_release(record, request, token, is_acknowledged)
   -- Clients remember only the latest exclusive release of a key, so it also ends older leases from
   -- earlier epochs. Their tokens identify those, since any acquire updates the record's epoch id.
@@ -158,6 +164,7 @@ local function restore_release(record, request, token, is_acknowledged)
     remove_shared_if(record, function(lease) return lease.token < math.min(token, epoch_start) end)
   end
 
+  -- Nobody is waiting for a response, and there is nothing to end.
   if is_acknowledged and not ends_older_leases and not find_lease(record, request.id) then
     if was_absent then add_tombstones(record, { request.id }) end
     return {{RECLAIM_DONE}}
@@ -186,8 +193,7 @@ local function reclaim(i)
   local request = {
     ttl = math.max(tonumber(remaining), 1),
     granted = now_us - age,
-    -- False if the holder's work ended before this epoch, so that the lease can't be late.
-    used = usage ~= '{{USED_EARLIER}}' and usage,
+    usage = usage ~= '{{USED_EARLIER}}' and usage,
   }
   request.id, request.hold, request.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')

@@ -80,6 +80,7 @@ struct RawVector {
 pub struct Vector {
     topic: String,
     raw: Arc<RawVector>,
+    /// The keys, ids and times that this run uses for those in the file.
     pub(super) mapping: Mapping,
     /// The steps of `raw` under `mapping`.
     pub(super) steps: Vec<Step>,

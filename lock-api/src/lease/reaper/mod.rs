@@ -106,7 +106,7 @@ impl Reaper {
         keys: Keys<'_>,
         operation: BoxFuture<'_, T>,
     ) -> T {
-        let new = self.releases.take_new(keys).into_iter();
+        let new = self.releases.take_ready(keys).into_iter();
         let releasing = join_all(new.filter_map(|sending| begin(runtime, sending)));
 
         loop {
@@ -126,7 +126,7 @@ impl Reaper {
 
     /// Sends the releases that are left, once, and drops those that get no immediate response.
     pub(crate) fn finish(&self, runtime: &Runtime) {
-        for sending in self.releases.take_all_new() {
+        for sending in self.releases.take_all_ready() {
             let _pending = begin(runtime, sending);
         }
         self.releases.forget();

@@ -1,11 +1,11 @@
 //! The reaper's queue of unconfirmed releases.
 //!
 //! ```text
-//!          push         take               response, or given up
+//!          push         next               response, or given up
 //! guard ────────> ready ────> in flight ──────────────────────────> done
-//!                   ^           │ │ ^
-//!                   └─ cut off ─┘ │ └─ take, after a pause ─┐
-//!                                 └─ failed ─────────> retries
+//!
+//! in flight ── cut off ──> ready
+//! in flight ── failed ───> retries ── next, after a pause ──> in flight
 //! ```
 //!
 //! A release in flight belongs to a [`Sending`]. It is also *unsent* until its first poll passes it
@@ -117,7 +117,7 @@ impl Releases {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// The next release to send: one that was not tried yet, or a failed one whose pause is over.
+    /// The next release to send: one that is ready, or a failed one whose pause is over.
     pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_>> {
         let mut queue = self.queue.lock();
         let Queue { ready, retries, .. } = &mut *queue;
@@ -126,7 +126,7 @@ impl Releases {
     }
 
     /// Takes the releases for these keys that were not sent yet.
-    pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_>> {
+    pub(super) fn take_ready(&self, keys: Keys<'_>) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.ready).into_iter();
         let (theirs, others): (Vec<_>, _) = new.partition(|release| {
@@ -138,7 +138,7 @@ impl Releases {
     }
 
     /// Takes all releases that were not sent yet.
-    pub(super) fn take_all_new(&self) -> Vec<Sending<'_>> {
+    pub(super) fn take_all_ready(&self) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.ready);
         new.into_iter().map(|release| self.begin_flight(&mut queue, release)).collect()

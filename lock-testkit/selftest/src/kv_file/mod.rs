@@ -31,8 +31,8 @@ pub struct KvFileError {
 /// unknown outcome.
 ///
 /// ```
-/// use leasehold_testkit::check::{Limits, linear::{Verdict, check, read_kv}};
-/// use leasehold_selftest::models::Kv;
+/// use leasehold_selftest::{models::Kv, read_kv};
+/// use leasehold_testkit::history::{Limits, linear::{Verdict, check}};
 ///
 /// let history = read_kv(
 ///     r#"{:process 0, :type :invoke, :f :put, :key "a", :value "x"}

@@ -1,15 +1,14 @@
 //! Property-based testing with concurrent programs of lock operations.
 //!
-//! To check a backend on a real server, call [`check_linearizable`]. The other items are its
-//! building blocks:
+//! Users call [`check_linearizable`]. It and our own tests are built from these parts:
 //!
 //! - A [`Program`] describes what each client does, and when.
 //! - [`programs`] is the proptest strategy that generates and shrinks them.
 //! - [`on_virtual_time`] runs a program deterministically on an in-process backend, at thousands of
 //!   programs per second. [`in_real_time`] runs one on a server.
 //!
-//! Use both [`Profile::Grid`] and [`Profile::Latency`]. The first finds bugs at the instant of
-//! expiry, and the second finds bugs in overlapping operations.
+//! [`Profile::Grid`] finds bugs at the instant of expiry, and [`Profile::Latency`] finds bugs in
+//! overlapping operations.
 
 mod interpreter;
 mod network;

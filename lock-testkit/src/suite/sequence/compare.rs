@@ -40,9 +40,12 @@ impl Player<'_> {
         let candidates = linearizations(&self.model, events)?;
 
         // Background work and reconnects take time, so the state may only match eventually.
-        let may_lag = std::mem::take(&mut self.may_lag) || !self.waiters.is_empty();
-        let timeout =
-            if may_lag || trial.has_restarted() { trial.timeout() / 2 } else { Duration::ZERO };
+        let may_settle_late = std::mem::take(&mut self.may_settle_late) || !self.waiters.is_empty();
+        let timeout = if may_settle_late || trial.has_restarted() {
+            trial.timeout() / 2
+        } else {
+            Duration::ZERO
+        };
         let deadline = trial.now() + timeout;
 
         loop {

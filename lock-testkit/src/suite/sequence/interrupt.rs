@@ -106,7 +106,7 @@ impl Player<'_> {
         let Some(request) = dropped_request else { return Ok(()) };
         self.begin_round();
         self.call_log.push(format!("release {}", request.holder()));
-        self.may_lag = true;
+        self.may_settle_late = true;
         let events = abandon(trial, &request, trial.has_restarted()).await;
         self.finish_round(&events).await
     }

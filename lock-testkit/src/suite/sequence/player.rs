@@ -46,7 +46,7 @@ pub(super) struct Player<'a> {
     /// Whether the sequence has a restart.
     pub(super) has_restarts: bool,
     /// Whether the current round's effects may become visible only after a delay.
-    pub(super) may_lag: bool,
+    pub(super) may_settle_late: bool,
     /// The leases that a `detach` or a `resume` has named since the last restart.
     pub(super) handed_over: Vec<Target>,
     /// The leases that may have been revoked.
@@ -92,7 +92,7 @@ impl<'a> Player<'a> {
             waiters: Vec::new(),
             started_at,
             has_restarts: steps.iter().any(|step| step.interruption == Some(Interruption::Restart)),
-            may_lag: false,
+            may_settle_late: false,
             handed_over: Vec::new(),
             revoked: BTreeSet::new(),
             notified,
@@ -166,7 +166,7 @@ impl<'a> Player<'a> {
                 let dropped = self.start_and_drop(&Request::TryAcquire(request.clone()), rng).await;
                 let terms = self.describe_request(&request);
                 self.call_log.push(format!("try_acquire {terms}, {dropped}, and release"));
-                self.may_lag = true;
+                self.may_settle_late = true;
                 abandon(trial, &request, trial.has_restarted()).await
             }
             Verb::CancelInspect => {
@@ -198,7 +198,7 @@ impl<'a> Player<'a> {
     pub(super) fn drop_wait(&mut self, index: usize) -> Event {
         let waiter = self.waiters.remove(index);
         self.call_log.push(format!("drop the acquire of {}", waiter.request.holder()));
-        self.may_lag = true;
+        self.may_settle_late = true;
         waiter.drop_now(self.trial)
     }
 

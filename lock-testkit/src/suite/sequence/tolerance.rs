@@ -43,7 +43,8 @@ impl Tolerance {
         self.drift + self.error
     }
 
-    /// How much later than in the model a lease may expire.
+    /// How much later than in the model a lease may expire. A backend may round it up by its whole
+    /// resolution.
     pub(super) fn late_expiry(&self) -> Duration {
         self.lag + self.drift + self.resolution + self.error / LATE_ERROR_DIVISOR
     }

@@ -96,7 +96,8 @@ async fn stored_format_of_marks_is_stable() {
     assert!(mark.released && mark.mode == Mode::READ);
 }
 
-/// Runs a job with two plain locks, as the guide of 0.1.2 recommended. Returns whether it ran.
+/// Runs a job with two plain locks, on the keys that a job and its mark use. Returns whether it
+/// ran.
 async fn run_with_two_locks(locker: &Locker) -> bool {
     let hold = PERIOD + secs(600);
     let period = locker.lock("bill:01").min_hold(hold).ttl(hold).keep_alive();

@@ -81,7 +81,7 @@ impl Default for Settings {
 }
 
 /// Rates of random faults, which are injected in addition to the [fault
-/// plan](crate::harness::sim::FaultPlan).
+/// plan](crate::harness::FaultPlan).
 ///
 /// All rates are per thousand, and default to zero. Plans find more bugs than storms, because a
 /// random pause rarely hits the critical moment. A storm covers the moments that plans leave out.
