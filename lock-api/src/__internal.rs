@@ -30,6 +30,14 @@ pub mod tls {
     pub use crate::tls::{Reloading, Trust, client_config};
 }
 
+/// The checks for environment variables that were meant as settings.
+pub mod variables {
+    pub use crate::config::variables::{
+        LOCKER_PREFIX, POSTGRES_PREFIX, REDIS_PREFIX, reject_misplaced, reject_mistyped,
+        setting_names, value_of,
+    };
+}
+
 /// What the macros of [`observe`](crate::observe) expand to.
 pub mod event {
     pub use log::Level as LogLevel;

@@ -3,10 +3,11 @@
 
 use std::fmt;
 
-use leasehold::setting;
-
-/// The prefix of the environment variables that configure the `Locker`.
-pub(crate) const LOCKER_PREFIX: &str = "LEASEHOLD_";
+pub(crate) use leasehold::__internal::variables::LOCKER_PREFIX;
+use leasehold::{
+    __internal::variables::{POSTGRES_PREFIX, REDIS_PREFIX},
+    setting,
+};
 
 /// The kind of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +37,8 @@ impl Kind {
     /// The prefix of the environment variables for the connection.
     pub(crate) const fn prefix(self) -> &'static str {
         match self {
-            Self::Redis => "LEASEHOLD_REDIS_",
-            Self::Postgres => "LEASEHOLD_POSTGRES_",
+            Self::Redis => REDIS_PREFIX,
+            Self::Postgres => POSTGRES_PREFIX,
         }
     }
 

@@ -5,15 +5,14 @@ use std::io::{self, Write as _};
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use clap_mangen::Man;
-use leasehold::setting;
 use leasehold_postgres::{PostgresConfig, backend_sql, fence_sql};
 
 use crate::{
     address::Kind,
     args::Cli,
     log,
-    server::misplaced,
-    status::{Failure, USAGE, print_stderr},
+    server::{namespace, reject_ignored_schema},
+    status::{Failure, USAGE},
 };
 
 /// Prints the script that completes command lines.
@@ -42,17 +41,14 @@ pub(crate) fn page(subcommand: Option<&str>) -> Result<u8, Failure> {
 /// Prints the SQL that installs the backend in PostgreSQL, or only the fence.
 pub(crate) fn schema(only_the_fence: bool) -> Result<u8, Failure> {
     // No other setting matters here: the locks may well be on Redis.
-    let about_schema =
-        misplaced(Kind::Postgres).filter(|unused| unused.variable.ends_with("SCHEMA"));
-    about_schema.for_each(|unused| print_stderr(unused.warning));
+    reject_ignored_schema()?;
+
+    let name = &namespace(Kind::Postgres);
+    // The backend warns about a suspicious name while it reads the variable.
+    let lookup = |variable: &str| (variable == "LOCK_SCHEMA").then(|| name.clone());
+    log::with_warnings(|| PostgresConfig::new("").variables(lookup).map(drop))?;
 
     let prefix = Kind::Postgres.prefix();
-    let name: Option<String> = setting::read("lock_schema", &setting::environment(prefix))?;
-    // The backend warns about a suspicious name while it reads the variable.
-    let lookup = |variable: &str| name.clone().filter(|_| variable == "LOCK_SCHEMA");
-    log::with_warnings(|| PostgresConfig::new("").variables(lookup).map(drop))?;
-    let name = name.as_deref().unwrap_or("leasehold");
-
     let sql = if only_the_fence { fence_sql(name) } else { backend_sql(name) };
     print(sql.map_err(|error| Failure::setting(&error.with_variable_under(prefix)))?.as_bytes())
 }

@@ -1,6 +1,10 @@
 //! Reads the configuration from environment variables.
 
-use super::{ConfigBuilder, builder::Origin};
+use super::{
+    ConfigBuilder,
+    builder::Origin,
+    variables::{reject_mistyped, setting_names},
+};
 use crate::{
     Result,
     setting::{self, read},
@@ -11,8 +15,8 @@ impl ConfigBuilder {
     ///
     /// The supported names are `TTL`, `MAX_TTL`, `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`,
     /// `DRIFT_FIXED`, `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`,
-    /// `MAX_LIFETIME` and `LABEL`. An unset or empty variable leaves its setting unchanged, and
-    /// other variables with the prefix are ignored. See [`setting`] for the value syntax.
+    /// `MAX_LIFETIME` and `LABEL`. An unset or empty variable leaves its setting unchanged. See
+    /// [`setting`] for the value syntax.
     ///
     /// ```
     /// use leasehold::Config;
@@ -25,8 +29,12 @@ impl ConfigBuilder {
     /// # Errors
     ///
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if a value cannot be parsed. The error names
-    /// the setting but omits the value, which could be a misplaced secret.
+    /// the setting but omits the value, which could be a misplaced secret. A variable is also
+    /// refused if it is one typing error from a name of six or more characters. Other unknown
+    /// variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
+        reject_mistyped(prefix, &setting_names(|lookup| Self::default().variables(lookup)))?;
+
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
         filled.environment = Origin(Some(prefix.to_owned()));

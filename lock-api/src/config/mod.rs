@@ -4,6 +4,7 @@
 mod builder;
 mod environment;
 mod validate;
+pub(crate) mod variables;
 
 use std::time::Duration;
 

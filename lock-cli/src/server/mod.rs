@@ -20,7 +20,7 @@ use crate::{
     status::{CONFIG, Failure, USAGE, print_stderr},
 };
 pub(crate) use outage::{OutageTimeout, RETRY_INTERVAL, connect};
-pub(crate) use variables::{env_value, misplaced};
+pub(crate) use variables::{env_value, namespace, reject_ignored_schema};
 
 /// The timeout for each cleanup step at exit: deregistering from the server, and flushing logs.
 pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,7 +67,8 @@ impl Server {
 
         let flags = self.flags(&url)?;
         let environment = setting::environment(kind.prefix());
-        misplaced(kind).for_each(|unused| print_stderr(unused.warning));
+        variables::reject_ignored(kind)?;
+        variables::misplaced(kind).iter().for_each(print_stderr);
 
         let lookup = |name: &str| flags(name).or_else(|| environment(name));
         Ok(match kind {
@@ -102,14 +103,6 @@ impl Server {
         lookup: impl Fn(&str) -> Option<String>,
     ) -> Result<RedisConfig, Failure> {
         let reject = |error| self.reject(error, Kind::Redis, RedisConfig::new(url).validate());
-        let scheme = setting::trim(url).split([':', '+']).next().unwrap_or_default().to_lowercase();
-        if matches!(&*scheme, "redis" | "valkey") && (self.cacert.is_some() || self.cert.is_some())
-        {
-            print_stderr(
-                "--cacert and --cert are not used, and nothing is encrypted: TLS needs a url with rediss://",
-            );
-        }
-
         let config = RedisConfig::new("").variables(lookup).map_err(reject)?;
         config.validate().map_err(reject)?;
         Ok(config)

@@ -1,29 +1,55 @@
-//! Detects environment variables that look like settings but are ignored. If one host ignores a key
-//! prefix or schema, it takes different locks from the others, and no error would reveal that.
+//! Detects environment variables that look like settings but would be ignored. Those that decide
+//! where the locks are or how they are protected are refused, as in the library's `env`.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::collections::BTreeSet;
 
-use leasehold::{Config, setting};
+use leasehold::{
+    __internal::variables::{reject_misplaced, reject_mistyped, setting_names, value_of},
+    Config, Error, setting,
+};
 use leasehold_postgres::PostgresConfig;
 use leasehold_redis::RedisConfig;
 
-use crate::address::{Kind, LOCKER_PREFIX};
-
-/// An environment variable that is set but ignored.
-pub(crate) struct MisplacedVariable {
-    pub(crate) variable: String,
-    /// It does not show the value, which may be a secret.
-    pub(crate) warning: String,
-}
+use crate::{
+    address::{Kind, LOCKER_PREFIX},
+    status::Failure,
+};
 
 /// The value of an environment variable, unless it is unset or blank.
 pub(crate) fn env_value(prefix: &str, name: &str) -> Option<String> {
     setting::environment(prefix)(name).filter(|value| !setting::trim(value).is_empty())
 }
 
-/// The variables with the name of a setting, but with a prefix under which it is not read for a
-/// server of this kind. Unknown names pass: Kubernetes sets `LEASEHOLD_REDIS_PORT` by itself.
-pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
+/// The key prefix or schema in use.
+pub(crate) fn namespace(kind: Kind) -> String {
+    let (name, default) = match kind {
+        Kind::Redis => ("PREFIX", "lh"),
+        Kind::Postgres => ("LOCK_SCHEMA", "leasehold"),
+    };
+    value_of(kind.prefix(), name).unwrap_or_else(|| default.to_owned())
+}
+
+/// Refuses a mistyped setting, and a misplaced one that asks for protection.
+pub(super) fn reject_ignored(kind: Kind) -> Result<(), Failure> {
+    reject_mistyped(LOCKER_PREFIX, &names(None))
+        .and_then(|()| reject_for_backend(kind, &names(Some(kind))))
+        .map_err(|error| Failure::setting(&error))
+}
+
+/// The same for the schema alone.
+pub(crate) fn reject_ignored_schema() -> Result<(), Failure> {
+    reject_for_backend(Kind::Postgres, &["LOCK_SCHEMA".to_owned()].into())
+        .map_err(|error| Failure::setting(&error))
+}
+
+fn reject_for_backend(kind: Kind, names: &BTreeSet<String>) -> Result<(), Error> {
+    reject_mistyped(kind.prefix(), names)?;
+    reject_misplaced(kind.prefix(), names, &namespace(kind))
+}
+
+/// A warning for each other variable with the name of a setting, but with a prefix under which it
+/// is not read for a server of this kind. It does not show the value, which may be a secret.
+pub(super) fn misplaced(kind: Kind) -> Vec<String> {
     let other = kind.other();
     let locker_names = names(None);
     let backend_names = names(Some(kind));
@@ -31,11 +57,10 @@ pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
     let all = locker_names.iter().chain(&backend_names).chain(&other_names).map(String::as_str);
 
     let mut found = Vec::new();
-    for name in all.chain(["SCHEMA"]).collect::<BTreeSet<_>>() {
-        let meant = if name == "SCHEMA" { "LOCK_SCHEMA" } else { name };
+    for name in all.collect::<BTreeSet<_>>() {
         let readers = [(LOCKER_PREFIX, &locker_names), (kind.prefix(), &backend_names)];
         let right_prefix =
-            readers.iter().find(|(_, names)| names.contains(meant)).map(|(prefix, _)| *prefix);
+            readers.iter().find(|(_, names)| names.contains(name)).map(|(prefix, _)| *prefix);
 
         for prefix in [LOCKER_PREFIX, kind.prefix(), other.prefix()] {
             let Some(value) = env_value(prefix, name) else { continue };
@@ -45,19 +70,18 @@ pub(crate) fn misplaced(kind: Kind) -> impl Iterator<Item = MisplacedVariable> {
             // A host may know both servers, and `--url` chooses.
             let is_other_backend = prefix == other.prefix();
             let is_harmless =
-                match right_prefix.and_then(|right_prefix| env_value(right_prefix, meant)) {
+                match right_prefix.and_then(|right_prefix| env_value(right_prefix, name)) {
                     Some(used) => is_other_backend || used == value,
                     None => is_other_backend && name == "URL",
                 };
 
             if !is_read && !is_harmless {
-                let variable = format!("{prefix}{name}");
-                let warning = format!("{variable} is not used: {}", why(kind, right_prefix, meant));
-                found.push(MisplacedVariable { variable, warning });
+                found
+                    .push(format!("{prefix}{name} is not used: {}", why(kind, right_prefix, name)));
             }
         }
     }
-    found.into_iter()
+    found
 }
 
 /// `right_prefix` is the prefix under which the setting is read, if there is one.
@@ -76,18 +100,9 @@ fn why(kind: Kind, right_prefix: Option<&str>, name: &str) -> String {
 
 /// The names of the settings of a backend, or with `None` of the locker: those that it asks for.
 fn names(kind: Option<Kind>) -> BTreeSet<String> {
-    // Redis has these only with a TLS feature.
-    let certificates = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map(str::to_owned);
-    let names = RefCell::new(certificates.into_iter().filter(|_| kind.is_some()).collect());
-    let note = |name: &str| {
-        BTreeSet::insert(&mut names.borrow_mut(), name.to_owned());
-        None
-    };
-
-    let _nothing_is_set = match kind {
-        None => Config::builder().variables(note).map(drop),
-        Some(Kind::Redis) => RedisConfig::new("").variables(note).map(drop),
-        Some(Kind::Postgres) => PostgresConfig::new("").variables(note).map(drop),
-    };
-    names.into_inner()
+    setting_names(|lookup| match kind {
+        None => Config::builder().variables(lookup).map(drop),
+        Some(Kind::Redis) => RedisConfig::new("").variables(lookup).map(drop),
+        Some(Kind::Postgres) => PostgresConfig::new("").variables(lookup).map(drop),
+    })
 }

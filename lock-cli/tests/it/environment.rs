@@ -17,21 +17,16 @@ fn run(env: &TestEnv, url: Option<&str>, variables: &[(&str, &str)], args: &str)
 }
 
 #[test]
-fn misplaced_variable_is_ignored_with_a_warning() {
+fn other_misplaced_variable_is_ignored_with_a_warning() {
     let env = TestEnv::new();
     let server = PostgresServer::start();
     let url = server.url();
     let postgres = Some(&*url);
 
     for (url, variable, value, expected) in [
-        (None, "LEASEHOLD_PREFIX", "secret", "is LEASEHOLD_REDIS_PREFIX"),
         (None, "LEASEHOLD_URL", "redis://:secret@nowhere", "is LEASEHOLD_REDIS_URL"),
         (None, "LEASEHOLD_REDIS_TTL", "secret", "is LEASEHOLD_TTL"),
-        (None, "LEASEHOLD_POSTGRES_PREFIX", "secret", "is LEASEHOLD_REDIS_PREFIX"),
         (None, "LEASEHOLD_POSTGRES_LOCK_SCHEMA", "secret", "meant for PostgreSQL"),
-        (postgres, "LEASEHOLD_LOCK_SCHEMA", "secret", "is LEASEHOLD_POSTGRES_LOCK_SCHEMA"),
-        (postgres, "LEASEHOLD_POSTGRES_SCHEMA", "secret", "is LEASEHOLD_POSTGRES_LOCK_SCHEMA"),
-        (postgres, "LEASEHOLD_PREFIX", "secret", "meant for Redis"),
         (postgres, "LEASEHOLD_REDIS_PREFIX", "secret", "meant for Redis"),
         (postgres, "LEASEHOLD_REDIS_MAX_TTL", "10s", "is LEASEHOLD_MAX_TTL"),
     ] {
@@ -138,7 +133,7 @@ fn lock_schema_variable_applies_to_run_and_schema_commands() {
     }
 
     let misplaced = run(&env, None, &[("LEASEHOLD_LOCK_SCHEMA", "Shop")], "schema");
-    assert!(misplaced.stderr.contains("is not used") && !misplaced.stdout.contains("Shop"));
+    assert_eq!((misplaced.status, &*misplaced.stdout), (78, ""));
 }
 
 #[test]

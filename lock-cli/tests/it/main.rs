@@ -29,3 +29,4 @@ mod support;
 mod terminal;
 #[cfg(all(feature = "__slow_tests", any(feature = "tls", feature = "tls-aws-lc-rs")))]
 mod tls_features;
+mod variables;

@@ -100,6 +100,29 @@ fn certificate_flags_apply_and_errors_name_the_missing_one() {
 }
 
 #[test]
+fn ca_certificate_with_a_plain_url_is_refused_before_logging_in() {
+    let env = TestEnv::new();
+    let ca = leasehold_test_servers::secured::Authority::default().certificate;
+    std::fs::write(env.file("ca"), ca).unwrap();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://:secret@{}", listener.local_addr().unwrap());
+
+    for (args, variable) in [(&["list", "--cacert", "ca"][..], ""), (&["list"], "ca")] {
+        let cli = env.spawn_with(args, |command| {
+            command.env("LEASEHOLD_REDIS_URL", &url);
+            command.env("LEASEHOLD_REDIS_ROOT_CERTIFICATE", variable);
+        });
+        let output = cli.wait();
+        let has_tls = cfg!(any(feature = "tls", feature = "tls-aws-lc-rs"));
+        let remedy = if has_tls { "`rediss://`" } else { "--features tls" };
+        assert!(output.status == 78 && output.stderr.contains(remedy), "{output:?}");
+    }
+
+    listener.set_nonblocking(true).unwrap();
+    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
 fn private_key_in_place_of_a_file_is_not_printed() {
     let env = TestEnv::new();
     let key = leasehold_test_servers::secured::Identity::self_signed(2100).key;

@@ -1,7 +1,11 @@
 //! Reads settings from environment variables. They are validated later, like all others.
 
 use leasehold::{
-    __internal::{Timeout, tls::Pem},
+    __internal::{
+        Timeout,
+        tls::Pem,
+        variables::{reject_misplaced, reject_mistyped, setting_names},
+    },
     Result,
     setting::{self, Setting, read},
 };
@@ -58,9 +62,17 @@ impl PostgresConfig {
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
     /// variable, and omits its value unless that is a certificate's path.
+    ///
+    /// A variable is also refused if it is one typing error from a name of six or more characters.
+    /// With the prefix `LEASEHOLD_POSTGRES_`, so is a misplaced schema or certificate, such as
+    /// `LEASEHOLD_LOCK_SCHEMA`. Other unknown variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;
+
+        let names = setting_names(|lookup| Self::new("").variables(lookup));
+        reject_mistyped(prefix, &names)?;
+        reject_misplaced(prefix, &names, &filled.lock_schema)?;
 
         Ok(Self { environment: Some(prefix.to_owned()), ..filled })
     }

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use leasehold::{
-    __internal::Timeout,
+    __internal::{
+        Timeout,
+        variables::{reject_misplaced, reject_mistyped, setting_names},
+    },
     Result,
     setting::{self, read},
 };
@@ -86,6 +89,15 @@ impl Given {
         let password = lookup("SENTINEL_PASSWORD");
         let password = password.map(|password| password.trim_end_matches(['\r', '\n']).to_owned());
 
+        #[cfg(not(feature = "__tls"))]
+        for field in ["root_certificate", "client_certificate", "client_key"] {
+            if read::<String>(field, lookup)?.is_some() {
+                return Err(leasehold::Error::unsupported(format!(
+                    "`{field}` needs the feature `tls` of leasehold-redis, or `tls-aws-lc-rs`"
+                )));
+            }
+        }
+
         Ok(Self {
             url: read("url", lookup)?,
             sentinel_user: read("sentinel_user", lookup)?,
@@ -136,9 +148,18 @@ impl RedisConfig {
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
     /// setting, but omits the value.
+    ///
+    /// A variable is also refused if it is one typing error from a name of six or more characters.
+    /// With the prefix `LEASEHOLD_REDIS_`, so is a misplaced key prefix, certificate or full
+    /// quarantine, such as `LEASEHOLD_PREFIX`. Other unknown variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
+
+        let names = setting_names(|lookup| Given::from_variables(&lookup));
+        reject_mistyped(prefix, &names)?;
+        reject_misplaced(prefix, &names, &filled.prefix)?;
+
         filled.environment = Some(prefix.to_owned());
         Ok(filled)
     }

@@ -90,14 +90,7 @@ impl Transport {
             ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. } => true,
             // Only the `redis` crate can read the certificates in its connection settings.
             ConnectionAddr::TcpTls { .. } => !certificates.is_empty(),
-            _ => {
-                if !certificates.is_empty() {
-                    leasehold::observe::warn!(
-                        "root_certificate is not used: the url has no TLS (`rediss://`)"
-                    );
-                }
-                false
-            }
+            _ => false,
         };
         is_ours.then(|| Tls::new(certificates)).transpose()
     }

@@ -227,6 +227,8 @@ fn validate_rejects_unusable_certificates() {
         (tls().client_certificate(certificate, certificate), "client_key", "private key"),
         (tls().client_certificate(certificate, secret), "client_key", "PEM"),
         (tls().root_certificate("/no/ca.pem"), "root_certificate", "/no/ca.pem"),
+        (with_root("redis://:pw@h", certificate), "root_certificate", "rediss://"),
+        (with_root("redis+sentinel://h/main", certificate), "root_certificate", "rediss://"),
         (no_key.unwrap(), "client_key", "together"),
         (
             with_identity(RedisConfig::new("redis://h"), own.clone()),

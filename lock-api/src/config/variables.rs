@@ -1,0 +1,125 @@
+//! Refuses environment variables that were meant as settings, but would be ignored.
+//!
+//! A process that ignores its key prefix or schema takes other locks than its peers, and nothing
+//! would reveal that. Other unknown names must pass: Kubernetes sets `LEASEHOLD_REDIS_PORT` by
+//! itself, and a job has variables of its own. No error shows a value, which may be a secret.
+
+use std::{cell::RefCell, collections::BTreeSet, env};
+
+use crate::{Effect, Error, ErrorKind, Result, setting};
+
+/// The conventional prefix of the variables for a `Locker`, which the CLI reads.
+pub const LOCKER_PREFIX: &str = "LEASEHOLD_";
+/// The same for Redis.
+pub const REDIS_PREFIX: &str = "LEASEHOLD_REDIS_";
+/// The same for PostgreSQL.
+pub const POSTGRES_PREFIX: &str = "LEASEHOLD_POSTGRES_";
+const PREFIXES: [&str; 3] = [LOCKER_PREFIX, REDIS_PREFIX, POSTGRES_PREFIX];
+
+/// A shorter name is one typing error away from other words, as `URL` is from `URI`.
+const MIN_NAME_LEN: usize = 6;
+
+/// Each backend's setting that says where its locks are, and the names that people give it.
+const NAMESPACES: [(&str, &str, &[&str]); 2] = [
+    (REDIS_PREFIX, "PREFIX", &["PREFIX"]),
+    (POSTGRES_PREFIX, "LOCK_SCHEMA", &["LOCK_SCHEMA", "SCHEMA"]),
+];
+
+/// The other settings without which a backend works, but with less protection.
+const PROTECTIONS: [&str; 3] = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "FULL_QUARANTINE"];
+
+/// The trimmed value of a variable, unless it is unset or blank.
+#[must_use]
+pub fn value_of(prefix: &str, name: &str) -> Option<String> {
+    let value = setting::environment(prefix)(name)?;
+    Some(setting::trim(&value).to_owned()).filter(|value| !value.is_empty())
+}
+
+/// The names of a configuration's settings: those that `read` looks up.
+pub fn setting_names<T>(
+    read: impl FnOnce(&dyn Fn(&str) -> Option<String>) -> T,
+) -> BTreeSet<String> {
+    let names = RefCell::new(BTreeSet::new());
+    read(&|name| {
+        names.borrow_mut().insert(name.to_owned());
+        None
+    });
+    names.into_inner()
+}
+
+/// Checks the environment for typing errors in the variables of these settings.
+///
+/// # Errors
+/// [`Invalid`](ErrorKind::Invalid) if a variable differs from a setting's only in case, or by one
+/// typing error, unless both have the same value.
+pub fn reject_mistyped(prefix: &str, names: &BTreeSet<String>) -> Result<()> {
+    let variables = env::vars_os().filter_map(|(variable, _)| variable.into_string().ok());
+    for variable in variables {
+        let Some(name) = names.iter().find(|name| is_mistyped(&variable, prefix, name)) else {
+            continue;
+        };
+        if differs(value_of("", &variable), &[value_of(prefix, name)]) {
+            return Err(rejection(&variable, prefix, name));
+        }
+    }
+    Ok(())
+}
+
+fn is_mistyped(variable: &str, prefix: &str, name: &str) -> bool {
+    // A program may have several similar prefixes of its own, and may number its variables.
+    let (typed, meant) = match variable.strip_prefix(prefix) {
+        Some(rest) => (rest, name.to_owned()),
+        None if PREFIXES.contains(&prefix) => (variable, format!("{prefix}{name}")),
+        None => return false,
+    };
+    let is_numbered = typed.contains(|character: char| character.is_ascii_digit());
+
+    name.len() >= MIN_NAME_LEN
+        && !is_numbered
+        && typed.len().abs_diff(meant.len()) <= 1
+        && strsim::osa_distance(&typed.to_ascii_uppercase(), &meant) <= 1
+}
+
+/// Checks the environment for a backend's protective settings under another conventional prefix.
+/// `namespace` is the key prefix or schema in use. A program's own `prefix` has no such siblings.
+///
+/// # Errors
+/// [`Invalid`](ErrorKind::Invalid) if such a variable asks for something that is not in effect.
+pub fn reject_misplaced(prefix: &str, names: &BTreeSet<String>, namespace: &str) -> Result<()> {
+    let Some((_, own_name, _)) = NAMESPACES.into_iter().find(|(own, ..)| *own == prefix) else {
+        return Ok(());
+    };
+
+    for (right_prefix, right_name, spellings) in NAMESPACES {
+        // The other backend's variable is in its place, since a host may use both servers.
+        let allowed = [Some(namespace.to_owned()), value_of(right_prefix, right_name)];
+        for name in spellings {
+            let mut places = PREFIXES.into_iter();
+            if let Some(place) = places.find(|place| differs(value_of(place, name), &allowed)) {
+                return Err(rejection(&format!("{place}{name}"), prefix, own_name));
+            }
+        }
+    }
+
+    for name in PROTECTIONS.into_iter().filter(|name| names.contains(*name)) {
+        if differs(value_of(LOCKER_PREFIX, name), &[value_of(prefix, name)]) {
+            return Err(rejection(&format!("{LOCKER_PREFIX}{name}"), prefix, name));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a variable is set to none of these values.
+fn differs(value: Option<String>, allowed: &[Option<String>]) -> bool {
+    value.is_some_and(|value| !allowed.contains(&Some(value)))
+}
+
+fn rejection(variable: &str, prefix: &str, name: &str) -> Error {
+    let remedy = match NAMESPACES.iter().any(|(_, namespace, _)| *namespace == name) {
+        true => "Unset it to keep the current locks, or rename it, which moves them",
+        false => "Rename or unset it",
+    };
+    let variable = variable.escape_debug();
+    let message = format!("{variable} would be ignored: that setting is {prefix}{name}. {remedy}");
+    Error::new(ErrorKind::Invalid, Effect::None, message)
+}
