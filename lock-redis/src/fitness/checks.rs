@@ -116,7 +116,13 @@ fn eviction(facts: &Facts) -> Option<Finding> {
     let Some(policy) = facts.maxmemory_policy.as_deref() else {
         let reason =
             "could not read `maxmemory-policy`: under some policies, held locks can be evicted";
-        return Some(finding(Check::Eviction, Severity::Warn, reason, remedy));
+        // Services that hide the policy may default to `volatile-lru`, which evicts plain keys.
+        return Some(if facts.stores == Stores::PlainKeys {
+            let remedy = "use `RedisBackend`, or make sure that the policy is `noeviction`, and then set `unsafe_settings` to `warn`";
+            finding(Check::Eviction, Severity::Refuse, reason, remedy)
+        } else {
+            finding(Check::Eviction, Severity::Warn, reason, remedy)
+        });
     };
     if policy == "noeviction" {
         return None;

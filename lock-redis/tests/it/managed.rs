@@ -7,7 +7,7 @@ use leasehold::{
     ContentionReason, Effect, Error, ErrorKind, Extension, LockBackend as _, Locker, Release,
     backend::TryAcquire,
 };
-use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_redis::{PlainRedis, RedisBackend, RedisConfig, UnsafeSettings};
 
 use crate::support::{
     self, RedisServer, cluster::Cluster, eventually, exclusive, expect_granted, expect_held,
@@ -63,6 +63,22 @@ fn without_run_id(server: &RedisServer) -> StubProxy {
     StubProxy::intercepting(server, move |command| {
         command.starts_with("INFO").then(|| format!("${}\r\n{info}", info.len()))
     })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hidden_eviction_policy_is_refused_only_for_plain_keys() {
+    let server = RedisServer::start();
+    // Its `INFO` has no `maxmemory_policy` either.
+    let service = without_run_id(&server);
+    let config = || config(service.url()).without_quarantine();
+
+    let error = PlainRedis::connect(config()).await.unwrap_err();
+    assert_eq!((error.kind(), error.code()), (ErrorKind::Unsupported, Some("PREFLIGHT eviction")));
+    assert!(error.to_string().contains("set `unsafe_settings` to `warn`"), "{error}");
+
+    let allowed = PlainRedis::connect(config().unsafe_settings(UnsafeSettings::Warn)).await;
+    expect_granted(&allowed.unwrap(), &exclusive("plain")).await;
+    expect_granted(&config().connect().await.unwrap(), &exclusive("k")).await;
 }
 
 /// Asserts that a holder keeps its key, and no other client gets it, over ten empty restarts.
