@@ -83,8 +83,8 @@ impl Server {
         lookup: impl Fn(&str) -> Option<String>,
         verbose: bool,
     ) -> Result<PostgresConfig, Failure> {
-        let reject =
-            |error| self.reject(error, Kind::Postgres, PostgresConfig::new(url).validate());
+        let url_only = || PostgresConfig::new(url).libpq_variables(|_| None).validate();
+        let reject = |error| self.reject(error, Kind::Postgres, url_only());
         let config =
             log::with_warnings(|| PostgresConfig::new("").variables(lookup)).map_err(reject)?;
         let config = config.libpq_variables(setting::environment(""));

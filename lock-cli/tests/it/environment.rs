@@ -108,6 +108,12 @@ fn complete_url_limits_libpq_warnings_to_check_and_verbose() {
     let failed = run(&env, Some(&complete), &[("PGSSLMODE", "require")], "run k true");
     assert!(failed.status != 0 && failed.stderr.contains("with PGSSLMODE from"), "{failed:?}");
 
+    for variable in ["PGREQUIREAUTH", "PGSSLMODE"] {
+        let args = format!("run --url {complete} k true");
+        let refused = run(&env, None, &[(variable, "scram-sha-256")], &args);
+        assert!(refused.status == 78 && refused.stderr.contains(variable), "{refused:?}");
+    }
+
     let overridden = format!("{complete}?sslmode=disable");
     assert_eq!(run(&env, Some(&overridden), &[("PGSSLMODE", "require")], "run k true").status, 0);
 }

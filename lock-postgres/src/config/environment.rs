@@ -110,7 +110,8 @@ impl PostgresConfig {
     /// Fills in options missing from the URLs from libpq's environment variables and password file.
     ///
     /// `PGHOST`, `PGPORT` and `PGDATABASE` apply only if the URL has no host. The `postgres` page
-    /// of the [manual](leasehold::guide) lists the supported variables.
+    /// of the [manual](leasehold::guide) lists the supported variables. `lookup` replaces the
+    /// [default](Self::new), so `|_| None` ignores all variables.
     ///
     /// ```
     /// # use leasehold_postgres::PostgresConfig;

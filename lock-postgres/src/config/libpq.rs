@@ -1,10 +1,13 @@
 //! Fills in missing URL options from libpq's environment variables and password file.
 
 use std::{
+    convert::identity,
     fs,
     io::ErrorKind::{NotADirectory, NotFound},
     path::{Path, PathBuf},
 };
+
+use leasehold::setting;
 
 use super::{
     address::Address,
@@ -19,7 +22,9 @@ enum Support {
     /// It chooses the database, so it counts only for a url without a host. Otherwise two processes
     /// with the same url could lock in different databases.
     WithoutHost,
-    Unsupported,
+    /// It asks for protection that this client lacks.
+    Refused,
+    Ignored,
 }
 
 const VARIABLES: [(&str, &str, Support); 22] = [
@@ -35,16 +40,16 @@ const VARIABLES: [(&str, &str, Support); 22] = [
     ("PGSSLKEY", "sslkey", Support::Always),
     ("PGSSLNEGOTIATION", "sslnegotiation", Support::Always),
     ("PGCHANNELBINDING", "channel_binding", Support::Always),
-    ("PGOPTIONS", "options", Support::Unsupported),
-    ("PGSERVICE", "service", Support::Unsupported),
-    ("PGREQUIREAUTH", "require_auth", Support::Unsupported),
-    ("PGREQUIREPEER", "requirepeer", Support::Unsupported),
-    ("PGGSSENCMODE", "gssencmode", Support::Unsupported),
-    ("PGSSLCERTMODE", "sslcertmode", Support::Unsupported),
-    ("PGSSLCRL", "sslcrl", Support::Unsupported),
-    ("PGSSLCRLDIR", "sslcrldir", Support::Unsupported),
-    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version", Support::Unsupported),
-    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version", Support::Unsupported),
+    ("PGOPTIONS", "options", Support::Ignored),
+    ("PGSERVICE", "service", Support::Ignored),
+    ("PGREQUIREAUTH", "require_auth", Support::Refused),
+    ("PGREQUIREPEER", "requirepeer", Support::Refused),
+    ("PGGSSENCMODE", "gssencmode", Support::Refused),
+    ("PGSSLCERTMODE", "sslcertmode", Support::Refused),
+    ("PGSSLCRL", "sslcrl", Support::Refused),
+    ("PGSSLCRLDIR", "sslcrldir", Support::Refused),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version", Support::Refused),
+    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version", Support::Ignored),
 ];
 
 /// The variables that were set.
@@ -62,9 +67,30 @@ pub(super) struct EnvUsage {
     pub(super) env_hints: EnvHints,
     /// A sentence for each variable or file that is not used.
     pub(super) unused: Vec<String>,
+    /// A variable that asks for protection which the connection would lack.
+    pub(super) refused: Option<&'static str>,
 }
 
 impl Libpq {
+    /// Only the variables of this process that demand protection. The program's other connections
+    /// honour them, so ignoring them would send the same password with less protection.
+    pub(super) fn demands() -> Self {
+        let mut libpq = Self::read(setting::environment(""));
+        let mode = libpq.values.iter().find(|(_, option, ..)| *option == "sslmode");
+        // An unknown mode counts too, so that it is refused.
+        let demands_tls = mode.is_some_and(|(.., mode)| {
+            !matches!(&*mode.to_ascii_lowercase(), "disable" | "allow" | "prefer" | "0")
+        });
+
+        libpq.values.retain(|(_, option, usage, value)| match *option {
+            "sslmode" => demands_tls,
+            "sslrootcert" => demands_tls || value == "system",
+            "channel_binding" => !matches!(&**value, "disable" | "prefer"),
+            _ => *usage == Support::Refused,
+        });
+        Self { values: libpq.values, ..Self::default() }
+    }
+
     pub(super) fn read(lookup: impl Fn(&str) -> Option<String>) -> Self {
         let lookup = |name| lookup(name).filter(|value| !value.is_empty());
         let (folder, file) =
@@ -99,11 +125,16 @@ impl Libpq {
             !has_certificate && url.get("sslcert").is_none() && self.is_certificate_missing();
 
         for (name, option, usage, value) in &self.values {
+            // As in libpq, a socket has no TLS, and only a socket has a peer.
+            let hosts = url.get("host").filter(|_| url.get("hostaddr").is_none());
+            let is_socket =
+                || hosts.unwrap_or_default().split(',').map(|host| host.starts_with('/'));
             let changes_nothing = is_harmless(option, value)
                 || (*option, &**value) == ("port", "5432")
                 || *option == "host" && has_host
                 || *option == "sslmode" && verifies
-                || option.starts_with("ssl") && is_plain
+                || option.starts_with("ssl") && (is_plain || is_socket().all(identity))
+                || *option == "requirepeer" && !is_socket().any(identity)
                 || matches!(*option, "sslcert" | "sslkey") && omits_certificate
                 || *name == "PGREQUIRESSL" && value != "1";
             if url.get(option).is_some() || changes_nothing {
@@ -112,7 +143,9 @@ impl Libpq {
 
             // Without a database, the user's name is also that of the database.
             let names_database = *option == "user" && url.get("dbname").is_none();
-            if *usage == Support::Unsupported {
+            if *usage == Support::Refused {
+                filled.refused = Some(name);
+            } else if *usage == Support::Ignored {
                 let unused = format!("{name} is not used for the connection that has the locks");
                 filled.unused.push(unused);
             } else if has_host && (*usage == Support::WithoutHost || names_database) {
@@ -144,7 +177,8 @@ impl Libpq {
         error.is_some_and(|error| matches!(error.kind(), NotFound | NotADirectory))
     }
 
-    fn fill_password(&self, url: &mut Address<'_>, EnvUsage { env_hints, unused }: &mut EnvUsage) {
+    fn fill_password(&self, url: &mut Address<'_>, usage: &mut EnvUsage) {
+        let EnvUsage { env_hints, unused, .. } = usage;
         if let (None, Some(password)) = (&url.password, &self.password) {
             url.password = Some(password.clone().into_bytes());
             env_hints.variables.push(("PGPASSWORD", "password"));

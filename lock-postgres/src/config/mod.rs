@@ -93,6 +93,12 @@ impl PostgresConfig {
     /// `statement-cache-capacity=100`, are ignored. Unknown options are rejected. So are
     /// unsupported security options, such as `sslcrl`, `sslpassword`, `require_auth` and
     /// `gssencmode=require`, so that a connection is never less secure than you requested.
+    ///
+    /// # Environment
+    /// libpq's variables that demand protection apply where the URL is silent: a `PGSSLMODE` that
+    /// requires TLS, with its `PGSSLROOTCERT`, and `PGCHANNELBINDING=require`. Unsupported ones,
+    /// such as `PGREQUIREAUTH`, are rejected. To read the other variables too, or none, call
+    /// [`libpq_variables`](Self::libpq_variables).
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -103,7 +109,7 @@ impl PostgresConfig {
             client_key: None,
             credentials: None,
             has_fixed_user: true,
-            libpq: Libpq::default(),
+            libpq: Libpq::demands(),
             response_timeout: Timeout::Default(Duration::from_secs(2)),
             connection_timeout: Timeout::Default(Duration::from_secs(5)),
             install: true,
@@ -296,7 +302,8 @@ impl PostgresConfig {
     /// # Errors
     /// - [`Invalid`](leasehold::ErrorKind::Invalid), naming the setting and its allowed values.
     /// - [`Unsupported`](leasehold::ErrorKind::Unsupported) if TLS is required, but neither the
-    ///   `tls-aws-lc-rs` nor the `tls` feature is enabled.
+    ///   `tls-aws-lc-rs` nor the `tls` feature is enabled, or if a libpq variable demands
+    ///   protection that this backend lacks.
     pub fn validate(&self) -> Result<()> {
         self.validated().map(drop)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{__internal::Timeout, Error, Result};
 
-use super::{PostgresConfig, address::Address};
+use super::{PostgresConfig, address::Address, libpq::EnvUsage};
 use crate::{
     connect::{Dialer, EnvHints, Login, Tls, ValidatedConfig},
     protocol::RUN,
@@ -35,7 +35,14 @@ impl PostgresConfig {
 
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
         let mut url = Address::parse(field, url)?;
-        let mut env_hints = self.fill_from_libpq(&mut url).env_hints;
+        let EnvUsage { mut env_hints, refused, .. } = self.fill_from_libpq(&mut url);
+        if let Some(variable) = refused {
+            return Err(Error::unsupported(format!(
+                "Leasehold can't honour {variable}, and won't connect with less protection than \
+                 it asks for. If it is meant for other connections, set it only for those. \
+                 Leasehold verifies a server with `sslmode=verify-full` and `sslrootcert=FILE`"
+            )));
+        }
         if self.credentials.is_some() {
             env_hints
                 .variables

@@ -1,6 +1,11 @@
 //! Tests credentials from outside the URL, and libpq's environment variables.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    env,
+    process::Command,
+    sync::{Arc, Mutex},
+    thread,
+};
 
 use leasehold::{ErrorKind, LockBackend as _};
 use leasehold_postgres::{Credentials, PostgresConfig};
@@ -128,7 +133,7 @@ async fn pgsslcert_is_ignored_if_its_file_is_missing() {
 
 #[test]
 fn unused_variables_are_reported_and_do_not_change_the_server() {
-    for name in ["PGPORT", "PGDATABASE", "PGUSER", "PGHOSTADDR", "PGSERVICE", "PGSSLCRL"] {
+    for name in ["PGPORT", "PGDATABASE", "PGUSER", "PGHOSTADDR", "PGSERVICE", "PGOPTIONS"] {
         let config = with_variables("postgres://127.0.0.1", &[(name, "7")]);
         assert!(config.unused_variables().concat().starts_with(&format!("{name} is not used")));
         assert!(format!("{:?}", config.connect_lazy()).contains("\"127.0.0.1:5432/\""));
@@ -137,6 +142,74 @@ fn unused_variables_are_reported_and_do_not_change_the_server() {
     let readable = [("PGPASSFILE", "/dev/null")];
     let unused = with_variables("postgres://127.0.0.1", &readable).unused_variables();
     assert!(unused.concat().contains("chmod 600"), "{unused:?}");
+}
+
+#[test]
+fn unsupported_security_variable_is_refused_where_it_would_apply() {
+    let (tcp, socket) = ("postgres://127.0.0.1", "host=/run/postgresql");
+    let plain = "postgres://127.0.0.1?sslmode=disable";
+
+    for (name, value, applies_to, not_to) in [
+        ("PGREQUIREAUTH", "scram-sha-256", &[tcp, plain, socket][..], &[][..]),
+        ("PGGSSENCMODE", "require", &[tcp, plain], &[]),
+        ("PGGSSENCMODE", "disable", &[], &[tcp]),
+        ("PGSSLCRL", "crl.pem", &[tcp], &[plain, socket]),
+        ("PGSSLCRLDIR", "crls", &[tcp], &[plain, socket]),
+        ("PGSSLCERTMODE", "require", &[tcp], &[plain, socket]),
+        ("PGSSLMINPROTOCOLVERSION", "TLSv1.3", &[tcp], &[plain, socket]),
+        ("PGSSLMINPROTOCOLVERSION", "TLSv1.2", &[], &[tcp]),
+        ("PGREQUIREPEER", "postgres", &[socket], &[tcp]),
+    ] {
+        for url in applies_to {
+            let error = with_variables(url, &[(name, value)]).validate().unwrap_err();
+            assert!(error.to_string().contains(&format!("can't honour {name}")), "{error}");
+        }
+        for url in not_to {
+            with_variables(url, &[(name, value)]).validate().unwrap();
+        }
+    }
+}
+
+/// The test runs itself in a subprocess, to set environment variables safely.
+#[tokio::test]
+async fn default_config_honours_only_variables_that_demand_protection() {
+    if let (Ok(url), Ok(expected)) = (env::var("CASE_URL"), env::var("CASE_ERROR")) {
+        match lenient_config(&url).connect().await {
+            Ok(_) => assert_eq!(expected, ""),
+            Err(error) if expected == "password missing" => {
+                assert!(error.to_string().contains(&expected), "{error}");
+            }
+            Err(error) => {
+                assert!(!expected.is_empty() && error.to_string().contains(&expected), "{error}");
+                lenient_config(url).libpq_variables(|_| None).connect().await.unwrap();
+            }
+        }
+        return;
+    }
+
+    let server = server_with_password();
+    let url = &*server.url_of("shop:first", "postgres");
+    for (url, variables, expected) in [
+        (url, "PGSSLMODE=require", "with PGSSLMODE from"),
+        (url, "PGSSLMODE=verify-full", "with PGSSLMODE from"),
+        (url, "PGSSLMODE=verify_full", "with PGSSLMODE from"),
+        (url, "PGREQUIRESSL=1", "with PGREQUIRESSL from"),
+        (url, "PGSSLROOTCERT=system", "with PGSSLROOTCERT from"),
+        (url, "PGSSLMODE=verify-ca PGSSLROOTCERT=/no/such", "with PGSSLROOTCERT from"),
+        (url, "PGCHANNELBINDING=require", "with PGCHANNELBINDING from"),
+        (url, "PGREQUIREAUTH=scram-sha-256", "can't honour PGREQUIREAUTH"),
+        (&format!("{url}?sslmode=disable"), "PGSSLMODE=require PGSSLCRL=crl.pem", ""),
+        (url, "PGSSLMODE=prefer PGREQUIRESSL=1 PGSSLROOTCERT=/no/such PGSSLKEY=/no/such", ""),
+        (url, "PGHOST=/no/such PGPORT=1 PGDATABASE=other PGUSER=job PGOPTIONS=-x", ""),
+        (&server.url_of("shop", "postgres"), "PGPASSWORD=first", "password missing"),
+    ] {
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args([thread::current().name().unwrap(), "--exact"]);
+        command.env("CASE_URL", url).env("CASE_ERROR", expected);
+        command.envs(variables.split(' ').map(|pair| pair.split_once('=').unwrap()));
+        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(stdout.contains("1 passed"), "{variables}: {stdout}");
+    }
 }
 
 #[test]
