@@ -9,7 +9,9 @@ pub use crate::{
         DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION, SILENCE_TIMEOUT,
         Timeout, wait_for_late_response,
     },
-    credentials::{Credentials, CredentialsProvider, expose_credentials},
+    credentials::{
+        Credentials, CredentialsProvider, explain_rejected_password, expose_credentials,
+    },
     kind::is_for_job_mark,
     mutex::Mutex,
     opaque::Opaque,

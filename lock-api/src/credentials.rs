@@ -35,6 +35,19 @@ pub fn expose_credentials(credentials: Credentials) -> (String, String) {
     (credentials.user, credentials.password)
 }
 
+/// Adds the likely cause to the error for a rejected password, if the password shows one.
+#[must_use]
+pub fn explain_rejected_password(error: Error, password: &[u8]) -> Error {
+    let text = String::from_utf8_lossy(password);
+    if text.ends_with(char::is_whitespace) {
+        error.with_context("the password ends in whitespace, such as the newline of a file")
+    } else if text.starts_with(|first: char| first.is_whitespace() || first == '\u{feff}') {
+        error.with_context("the password begins with whitespace or a byte-order mark")
+    } else {
+        error
+    }
+}
+
 type Provided = Result<Credentials, Box<dyn StdError + Send + Sync>>;
 
 /// A user's function that returns the current credentials.

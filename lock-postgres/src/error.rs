@@ -17,6 +17,9 @@ const PERMANENT_POOLER_ERRORS: [&str; 5] = [
 /// The SQLSTATE of a missing privilege.
 pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
+/// The driver's words for a server that asks for a password when there is none.
+pub(crate) const NO_PASSWORD: &str = "password missing";
+
 /// What to do about an error with these words.
 const REMEDIES: [(&str, &str); 11] = [
     ("no encryption", ENCRYPT),
@@ -32,10 +35,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ("peer is incompatible", TLS_ALGORITHM_REMEDY),
     ("not valid for name", "use that name, or `sslmode=verify-ca` with `sslrootcert=FILE`"),
     ("valid client certificate", "add `sslcert=FILE&sslkey=FILE` to the url"),
-    (
-        "password missing",
-        "put it in the URL, or add `passfile=FILE`; the CLI also reads PGPASSWORD",
-    ),
+    (NO_PASSWORD, "put it in the URL, or add `passfile=FILE`; the CLI also reads PGPASSWORD"),
 ];
 
 const ENCRYPT: &str = if cfg!(feature = "__tls") {
@@ -73,6 +73,11 @@ pub(crate) fn from_driver(error: tokio_postgres::Error) -> Error {
 fn is_login_rejected(error: &Error) -> bool {
     error.kind() == ErrorKind::Denied
         && !matches!(error.code(), Some(INSUFFICIENT_PRIVILEGE | "3D000"))
+}
+
+/// Whether the server or a pooler has rejected the password.
+pub(crate) fn is_wrong_password(error: &Error) -> bool {
+    error.code() == Some("28P01") || error.to_string().contains("authentication failed")
 }
 
 /// The error for a rejection by the server, whose SQLSTATE decides kind and effect.

@@ -76,15 +76,18 @@ impl Pem {
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>> {
-        PrivateKeyDer::from_pem_slice(&self.content).map_err(|_may_show_the_key| {
-            self.invalid(
-                "a private key in PEM form, without a passphrase (`openssl pkey` removes one)",
-            )
-        })
+        let from_der = |_| PrivateKeyDer::try_from(self.content.clone());
+        PrivateKeyDer::from_pem_slice(&self.content).or_else(from_der).map_err(
+            |_may_show_the_key| {
+                self.invalid(
+                    "a private key in PEM form, without a passphrase (`openssl pkey` removes one)",
+                )
+            },
+        )
     }
 
     pub(super) fn damaged(&self) -> Error {
-        self.invalid("certificates in PEM form, none of which is damaged or incomplete")
+        self.invalid("certificates in PEM form, none of which is damaged, incomplete or has trust settings (`openssl x509` removes those)")
     }
 
     fn invalid(&self, bound: &str) -> Error {

@@ -61,7 +61,11 @@ impl Pem {
                 false => Error::unreadable(field, path, bound),
             }
         })?;
-        Ok(Self { field, content: tidy(&content), file: Some(path.to_owned()) })
+
+        // A key may be in DER form, as libpq allows.
+        let is_text = Self::is_text(&String::from_utf8_lossy(&content));
+        let content = if is_text { tidy(&content) } else { content };
+        Ok(Self { field, content, file: Some(path.to_owned()) })
     }
 }
 
@@ -87,10 +91,13 @@ pub fn may_be_key(text: &str) -> bool {
 }
 
 /// Undoes what editors, environment files and `cat` do to PEM text: byte-order marks, escaped
-/// newlines, indentation, and two blocks on one line.
+/// newlines, indentation, and two blocks on one line. Also renames OpenSSL's other labels for a
+/// certificate, which the parser would skip.
 fn tidy(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem).replace('\u{feff}', "");
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
+    let text = text.replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-");
+    let text = text.replace(" X509 CERTIFICATE-", " CERTIFICATE-");
     text.lines().map(setting::trim).collect::<Vec<_>>().join("\n").into_bytes()
 }

@@ -87,7 +87,11 @@ impl Server {
         let reject = |error| self.reject(error, Kind::Postgres, url_only());
         let config =
             log::with_warnings(|| PostgresConfig::new("").variables(lookup)).map_err(reject)?;
-        let config = config.libpq_variables(setting::environment(""));
+        let config = config.libpq_variables(|name| match name {
+            // Like libpq, this asks the system if the variable is unset, as it is for a service.
+            "HOME" => std::env::home_dir().map(|home| home.to_string_lossy().into_owned()),
+            _ => setting::environment("")(name),
+        });
         config.validate().map_err(reject)?;
 
         // Beside a complete url they are those of the job, and cron would mail each line.

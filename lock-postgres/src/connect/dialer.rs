@@ -19,7 +19,7 @@ use tokio_postgres::{
     config::{SslMode, TargetSessionAttrs},
 };
 
-use super::{Encryption, EnvHints, Link, Login, Mode, Tls};
+use super::{Encryption, EnvHints, Link, Login, Mode, Tls, login};
 
 /// One host of a url.
 #[derive(Clone, Debug)]
@@ -127,9 +127,14 @@ impl Dialer {
     }
 
     async fn connect_to(&self, server: &Server, mut config: Config) -> Result<Link> {
-        self.login.add_from_file(server, &mut config);
+        let from_file = self.login.add_from_file(server, &mut config);
         config.host(&server.host).port(server.port);
 
+        let opened = self.open(server, &mut config).await;
+        opened.map_err(|error| login::explain(error, &config, from_file))
+    }
+
+    async fn open(&self, server: &Server, config: &mut Config) -> Result<Link> {
         if server.is_socket() {
             let link =
                 Link::open(config.ssl_mode(SslMode::Disable), self.tls.handshake()?.connector);

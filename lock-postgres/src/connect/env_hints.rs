@@ -4,6 +4,8 @@
 
 use leasehold::{Error, ErrorKind};
 
+use crate::error::{NO_PASSWORD, is_wrong_password};
+
 /// The connection options that came from environment variables.
 #[derive(Clone, Default)]
 pub(crate) struct EnvHints {
@@ -48,8 +50,6 @@ impl EnvHints {
     }
 }
 
-const NO_PASSWORD: &str = "password missing";
-
 /// Whether the value of an option can have caused an error, whose text is given too.
 fn may_have_caused(option: &str, error: &Error, text: &str) -> bool {
     let has = |patterns: &[&str]| patterns.iter().any(|pattern| text.contains(pattern));
@@ -67,7 +67,7 @@ fn may_have_caused(option: &str, error: &Error, text: &str) -> bool {
         "user" => {
             kind == ErrorKind::Denied && code.is_some() && !lacks_database || has(&[NO_PASSWORD])
         }
-        "password" | "passfile" => code == Some("28P01") || has(&["authentication failed"]),
+        "password" | "passfile" => is_wrong_password(error),
         "channel_binding" => has(&["channel binding"]),
         _ => has(&["TLS", "SSL", "certificate", "encryption", "channel binding"]),
     }

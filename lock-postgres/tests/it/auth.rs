@@ -14,7 +14,7 @@ use leasehold_test_servers::{PostgresServer, free_port};
 use crate::support::{Database, LONG, expect_granted, lenient_config, request, wait_until};
 
 /// A server whose user `shop` needs the password `first`.
-fn server_with_password() -> PostgresServer {
+pub(crate) fn server_with_password() -> PostgresServer {
     let mut server = PostgresServer::start();
     server.sql("CREATE ROLE shop LOGIN SUPERUSER PASSWORD 'first'");
     let rules = "host all postgres 127.0.0.1/32 trust\nhost all shop 127.0.0.1/32 scram-sha-256";

@@ -44,6 +44,7 @@ mod many_waiters;
 #[cfg(all(feature = "__slow_tests", feature = "metrics"))]
 mod metrics;
 mod preflight;
+mod psql;
 mod schemas;
 #[cfg(feature = "__slow_tests")]
 mod sequences;

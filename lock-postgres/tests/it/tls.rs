@@ -12,7 +12,7 @@ fn tls_without_feature_is_rejected_with_feature_names() {
 }
 
 #[cfg(feature = "__tls")]
-mod enabled {
+pub(crate) mod enabled {
     use std::{fs, process::Command, thread};
 
     use leasehold::{ErrorKind, LockBackend as _, Runtime};
@@ -29,7 +29,11 @@ mod enabled {
     };
 
     /// Starts a server that presents `identity` and trusts `authority`. Also returns the CA file.
-    fn tls_server(identity: &Identity, authority: &str, rules: &str) -> (PostgresServer, String) {
+    pub(crate) fn tls_server(
+        identity: &Identity,
+        authority: &str,
+        rules: &str,
+    ) -> (PostgresServer, String) {
         let mut server = PostgresServer::start();
         let root = server.write("root.crt", authority).display().to_string();
         server.sql("ALTER ROLE postgres PASSWORD 'p@ss'");

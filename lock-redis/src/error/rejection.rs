@@ -70,7 +70,7 @@ const BY_CODE: [KnownError; 19] = [
     known(
         "WRONGPASS",
         ErrorKind::Denied,
-        "the server refused the user or the password: check both, and that the url has them percent-encoded",
+        "the server refused the user or the password: check both",
     ),
     known(
         "NOPROTO",

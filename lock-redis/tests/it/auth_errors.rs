@@ -8,7 +8,7 @@ use std::{
 };
 
 use leasehold::{Effect, Error, ErrorKind, LockBackend};
-use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_redis::{Credentials, RedisBackend, RedisConfig};
 
 use crate::support::{RedisServer, exclusive, expect_granted, shared, stub_proxy::StubProxy};
 
@@ -431,4 +431,31 @@ async fn unescaped_password_in_url_is_not_parsed_as_an_address() {
     {
         config(url).validate().unwrap();
     }
+}
+
+#[tokio::test]
+async fn rejected_password_is_explained_by_its_form_and_source() {
+    let server = RedisServer::start();
+    let spaced = format!("{SECRET} ");
+    server.command(&["ACL", "SETUSER", "shop", "on", &format!(">{spaced}"), "~*", "&*", "+@all"]);
+    let url = server.tcp_url();
+    let log_in = |password: &str| config(&url).login(Credentials::new("shop", password)).connect();
+    let hints = |error: Error| {
+        assert_error(&error, ErrorKind::Denied, Some("WRONGPASS"), "check both");
+        ["ends in whitespace", "byte-order mark", "percent-encoded"]
+            .map(|hint| error.to_string().contains(hint))
+    };
+
+    for (password, expected) in [
+        (format!("{SECRET}\n"), [true, false, false]),
+        (format!("\u{feff}{SECRET}"), [false, true, false]),
+        (SECRET.to_owned(), [false, false, false]),
+    ] {
+        assert_eq!(hints(log_in(&password).await.unwrap_err()), expected, "{password:?}");
+    }
+    let in_url = url.replace("//", &format!("//shop:{SECRET}@"));
+    assert_eq!(hints(expect_connect_error(&in_url).await), [false, false, true]);
+
+    // Whitespace can belong to a password.
+    log_in(&spaced).await.unwrap();
 }
