@@ -19,7 +19,7 @@ pub(super) const SQLX_NAMES: [(&str, &str); 5] = [
 /// An address that was split into its options.
 pub(super) struct Address<'a> {
     /// The setting that has it.
-    field: &'static str,
+    pub(super) field: &'static str,
     text: &'a str,
     /// Also host, port, user and database, but not the password.
     pub(super) options: BTreeMap<String, String>,

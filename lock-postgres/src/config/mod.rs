@@ -182,8 +182,9 @@ impl PostgresConfig {
 
     /// Sets the CA certificate that verifies the server, as PEM data or the path of a PEM file.
     ///
-    /// This enables verified TLS unless the URL sets `sslmode`. Defaults to the system's roots and
-    /// the bundled web PKI roots. A file is read for every new connection, so you can rotate it.
+    /// This makes `verify-full` the default `sslmode`, and is an error with `disable` or
+    /// `no-verify`. Defaults to the system's roots and the bundled web PKI roots. A file is read
+    /// for every new connection, so you can rotate it.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificate = Some(Pem::read("root_certificate", &pem.into()));
@@ -192,7 +193,8 @@ impl PostgresConfig {
 
     /// Sets the certificate and private key for mutual TLS, each as PEM data or a file path.
     ///
-    /// Files are read for every new connection, so you can rotate them.
+    /// Files are read for every new connection, so you can rotate them. This setting is an error
+    /// with `sslmode=disable`.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn client_certificate(
         mut self,

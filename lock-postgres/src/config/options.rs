@@ -99,6 +99,7 @@ impl Address<'_> {
         certificate: Option<Pem>,
         key: Option<Pem>,
     ) -> Result<TlsSettings> {
+        let (has_root, has_certificate) = (root.is_some(), certificate.is_some());
         let system = self.get("sslrootcert") == Some("system");
         let mut pem = |given: Option<Pem>, option: &'static str| {
             let file = self.take(option).filter(|file| file != "system");
@@ -131,6 +132,16 @@ impl Address<'_> {
                 return Err(Error::invalid("sslmode", other.escape_debug(), modes));
             }
         };
+
+        let ignored = match mode {
+            Mode::Disable | Mode::NoVerify if has_root => Some("root_certificate"),
+            Mode::Disable if has_certificate => Some("client_certificate"),
+            _ => None,
+        };
+        if let Some(field) = ignored {
+            let bound = format!("unset, or the `sslmode` in `{}` must use it", self.field);
+            return Err(Error::invalid(field, "…", bound));
+        }
         Ok(TlsSettings { mode, certificates: Certificates { root, identity } })
     }
 

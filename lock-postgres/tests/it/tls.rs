@@ -9,6 +9,10 @@ fn tls_without_feature_is_rejected_with_feature_names() {
     assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
     assert!(error.to_string().contains("feature `tls`"), "{error}");
     assert!(error.to_string().contains("`tls-aws-lc-rs`"), "{error}");
+
+    let with_root = "postgres://127.0.0.1?sslmode=prefer&sslrootcert=/dev/null";
+    let error = crate::support::lenient_config(with_root).validate().unwrap_err();
+    assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
 }
 
 #[cfg(feature = "__tls")]
@@ -222,6 +226,26 @@ pub(crate) mod enabled {
 
         let error = lenient_config(valid).root_certificate("no pem").validate().unwrap_err();
         assert_eq!(error.argument(), Some("root_certificate"));
+    }
+
+    #[test]
+    fn certificate_setting_is_refused_if_sslmode_would_ignore_it() {
+        let Identity { certificate, key } = Identity::self_signed(2100);
+        let config = |mode| lenient_config(format!("postgres://db?sslmode={mode}"));
+        let refused = |config: PostgresConfig| config.validate().err()?.argument();
+
+        for (mode, ignores_root, ignores_identity) in
+            [("disable", true, true), ("no-verify", true, false), ("prefer", false, false)]
+        {
+            let with_root = config(mode).root_certificate(&*certificate);
+            assert_eq!(refused(with_root), ignores_root.then_some("root_certificate"));
+            let with_identity = config(mode).client_certificate(&*certificate, &*key);
+            assert_eq!(refused(with_identity), ignores_identity.then_some("client_certificate"));
+        }
+
+        // Within one connection string, `sslmode` decides, as in libpq.
+        let own = format!("host=db sslmode=disable sslrootcert='{certificate}'");
+        lenient_config(own).validate().unwrap();
     }
 
     /// Encodes a value as sqlx does in a URL.

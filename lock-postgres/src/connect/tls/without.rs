@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{Error, Result};
+use leasehold::{__internal::tls::Certificates, Error, Result};
 
 use super::{Handshake, Mode, TlsSettings};
 
@@ -13,8 +13,10 @@ pub(crate) struct Tls;
 
 impl Tls {
     pub(crate) fn new(settings: TlsSettings) -> Result<Self> {
-        match (settings.mode, settings.certificates.identity) {
-            (Mode::Disable, _) | (Mode::Prefer, None) => Ok(Self),
+        match (settings.mode, settings.certificates) {
+            (Mode::Disable, _) | (Mode::Prefer, Certificates { root: None, identity: None }) => {
+                Ok(Self)
+            }
             _ => Err(Error::unsupported(
                 "TLS needs the feature `tls` of leasehold-postgres, or `tls-aws-lc-rs`",
             )),
