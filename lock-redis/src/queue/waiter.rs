@@ -48,8 +48,7 @@ pub(super) struct Waiter {
     needs_release: bool,
     /// Whether the server has responded to this waiter.
     has_response: bool,
-    /// Whether the waiter may have been in the queue. Then a message about its grant can still
-    /// arrive.
+    /// Whether the waiter may have been in the queue, where it can still be granted the key.
     maybe_queued: bool,
 }
 
@@ -175,12 +174,8 @@ impl Waiter {
 
     /// Ends the wait with a lease, which the caller receives now.
     pub(super) fn delivered(mut self) {
-        let Queue { core, waiters, .. } = &*self.queue;
         self.needs_release = false;
-        core.sent_ids.remember_delivery(&self.args.request);
-        if self.maybe_queued {
-            waiters.remember_grant(self.args.request.id(), core.runtime.now());
-        }
+        self.queue.core.sent_ids.remember_delivery(&self.args.request);
     }
 
     /// Ends the wait at its deadline. Returns `last`, the latest response to its line, unless the
@@ -266,6 +261,7 @@ impl Drop for Waiter {
 
         waiters.leave(request.id());
         if self.needs_release {
+            waiters.remember_abandoned(request.id(), core.runtime.now());
             // The caller's own release must also end a minimum hold, since nobody has received the
             // lease. If the request was never sent, this withdraws it, and neither release is sent.
             core.sent_ids.give_up(&self.args);

@@ -12,11 +12,10 @@ use leasehold::{__internal::Mutex, LeaseId, Timestamp};
 
 use super::push::Granted;
 
-/// How long an accepted grant is remembered, so that a duplicate of its message is not mistaken for
-/// a grant without a waiter.
-pub(super) const GRANT_DEDUP_WINDOW: Duration = Duration::from_secs(60);
+/// How long an abandoned id is remembered, so that a late grant to it is released.
+const ABANDONED_FOR: Duration = Duration::from_secs(60);
 
-/// The waiters of this process by id, and the latest grants that were taken.
+/// The waiters of this process by id, and those that have left without a confirmed release.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters(Mutex<State>);
 
@@ -24,7 +23,7 @@ pub(crate) struct Waiters(Mutex<State>);
 struct State {
     waiting: HashMap<LeaseId, Mailbox, RandomState>,
     arrivals: u64,
-    granted: BTreeMap<LeaseId, Timestamp>,
+    abandoned: BTreeMap<LeaseId, Timestamp>,
     next_sweep: Timestamp,
 }
 
@@ -66,6 +65,7 @@ impl Waiters {
     /// grant may overtake the response.
     pub(crate) fn enter(&self, id: LeaseId) {
         let mut state = self.0.lock();
+        state.abandoned.remove(&id);
         state.arrivals += 1;
         let arrival = state.arrivals;
         state.waiting.entry(id).or_insert(Mailbox { arrival, message: None, waker: None });
@@ -76,29 +76,31 @@ impl Waiters {
         self.0.lock().waiting.remove(&id);
     }
 
-    /// Remembers that a waiter has taken its grant.
-    pub(crate) fn remember_grant(&self, id: LeaseId, now: Timestamp) {
+    /// Remembers that a waiter is gone, although the server may still grant it the key.
+    pub(crate) fn remember_abandoned(&self, id: LeaseId, now: Timestamp) {
         let mut state = self.0.lock();
         if now >= state.next_sweep {
-            state.granted.retain(|_, until| *until > now);
-            state.next_sweep = now + GRANT_DEDUP_WINDOW / 4;
+            state.abandoned.retain(|_, until| *until > now);
+            state.next_sweep = now + ABANDONED_FOR / 4;
         }
 
-        state.granted.insert(id, now + GRANT_DEDUP_WINDOW);
+        state.abandoned.insert(id, now + ABANDONED_FOR);
     }
 
-    /// Delivers a message. Returns false if this id has neither a waiter nor a recently accepted
-    /// grant.
-    pub(crate) fn deliver(&self, id: LeaseId, message: Message) -> bool {
+    /// Forgets an abandoned id, and returns whether it was one. Any other id without a waiter may
+    /// be in use: by this process, or by another copy of its memory, which shares the channel.
+    pub(crate) fn take_abandoned(&self, id: LeaseId) -> bool {
+        self.0.lock().abandoned.remove(&id).is_some()
+    }
+
+    /// Delivers a message, if this id has a waiter.
+    pub(crate) fn deliver(&self, id: LeaseId, message: Message) {
         let mut state = self.0.lock();
-        let Some(mailbox) = state.waiting.get_mut(&id) else {
-            return state.granted.contains_key(&id);
-        };
+        let Some(mailbox) = state.waiting.get_mut(&id) else { return };
 
         let waker = mailbox.put(message);
         drop(state);
         waker.into_iter().for_each(Waker::wake);
-        true
     }
 
     /// Makes all waiters poll, in their order of arrival.

@@ -318,10 +318,6 @@ impl Connector {
         *keyspace = keyspace.on_node(number);
     }
 
-    pub(crate) fn clock(&self) -> &ServerClock {
-        &self.0.server.clock
-    }
-
     /// Whether records were written in bulk since this was last called.
     pub(super) fn take_wrote_in_bulk(&self) -> bool {
         self.0.server.wrote_in_bulk.swap(false, Ordering::Relaxed)

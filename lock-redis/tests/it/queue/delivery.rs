@@ -10,8 +10,8 @@ use super::{
     timed, two_processes,
 };
 use crate::support::{
-    RedisServer, Relay, cluster::Cluster, defaults, exclusive, expect_granted, id, key,
-    process::Process, server::until, ttl_ms, without_recovery_at,
+    RedisServer, Relay, exclusive, expect_granted, id, key, process::Process, server::until,
+    ttl_ms, without_recovery_at,
 };
 
 #[test]
@@ -117,17 +117,26 @@ fn grant_message_older_than_the_last_response_is_verified() {
 }
 
 #[test]
-fn grant_without_a_waiter_is_released() {
+fn grant_to_an_abandoned_id_is_released() {
     let (server, process, other) = two_processes(push_only_config);
     subscribe_to_grants(&process, &other);
 
     assert_stray_grant_is_released(&server, &process, &other);
 }
 
-/// Publishes a grant for which `process` has no waiter, and waits until the process releases it. By
-/// then, the process has also handled all earlier messages.
+/// Publishes a grant to a wait that `process` has cancelled, as if the server had missed that, and
+/// waits until the process releases it. By then, the process has also handled all earlier messages.
 fn assert_stray_grant_is_released(server: &RedisServer, process: &Process, other: &Process) {
-    let stray = hold(other, "stray");
+    hold(other, "stray");
+    let stray = exclusive("stray");
+    process.enqueue(&stray, 0).abort();
+    until("the waiter leaves", || {
+        process.run_for(Duration::from_millis(5));
+        other.run(other.backend.inspect(stray.key())).unwrap().waiters.is_empty()
+    });
+    server.command(&["DEL", "lh:{stray}", "lh:{stray}:t"]);
+
+    other.run(expect_granted(&*other.backend, &stray));
     publish_grant(server, &stray, Duration::ZERO);
     until("the stray grant is released", || {
         process.run_for(Duration::from_millis(5));
@@ -148,36 +157,16 @@ fn publish_grant(server: &RedisServer, request: &AcquireRequest, age: Duration) 
     server.command(&["PUBLISH", &process_channel(server), &message]);
 }
 
-/// A message can stay unread on a paused executor long after its waiter has polled for the grant.
+/// The grant may be another copy's, or its waiter may have polled for it long ago.
 #[test]
-fn stale_grant_message_is_ignored() {
+fn grant_message_for_an_unknown_id_is_ignored() {
     let (server, process, other) = two_processes(push_only_config);
     subscribe_to_grants(&process, &other);
     let held = hold(&other, "k");
 
-    publish_grant(&server, &held, Duration::from_secs(60));
+    publish_grant(&server, &held, Duration::ZERO);
     assert_stray_grant_is_released(&server, &process, &other);
     assert!(other.run(other.backend.inspect(held.key())).unwrap().is_locked());
-}
-
-/// A message reaches every primary, including one whose clock this process has never read.
-#[test]
-fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
-    let cluster = Cluster::start(3, false);
-    let [process, other] = [(); 2].map(|()| Process::start(defaults(cluster.url())));
-    subscribe_to_grants(&process, &other);
-    let held = hold(&process, "k");
-
-    for node in &cluster.nodes {
-        until("the process subscribes at this node", || {
-            process.run_for(Duration::from_millis(5));
-            !node.server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
-        });
-        publish_grant(&node.server, &held, Duration::from_secs(60));
-    }
-
-    assert_stray_grant_is_released(&cluster.nodes[0].server, &process, &other);
-    assert!(process.run(process.backend.inspect(held.key())).unwrap().is_locked());
 }
 
 /// The waiter never learns that it was queued, because its retry already finds the lease.

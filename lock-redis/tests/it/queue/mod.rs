@@ -10,6 +10,7 @@ mod handoff;
 mod last_call;
 mod limits;
 mod many_waiters;
+mod snapshots;
 
 use std::time::Duration;
 
