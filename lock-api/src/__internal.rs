@@ -5,9 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
-    backend::failure_detector::{
-        DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION, SILENCE_TIMEOUT,
-        Timeout, wait_for_late_response,
+    backend::{
+        failure_detector::{
+            DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION,
+            SILENCE_TIMEOUT, Timeout, wait_for_late_response,
+        },
+        quarantine::{Answer, Listing},
     },
     credentials::{
         Credentials, CredentialsProvider, explain_rejected_password, expose_credentials,

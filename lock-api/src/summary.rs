@@ -1,5 +1,7 @@
 //! A summary of a key's state.
 
+use std::time::Duration;
+
 use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 
 /// An atomic summary of a key's state.
@@ -14,6 +16,9 @@ pub struct KeySummary {
     pub permits: u64,
     /// The finite limit that the holders or waiters use, if any.
     pub limit: Option<Limit>,
+    /// For how long at most `permits` may be too low, because the server is in quarantine and has
+    /// only some of the shared leases. Otherwise this is zero.
+    pub quarantine: Duration,
 }
 
 impl KeySummary {
@@ -47,6 +52,7 @@ impl From<&KeyState> for KeySummary {
                 Mode::Shared { limit } => limit.get().map(|_| limit),
                 Mode::Exclusive => None,
             }),
+            quarantine: Duration::ZERO,
         }
     }
 }

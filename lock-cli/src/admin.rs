@@ -9,11 +9,10 @@ use leasehold::{
 use crate::{
     address::LOCKER_PREFIX,
     args::{Elect, Inspect, List, Revoke},
-    backend::warn_of_quarantine,
     log,
     server::{EXIT_TIMEOUT, OutageTimeout, RETRY_INTERVAL, Server, env_value},
     show,
-    status::{Failure, UNAVAILABLE, print_stderr},
+    status::{Failure, print_stderr},
 };
 
 /// How long a page of `list` may take by default. Unlike other calls, it needs many round trips.
@@ -31,8 +30,8 @@ fn config(defaults: ConfigBuilder) -> Result<Config, Failure> {
 
 /// Connects, runs `query`, and deregisters this process whether or not the query succeeded.
 ///
-/// `query` returns the exit status. Status 1 means that nobody holds the key, which can't be known
-/// during a quarantine. It receives no locker if Leasehold is not installed on the server.
+/// `query` returns the exit status. It receives no locker if Leasehold is not installed on the
+/// server.
 async fn run_query(
     server: &Server,
     defaults: ConfigBuilder,
@@ -43,15 +42,10 @@ async fn run_query(
         return query(None).await;
     };
 
-    // A failed health check is ignored, because a server that grants no locks may serve reads.
-    let quarantine = backend.quarantine().await.unwrap_or_default();
-    warn_of_quarantine(quarantine);
-
     let locker = backend.locker(config);
     let status = query(Some(&locker)).await;
     let _holds_nothing = locker.shutdown(EXIT_TIMEOUT).await;
-
-    status.map(|status| if status == 1 && !quarantine.is_zero() { UNAVAILABLE } else { status })
+    status
 }
 
 /// Prints who holds a key, and who waits for it.

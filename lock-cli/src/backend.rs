@@ -6,7 +6,7 @@ use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{__internal::for_the_command, RedisBackend, RedisConfig};
 
-use crate::{address::Kind, status::print_stderr};
+use crate::address::Kind;
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -70,16 +70,5 @@ impl Backend {
             Self::Redis(backend) => backend.health().await?.quarantine,
             Self::Postgres(backend) => backend.health().await?.quarantine,
         })
-    }
-}
-
-/// Prints a warning if any quarantine remains.
-pub(crate) fn warn_of_quarantine(remaining: Duration) {
-    if !remaining.is_zero() {
-        print_stderr(format_args!(
-            "the server is in quarantine after a start, a flush or a failover, for up to {} s more: it \
-             grants no new locks, and may not show all leases yet",
-            remaining.as_secs() + 1
-        ));
     }
 }

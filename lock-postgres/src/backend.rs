@@ -8,8 +8,8 @@ use std::{
 
 use futures::future::{BoxFuture, join_all};
 use leasehold::{
-    __internal::is_unawaited,
-    Capabilities, Capability, Cursor, Downgrade, Effect, Error, ErrorKind, Extension, HealthReport,
+    __internal::{Answer as _, Listing, is_unawaited},
+    Capabilities, Capability, Downgrade, Effect, Error, ErrorKind, Extension, HealthReport,
     KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Release,
     Result, Revoked, Runtime, Timestamp, Ttl, async_trait,
     backend::{
@@ -110,6 +110,14 @@ impl PostgresBackend {
         self.pipeline.call(Op::request(request, &self.pipeline.inbox().client, method)).await
     }
 
+    /// Returns the response to a query, and how much of a quarantine remained.
+    async fn query(&self, op: Op<'_>) -> Result<(Response, Duration)> {
+        Ok(match self.pipeline.call(op).await? {
+            Response::InQuarantine(response, quarantine) => (*response, quarantine),
+            response => (response, Duration::ZERO),
+        })
+    }
+
     /// Does an operation on a lease, and chooses an outcome by whether the lease was live.
     async fn on_lease<T: Send>(&self, op: Op<'_>, live: T, lost: T) -> Result<T> {
         match self.pipeline.call(op).await? {
@@ -186,16 +194,16 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        match self.pipeline.call(Op::on_key("inspect", key)).await? {
-            Response::Claims(claims) => Ok(key_state(&claims)),
-            other => Err(unexpected(&other)),
+        match self.query(Op::on_key("inspect", key)).await? {
+            (Response::Claims(claims), quarantine) => key_state(&claims).given(quarantine),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        match self.pipeline.call(Op::on_key("summary", key)).await? {
-            Response::Summary(summary) => Ok(summary.into()),
-            other => Err(unexpected(&other)),
+        match self.query(Op::on_key("summary", key)).await? {
+            (Response::Summary(summary), quarantine) => KeySummary::from(summary).given(quarantine),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 
@@ -298,32 +306,33 @@ impl HandoverBackend for PostgresBackend {
 #[async_trait]
 impl AdminBackend for PostgresBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        match self.pipeline.call(Op::on_key("revoke", key)).await? {
-            Response::Revoked(leases) => Ok(Revoked { leases }),
-            other => Err(unexpected(&other)),
+        match self.query(Op::on_key("revoke", key)).await? {
+            (Response::Revoked(leases), quarantine) => Revoked { leases }.given(quarantine),
+            (other, _) => Err(unexpected(&other)),
         }
     }
 
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         const CURSOR: &str = "after:";
-        let after = request.cursor().map(|cursor| {
-            let key = cursor.as_str().strip_prefix(CURSOR).filter(|key| LockKey::new(key).is_ok());
+        let (listing, position) = Listing::of(request);
+        let after = position.zip(request.cursor()).map(|(position, cursor)| {
+            let key = position.strip_prefix(CURSOR).filter(|key| LockKey::new(key).is_ok());
             key.ok_or_else(|| cursor.refused())
         });
         let after = after.transpose()?.unwrap_or_default();
 
         let page = Some(Page { prefix: request.prefix(), after, page: request.page() });
-        let listed = match self.pipeline.call(Op { page, ..Op::named("list") }).await? {
-            Response::Page(listed) => listed,
-            other => return Err(unexpected(&other)),
+        let (listed, quarantine) = match self.query(Op { page, ..Op::named("list") }).await? {
+            (Response::Page(listed), quarantine) => (listed, quarantine),
+            (other, _) => return Err(unexpected(&other)),
         };
 
         let last = listed.get(request.page() - 1);
-        let next = last.map(|(key, _)| Cursor::new(format!("{CURSOR}{key}")));
+        let next = last.map(|(key, _)| format!("{CURSOR}{key}"));
         let keys = listed.iter().map(|(key, claims)| {
             Ok(ListedKey { key: LockKey::new(key)?, state: key_state(claims) })
         });
-        Ok(KeyPage { keys: keys.collect::<Result<_>>()?, next })
+        listing.page(keys.collect::<Result<_>>()?, next, quarantine)
     }
 
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {

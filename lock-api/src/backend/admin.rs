@@ -17,7 +17,8 @@ pub trait AdminBackend: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Returns an error if the backend fails.
+    /// Fails like [`inspect`](crate::LockBackend::inspect), which includes finding no lease during
+    /// a quarantine.
     async fn revoke(&self, key: &LockKey) -> Result<Revoked>;
 
     /// Returns one page of the keys in use that start with the request's literal prefix.
@@ -30,7 +31,8 @@ pub trait AdminBackend: Send + Sync {
     /// # Errors
     ///
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if the cursor is malformed, or another error
-    /// if the backend fails.
+    /// if the backend fails. During a quarantine, pages may show what the server has, but the
+    /// listing must fail like [`inspect`](crate::LockBackend::inspect) instead of ending.
     ///
     /// # Cancellation safety
     ///

@@ -45,7 +45,10 @@ impl HealthReport {
         }
 
         let sent = backend.runtime().now();
-        backend.summary(&LockKey::new("leasehold:health")?).await?;
-        Ok(Self::new(backend.runtime().now().since(sent), Duration::ZERO))
+        let quarantine = match backend.summary(&LockKey::new("leasehold:health")?).await {
+            Ok(summary) => summary.quarantine,
+            Err(error) => error.quarantine().ok_or(error)?,
+        };
+        Ok(Self::new(backend.runtime().now().since(sent), quarantine))
     }
 }

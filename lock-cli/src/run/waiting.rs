@@ -173,7 +173,11 @@ impl Acquisition<'_> {
             return Ok(());
         };
 
-        let state = self.locker.inspect(key).await?;
+        let state = match self.locker.inspect(key).await {
+            // The wait outlasts a quarantine, or reports it.
+            Err(error) if error.held().is_some() => return Ok(()),
+            state => state?,
+        };
         let own = state.leases.iter().find(|lease| lease.token.get() == token && !lease.released);
         if own.is_some_and(|own| own.mode.is_exclusive() || self.options.mode.is_exclusive()) {
             let line = format!(

@@ -1,4 +1,4 @@
-//! Tests `run` on a server in quarantine.
+//! Tests `run` and the queries on a server in quarantine.
 
 use std::time::Duration;
 
@@ -64,4 +64,44 @@ fn run_fails_if_quarantine_exceeds_server_wait() {
             "{elapsed:?}"
         );
     }
+}
+
+#[test]
+fn queries_show_held_keys_and_call_none_free() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let start = |args: &[&str]| env.spawn_with(args, use_postgres(&server.url()));
+    assert_eq!(start(&["run", "--min-hold", "1h", "held", "true"]).wait().status, 0);
+    server.sql("UPDATE leasehold.meta SET closed_until = leasehold.clock() + 600000000");
+    let listener = start(&["elect", "--listen", "free"]);
+
+    for args in [&["inspect", "free"][..], &["inspect", "--json", "free"], &["revoke", "free"]] {
+        let output = start(args).wait();
+        assert_eq!((output.status, &*output.stdout), (69, ""), "{args:?}");
+        assert!(output.stderr.contains("in quarantine"), "{output:?}");
+    }
+    let listed = start(&["list"]).wait();
+    assert!(listed.status == 69 && listed.stdout.contains("held"), "{listed:?}");
+    let held = start(&["inspect", "-q", "held"]).wait();
+    assert_eq!((held.status, &*held.stderr), (0, ""));
+    assert_eq!(listener.stdout() + &listener.stderr(), "");
+
+    server.sql("UPDATE leasehold.meta SET closed_until = 0");
+    until("the vacancy is announced", || listener.stdout() == "nobody\n");
+    assert_eq!(start(&["list"]).wait().status, 0);
+}
+
+/// The variables say that an enclosing `run` holds the key, so this one inspects it first.
+#[test]
+fn nested_run_waits_for_the_end_of_a_quarantine() {
+    let env = TestEnv::new();
+    let server = quarantined_postgres(&env);
+    let host = env.spawn_with(&["run", "--verbose", "k", "true"], |command| {
+        use_postgres(&server.url())(command);
+        command.envs([("LEASEHOLD_KEY", "k"), ("LEASEHOLD_TOKEN", "1")]);
+    });
+    until("the quarantine is reported", || host.stderr().contains("grants no new locks"));
+
+    server.sql("UPDATE leasehold.meta SET closed_until = 0");
+    assert_eq!(host.wait().status, 0);
 }

@@ -50,6 +50,9 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
     assert_eq!(error.held().map(|held| held.reason), Some(ContentionReason::Quarantine), "{error}");
     assert!(error.retry_after().is_some_and(|after| after <= WAIT), "{error}");
 
+    assert_eq!(locker.is_locked("lost").await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(locker.is_locked("replicated").await.unwrap());
+
     let error = locker.resume(handover).fail_fast().acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     replicated.extend(LONG).await.unwrap().or_lost().unwrap();

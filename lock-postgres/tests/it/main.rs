@@ -45,6 +45,7 @@ mod many_waiters;
 mod metrics;
 mod preflight;
 mod psql;
+mod quarantine;
 mod schemas;
 #[cfg(feature = "__slow_tests")]
 mod sequences;

@@ -145,7 +145,7 @@ async fn quorum_commit_needs_the_pause_and_the_preflight_says_so() {
     promoted.promote();
 
     let backend = connect(promoted.url()).await;
-    assert!(!backend.inspect(held.key()).await.unwrap().is_locked());
+    backend.inspect(held.key()).await.expect_err("the lease is lost, and the key may be held");
     assert!(backend.health().await.unwrap().quarantine > Duration::ZERO);
 }
 

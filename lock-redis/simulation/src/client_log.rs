@@ -75,6 +75,7 @@ pub(crate) struct ClientLog {
     pub(crate) overlaps: Vec<Overlap>,
 
     pub(crate) revocations: Vec<Revocation>,
+    pub(crate) free_answers: Vec<FreeAnswer>,
     pub(crate) unexpected_responses: Vec<UnexpectedResponse>,
     pub(crate) accesses: Vec<Access>,
     pub(crate) attempts: Vec<LockAttempt>,
@@ -231,6 +232,14 @@ pub(crate) struct FloodRequest {
     pub(crate) requested_at: Time,
     pub(crate) responded_at: Time,
     pub(crate) is_granted: bool,
+}
+
+/// A query that found a key free, although a guard for it was valid throughout the call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FreeAnswer {
+    pub(crate) acquisition: usize,
+    pub(crate) requested_at: Time,
+    pub(crate) responded_at: Time,
 }
 
 /// A call of `revoke`.

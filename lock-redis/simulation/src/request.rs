@@ -34,6 +34,15 @@ pub(crate) enum Action {
     /// Resumes the last handover of the key.
     Resume,
     Revoke,
+    /// Repeats a query until the request's end.
+    Query(Query),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Query {
+    Inspect,
+    Summary,
+    List,
 }
 
 /// How a client makes a request and ends it.
@@ -101,6 +110,9 @@ impl FromStr for Request {
             "takes" => Action::Take(Share::Permits(next(words)?.parse()?)),
             "resumes" => Action::Resume,
             "revokes" => Action::Revoke,
+            "inspects" => Action::Query(Query::Inspect),
+            "summarizes" => Action::Query(Query::Summary),
+            "lists" => Action::Query(Query::List),
             other => return Err(format!("`{other}` is no action").into()),
         };
 

@@ -201,7 +201,9 @@ impl Connection {
         };
 
         let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
-        let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
+        let epoch = op.reads_epoch().then(|| self.epoch().name());
+        let names: Vec<_> =
+            records.iter().chain(&floors).chain(&epoch).map(String::as_bytes).collect();
         retry_on_noscript(|| self.call(op, &[""; 0], &names)).await
     }
 

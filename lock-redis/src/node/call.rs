@@ -12,7 +12,7 @@ use crate::error::{RetryCause, is_no_response};
 /// How often an operation is retried because this process had a stale view of the epoch. The first
 /// attempt may find that the server has restarted, and the second that its quarantine has just
 /// ended.
-const MAX_STALE_EPOCH_RETRIES: u8 = 2;
+pub(crate) const MAX_STALE_EPOCH_RETRIES: u8 = 2;
 
 /// How long an operation without a response is retried, and how long its caller waits. It is
 /// retried only if its connection has ended. The first attempt gets at least one

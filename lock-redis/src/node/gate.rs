@@ -1,9 +1,9 @@
-//! The single point at which operations call into recovery.
+//! The point at which operations that change a lease call into recovery.
 //!
 //! Releases bypass it, because they are always sent and no holder relies on their response. The
 //! send queue records grants and releases in the lease table in response order, so a blocked caller
 //! delays nothing. A waiter accepts a grant from a pub/sub message only if it needs no round, and
-//! otherwise requests it again through this module.
+//! otherwise requests it again through this module. Queries are checked in `query.rs`.
 
 use std::sync::Arc;
 

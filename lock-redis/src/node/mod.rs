@@ -11,6 +11,7 @@ mod link;
 mod outage;
 mod pool;
 mod probe;
+mod query;
 mod resolver;
 mod send_queue;
 mod server;
@@ -21,9 +22,12 @@ mod timers;
 mod trial;
 mod watch;
 
-pub(crate) use call::{Response, RetryPolicy, RetryState, unknown_effect_if};
+pub(crate) use call::{
+    MAX_STALE_EPOCH_RETRIES, Response, RetryPolicy, RetryState, unknown_effect_if,
+};
 pub(crate) use connector::{Connector, Dialing};
 pub(crate) use link::Link;
+pub(crate) use query::EpochState;
 pub(crate) use resolver::{Fixed, Resolver};
 pub(crate) use send_queue::{AcquireResult, Acquiring, Priority};
 pub(crate) use server::Node;

@@ -96,7 +96,9 @@ impl Core {
         let record = &[self.keyspace.record(key)];
         let inspecting =
             self.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
-                reply::inspected(&link.queue().script(Op::Inspect, record, &[]).await?)
+                let value = link.queue().script(Op::Inspect, record, &[]).await?;
+                let (value, epoch_state) = link.split_query(&value)?;
+                link.check_answer(reply::inspected(value)?, epoch_state).await
             });
         Ok(inspecting.await?.value)
     }
@@ -106,21 +108,23 @@ impl Core {
         let channel = &self.keyspace.revocations();
 
         // This is never retried, since a duplicate would revoke the next holder's lease.
-        let revoking = self.nodes.call(key, &record[0], RetryPolicy::Never, |link| async move {
+        let call = self.nodes.call(key, &record[0], RetryPolicy::Never, |link| async move {
             let link = &link;
-            link.perform(Intent::Revoke, |epoch| async move {
+            let revoking = link.perform(Intent::Revoke, |epoch| async move {
                 let quarantine = epoch.quarantine_arg();
                 let args = [epoch.id(), &quarantine, channel].map(str::as_bytes);
                 let value = link.queue().script(Op::Revoke, record, &args).await?;
-                let (ids, left) = reply::revoked(&value)?;
+                let (value, epoch_state) = link.split_query(&value)?;
+                let (ids, left) = reply::revoked(value)?;
 
                 // Notifies the holders in this process. Others receive a message from the server.
                 ids.iter().for_each(|id| self.process.revoked(*id, Some(key)));
-                Ok((Revoked { leases: ids.len() }, Outcome::Revoked(ids, left)))
-            })
-            .await
+                Ok(((Revoked { leases: ids.len() }, epoch_state), Outcome::Revoked(ids, left)))
+            });
+            let ((revoked, epoch_state), _) = revoking.await?;
+            link.check_answer(revoked, epoch_state).await
         });
-        Ok(revoking.await?.value.0)
+        Ok(call.await?.value)
     }
 
     /// Rejects a TTL above `max_ttl`.

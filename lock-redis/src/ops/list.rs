@@ -8,15 +8,21 @@ use std::{
 
 use futures::{StreamExt as _, future::try_join_all};
 use leasehold::{
-    Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result, Timestamp,
-    observe,
+    __internal::Listing, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result,
+    Timestamp, observe,
 };
 
 use super::{
     core::Core,
     summary::{Totals, summarize_all},
 };
-use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
+use crate::{
+    error::{RetryCause, has_moved},
+    info::field,
+    node::{EpochState, Link, MAX_STALE_EPOCH_RETRIES},
+    reply,
+    scripts::Op,
+};
 
 /// The maximum number of `SCAN` calls per page. If few keys have the prefix, pages are empty
 /// instead of slow.
@@ -31,15 +37,30 @@ const SUMMARY_BATCH_SIZE: usize = 256;
 /// How many calls of `inspect.lua` run at the same time.
 const INSPECT_CONCURRENCY: usize = 64;
 
-/// Returns one page. Its cursor consists of the `SCAN` cursor and the id of the server's process. A
+/// Returns one page, which is read again if this process had a stale view of the epoch.
+pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
+    let is_stale = |error: &_| {
+        RetryCause::Outdated.is_cause_of(error) || RetryCause::Unsent.is_cause_of(error)
+    };
+    for _ in 0..MAX_STALE_EPOCH_RETRIES {
+        match try_list(core, request).await {
+            Err(error) if is_stale(&error) => {}
+            result => return result,
+        }
+    }
+    try_list(core, request).await
+}
+
+/// Reads one page. Its cursor consists of the `SCAN` cursor and the id of the server's process. A
 /// restarted server scans in a different order, so the listing then starts over. In a Cluster, the
 /// servers are listed one by one, ordered by these ids.
-pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
+async fn try_list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
     let scan_end = core.runtime.now() + SCAN_TIME;
-    let (mut cursor, run_id) = match request.cursor() {
-        Some(cursor) => {
-            let (position, process) = parse_cursor(cursor).ok_or_else(|| cursor.refused())?;
-            (position, Some(process))
+    let (listing, position) = Listing::of(request);
+    let (mut cursor, run_id) = match position.zip(request.cursor()) {
+        Some((position, whole)) => {
+            let (cursor, process) = parse_position(position).ok_or_else(|| whole.refused())?;
+            (cursor, Some(process))
         }
         None => (0, None),
     };
@@ -64,13 +85,18 @@ pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> 
         return Ok(KeyPage { keys: Vec::new(), next: None });
     };
 
-    let (keys, cursor) = page(core, &link, request, cursor, scan_end).await?;
+    // An epoch that opens during the page may get leases in the part that `SCAN` has passed.
+    let mut epoch_state = link.known_epoch_state();
+    let (found, cursor) = scan(core, &link, request, cursor, scan_end).await?;
+    let keys = read(core, &link, found, &mut epoch_state).await?;
+    let quarantine = link.quarantine(epoch_state).await?;
+
     let next = if cursor == 0 {
         servers.next().map(|(process, _)| format!("0-{process}"))
     } else {
         Some(format!("{cursor}-{process}"))
     };
-    Ok(KeyPage { keys, next: next.map(Cursor::new) })
+    listing.page(keys, next, quarantine)
 }
 
 /// Orders the servers by process id. If they hide or share their ids, the address is added, since a
@@ -86,13 +112,13 @@ fn by_unique_id(mut servers: Vec<(String, Link)>) -> BTreeMap<String, Link> {
 }
 
 /// The keys of one server from `cursor` on, and the next cursor. It is zero at the end.
-async fn page(
+async fn scan(
     core: &Core,
     link: &Link,
     request: &ListRequest,
     mut cursor: u64,
     scan_end: Timestamp,
-) -> Result<(Vec<ListedKey>, u64)> {
+) -> Result<(BTreeSet<LockKey>, u64)> {
     let pattern = core.keyspace.records_under(request.prefix());
     let mut found = BTreeSet::new();
     for _ in 0..MAX_SCANS_PER_PAGE {
@@ -104,19 +130,13 @@ async fn page(
             break;
         }
     }
-
-    if found.is_empty() {
-        // A replica serves `SCAN` too, perhaps from old data. But it rejects this script, so an
-        // empty page is certainly from a primary.
-        link.run(Op::Inspect, &[link.keyspace().probe()], &[]).await?;
-    }
-    Ok((read(core, link, found).await?, cursor))
+    Ok((found, cursor))
 }
 
-/// Parses a cursor into the `SCAN` cursor and the server's process id.
-fn parse_cursor(cursor: &Cursor) -> Option<(u64, &str)> {
-    let (position, process) = cursor.as_str().split_once('-')?;
-    Some((position.parse().ok()?, process))
+/// Parses a position into the `SCAN` cursor and the server's process id.
+fn parse_position(position: &str) -> Option<(u64, &str)> {
+    let (cursor, process) = position.split_once('-')?;
+    Some((cursor.parse().ok()?, process))
 }
 
 /// The id of the server's process: the first digits of its `run_id`, which a restart changes.
@@ -129,8 +149,20 @@ async fn process_id(link: &Link) -> Result<String> {
 }
 
 /// Reads these keys, and omits those without holders or waiters. Most keys need no call of
-/// `inspect.lua`.
-async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<ListedKey>> {
+/// `inspect.lua`. Raises `epoch_state` to the greatest one that a script has found.
+async fn read(
+    core: &Core,
+    link: &Link,
+    keys: BTreeSet<LockKey>,
+    epoch_state: &mut EpochState,
+) -> Result<Vec<ListedKey>> {
+    let mut note = |found: EpochState| *epoch_state = found.max(*epoch_state);
+    if keys.is_empty() {
+        // A replica serves `SCAN` too, perhaps from old data. But it rejects this script, so an
+        // empty page is certainly from a primary.
+        note(inspect(link, link.keyspace().probe()).await?.1);
+    }
+
     let mut keys = keys.into_iter().peekable();
     let mut listed = Vec::new();
     while keys.peek().is_some() {
@@ -140,7 +172,11 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
             // A call with a single record declares it, so the server rejects the call if its slot
             // has moved.
             Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
-            totals => totals?,
+            result => {
+                let (totals, found) = result?;
+                note(found);
+                totals
+            }
         };
 
         let states = totals.into_iter().map(|totals| totals.map(Totals::state));
@@ -150,12 +186,14 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
             let link = link.clone();
             async move {
                 let state = match state {
-                    Ok(Some(state)) => Ok(state),
+                    Ok(Some(state)) => Ok((state, EpochState::Open)),
                     Ok(None) => inspect(&link, record).await,
                     Err(error) => Err(error),
                 };
                 let state = match state {
-                    Err(error) if has_moved(&error) => core.inspect(&key).await,
+                    Err(error) if has_moved(&error) => {
+                        core.inspect(&key).await.map(|state| (state, EpochState::Open))
+                    }
                     state => state,
                 };
                 (key, state)
@@ -165,10 +203,12 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
         let mut reads = futures::stream::iter(each).buffered(INSPECT_CONCURRENCY);
         while let Some((key, state)) = reads.next().await {
             match state {
-                Ok(state) if state.is_in_use() => {
-                    listed.push(ListedKey { key, state });
+                Ok((state, found)) => {
+                    note(found);
+                    if state.is_in_use() {
+                        listed.push(ListedKey { key, state });
+                    }
                 }
-                Ok(_unused) => {}
                 // Another program's key can look like a lock record, and must not fail the listing.
                 Err(error) if error.kind() == ErrorKind::Foreign => {
                     observe::debug!(%key, "a value at a lock's place is not Leasehold's");
@@ -180,6 +220,8 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
     Ok(listed)
 }
 
-async fn inspect(link: &Link, record: String) -> Result<KeyState> {
-    reply::inspected(&link.run(Op::Inspect, &[record], &[]).await?)
+async fn inspect(link: &Link, record: String) -> Result<(KeyState, EpochState)> {
+    let value = link.run(Op::Inspect, &[record], &[]).await?;
+    let (value, epoch_state) = link.split_query(&value)?;
+    Ok((reply::inspected(value)?, epoch_state))
 }

@@ -7,7 +7,7 @@ use redis::Value;
 use super::core::Core;
 use crate::{
     error::{caught, unexpected_reply},
-    node::{Link, RetryPolicy},
+    node::{EpochState, Link, RetryPolicy},
     reply::{self, number, text},
     scripts::{Op, constants::SUMMARY_NONE},
 };
@@ -16,15 +16,22 @@ use crate::{
 pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
     let record = &[core.keyspace.record(key)];
     let call = core.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
-        let totals = read_totals(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
-        totals.unwrap_or_else(|| Ok(Totals::default()))
+        let value = link.queue().script(Op::Summary, record, &[]).await?;
+        let (value, epoch_state) = link.split_query(&value)?;
+        let totals = read_totals(value, 1)?.pop().unwrap_or_else(|| Ok(Totals::default()))?;
+        link.check_answer(totals.summary(), epoch_state).await
     });
-    Ok(call.await?.value.summary())
+    Ok(call.await?.value)
 }
 
 /// Reads these records in one script. Returns a result for each.
-pub(crate) async fn summarize_all(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
-    read_totals(&link.run_on_each(Op::Summary, records).await?, records.len())
+pub(crate) async fn summarize_all(
+    link: &Link,
+    records: &[String],
+) -> Result<(Vec<Result<Totals>>, EpochState)> {
+    let value = link.run_on_each(Op::Summary, records).await?;
+    let (value, epoch_state) = link.split_query(&value)?;
+    Ok((read_totals(value, records.len())?, epoch_state))
 }
 
 /// Reads the response of `summary.lua`, which must have one entry for each record.

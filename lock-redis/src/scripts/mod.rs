@@ -62,6 +62,7 @@ mod part {
     pub(super) const INSPECT: &str = include_str!("inspect.lua");
     pub(super) const SUMMARY_FAST: &str = include_str!("summary_fast.lua");
     pub(super) const SUMMARY: &str = include_str!("summary.lua");
+    pub(super) const QUERY: &str = include_str!("query.lua");
     pub(super) const SWEEP: &str = include_str!("sweep.lua");
     pub(super) const PROBE: &str = include_str!("probe.lua");
     pub(super) const FENCED: &str = include_str!("fenced.lua");
@@ -204,12 +205,21 @@ impl Scripts {
                 &[names, clock, part::EXTEND_FAST, RECORD, LEASE, part::EXTEND],
             ),
             release: on_records(AllowOom, &to_grant, part::RELEASE),
-            inspect: on_records(AllowOom, &[QUEUE], part::INSPECT),
-            summary: script(
-                AllowOomAndCrossSlot,
-                &[names, clock, part::SUMMARY_FAST, RECORD, LEASE, QUEUE, part::SUMMARY],
+            inspect: with_epoch(
+                AllowOom,
+                &[clock, &query_template(&[RECORD, LEASE, QUEUE, part::INSPECT])],
             ),
-            revoke: on_records(AllowOom, &to_grant, part::REVOKE),
+            summary: with_epoch(
+                AllowOomAndCrossSlot,
+                &[
+                    clock,
+                    &query_template(&[part::SUMMARY_FAST, RECORD, LEASE, QUEUE, part::SUMMARY]),
+                ],
+            ),
+            revoke: with_epoch(
+                AllowOom,
+                &[clock, &query_template(&[RECORD, LEASE, QUEUE, SERVER, EPOCH, part::REVOKE])],
+            ),
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
             resume: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESUME]),
             raise_token: script(AllowOom, &[names, clock, part::RAISE]),
@@ -261,6 +271,11 @@ impl Scripts {
             Op::GroupInBulk => &self.group_in_bulk,
         }
     }
+}
+
+/// `query.lua` around the script that consists of these parts.
+fn query_template(parts: &[&str]) -> String {
+    part::QUERY.replace("{{query}}", &parts.concat())
 }
 
 /// `group.lua` with its inlined parts. Its function `decide` runs a single acquire or release: by

@@ -54,6 +54,15 @@ impl Op {
 
     /// Whether the script reads whether the epoch is open.
     pub(crate) const fn reads_epoch(self) -> bool {
-        matches!(self, Self::Acquire | Self::Resume | Self::Group | Self::ReclaimLeases)
+        matches!(
+            self,
+            Self::Acquire
+                | Self::Resume
+                | Self::Group
+                | Self::ReclaimLeases
+                | Self::Inspect
+                | Self::Summary
+                | Self::Revoke
+        )
     }
 }

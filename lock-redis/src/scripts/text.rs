@@ -97,6 +97,7 @@ fn expand(placeholder: &str, settings: &Settings, dialect: Dialect) -> Option<St
     Some(match placeholder {
         "prefix" => settings.prefix.clone(),
         "cluster" => settings.cluster.to_string(),
+        "has_quarantine" => settings.has_quarantine.to_string(),
         "pinned" => dialect.pinned.to_string(),
         "stored_epoch_id" => dialect.stored_epoch_id.to_string(),
 

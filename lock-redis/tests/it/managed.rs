@@ -101,7 +101,9 @@ async fn assert_lease_survives_restarts(server: &mut RedisServer, service: &Stub
         assert_eq!(expect_held(&other, &exclusive("k")).await.reason, ContentionReason::Lease);
     }
 
-    assert_eq!(Locker::new(other.clone()).list("").await.unwrap().len(), 1);
+    let locker = Locker::new(other.clone());
+    drop(locker.acquire("free").await.expect("the quarantine ends"));
+    assert_eq!(locker.list("").await.unwrap().len(), 1);
     let report = other.preflight().await.unwrap().to_string();
     assert!(report.contains("a replica that lagged"), "the limit is stated: {report}");
 }

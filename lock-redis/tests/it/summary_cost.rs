@@ -116,10 +116,8 @@ async fn list_page_misses_no_key_across_a_restart() {
         pages += 1;
         if pages == 5 {
             server.restart_with_data();
-            eventually("the client reconnects", async || {
-                locker.is_locked("k:0").await.unwrap_or_default()
-            })
-            .await;
+            eventually("the quarantine ends", async || locker.is_locked("free").await.is_ok())
+                .await;
         }
 
         next = page.next;

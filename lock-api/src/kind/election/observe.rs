@@ -23,7 +23,8 @@ impl Election {
     /// Returns a stream that yields the current leader, and then each change of leader.
     ///
     /// The item is `None` when there is no leader. The stream polls once per second, so it reports
-    /// only the last of several changes within a second.
+    /// only the last of several changes within a second. During a quarantine, it reports a leader
+    /// that the server shows, and a vacancy only once the quarantine is over.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -82,7 +83,10 @@ impl Watch {
                 self.election.locker.runtime().sleep(self.interval).await;
             }
 
-            let leader = self.election.leader().await?;
+            let leader = match self.election.leader().await {
+                Err(error) if error.quarantine().is_some() => continue,
+                leader => leader?,
+            };
             let term = leader.as_ref().map(|leader| leader.term);
             if self.seen.replace(term) != Some(term) {
                 return Ok(leader);
@@ -102,7 +106,7 @@ impl LeaderChanges {
     ///
     /// # Errors
     ///
-    /// See [`Election::leader`].
+    /// See [`Election::leader`]. A quarantine is not an error here.
     ///
     /// # Cancellation safety
     ///

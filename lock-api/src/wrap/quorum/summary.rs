@@ -1,7 +1,9 @@
 //! Inspects a key by merging the summaries from all nodes.
 
 use super::{MAX_NODE_TIMEOUT, Quorum, tally::Tally};
-use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};
+use crate::{
+    Effect, Error, KeySummary, LeaseInfo, LockKey, Result, backend::quarantine::unknown_for,
+};
 
 impl Quorum {
     /// Returns the key's holder. The key counts as free if enough nodes could grant it.
@@ -10,7 +12,7 @@ impl Quorum {
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
         if !self.count_majority(&mut tally, &mut calls, MAX_NODE_TIMEOUT, is_free).await {
-            return Err(self.no_quorum(tally, Effect::None));
+            return Err(self.too_few_answers(tally));
         }
 
         if tally.yes.len() >= self.needed {
@@ -29,6 +31,20 @@ impl Quorum {
             // Others use the key on single nodes, without the quorum.
             None => shown.into_iter().next().unwrap_or_default(),
         })
+    }
+
+    /// The error if too few nodes have answered. It reports a quarantine if the nodes that are in
+    /// one would complete the majority.
+    fn too_few_answers(&self, tally: Tally<(), KeySummary>) -> Error {
+        let mut quarantines: Vec<_> =
+            tally.failed.iter().filter_map(|(_, error)| error.quarantine()).collect();
+        quarantines.sort_unstable();
+
+        let missing = self.needed - tally.yes.len() - tally.no.len();
+        match quarantines.get(missing - 1) {
+            Some(quarantine) => unknown_for(*quarantine),
+            None => self.no_quorum(tally, Effect::None),
+        }
     }
 
     /// The lease of the holder with the most votes, with the values that a majority shows. At a

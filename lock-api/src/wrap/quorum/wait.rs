@@ -44,7 +44,12 @@ impl QuorumBackend {
             return Ok(None);
         }
 
-        Ok(self.0.summary(request.key()).await?.exclusive.map(|lease| Contention {
+        let summary = match self.0.summary(request.key()).await {
+            // The attempt reports the quarantine, as it does for any other request.
+            Err(error) if error.quarantine().is_some() => return Ok(None),
+            summary => summary?,
+        };
+        Ok(summary.exclusive.map(|lease| Contention {
             reason: ContentionReason::Lease,
             retry_after: lease.known_remaining(),
             holders: vec![lease.holder],

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
-    __internal::{FailureDetector, Mutex, Opaque},
+    __internal::{FailureDetector, Listing, Mutex, Opaque},
     Backoff, BackoffDelays, Capabilities, Capability, Config, ConfigBuilder, Contention,
     ContentionReason, Cursor, Downgrade, DriftAllowance, Effect, Election, Error, ErrorKind,
     Expiring, Extension, FencingToken, FirstLost, Guard, GuardSet, Handover, HealthReport, Holder,
@@ -87,6 +87,7 @@ fn every_public_type_is_send_and_sync() {
         Link,
         ListRequest,
         ListedKey,
+        Listing,
         LockKey,
         LockRequest,
         Locker,

@@ -51,6 +51,7 @@ type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 const RULES: &[Rule] = &[
     ("a promise is broken", promises::is_broken),
     ("a valid lease is missing on an open server", safety::is_missing),
+    ("a query has called a held key free", safety::is_called_free),
     ("a refused call has cost a lease", safety::is_lost_to_a_rejection),
     ("a holder has come back late", reconnects::holder_is_late),
     ("a closed server has granted a lease", safety::is_granted_while_closed),

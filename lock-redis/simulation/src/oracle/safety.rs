@@ -20,6 +20,20 @@ pub(super) fn is_missing(facts: &Facts<'_>, index: usize) -> Option<Time> {
     missing.filter(|at| facts.must_survive(index, *at) && !facts.may_be_displaced(index, *at))
 }
 
+/// No query may find a key free whose lease must survive, unless an old primary could answer it.
+pub(super) fn is_called_free(facts: &Facts<'_>, index: usize) -> Option<Time> {
+    let answers = facts.log.free_answers.iter().filter(|answer| answer.acquisition == index);
+    answers
+        .filter(|answer| {
+            !facts.observed.old_primaries.overlaps(answer.requested_at, answer.responded_at)
+        })
+        .map(|answer| answer.responded_at)
+        .find(|&at| {
+            facts.is_promised(index, at)
+                || (facts.must_survive(index, at) && !facts.may_be_displaced(index, at))
+        })
+}
+
 /// A quarantine leaves a holder enough time to retry two rejected calls.
 pub(super) fn is_lost_to_a_rejection(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let at = *facts.observed.leases[index].missing.first()?;

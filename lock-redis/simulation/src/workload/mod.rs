@@ -17,6 +17,7 @@ mod jobs;
 mod multi_key;
 mod planned;
 mod private;
+mod queries;
 mod round;
 mod single_host_jobs;
 mod steady;
@@ -172,6 +173,10 @@ impl Worker {
         }
         if self.workload.relocks && self.process.client == 2 {
             tasks.push(self.relock(rng.split()).boxed());
+        }
+        // Few clients observe, since a query also reveals a flush to its process.
+        if matches!(self.role(), Role::Busy(_) | Role::Sporadic) && rng.percent(15) {
+            tasks.push(self.run_observer(rng.split()).boxed());
         }
     }
 

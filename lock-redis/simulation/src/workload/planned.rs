@@ -18,6 +18,7 @@ impl Worker {
             Action::Take(share) => share,
             Action::Resume => Share::All,
             Action::Revoke => return self.revoke_key(key).await,
+            Action::Query(query) => return self.query_until(key, query, request.until).await,
         };
 
         let options = RequestOptions::new(share, request.ttl, request.wait);

@@ -111,20 +111,30 @@ impl Session<'_> {
 
     /// Determines whether the quarantine that rejected an acquire is still in effect.
     async fn check_rejection(self) -> Verdict {
-        let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
-        if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::rejected(cx))) {
-            return verdict;
-        }
-
-        let query = async {
-            let guard = self.lock_round().await?;
-            self.report_if(&guard, |cx| (!is_known(cx)).then_some(Reason::Update)).await
-        };
-        if let Err(error) = query.await {
+        if let Err(error) = self.update_quarantine().await {
             observe::debug!(%error, "the server does not say whether it grants by now");
         }
-
         self.with(reliance::rejected)
+    }
+
+    /// How much longer the quarantine lasts at most, which is never zero. `None` if it is over.
+    pub(crate) async fn remaining_quarantine(self) -> Result<Option<Duration>> {
+        self.update_quarantine().await?;
+        Ok(self.with(|cx| {
+            let remaining = cx.server.closed_for(cx.now).max(Duration::from_millis(1));
+            (!cx.server.epoch.is_open()).then_some(remaining)
+        }))
+    }
+
+    /// Sends a heartbeat, unless a recent one has shown whether the epoch is open.
+    async fn update_quarantine(self) -> Result<()> {
+        let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
+        if self.with(|cx| is_known(cx)) {
+            return Ok(());
+        }
+
+        let guard = self.lock_round().await?;
+        self.report_if(&guard, |cx| (!is_known(cx)).then_some(Reason::Update)).await
     }
 
     /// Records a response in which the server lacks the `missing` leases. After a flush this fails,

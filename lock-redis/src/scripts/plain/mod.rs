@@ -1,7 +1,7 @@
 //! The scripts for plain keys. They have the same arguments and replies as those for records, so
 //! that their callers are the same.
 
-use super::{Flags, Script, Scripts, part};
+use super::{Flags, Script, Scripts, part, query_template};
 
 const VALUE: &str = include_str!("value.lua");
 const ACQUIRE: &str = include_str!("acquire.lua");
@@ -24,6 +24,7 @@ impl Scripts {
         with_epoch: impl Fn(Flags, &[&str]) -> Script,
     ) -> Self {
         let allow_oom = |own| script(Flags::AllowOom, &[names, clock, VALUE, own]);
+        let query = |own| with_epoch(Flags::AllowOom, &[clock, &query_template(&[VALUE, own])]);
         Self {
             acquire: with_epoch(
                 Flags::DenyOom,
@@ -31,9 +32,9 @@ impl Scripts {
             ),
             extend: allow_oom(EXTEND),
             release: allow_oom(RELEASE),
-            inspect: allow_oom(INSPECT),
-            summary: allow_oom(SUMMARY),
-            revoke: allow_oom(REVOKE),
+            inspect: query(INSPECT),
+            summary: query(SUMMARY),
+            revoke: query(REVOKE),
             raise_token: allow_oom(RAISE),
             reclaim_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::LATE, RECLAIM]),
             ..self

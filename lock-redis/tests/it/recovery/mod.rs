@@ -9,6 +9,7 @@ mod late_reclaim;
 mod manifests;
 mod modes;
 mod paused_holders;
+mod queries;
 mod restart;
 mod unconfirmed_primary;
 

@@ -1,0 +1,84 @@
+//! Decides whether the server may have lacked leases when it answered a query.
+
+use std::time::Duration;
+
+use leasehold::{__internal::Answer, Effect, ErrorKind, Result};
+use redis::Value;
+
+use super::link::Link;
+use crate::{
+    error::{RetryCause, unexpected_reply},
+    reply::{number, text},
+};
+
+/// The epoch as a query has found it. Of several, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EpochState {
+    Open,
+    /// The epoch is closed for at least this long, or has not been recorded yet.
+    NotOpen(Duration),
+}
+
+impl Link {
+    /// The epoch as this process last saw it.
+    pub(crate) fn known_epoch_state(&self) -> EpochState {
+        if self.epoch().is_open() { EpochState::Open } else { EpochState::NotOpen(Duration::ZERO) }
+    }
+
+    /// Splits the reply of `query.lua` into that of its inner script, and the epoch's state.
+    pub(crate) fn split_query<'v>(&self, value: &'v Value) -> Result<(&'v Value, EpochState)> {
+        let split = match value.as_sequence() {
+            Some([reply, _now]) => Some((reply, self.known_epoch_state())),
+            Some([reply, now, stored]) => text(stored)
+                .zip(number(now))
+                .map(|(stored, now)| (reply, parse(stored, self.epoch().id(), now))),
+            _ => None,
+        };
+        split.ok_or_else(|| unexpected_reply(value))
+    }
+
+    /// What the caller gets for a response that the server gave in this state.
+    pub(crate) async fn check_answer<T: Answer>(&self, answer: T, state: EpochState) -> Result<T> {
+        if answer.is_conclusive() {
+            return Ok(answer);
+        }
+        answer.given(self.quarantine(state).await?)
+    }
+
+    /// How much longer the quarantine lasts at most, or zero if a response from this state counts.
+    /// An error with a [`RetryCause`] means that the query should be repeated.
+    pub(crate) async fn quarantine(&self, state: EpochState) -> Result<Duration> {
+        let EpochState::NotOpen(at_least) = state else { return Ok(Duration::ZERO) };
+        let epoch = self.epoch();
+
+        let checking = async {
+            if epoch.is_open() {
+                self.refresh_epoch().await?;
+            }
+            let Some(session) = self.session() else { return Ok(None) };
+            session.remaining_quarantine().await
+        };
+
+        match checking.await {
+            _ if epoch.has_ended() => Err(RetryCause::Unsent.error()),
+            Ok(Some(remaining)) => Ok(remaining),
+            Ok(None) => Err(RetryCause::Outdated.error()),
+            // A user who may only read can neither begin an epoch nor open it, so it would fail for
+            // as long as no other process is connected.
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(at_least),
+            Err(error) => Err(error.with_effect(Effect::None)),
+        }
+    }
+}
+
+/// Parses the value that `store_epoch` in `scripts/heartbeat/epoch.lua` writes, or an operator.
+fn parse(stored: &str, epoch_id: &str, now: u64) -> EpochState {
+    let mut fields = stored.split(' ');
+    match (fields.next(), fields.nth(1).and_then(|closed| closed.parse::<u64>().ok())) {
+        (Some("open"), None) => EpochState::Open,
+        (Some(id), Some(0)) if id == epoch_id => EpochState::Open,
+        (_, closed_until) => EpochState::NotOpen(Duration::from_micros(
+            closed_until.unwrap_or(0).saturating_sub(now),
+        )),
+    }
+}
