@@ -39,18 +39,23 @@ pub enum Acquire {
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
-    /// The time left on the conflicting lease or the quarantine, if known. Either can end sooner.
+    /// The time left on the conflicting lease or the quarantine, if known. Either can end sooner,
+    /// and a lease that is renewed can last longer.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub retry_after: Option<Duration>,
     /// Up to a handful of the current holders, for diagnostics.
     pub holders: Vec<Holder>,
+    /// How long the first of those holders has had its lease, if known. A long time can mean that
+    /// it hangs, or has leaked its guard.
+    #[cfg_attr(feature = "serde", serde(default, with = "humantime_serde"))]
+    pub held_for: Option<Duration>,
 }
 
 impl Contention {
     /// Creates a value with the given reason and no further details.
     #[must_use]
     pub const fn because(reason: ContentionReason) -> Self {
-        Self { reason, retry_after: None, holders: Vec::new() }
+        Self { reason, retry_after: None, holders: Vec::new(), held_for: None }
     }
 }
 
@@ -59,6 +64,9 @@ impl fmt::Display for Contention {
         write!(f, "reason=`{}`", self.reason)?;
         if let Some(holder) = self.holders.first() {
             write!(f, ", held_by=`{holder}`")?;
+        }
+        if let Some(held_for) = self.held_for {
+            write!(f, ", held_for=`{held_for:?}`")?;
         }
         if let Some(after) = self.retry_after {
             write!(f, ", retry_after=`{after:?}`")?;
@@ -306,6 +314,7 @@ pub struct WaiterInfo {
 
 /// The outcome of revoking a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Revoked {
     /// The number of live leases that were removed.
     pub leases: usize,

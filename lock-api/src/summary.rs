@@ -8,6 +8,7 @@ use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 ///
 /// [`KeyState`] lists the holders and waiters individually.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct KeySummary {
     /// The exclusive lease, if one is live.

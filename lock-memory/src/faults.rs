@@ -158,11 +158,11 @@ impl FaultInjector {
 /// let locker = Locker::new(backend.clone());
 ///
 /// backend.set_unreachable(true);
-/// assert!(locker.lock("report").keep_alive().await.is_err()); // after a wait of 10 s
+/// assert!(locker.lock("report").await.is_err()); // after a wait of 10 s
 /// backend.set_unreachable(false);
 ///
 /// backend.record_calls();
-/// locker.lock("report").keep_alive().await?.finish().await?;
+/// locker.lock("report").await?.finish().await?;
 /// let calls: Vec<_> = backend.calls().iter().map(ToString::to_string).collect();
 /// assert_eq!(calls, ["acquire report", "release report"]);
 /// # Ok(()) }

@@ -42,7 +42,7 @@ use crate::{
 /// # async fn f() -> Result<(), Box<dyn std::error::Error>> {
 /// let locker = Locker::new(PostgresBackend::connect("postgres://shop@db/shop").await?);
 ///
-/// let order = locker.lock("order:123").keep_alive();
+/// let order = locker.lock("order:123");
 /// order.with(async |lease| charge(lease.token()).await).await??;
 /// # Ok(()) }
 /// ```

@@ -35,7 +35,7 @@ use crate::{
 /// let locker = Locker::new(RedisBackend::connect("redis://locks/").await?);
 /// let stock = FencedRedis::connect(RedisConfig::new("redis://data/").prefix("shop")).await?;
 ///
-/// let guard = locker.lock("apples").keep_alive().await?;
+/// let guard = locker.lock("apples").await?;
 /// let left = stock.read("apples", guard.fence()).await?.or_lost()?;
 /// stock.write("apples", guard.fence(), b"41").await?.or_lost()?;
 ///

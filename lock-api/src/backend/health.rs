@@ -11,12 +11,15 @@ pub type Connecting<'a> = BoxFuture<'a, ()>;
 
 /// The result of a successful [health check](crate::Locker::health).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct HealthReport {
     /// The round-trip time of the check.
+    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub round_trip: Duration,
     /// An upper bound on how much longer the server will withhold new locks after a restart or
     /// failover. This is usually zero.
+    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub quarantine: Duration,
 }
 

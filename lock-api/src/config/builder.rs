@@ -11,7 +11,7 @@ use crate::{Backoff, DriftAllowance, Error, Holder, Result};
 /// [`build`](Self::build).
 ///
 /// With the `serde` feature, the builder can be serialized and deserialized in any format, with
-/// durations as strings: `ttl = "30s"`, `wait = "1m 30s"`, `keep_alive = true`. Unknown fields are
+/// durations as strings: `ttl = "30s"`, `wait = "1m 30s"`, `keep_alive = false`. Unknown fields are
 /// rejected.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[cfg_attr(
@@ -113,8 +113,9 @@ impl ConfigBuilder {
         self
     }
 
-    /// Sets whether leases are renewed automatically while their guard exists. The default is
-    /// `false`.
+    /// Turns automatic renewal on or off for all requests that don't choose for themselves.
+    ///
+    /// By default, a lease is renewed unless its request sets a [`ttl`](crate::LockRequest::ttl).
     pub const fn keep_alive(mut self, keep_alive: bool) -> Self {
         self.keep_alive = Some(keep_alive);
         self
@@ -218,7 +219,7 @@ impl ConfigBuilder {
             op_timeout,
             min_try_timeout: default.min_try_timeout,
             drift,
-            keep_alive: self.keep_alive.unwrap_or(default.keep_alive),
+            keep_alive: self.keep_alive,
             renew_interval: self.renew_interval,
             renew_timeout: self.renew_timeout,
             expiring_before: self.expiring_before,
@@ -241,7 +242,7 @@ impl From<Config> for ConfigBuilder {
             op_timeout: Some(op_timeout),
             drift_rate_ppm: Some(drift.rate_ppm()),
             drift_fixed: Some(drift.fixed()),
-            keep_alive: Some(keep_alive),
+            keep_alive,
             renew_interval: config.renew_interval,
             renew_timeout: config.renew_timeout,
             expiring_before: config.expiring_before,

@@ -25,7 +25,7 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 /// | `wait` | 10 s | How long to wait for a lock, unless a request overrides it |
 /// | `op_timeout` | 1 s | How long a caller waits for a single backend operation |
 /// | `drift` | 1% + 2 ms | The allowance for clock drift, subtracted from the TTL |
-/// | `keep_alive` | off | Whether leases are renewed while their guard exists |
+/// | `keep_alive` | on, unless the request sets a TTL | Whether leases are renewed while their guard exists |
 /// | `renew_interval` | TTL / 3 | The time from a grant or renewal to the next renewal |
 /// | `renew_timeout` | none on Redis and PostgreSQL; otherwise the cap | The timeout for a single renewal, capped at TTL / 6 and `op_timeout` |
 /// | `expiring_before` | TTL / 4 | How long before expiry a lease counts as expiring |
@@ -37,7 +37,7 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 /// use std::time::Duration;
 /// use leasehold::Config;
 ///
-/// let config = Config::builder().ttl(Duration::from_secs(5)).keep_alive(true).build()?;
+/// let config = Config::builder().ttl(Duration::from_secs(5)).build()?;
 /// assert_eq!(config.ttl().get(), Duration::from_secs(5));
 ///
 /// let refused = Config::builder().ttl(Duration::from_millis(500)).build().unwrap_err();
@@ -61,7 +61,8 @@ pub struct Config {
     /// The minimum response timeout of a single attempt. Only the `leasehold` command sets it.
     pub(crate) min_try_timeout: Duration,
     drift: DriftAllowance,
-    keep_alive: bool,
+    /// `None`: a lease is renewed unless its request sets a TTL.
+    pub(crate) keep_alive: Option<bool>,
     renew_interval: Option<Duration>,
     renew_timeout: Option<Duration>,
     expiring_before: Option<Duration>,
@@ -106,10 +107,10 @@ impl Config {
         self.drift
     }
 
-    /// Returns `true` if leases are renewed automatically by default.
+    /// Returns `true` if the lease of a request without options is renewed automatically.
     #[must_use]
     pub const fn keep_alive(&self) -> bool {
-        self.keep_alive
+        !matches!(self.keep_alive, Some(false))
     }
 
     /// Returns the renewal interval for a lease with the given TTL.
@@ -196,7 +197,7 @@ impl Default for Config {
             op_timeout: Duration::from_secs(1),
             min_try_timeout: Duration::ZERO,
             drift: DriftAllowance::default(),
-            keep_alive: false,
+            keep_alive: None,
             renew_interval: None,
             renew_timeout: None,
             expiring_before: None,

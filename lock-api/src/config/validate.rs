@@ -47,7 +47,7 @@ pub(super) fn default_ttl(
 pub(super) fn call_ttl(ttl: Duration, max_ttl: Ttl, drift: DriftAllowance) -> Result<Ttl> {
     let checked = Ttl::new(ttl)?;
     if checked > max_ttl {
-        let bound = format!("at most max_ttl = {max_ttl} (longer work needs `keep_alive`)");
+        let bound = format!("at most max_ttl = {max_ttl} (longer work needs renewal)");
         return Err(Error::invalid("ttl", format_args!("{ttl:?}"), bound));
     }
 

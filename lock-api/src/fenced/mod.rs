@@ -84,11 +84,11 @@ impl From<StaleFence> for crate::Error {
 /// let locker = Locker::new(MemoryBackend::new());
 /// let stock = FencedMemory::new();
 ///
-/// let first = locker.lock("stock").keep_alive().await?;
+/// let first = locker.lock("stock").await?;
 /// let stale = first.fence();
 /// first.finish().await?;
 ///
-/// let second = locker.lock("stock").keep_alive().await?;
+/// let second = locker.lock("stock").await?;
 /// assert_eq!(stock.read("apples", second.fence()).await?, FencedAccess::Done(None));
 /// assert!(matches!(stock.write("apples", stale, b"10").await?, FencedAccess::Stale(_)));
 /// assert_eq!(stock.write("apples", second.fence(), b"9").await?, FencedAccess::Done(()));

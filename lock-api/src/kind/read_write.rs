@@ -5,9 +5,6 @@ use crate::{IntoLockKey, LockRequest, Locker, Mode};
 impl Locker {
     /// Creates a request for a read lock, which is shared with other readers and excludes writers.
     ///
-    /// **The lease is not renewed by default.** Add [`keep_alive`](LockRequest::keep_alive) to
-    /// renew it.
-    ///
     /// Each reader has its own lease, so a crashed reader blocks writers for at most its TTL. To
     /// prevent writer starvation, new readers queue behind a waiting writer. A task that requests a
     /// second read lock on the same key can therefore block on itself, unless it uses a
@@ -16,13 +13,13 @@ impl Locker {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let one = locker.read("doc:9").keep_alive().await?;
-    /// let another = locker.read("doc:9").keep_alive().await?;
+    /// let one = locker.read("doc:9").await?;
+    /// let another = locker.read("doc:9").await?;
     /// assert!(locker.write("doc:9").try_acquire().await?.is_none());
     /// one.finish().await?;
     /// another.finish().await?;
     ///
-    /// let writer = locker.write("doc:9").label("editor").keep_alive().await?;
+    /// let writer = locker.write("doc:9").label("editor").await?;
     /// assert!(locker.read("doc:9").try_acquire().await?.is_none());
     /// writer.finish().await?;
     /// # Ok(()) }
@@ -41,10 +38,10 @@ impl Locker {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// use leasehold::Downgrade;
     ///
-    /// let mut document = locker.write("doc:9").keep_alive().await?;
+    /// let mut document = locker.write("doc:9").await?;
     /// assert_eq!(document.downgrade().await?, Downgrade::Downgraded);
     ///
-    /// let reader = locker.read("doc:9").keep_alive().await?;
+    /// let reader = locker.read("doc:9").await?;
     /// assert!(locker.write("doc:9").try_acquire().await?.is_none());
     /// reader.finish().await?;
     /// document.finish().await?;

@@ -21,6 +21,7 @@ pub enum Loss {
     /// again.
     Revoked,
     /// The locker was shut down, and the guard still existed shortly before the shutdown timeout.
+    /// The key stays locked until the guard is dropped.
     Shutdown,
     /// The server became unreachable before its replicas confirmed the lease, so a replica may take
     /// over without it.

@@ -60,7 +60,10 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
     }
 }
 
-/// Asks whether these leases are still held, until each has a response. This does not prolong them.
+/// Asks whether these leases are still held, until each has a response.
+///
+/// Each is extended by the time that its guard has left, since a server that has lost an extension
+/// in a failover would otherwise confirm a lease that ends sooner.
 pub(super) async fn confirm(
     backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
@@ -68,11 +71,12 @@ pub(super) async fn confirm(
     detects_silence: bool,
 ) {
     let timeout = if detects_silence { LONG_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
+    let ttl_left = |lease: &Record| lease.ttl_left(runtime.now());
     loop {
         leases.retain(|lease| lease.ended().is_none());
         let mut to_retry = Vec::new();
         for batch in leases.chunks(MAX_BATCH) {
-            let call = extend_leases(&*backend, runtime, batch, |_| Ttl::MIN, timeout);
+            let call = extend_leases(&*backend, runtime, batch, ttl_left, timeout);
             // A panic of the backend must not end the task that renews every lease of the locker.
             let outcomes = AssertUnwindSafe(call).catch_unwind().await;
             let outcomes = outcomes.unwrap_or_else(|_| vec![Outcome::Unknown; batch.len()]);

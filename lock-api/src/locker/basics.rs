@@ -27,7 +27,7 @@ impl Locker {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// # async fn write_report(_token: leasehold::FencingToken) {}
-    /// let lock = locker.lock("report:daily").keep_alive();
+    /// let lock = locker.lock("report:daily");
     /// lock.with(async |lease| write_report(lease.token()).await).await?;
     /// # Ok(()) }
     /// ```
@@ -43,9 +43,7 @@ impl Locker {
 
     /// Runs `body` while holding `key`, with the default settings.
     ///
-    /// **The lease is not renewed by default**, so a body that outlasts the TTL is cancelled.
-    /// Prefer [`lock`](Self::lock) with [`keep_alive`](LockRequest::keep_alive) and
-    /// [`with`](LockRequest::with).
+    /// The lease is renewed while the body runs. See [`LockRequest::with`].
     ///
     /// The future does not borrow the locker, so it can be spawned unless the key or the body
     /// borrows something.
@@ -80,8 +78,8 @@ impl Locker {
 
     /// Acquires `key` with the default settings.
     ///
-    /// **The lease is not renewed by default**, and the guard does not cancel your work when it
-    /// expires. Prefer [`lock`](Self::lock) with [`keep_alive`](LockRequest::keep_alive).
+    /// The lease is renewed until the guard is dropped. The guard does not cancel your work if the
+    /// lease is lost, as [`with`](Self::with) does.
     ///
     /// # Errors
     ///
@@ -97,11 +95,10 @@ impl Locker {
 
     /// Attempts to acquire `key` with the default settings, without waiting.
     ///
-    /// Returns `None` if the key is held or others are waiting for it. **The lease is not renewed
-    /// by default.**
+    /// Returns `None` if the key is held or others are waiting for it.
     ///
     /// Because `None` is not an error, code after `try_acquire(key).await?` runs even without the
-    /// lock. If the work requires the lock, use `lock(key).keep_alive().fail_fast().await?`. That
+    /// lock. If the work requires the lock, use `lock(key).fail_fast().await?`. That
     /// fails on contention, and the compiler warns if you discard the guard.
     ///
     /// # Errors

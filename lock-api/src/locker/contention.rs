@@ -40,7 +40,7 @@ impl Conflict {
     }
 
     /// The error for a caller who asked for a guard.
-    pub(super) fn into_error(self, core: &Core, waited: bool) -> Error {
+    pub(super) fn into_error(self, core: &Core, mode: Mode, waited: bool) -> Error {
         let Self { key, held } = self;
         let what = match (waited, &key) {
             (true, Some(_)) => "timed out waiting for the key",
@@ -53,7 +53,12 @@ impl Conflict {
         let is_this_process = |other: &Holder| {
             other.host().is_some() && (other.host(), other.pid()) == (own.host(), own.pid())
         };
+        let is_semaphore = matches!(mode, Mode::Shared { limit } if limit.get().is_some());
         let by_whom = match &key {
+            _ if is_semaphore && held.reason == ContentionReason::Queue => {
+                ": earlier requests are waiting for the semaphore's permits"
+            }
+            _ if is_semaphore => ": too many of the semaphore's permits are in use",
             Some(_) if held.holders.iter().any(is_this_process) => {
                 ": it is held by this very process, or by an earlier process with the same host and \
                  PID. Look for another task, a minimum hold, or a nested lock, which needs \
@@ -143,8 +148,10 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Contention> {
 
     let holders = state.leases.iter().map(|lease| &lease.holder);
     let named = holders.filter(|holder| **holder != Holder::anonymous());
+    let first = state.leases.iter().find(|lease| lease.holder != Holder::anonymous());
     Some(Contention {
         reason,
+        held_for: first.and_then(LeaseInfo::known_age),
         retry_after: state.leases.iter().filter_map(LeaseInfo::known_remaining).min(),
         holders: named.take(MAX_NAMED_HOLDERS).cloned().collect(),
     })

@@ -29,8 +29,8 @@ use crate::{
 /// let b = Locker::new(Prefix::new(server, "tenant-b:")?);
 ///
 /// // Both tenants hold their own "report" at the same time.
-/// let report_of_a = a.lock("report").keep_alive().await?;
-/// let report_of_b = b.lock("report").keep_alive().await?;
+/// let report_of_a = a.lock("report").await?;
+/// let report_of_b = b.lock("report").await?;
 /// report_of_a.finish().await?;
 /// report_of_b.finish().await?;
 /// # Ok(()) }

@@ -72,7 +72,7 @@ async fn shutdown_dequeues_waiters_and_rejects_new_requests() {
 }
 
 #[tokio::test]
-async fn shutdown_takes_away_remaining_leases_at_its_timeout() {
+async fn shutdown_keeps_the_key_of_a_holder_that_does_not_stop() {
     let (locker, _, clock) = manual_locker();
     let guard = locker.lock("stuck").keep_alive().await.unwrap();
 
@@ -88,11 +88,50 @@ async fn shutdown_takes_away_remaining_leases_at_its_timeout() {
     assert_eq!(report.taken_away[0].as_str(), "stuck");
     assert_eq!(report.unconfirmed, 0);
     assert_eq!(guard.loss(), Some(Loss::Shutdown));
+    assert!(!guard.is_valid() && guard.remaining().is_zero());
+
+    clock.advance(secs(600)).await;
+    assert!(locker.is_locked("stuck").await.unwrap(), "the holder may still be working");
+
+    guard.finish().await.unwrap();
     assert_free(&locker, "stuck").await;
 }
 
 #[tokio::test]
-async fn shutdown_notifies_holders_before_releasing_their_leases() {
+async fn shutdown_does_not_prolong_a_ttl_or_max_lifetime() {
+    let (locker, _, clock) = manual_locker();
+    let _fixed = locker.lock("fixed").ttl(secs(10)).await.unwrap();
+    let _limited = locker.lock("limited").max_lifetime(secs(60)).await.unwrap();
+
+    let closing = locker.clone();
+    let shutdown = spawn(async move { closing.shutdown(secs(1)).await });
+    clock.advance(secs(11)).await;
+    assert_eq!(shutdown.await.unwrap().taken_away, [key("fixed"), key("limited")]);
+    assert_free(&locker, "fixed").await;
+
+    clock.advance(secs(49)).await;
+    assert!(locker.is_locked("limited").await.unwrap());
+
+    clock.advance(secs(31)).await;
+    assert_free(&locker, "limited").await;
+}
+
+#[tokio::test]
+async fn shutdown_cancels_a_body_and_frees_its_key() {
+    let (locker, _, clock) = manual_locker();
+    let working = spawn(locker.with("k", async |_| std::future::pending::<()>().await));
+    clock.settle().await;
+
+    let closing = locker.clone();
+    let shutdown = spawn(async move { closing.shutdown(secs(5)).await });
+    clock.advance(ms(4_500)).await;
+    assert!(shutdown.is_finished(), "as soon as the body is dropped");
+    assert!(working.await.unwrap().unwrap_err().is_lease_lost());
+    assert_free(&locker, "k").await;
+}
+
+#[tokio::test]
+async fn shutdown_frees_each_key_when_its_holder_stops() {
     let (memory, clock) = MemoryBackend::manual(1);
     let server = Arc::new(memory);
     let closing = Locker::new(Arc::clone(&server));
@@ -114,8 +153,12 @@ async fn shutdown_notifies_holders_before_releasing_their_leases() {
     assert!(other.is_locked("stuck").await.unwrap());
 
     clock.advance(ms(100)).await;
-    assert!(!other.is_locked("stuck").await.unwrap(), "the notice period is over");
     assert_eq!(shutdown.await.unwrap().taken_away, [key("heeded"), key("stuck")]);
+    assert!(other.is_locked("stuck").await.unwrap());
+
+    drop(stuck);
+    clock.settle().await;
+    assert!(!other.is_locked("stuck").await.unwrap());
 }
 
 #[tokio::test]
@@ -130,9 +173,9 @@ async fn shutdown_with_zero_timeout_still_gives_notice() {
     clock.advance(ms(499)).await;
     assert_eq!(stuck.loss(), Some(Loss::Shutdown));
     assert!(other.is_locked("k").await.unwrap(), "the holder may still be working");
+    assert!(!shutdown.is_finished());
 
-    clock.advance(ms(501)).await;
-    assert!(!other.is_locked("k").await.unwrap());
+    clock.advance(ms(1)).await;
     assert_eq!(shutdown.await.unwrap().taken_away, [key("k")]);
 }
 
@@ -166,8 +209,10 @@ async fn concurrent_shutdowns_share_the_notice_and_the_report() {
 async fn shutdown_returns_in_time_if_the_server_is_unresponsive() {
     let (locker, faults, clock) = manual_locker();
     let guard = locker.lock("k").await.unwrap();
+    let dropped = locker.lock("dropped").await.unwrap();
 
     faults.drop_requests(true);
+    drop(dropped);
     let closing = locker.clone();
     let shutdown = spawn(async move {
         let report = closing.shutdown(secs(5)).await;
@@ -185,7 +230,7 @@ async fn shutdown_returns_in_time_if_the_server_is_unresponsive() {
 #[tokio::test]
 async fn taken_away_does_not_include_waiters() {
     let (locker, _, clock) = manual_locker();
-    let _guard = locker.acquire("k").await.unwrap();
+    let guard = locker.acquire("k").await.unwrap();
     let mut waiting = Box::pin(locker.lock("k").wait_forever().acquire());
     assert!(poll_once(waiting.as_mut()).is_none());
     clock.settle().await;
@@ -194,6 +239,9 @@ async fn taken_away_does_not_include_waiters() {
     let shutdown = spawn(async move { closing.shutdown(Duration::ZERO).await });
     clock.advance(secs(1)).await;
     assert_eq!(shutdown.await.unwrap().taken_away, [key("k")]);
+
+    drop(guard);
+    clock.settle().await;
     assert_free(&locker, "k").await;
 }
 

@@ -299,6 +299,7 @@ fn error_displays_its_fields_but_not_its_source() {
         reason: ContentionReason::Queue,
         retry_after: Some(Duration::from_millis(5)),
         holders: vec![Holder::new("me").unwrap()],
+        held_for: Some(Duration::from_secs(90)),
     };
     let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, "the server said no")
         .with_code("OOM")
@@ -308,7 +309,7 @@ fn error_displays_its_fields_but_not_its_source() {
         .with_source("the cause");
 
     let expected = "the server said no, code=`OOM`, operation=`acquire`, key=`k`, reason=`queue`, \
-                held_by=`me`, retry_after=`5ms`, effect=`unknown`";
+                held_by=`me`, held_for=`90s`, retry_after=`5ms`, effect=`unknown`";
     assert_eq!(error.to_string(), expected);
     assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "the cause");
     assert_eq!(error.retry_after(), Some(Duration::from_millis(5)));

@@ -201,9 +201,8 @@ fn quarantine_error(key: &LockKey, remaining: Duration) -> Error {
     let message = "the server is in quarantine after a start, a flush or a failover, and grants no \
                    new locks yet: it may have lost leases that are still held";
     let contention = Contention {
-        reason: ContentionReason::Quarantine,
         retry_after: Some(remaining),
-        holders: Vec::new(),
+        ..Contention::because(ContentionReason::Quarantine)
     };
 
     let error = Error::new(ErrorKind::Unavailable, Effect::None, message);

@@ -112,7 +112,7 @@ impl MemoryBackend {
     /// # async fn main() -> leasehold::Result<()> {
     /// let locker = Locker::new(MemoryBackend::paused());
     ///
-    /// let guard = locker.lock("report").keep_alive().await?;
+    /// let guard = locker.lock("report").await?;
     /// tokio::time::sleep(Duration::from_secs(3_600)).await; // takes no real time
     /// guard.finish().await?;
     /// # Ok(()) }
@@ -217,7 +217,7 @@ impl MemoryBackend {
     /// let (backend, clock) = MemoryBackend::manual(7);
     /// let locker = Locker::new(backend);
     ///
-    /// let guard = locker.lock("report").keep_alive().await?;
+    /// let guard = locker.lock("report").await?;
     /// clock.advance(Duration::from_secs(600)).await; // stops at each renewal
     /// guard.finish().await?;
     /// # Ok(()) }

@@ -180,13 +180,17 @@ impl State {
             if others_are_ahead { ContentionReason::Queue } else { ContentionReason::Lease };
 
         let earliest_end = self.leases.live(now).map(|lease| lease.ends_at).min();
-        let holders = self.leases.live(now).map(|lease| &lease.claim.holder);
-        let named = holders.filter(|holder| **holder != Holder::anonymous());
+        let named =
+            || self.leases.live(now).filter(|lease| lease.claim.holder != Holder::anonymous());
 
         Contention {
             reason,
             retry_after: earliest_end.map(|end| end.since(now)),
-            holders: named.take(MAX_REPORTED_HOLDERS).cloned().collect(),
+            holders: named()
+                .take(MAX_REPORTED_HOLDERS)
+                .map(|lease| lease.claim.holder.clone())
+                .collect(),
+            held_for: named().next().map(|lease| now.since(lease.granted_at)),
         }
     }
 

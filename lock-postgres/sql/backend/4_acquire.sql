@@ -31,6 +31,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     k text; c leasehold.claims; h leasehold.head; in_the_way leasehold.head; reason text;
     own bigint[]; lowest bigint; in_use bigint; ahead bigint; start bigint; drawn bigint := t;
+    held_for bigint;
 BEGIN
     FOREACH k IN ARRAY o.keys LOOP
         SELECT * INTO c FROM leasehold.claims
@@ -116,9 +117,14 @@ BEGIN
         SELECT count(*) INTO ahead FROM (SELECT FROM leasehold.claims
             WHERE key = k AND open AND token > 0 AND token >= h.last AND token < c.token
                 AND state = 'waiting' LIMIT 300) AS waiters;
+    ELSIF o.wait = 0 AND in_the_way.used > 0 THEN -- for the error of a waiter that gives up
+        SELECT greatest(t - since, 0) INTO held_for
+        FROM leasehold.open_claims(k, in_the_way.low, in_the_way.older)
+        WHERE state <> 'waiting' AND ends > t LIMIT 1;
     END IF;
     r.answer := json_build_object('held', json_build_object(
         'reason', reason, 'holders', in_the_way.holders, 'ahead', ahead, 'kept', c.id IS NOT NULL,
+        'held_for', held_for,
         'retry_after', CASE WHEN quarantine > 0 THEN quarantine ELSE in_the_way.soonest END));
 END $$;
 

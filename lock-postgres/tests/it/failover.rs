@@ -64,6 +64,38 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "in `./test setups`: it needs a standby"]
+async fn holder_restores_an_extension_that_the_standby_missed() {
+    const EXTENSION: Duration = Duration::from_secs(600);
+    let mut primary = PostgresServer::start();
+    connect(primary.url()).await;
+    let mut standby = PostgresServer::standby_of(&primary);
+    let first = primary.port();
+    let second = standby.port();
+    let both = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
+    let locker = Locker::new(connect(both).await);
+    let guard = locker.acquire("k").await.unwrap();
+
+    let written = primary.sql("SELECT pg_current_wal_lsn()");
+    let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
+    wait_until("the lease is replicated", || async { standby.sql(&replayed) == "t" }).await;
+
+    standby.kill();
+    guard.extend(EXTENSION).await.unwrap().or_lost().unwrap();
+    primary.kill();
+    standby.start_again();
+    standby.promote();
+
+    let on_server = async || Some(locker.summary("k").await.ok()?.exclusive?.remaining);
+    wait_until("the lease lasts as long as its guard", || async {
+        on_server().await.is_some_and(|remaining| remaining >= guard.remaining())
+    })
+    .await;
+    assert!(guard.remaining() > EXTENSION / 2);
+    assert!(on_server().await.unwrap() <= EXTENSION, "a confirmation must not prolong the lease");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs a standby"]
 async fn failover_wait_counts_from_the_promotion() {
     let mut primary = PostgresServer::start();
     // An owner without `pg_read_all_stats` can date the promotion only by a checkpoint.

@@ -57,7 +57,7 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 /// let locker = Locker::new(Prefix::new(plain, "mutex:")?);
 ///
 /// // Holds the key `mutex:order:7` while the work runs, and stops the work if it is lost.
-/// let lock = locker.lock("order:7").keep_alive();
+/// let lock = locker.lock("order:7");
 /// lock.with(async |lease| println!("order 7 is ours, with token {}", lease.token())).await?;
 /// # Ok(()) }
 /// ```

@@ -13,9 +13,9 @@
 --   7  optional: the TTL of the ticket for all waiters of this process
 -- Replies:
 --   {ACQUIRE_GRANTED, now, token, TTL}
---   {ACQUIRE_HELD, now, reason, retry after, holders...}
---   {ACQUIRE_QUEUED, now, waiters ahead, reason, retry after, holders...}
---   {ACQUIRE_STILL_QUEUED, now, waiters ahead, reason, retry after, holders...}
+--   {ACQUIRE_HELD, now, reason, retry after, granted, holders...}
+--   {ACQUIRE_QUEUED, now, waiters ahead, reason, retry after, granted, holders...}
+--   {ACQUIRE_STILL_QUEUED, now, waiters ahead, reason, retry after, granted, holders...}
 --   {ACQUIRE_ID_REUSED}
 --   {ACQUIRE_LIMIT_MISMATCH, the limit in use}
 --   {ACQUIRE_WRONG_EPOCH}

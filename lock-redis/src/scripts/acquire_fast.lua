@@ -68,11 +68,14 @@ then
         return {
           {{ACQUIRE_QUEUED}}, now, waiters_ahead,
           waiters_ahead > 0 and {{REASON_QUEUE}} or {{REASON_LEASE}},
-          expiry - now, sub(stored, extras_end + 1),
+          expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
         }
       end
     elseif string.byte(stored, extras_start) == {{NO_EXTRAS_BYTE}} then
-      return { {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, expiry - now, sub(stored, extras_end + 1) }
+      return {
+        {{ACQUIRE_HELD}}, now, {{REASON_LEASE}},
+        expiry - now, sub(stored, {{granted}}), sub(stored, extras_end + 1),
+      }
     end
   end
 end

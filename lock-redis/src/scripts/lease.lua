@@ -205,14 +205,21 @@ local function end_lease(record, id, lease)
   end
 end
 
--- Appends a few holders to the reply, for the caller's diagnostics.
+-- Appends a few holders to the reply, for the caller's diagnostics. They are preceded by the grant
+-- time of the first.
 local function append_holders(record, reply)
+  local granted_index = #reply + 1
+  local function append(lease)
+    reply[granted_index] = reply[granted_index] or string.format('%d', lease.granted)
+    reply[#reply + 1] = lease.holder
+  end
+
   if has_exclusive_lease(record) then
-    reply[#reply + 1] = record.holder
+    append(record)
   elseif record.used > 0 then
     for _, id in ipairs(redis.call('ZRANGE', record.key .. ':x', 0, {{MAX_REPLY_HOLDERS}} - 1)) do
       local lease = read_shared(record, id)
-      if lease then reply[#reply + 1] = lease.holder end
+      if lease then append(lease) end
     end
   end
   return reply

@@ -14,6 +14,8 @@ pub(super) struct Owner {
     /// each other.
     changing: sync::Mutex<()>,
     leadership: Mutex<Option<Leadership>>,
+    /// The label of the candidate, unless it is that of the locker.
+    pub(super) label: Option<String>,
     /// The lease of the latest term of `run` or `lead`, which may be over.
     pub(super) running: Mutex<Option<Lease>>,
 }
@@ -23,13 +25,16 @@ impl Election {
     /// owner.
     ///
     /// Ownership is leadership that is stored in the election instead of in a guard. It is renewed
-    /// in the background until you call [`resign_ownership`](Self::resign_ownership), or drop this
-    /// election and all its clones. Claiming again as the owner returns `true`. Unlike
-    /// [`run`](Self::run), this does not cancel your work when the lease is lost.
+    /// in the background until you call [`resign_ownership`](Self::resign_ownership). Claiming
+    /// again as the owner returns `true`. Unlike [`run`](Self::run), this does not cancel your work
+    /// when the lease is lost.
     ///
-    /// **Keep the election in a variable.** `if locker.election(key).claim().await? { … }` drops
-    /// the election and resigns before the block starts, so every process would run it. Dropping an
-    /// election that is the owner logs a warning.
+    /// Dropping the election and all its clones stops the renewals and logs a warning, but does not
+    /// resign, since the work may still be running. That happens before the block of
+    /// `if locker.election(key).claim().await? { … }`. Other candidates are kept out for the rest
+    /// of the TTL, and the next claim of this locker with the same key and label continues the
+    /// ownership. For longer work, keep the election in a variable, or use
+    /// [`try_campaign`](Self::try_campaign).
     ///
     /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which
     /// otherwise waits for the ownership until its timeout.
@@ -136,7 +141,10 @@ impl Election {
                 lost.resign().await?;
             }
 
-            let leadership = self.try_campaign().await?;
+            let leadership = match self.unpark().await? {
+                Some(leadership) => Some(leadership),
+                None => self.try_campaign().await?,
+            };
             let owns = leadership.is_some();
             *self.owner.leadership.lock() = leadership;
             Ok(owns)
@@ -146,16 +154,35 @@ impl Election {
     fn resign_ownership_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
             let _changing = self.owner.lock_for_change().await;
-            let leadership = self.owner.leadership.lock().take();
+            let mut leadership = self.owner.leadership.lock().take();
+            if leadership.is_none() {
+                leadership = self.unpark().await?;
+            }
+
             match leadership {
                 Some(leadership) => Ok(leadership.resign().await? == Release::Released),
                 None => Ok(false),
             }
         })
     }
+
+    /// Takes up the ownership that a dropped election with this key and label has left.
+    async fn unpark(&self) -> Result<Option<Leadership>> {
+        let Ok(key) = self.key.clone() else { return Ok(None) };
+        Ok(self.locker.unpark((key, self.owner.label.clone())).await?.map(Leadership::new))
+    }
 }
 
 impl Owner {
+    pub(super) fn with_label(label: String) -> Self {
+        Self {
+            changing: sync::Mutex::default(),
+            leadership: Mutex::default(),
+            label: Some(label),
+            running: Mutex::default(),
+        }
+    }
+
     async fn lock_for_change(&self) -> sync::MutexGuard<'_, ()> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(self.changing.lock()).await
@@ -164,10 +191,10 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        if let Some(leadership) = self.leadership.lock().as_ref()
-            && leadership.is_leader()
-        {
+        let leadership = self.leadership.lock().take();
+        if let Some(leadership) = leadership.filter(Leadership::is_leader) {
             observe::dropped_as_owner(leadership.key());
+            leadership.into_guard().park(self.label.take());
         }
     }
 }

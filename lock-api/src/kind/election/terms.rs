@@ -6,10 +6,7 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::{Election, leadership::Term};
-use crate::{
-    Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, locker::log_release,
-    observe,
-};
+use crate::{Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, observe};
 
 /// The backoff between failed campaigns.
 const CAMPAIGN_BACKOFF: Backoff =
@@ -77,22 +74,23 @@ impl Terms {
         })
     }
 
-    /// Ends the term after its body, and returns whether to campaign again.
+    /// Ends the term after its body, and returns whether to campaign again. A body that completed
+    /// after the end of its lease is an error.
     pub(super) fn end(
         &mut self,
         interruption: Option<&Error>,
-    ) -> BoxFuture<'static, ControlFlow<()>> {
+    ) -> BoxFuture<'static, ControlFlow<Result<()>>> {
         let guard = self.current.take().map(|(_term, guard)| guard);
         if let Some(error) = interruption.filter(|error| error.is_lease_lost()) {
             tracing::debug!(%error, "campaigning again");
             return Box::pin(async { ControlFlow::Continue(()) });
         }
 
+        let has_completed = interruption.is_none();
         Box::pin(async move {
-            if let Some(guard) = guard {
-                log_release(&guard.release().await);
-            }
-            ControlFlow::Break(())
+            let Some(guard) = guard else { return ControlFlow::Break(Ok(())) };
+            let finished = guard.finish().await;
+            ControlFlow::Break(if has_completed { finished } else { Ok(()) })
         })
     }
 

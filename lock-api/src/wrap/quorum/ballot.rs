@@ -186,5 +186,6 @@ fn contention(mut held: Vec<Contention>, missing: usize) -> Contention {
         reason: held.iter().map(|held| held.reason).min().unwrap_or(ContentionReason::Lease),
         retry_after: held.get(missing - 1).and_then(|held| held.retry_after),
         holders,
+        held_for: held.iter().find(|held| !held.holders.is_empty()).and_then(|held| held.held_for),
     }
 }

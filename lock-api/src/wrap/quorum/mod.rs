@@ -54,7 +54,7 @@ const POLL_BACKOFF: Backoff =
 /// let nodes = [MemoryBackend::new(), MemoryBackend::new(), MemoryBackend::new()];
 /// let locker = Locker::new(QuorumBackend::new(nodes)?);
 ///
-/// let report = locker.lock("report:daily").keep_alive().with(|lease| async move {
+/// let report = locker.lock("report:daily").with(|lease| async move {
 ///     format!("written under token {}", lease.token())
 /// }).await?;
 /// # drop(report);

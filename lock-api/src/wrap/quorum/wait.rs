@@ -52,6 +52,7 @@ impl QuorumBackend {
         Ok(summary.exclusive.map(|lease| Contention {
             reason: ContentionReason::Lease,
             retry_after: lease.known_remaining(),
+            held_for: lease.known_age(),
             holders: vec![lease.holder],
         }))
     }

@@ -32,3 +32,24 @@ async fn config_deserializes_and_key_and_token_serialize() -> Result<(), Box<dyn
     assert_eq!(json, format!(r#"{{"key":"report","token":{}}}"#, guard.token()));
     Ok(())
 }
+
+#[tokio::test]
+async fn reports_for_an_admin_page_serialize() -> Result<(), Box<dyn std::error::Error>> {
+    let locker = Locker::new(MemoryBackend::manual(1).0);
+    let _guard = locker.read("report").await?;
+
+    let page = serde_json::json!([
+        locker.summary("report").await?,
+        locker.health().await?,
+        locker.revoke("report").await?,
+        locker.shutdown(std::time::Duration::from_secs(1)).await,
+    ]);
+    let expected = serde_json::json!([
+        { "exclusive": null, "permits": 1, "limit": null },
+        { "round_trip": "0s", "quarantine": "0s" },
+        { "leases": 1 },
+        { "taken_away": [], "unconfirmed": 0 },
+    ]);
+    assert_eq!(page, expected);
+    Ok(())
+}

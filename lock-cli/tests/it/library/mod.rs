@@ -3,13 +3,15 @@
 
 mod auth;
 mod blocked_callbacks;
+#[cfg(feature = "__slow_tests")]
+mod defaults;
 mod jobs;
 mod process;
 
 use std::{env, process::Command, thread};
 
 use futures::executor::block_on;
-use leasehold::{Locker, Result};
+use leasehold::{Config, Locker, Result};
 use leasehold_postgres::PostgresBackend;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{PostgresServer, RedisServer, until};
@@ -46,9 +48,13 @@ fn run_with_deadline(url: String, test: fn(&str)) {
 }
 
 async fn connect(url: &str) -> Result<Locker> {
+    connect_with(url, Config::default()).await
+}
+
+async fn connect_with(url: &str, config: Config) -> Result<Locker> {
     Ok(match url.starts_with("redis") {
-        true => Locker::new(RedisBackend::connect(url).await?),
-        false => Locker::new(PostgresBackend::connect(url).await?),
+        true => Locker::with_config(RedisBackend::connect(url).await?, config),
+        false => Locker::with_config(PostgresBackend::connect(url).await?, config),
     })
 }
 

@@ -244,7 +244,7 @@ impl Worker {
         self.access_store(entry, guard, rng).await;
     }
 
-    /// Shuts down the `Locker` of a guard, and checks that it leaves no lease or waiter behind.
+    /// Shuts down the `Locker` of a guard, and checks that it leaves no waiter behind.
     async fn shut_down(
         &self,
         entry: &LogEntry<'_>,
@@ -261,6 +261,7 @@ impl Worker {
         drop(self.with_timeout(GRACE_PERIOD, &mut queued).await);
 
         let began = self.now();
+        let valid_until = guard.valid_until();
         let due = began + timeout + FINAL_CALL_TIME;
         let report = locker.shutdown(timeout).await;
 
@@ -270,6 +271,9 @@ impl Worker {
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
 
+        let is_given_away = !report.taken_away.is_empty()
+            && self.locker.is_locked(guard.key()).await.is_ok_and(|is_locked| !is_locked)
+            && self.node.runtime().now() < valid_until;
         entry.end(EndReason::Done);
 
         let still_waits =
@@ -281,8 +285,6 @@ impl Worker {
             Excuse::AnyFault,
         );
 
-        let is_left =
-            !report.taken_away.is_empty() && self.try_to_modify(guard.key(), guard.id()).await;
-        entry.expect(!is_left, "a shutdown has not released a lease", Excuse::AnyFault);
+        entry.expect(!is_given_away, "a shutdown has released a held lease", Excuse::AnyFault);
     }
 }

@@ -10,7 +10,7 @@
 -- Replies:
 --   now, if it is granted with that token
 --   {ACQUIRE_GRANTED, now, token, TTL}
---   {ACQUIRE_HELD, now, reason, retry after, holder if any}
+--   {ACQUIRE_HELD, now, reason, retry after, granted, holder if any}
 --   {ACQUIRE_ID_REUSED}
 --   {ACQUIRE_WRONG_EPOCH}
 
@@ -26,9 +26,11 @@ local value = stored[1]
 
 local function reply_held()
   local remaining_ms = redis.call('PTTL', key)
+  local _, _, granted_at = string.match(value or '', LEASE_PATTERN)
   return {
     {{ACQUIRE_HELD}}, now, {{REASON_LEASE}},
     remaining_ms >= 0 and (remaining_ms + 1) * 1000 or '',
+    granted_at or '',
     describe_holder(key, value),
   }
 end

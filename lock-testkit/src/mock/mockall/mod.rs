@@ -45,7 +45,7 @@ pub use expectations::MockLockBackend as Expectations;
 /// });
 /// backend.expect_release().times(1).returning(|_, _| Ok(Release::Released));
 ///
-/// let guard = Locker::new(backend).lock("job").keep_alive().await.unwrap();
+/// let guard = Locker::new(backend).lock("job").await.unwrap();
 /// assert_eq!(guard.token(), token);
 /// guard.finish().await.unwrap();
 /// # });
