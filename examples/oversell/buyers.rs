@@ -65,8 +65,6 @@ async fn buy(shop: Shop, locker: Option<Locker>) -> Result<Sale, BoxError> {
     shop.sleep_up_to(Duration::from_millis(60)).await; // staggers the arrivals
     match locker {
         None => shop.sell().await,
-        Some(locker) => {
-            locker.lock(ITEM).wait(TIMEOUT).keep_alive().with(|_lease| shop.sell()).await?
-        }
+        Some(locker) => locker.lock(ITEM).wait(TIMEOUT).with(|_lease| shop.sell()).await?,
     }
 }

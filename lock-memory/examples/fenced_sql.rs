@@ -71,13 +71,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let stock = Stock::with("apples", 10)?;
 
     // A holder reads, and then loses its lease, as in a long pause …
-    let paused = locker.lock("apples").keep_alive().await?;
+    let paused = locker.lock("apples").await?;
     let stale = paused.fence();
     let seen = stock.read("apples", stale)?.ok_or("the first read is not stale")?;
     locker.revoke("apples").await?;
 
     // … meanwhile another holder sells an apple …
-    let next = locker.lock("apples").keep_alive().await?;
+    let next = locker.lock("apples").await?;
     let left = stock.read("apples", next.fence())?.ok_or("the newest read is not stale")?;
     let sold = stock.write("apples", next.fence(), left - 1)?;
     println!("the new holder read {left} and wrote {}: {sold}", left - 1);

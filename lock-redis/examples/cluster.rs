@@ -39,8 +39,7 @@ async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Res
 
     while !books.closed.load(SeqCst) {
         let requested_at = runtime.now();
-        let guard =
-            locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).keep_alive().await?;
+        let guard = locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).await?;
         let waited =
             u64::try_from(runtime.now().since(requested_at).as_millis()).unwrap_or(u64::MAX);
         books.max_wait_ms.fetch_max(waited, SeqCst);

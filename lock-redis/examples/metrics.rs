@@ -75,7 +75,7 @@ async fn work(locker: Locker, runtime: Runtime) {
         let key = format!("demo:{}", millis_up_to(4).as_micros() / 1_000);
         let timeout = millis_up_to(200);
         let body = async |_lease| runtime.sleep(millis_up_to(50)).await;
-        let result = locker.lock(key).wait(timeout).keep_alive().with(body).await;
+        let result = locker.lock(key).wait(timeout).with(body).await;
 
         match result {
             Err(error) if error.kind() == leasehold::ErrorKind::Closed => return,

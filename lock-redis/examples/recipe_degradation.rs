@@ -105,7 +105,7 @@ impl Prices {
 
     /// Reads under the lock if possible. During an outage, returns the last known price as stale.
     async fn read(&self) -> Result<Price, Error> {
-        let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1)).keep_alive();
+        let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1));
         match request.with(async |_lease| self.cents.load(Ordering::SeqCst)).await {
             Ok(cents) => {
                 *locked(&self.last_known) = Some(cents);

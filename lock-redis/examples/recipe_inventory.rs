@@ -47,7 +47,7 @@ async fn write(store: &dyn FencedStore, fence: Fence, stock: u32) -> leasehold::
 async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, BoxError> {
     let request = locker.lock(format!("stock:{ITEM}")).wait(Duration::from_secs(30));
     // `with` would cancel a write in flight, although the fence already decides whether it counts.
-    let guard = request.keep_alive().await?;
+    let guard = request.await?;
     let stock = read(&*store, guard.fence()).await?;
     if stock == 0 {
         return Ok(false);
@@ -62,7 +62,7 @@ async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let store = env.store().await?;
     let owner = env.locker("warehouse").await?;
 
-    let stocking = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
+    let stocking = owner.lock(format!("stock:{ITEM}")).await?;
     write(&*store, stocking.fence(), STOCK).await?;
     // The store has accepted the token, so the write is valid even if the lease has ended since.
     drop(stocking);
@@ -86,7 +86,7 @@ async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let late = store.write(ITEM, paused.fence(), (seen - 1).to_string().as_bytes()).await?;
     ensure(matches!(late, FencedAccess::Stale(_)), "the late write was let through")?;
 
-    let counting = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
+    let counting = owner.lock(format!("stock:{ITEM}")).await?;
     let left = read(&*store, counting.fence()).await?;
     drop(counting);
     ensure(

@@ -54,7 +54,7 @@ struct Pass {
 async fn claim_each(locker: &Locker, jobs: &Jobs, listed: &[usize]) -> Result<Pass, BoxError> {
     let mut pass = Pass::default();
     for &id in listed {
-        let claim = locker.lock(format!("job:{id}")).keep_alive().fail_fast();
+        let claim = locker.lock(format!("job:{id}")).fail_fast();
         match claim.with(async |_lease| run_if_pending(locker, jobs, id).await).await {
             Ok(Ok(true)) => pass.ran += 1,
             Ok(Ok(false)) => pass.already_done += 1,

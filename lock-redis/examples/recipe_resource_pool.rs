@@ -55,7 +55,7 @@ async fn recipe(env: &Environment) -> std::result::Result<String, BoxError> {
         tasks.spawn(async move {
             // The lease is renewed while the task works, and the task is stopped if the lease is
             // lost. Otherwise a long task could outlive its permit and exceed the limit.
-            let request = pool(&locker).permits(1).wait(Duration::from_secs(30)).keep_alive();
+            let request = pool(&locker).permits(1).wait(Duration::from_secs(30));
             let body = async |_lease| {
                 let now_active = active.fetch_add(1, Ordering::SeqCst) + 1;
                 max_active.fetch_max(now_active, Ordering::SeqCst);

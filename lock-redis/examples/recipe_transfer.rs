@@ -101,7 +101,7 @@ async fn transfer(locker: &Locker, bank: &Bank, transfer: Transfer) -> Result<Ou
     // Acquires both locks or neither: atomically if the server can, and otherwise in sorted order,
     // which prevents deadlocks. `with` cancels its body when either lease is lost.
     let accounts = [from, to].map(|account| format!("account:{account}"));
-    let both = locker.lock_all(accounts).wait(Duration::from_secs(30)).keep_alive();
+    let both = locker.lock_all(accounts).wait(Duration::from_secs(30));
     both.with(async |_lease| bank.apply(locker, transfer).await).await?
 }
 

@@ -41,7 +41,7 @@ impl Database {
 
         // The wait outlasts a slow migration, and the lease of an instance that crashed in one.
         let lock = locker.lock("migration").wait(Duration::from_secs(300));
-        lock.keep_alive().with(migrate).await??;
+        lock.with(migrate).await??;
         Ok(Self(pool))
     }
 

@@ -50,7 +50,7 @@ impl Shop {
             Ok(true)
         };
 
-        self.locker.lock(format!("order:{order}")).keep_alive().with(paying).await?
+        self.locker.lock(format!("order:{order}")).with(paying).await?
     }
 
     /// One instance writes the report of each period.

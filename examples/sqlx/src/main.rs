@@ -64,12 +64,12 @@ async fn withdraw_twice(redis: &str, postgres: &str) -> Result<i64, Error> {
     sqlx::raw_sql(ACCOUNTS).execute(&pool).await?;
 
     // The first holder reads, and then loses its lock. This is what a long pause does to a process.
-    let first = locker.lock("account:1").keep_alive().await?;
+    let first = locker.lock("account:1").await?;
     let paused = first.lease().clone();
     let seen_by_first = balance(&pool, &first).await?;
     drop(first);
 
-    let second = locker.lock("account:1").keep_alive().await?;
+    let second = locker.lock("account:1").await?;
     let seen_by_second = balance(&pool, &second).await?;
 
     // The first holder wakes up, and writes as if it still had the lock.

@@ -91,7 +91,7 @@ async fn serve_requests(locker: Locker, route: &'static str) {
     loop {
         let order = runtime.entropy().unit() * 20.0;
         let work = async |_lease| pause(&runtime, 5).await;
-        let result = locker.lock(format!("{route}:{order:.0}")).keep_alive().with(work).await;
+        let result = locker.lock(format!("{route}:{order:.0}")).with(work).await;
         if client.report(result).is_break() {
             return;
         }

@@ -11,8 +11,8 @@ use leasehold_testkit::{
     proptest::strategy::{Just, Strategy},
 };
 
-// The service. Its plain guard is not renewed and does not stop the work, so faults show quickly.
-// In production, prefer `lock(key).keep_alive().with(…)`.
+// The service. Its plain guard does not stop the work, so faults show quickly. In production,
+// prefer `lock(key).with(…)`.
 
 /// Sells what is in stock, one sale at a time.
 pub struct Shop {

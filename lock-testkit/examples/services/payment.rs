@@ -8,8 +8,8 @@ use leasehold_testkit::{
     proptest::strategy::Strategy,
 };
 
-// The service. Its plain guard is not renewed and does not stop the work, so faults show quickly.
-// In production, prefer `lock(key).keep_alive().with(…)`.
+// The service. Its plain guard does not stop the work, so faults show quickly. In production,
+// prefer `lock(key).with(…)`.
 
 /// Charges orders at a bank.
 pub struct Till {
