@@ -12,7 +12,7 @@ use crate::{
     log,
     server::{EXIT_TIMEOUT, OutageTimeout, RETRY_INTERVAL, Server, env_value},
     show,
-    status::{Failure, print_stderr},
+    status::{Failure, UNAVAILABLE, print_stderr},
 };
 
 /// How long a page of `list` may take by default. Unlike other calls, it needs many round trips.
@@ -65,6 +65,16 @@ pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failu
         } else if state.is_in_use() {
             show::line(show::INSPECT_HEADER)?;
             show::rows(&state).try_for_each(|row| show::line(&row))?;
+        }
+
+        // Only a summary says whether shared leases may be missing.
+        let is_shared = state.leases.iter().any(|lease| !lease.mode.is_exclusive());
+        if let Some(locker) = locker.filter(|_| is_shared)
+            && !locker.summary(&key).await?.quarantine.is_zero()
+        {
+            let line = "the server is in quarantine after a start, a flush or a failover, and may \
+                        not show all leases yet";
+            return Err(Failure::new(UNAVAILABLE, line.to_owned()));
         }
         Ok(0)
     };

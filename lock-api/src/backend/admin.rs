@@ -17,8 +17,8 @@ pub trait AdminBackend: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Fails like [`inspect`](crate::LockBackend::inspect), which includes finding no lease during
-    /// a quarantine.
+    /// Fails like [`inspect`](crate::LockBackend::inspect), and always during a quarantine, because
+    /// missing leases may return. The effect is then unknown if a lease was removed.
     async fn revoke(&self, key: &LockKey) -> Result<Revoked>;
 
     /// Returns one page of the keys in use that start with the request's literal prefix.

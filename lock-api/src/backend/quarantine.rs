@@ -13,11 +13,15 @@ use crate::{
 pub(crate) fn unknown_for(quarantine: Duration) -> Error {
     let message = "the server is in quarantine after a start, a flush or a failover, and may not \
                    show all leases yet";
+    unavailable(Effect::None, message.to_owned(), quarantine)
+}
+
+fn unavailable(effect: Effect, message: String, quarantine: Duration) -> Error {
     let held = Contention {
         retry_after: Some(quarantine),
         ..Contention::because(ContentionReason::Quarantine)
     };
-    Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(held)
+    Error::new(ErrorKind::Unavailable, effect, message).with_held(held)
 }
 
 /// The server's response to a query about one key.
@@ -29,7 +33,7 @@ pub trait Answer: Sized {
     ///
     /// # Errors
     ///
-    /// Fails during a quarantine if the response shows no lease.
+    /// Fails during a quarantine if missing leases could make the response wrong.
     fn given(self, quarantine: Duration) -> Result<Self> {
         if quarantine.is_zero() || self.is_conclusive() {
             return Ok(self);
@@ -45,8 +49,25 @@ impl Answer for KeyState {
 }
 
 impl Answer for Revoked {
+    /// Even an exclusive lease proves nothing: the server may have lost its release, and the next
+    /// holder's lease, which then returns.
     fn is_conclusive(&self) -> bool {
-        self.leases > 0
+        false
+    }
+
+    fn given(self, quarantine: Duration) -> Result<Self> {
+        if quarantine.is_zero() {
+            return Ok(self);
+        }
+        if self.leases == 0 {
+            return Err(unknown_for(quarantine));
+        }
+        let message = format!(
+            "revoked {} of the key's leases, but others may return: a server in quarantine may not \
+             show all leases yet",
+            self.leases
+        );
+        Err(unavailable(Effect::Unknown, message, quarantine))
     }
 }
 

@@ -67,13 +67,14 @@ impl Cli {
 
 /// Show the holders and waiters of a key.
 ///
-/// Prints nothing if the key is free.
+/// Prints nothing if the key is free. Exits with status 69 if the server is unavailable, or is in
+/// quarantine and may not show all holders.
 #[derive(Debug, Args)]
 pub(crate) struct Inspect {
     /// The key to inspect
     pub(crate) key: String,
 
-    /// Print nothing; exit with status 0 if KEY is held and 1 if it is free
+    /// Print nothing; exit with status 0 if KEY is held, 1 if it is free, and 69 if unknown
     #[arg(short, long, conflicts_with = "json")]
     pub(crate) quiet: bool,
 
@@ -84,7 +85,8 @@ pub(crate) struct Inspect {
 
 /// List the keys in use.
 ///
-/// The output is not sorted. On Redis, this requires permission to run SCAN.
+/// The output is not sorted. On Redis, this requires permission to run SCAN. Exits with status 69
+/// if the server is unavailable, or is in quarantine and may not show all keys.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// List only keys with this literal prefix (no wildcards)
@@ -101,6 +103,9 @@ pub(crate) struct List {
 /// Prints the number of revoked leases, and exits with status 1 if there were none. A `leasehold
 /// run` that held the key terminates its command, but that command may briefly overlap with the
 /// next holder. Only resources that check the fencing token are protected from this.
+///
+/// During a quarantine, it revokes the leases that the server has and exits with status 69, because
+/// others may return.
 #[derive(Debug, Args)]
 pub(crate) struct Revoke {
     /// The key to revoke

@@ -91,6 +91,28 @@ fn queries_show_held_keys_and_call_none_free() {
     assert_eq!(start(&["list"]).wait().status, 0);
 }
 
+#[test]
+fn inspect_and_revoke_fail_if_shared_holders_may_be_missing() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    let run = |args: &[&str]| env.spawn_with(args, use_postgres(&server.url())).wait();
+    let _holder = env.spawn_with(
+        &["run", "--limit", "3", "sem", "-c", "echo > held; sleep 60"],
+        use_postgres(&server.url()),
+    );
+    env.wait_for_line("held");
+    assert_eq!(run(&["inspect", "sem"]).status, 0);
+
+    server.sql("UPDATE leasehold.meta SET closed_until = leasehold.clock() + 600000000");
+    let inspected = run(&["inspect", "sem"]);
+    assert_eq!((inspected.status, inspected.stdout.lines().count()), (69, 2), "{inspected:?}");
+    assert!(inspected.stderr.contains("may not show all leases yet"), "{inspected:?}");
+    assert_eq!(run(&["inspect", "-q", "sem"]).status, 0);
+
+    let revoked = run(&["revoke", "sem"]);
+    assert!(revoked.status == 69 && revoked.stderr.contains("revoked 1 of"), "{revoked:?}");
+}
+
 /// The variables say that an enclosing `run` holds the key, so this one inspects it first.
 #[test]
 fn nested_run_waits_for_the_end_of_a_quarantine() {

@@ -1,6 +1,6 @@
 //! Tests queries while new locks pause, as they do after a failover.
 
-use leasehold::{ContentionReason, ErrorKind, ListRequest, Locker, Result};
+use leasehold::{ContentionReason, Effect, ErrorKind, ListRequest, Locker, Result};
 
 use crate::support::{Database, LONG, connect, execute};
 
@@ -35,7 +35,12 @@ async fn g8_no_query_calls_a_key_free_during_the_pause() {
     assert_eq!(page.keys.len(), 2);
     let last = first.after(page.next.unwrap());
     assert_quarantine(locker.list_page(&last).await);
-    assert_eq!(locker.revoke("held").await.unwrap().leases, 1);
+
+    // The lease is removed, but the server may lack a later one.
+    let error = locker.revoke("held").await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+    assert!(error.to_string().contains("revoked 1 of"), "{error}");
+    assert_eq!(locker.revoke("held").await.unwrap_err().effect(), Effect::None);
 
     execute(&url, "UPDATE leasehold.meta SET closed_until = 0").await;
     assert!(!locker.is_locked("k").await.unwrap());

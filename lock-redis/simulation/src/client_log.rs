@@ -248,7 +248,7 @@ pub(crate) struct Revocation {
     pub(crate) key: usize,
     pub(crate) by: Process,
     pub(crate) requested_at: Time,
-    /// `None` unless the call has succeeded.
+    /// `None` unless the call has succeeded, or has reported that it ended leases.
     pub(crate) responded_at: Option<Time>,
     /// Whether it succeeded without ending a lease, as when a concurrent call came first.
     pub(crate) found_nothing: bool,

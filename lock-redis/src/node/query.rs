@@ -15,7 +15,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EpochState {
     Open,
-    /// The epoch is closed for at least this long, or has not been recorded yet.
+    /// The epoch is closed, or has not been recorded yet. Its minimum quarantine and its wait for
+    /// absent processes end within this time.
     NotOpen(Duration),
 }
 
@@ -29,9 +30,12 @@ impl Link {
     pub(crate) fn split_query<'v>(&self, value: &'v Value) -> Result<(&'v Value, EpochState)> {
         let split = match value.as_sequence() {
             Some([reply, _now]) => Some((reply, self.known_epoch_state())),
-            Some([reply, now, stored]) => text(stored)
-                .zip(number(now))
-                .map(|(stored, now)| (reply, parse(stored, self.epoch().id(), now))),
+            Some([reply, now, stored, awaited @ ..]) => {
+                let awaited_until = awaited.first().and_then(number).unwrap_or(0);
+                text(stored).zip(number(now)).map(|(stored, now)| {
+                    (reply, parse(stored, self.epoch().id(), now, awaited_until))
+                })
+            }
             _ => None,
         };
         split.ok_or_else(|| unexpected_reply(value))
@@ -48,7 +52,7 @@ impl Link {
     /// How much longer the quarantine lasts at most, or zero if a response from this state counts.
     /// An error with a [`RetryCause`] means that the query should be repeated.
     pub(crate) async fn quarantine(&self, state: EpochState) -> Result<Duration> {
-        let EpochState::NotOpen(at_least) = state else { return Ok(Duration::ZERO) };
+        let EpochState::NotOpen(recorded) = state else { return Ok(Duration::ZERO) };
         let epoch = self.epoch();
 
         let checking = async {
@@ -65,20 +69,20 @@ impl Link {
             Ok(None) => Err(RetryCause::Outdated.error()),
             // A user who may only read can neither begin an epoch nor open it, so it would fail for
             // as long as no other process is connected.
-            Err(error) if error.kind() == ErrorKind::Denied => Ok(at_least),
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(recorded),
             Err(error) => Err(error.with_effect(Effect::None)),
         }
     }
 }
 
 /// Parses the value that `store_epoch` in `scripts/heartbeat/epoch.lua` writes, or an operator.
-fn parse(stored: &str, epoch_id: &str, now: u64) -> EpochState {
+fn parse(stored: &str, epoch_id: &str, now: u64, awaited_until: u64) -> EpochState {
     let mut fields = stored.split(' ');
     match (fields.next(), fields.nth(1).and_then(|closed| closed.parse::<u64>().ok())) {
         (Some("open"), None) => EpochState::Open,
         (Some(id), Some(0)) if id == epoch_id => EpochState::Open,
         (_, closed_until) => EpochState::NotOpen(Duration::from_micros(
-            closed_until.unwrap_or(0).saturating_sub(now),
+            closed_until.unwrap_or(0).max(awaited_until).saturating_sub(now),
         )),
     }
 }

@@ -3,8 +3,8 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::{
-    __internal::Opaque, Downgrade, Effect, Error, KeyState, LeaseId, LockKey, Result, Revoked,
-    Runtime, Ttl,
+    __internal::{Answer as _, Opaque},
+    Downgrade, Effect, Error, KeyState, LeaseId, LockKey, Result, Revoked, Runtime, Ttl,
 };
 
 use super::{refusal_log::RejectionLog, sent_ids::SentIds};
@@ -122,7 +122,14 @@ impl Core {
                 Ok(((Revoked { leases: ids.len() }, epoch_state), Outcome::Revoked(ids, left)))
             });
             let ((revoked, epoch_state), _) = revoking.await?;
-            link.check_answer(revoked, epoch_state).await
+            if revoked.leases == 0 {
+                return link.check_answer(revoked, epoch_state).await;
+            }
+
+            // The check's own error could cause a retry, and would deny the effect. It means that
+            // the script may have run in a quarantine, of which perhaps nothing remains.
+            let quarantine = link.quarantine(epoch_state).await;
+            revoked.given(quarantine.unwrap_or(Duration::from_millis(1)))
         });
         Ok(call.await?.value)
     }

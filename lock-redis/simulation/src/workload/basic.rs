@@ -139,11 +139,18 @@ impl Worker {
         let index = self.log.lock().revocations.len();
         self.log.lock().revocations.push(revocation);
 
-        if let Ok(revoked) = self.locker.revoke(self.key(key)).await {
-            let responded_at = Some(self.now());
-            let found_nothing = revoked.leases == 0;
-            self.log.lock().revocations[index] =
-                Revocation { responded_at, found_nothing, ..revocation };
-        }
+        let found_nothing = match self.locker.revoke(self.key(key)).await {
+            Ok(revoked) => revoked.leases == 0,
+            // It has ended leases during a quarantine.
+            Err(error)
+                if error.held().is_some() && error.effect() == leasehold::Effect::Unknown =>
+            {
+                false
+            }
+            Err(_) => return,
+        };
+        let responded_at = Some(self.now());
+        self.log.lock().revocations[index] =
+            Revocation { responded_at, found_nothing, ..revocation };
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Error, ErrorKind, Extension, ListRequest, Locker, Result, timeout_at, wrap::QuorumBackend,
+    Effect, Error, ErrorKind, Extension, ListRequest, Locker, Result, timeout_at,
+    wrap::QuorumBackend,
 };
 use leasehold_redis::PlainRedis;
 
@@ -177,6 +178,28 @@ fn partly_reclaimed_semaphore_is_locked_but_has_no_count() {
 }
 
 #[test]
+fn revoke_of_a_partly_reclaimed_semaphore_fails() {
+    let mut server = RedisServer::start();
+    let [_paused, running] = [(); 2].map(|()| {
+        let process = Process::start(config(&server));
+        process.run(expect_granted(&*process.backend, &shared("sem", 1, 3)));
+        process
+    });
+    let locker = Locker::new(Arc::clone(&running.backend));
+
+    server.restart_empty();
+    running.run(async {
+        assert!(locker.is_locked("sem").await.unwrap());
+        let error = locker.revoke("sem").await.unwrap_err();
+        assert!(is_quarantine(&error) && error.effect() == Effect::Unknown, "{error}");
+
+        // The paused holder's permit has returned.
+        wait_until_free(&locker, "other").await;
+        assert_eq!(locker.revoke("sem").await.unwrap().leases, 1);
+    });
+}
+
+#[test]
 fn observe_reports_no_vacancy_until_the_quarantine_is_over() {
     let server = RedisServer::start();
     let leader = Process::start(config(&server));
@@ -235,4 +258,28 @@ async fn user_who_may_only_read_gets_answers() {
     assert!(reader.is_locked("k").await.unwrap());
     assert!(!reader.is_locked("other").await.unwrap());
     assert_eq!(reader.list("").await.unwrap().len(), 1);
+}
+
+#[test]
+fn user_who_may_only_read_gets_no_answer_while_a_process_is_awaited() {
+    let server = RedisServer::start();
+    let rule = "ACL SETUSER reader on >pw ~* &* +@all -@write";
+    server.command(&rule.split(' ').collect::<Vec<_>>());
+    let paused = Process::start(config(&server));
+    paused.run(expect_granted(&*paused.backend, &lease("other", 30)));
+    let reader = Process::start(defaults(server.url_as("reader", "pw")));
+    let locker = Locker::new(Arc::clone(&reader.backend));
+
+    // The epoch is closed, and its minimum quarantine is long over.
+    let life = server.command(&["GET", "lh:life"]).text();
+    let closed = format!("{} 1", life.strip_suffix(" 0").unwrap());
+    server.command(&["SET", "lh:life", &closed]);
+    server.command(&["ZADD", "lh:awaited", "1", "expired", "4000000000000000", "absent"]);
+    reader.run(async {
+        assert_unknown(&locker).await;
+        assert_quarantine(locker.list("").await);
+    });
+
+    server.command(&["ZREM", "lh:awaited", "absent"]);
+    assert!(!reader.run(locker.is_locked("k")).unwrap());
 }
