@@ -59,6 +59,8 @@ pub(super) struct Libpq {
     password: Option<String>,
     /// What errors call the password file, and its path.
     passfile: Option<(&'static str, PathBuf)>,
+    /// Whether a mode or a root certificate applies only where it adds protection.
+    only_demands: bool,
 }
 
 /// Which variables were applied to a connection string, and which were ignored.
@@ -76,19 +78,12 @@ impl Libpq {
     /// honour them, so ignoring them would send the same password with less protection.
     pub(super) fn demands() -> Self {
         let mut libpq = Self::read(setting::environment(""));
-        let mode = libpq.values.iter().find(|(_, option, ..)| *option == "sslmode");
-        // An unknown mode counts too, so that it is refused.
-        let demands_tls = mode.is_some_and(|(.., mode)| {
-            !matches!(&*mode.to_ascii_lowercase(), "disable" | "allow" | "prefer" | "0")
-        });
-
         libpq.values.retain(|(_, option, usage, value)| match *option {
-            "sslmode" => demands_tls,
-            "sslrootcert" => demands_tls || value == "system",
+            "sslmode" | "sslrootcert" => true,
             "channel_binding" => !matches!(&**value, "disable" | "prefer"),
             _ => *usage == Support::Refused,
         });
-        Self { values: libpq.values, ..Self::default() }
+        Self { values: libpq.values, only_demands: true, ..Self::default() }
     }
 
     pub(super) fn read(lookup: impl Fn(&str) -> Option<String>) -> Self {
@@ -105,6 +100,7 @@ impl Libpq {
             passfile: lookup("PGPASSFILE")
                 .map(|file| ("PGPASSFILE", file.into()))
                 .or_else(default_passfile),
+            only_demands: false,
         }
     }
 
@@ -124,20 +120,38 @@ impl Libpq {
         let omits_certificate =
             !has_certificate && url.get("sslcert").is_none() && self.is_certificate_missing();
 
+        let mode = url.get("sslmode").or(self.mode().filter(|_| !verifies));
+        let mode = mode.map(str::to_ascii_lowercase);
+        let is_disabled = mode.as_deref() == Some("disable");
+        // An unknown mode counts as a demand, so that it is refused.
+        let requires_tls = match mode.as_deref() {
+            Some(mode) => !matches!(mode, "disable" | "allow" | "prefer"),
+            None => matches!(url.get("ssl"), Some("true" | "1")),
+        };
+        let needs_root = requires_tls && mode.as_deref() != Some("no-verify");
+
         for (name, option, usage, value) in &self.values {
             // As in libpq, a socket has no TLS, and only a socket has a peer.
             let hosts = url.get("host").filter(|_| url.get("hostaddr").is_none());
             let is_socket =
                 || hosts.unwrap_or_default().split(',').map(|host| host.starts_with('/'));
+            let is_no_demand = match *option {
+                "sslmode" => !requires_tls,
+                "sslrootcert" => !needs_root && value != "system",
+                _ => false,
+            };
+            let sends_certificate = has_certificate || url.get("sslcert").is_some();
             let changes_nothing = is_harmless(option, value)
                 || (*option, &**value) == ("port", "5432")
                 || *option == "host" && has_host
                 || *option == "sslmode" && verifies
                 || option.starts_with("ssl") && (is_plain || is_socket().all(identity))
+                || option.starts_with("ssl") && *usage == Support::Refused && is_disabled
+                || (*option, &**value) == ("sslcertmode", "disable") && !sends_certificate
                 || *option == "requirepeer" && !is_socket().any(identity)
                 || matches!(*option, "sslcert" | "sslkey") && omits_certificate
                 || *name == "PGREQUIRESSL" && value != "1";
-            if url.get(option).is_some() || changes_nothing {
+            if url.get(option).is_some() || changes_nothing || self.only_demands && is_no_demand {
                 continue;
             }
 
@@ -167,6 +181,14 @@ impl Libpq {
 
         self.fill_password(url, &mut filled);
         filled
+    }
+
+    /// The value of `PGSSLMODE`, or else of a `PGREQUIRESSL` that is on.
+    fn mode(&self) -> Option<&str> {
+        self.values.iter().find_map(|(name, .., value)| match (*name, value.as_str()) {
+            ("PGSSLMODE", mode) | ("PGREQUIRESSL", mode @ "1") => Some(mode),
+            _ => None,
+        })
     }
 
     /// Whether `PGSSLCERT` names a missing file. libpq then ignores it and the key, which container

@@ -96,9 +96,9 @@ impl PostgresConfig {
     ///
     /// # Environment
     /// libpq's variables that demand protection apply where the URL is silent: a `PGSSLMODE` that
-    /// requires TLS, with its `PGSSLROOTCERT`, and `PGCHANNELBINDING=require`. Unsupported ones,
-    /// such as `PGREQUIREAUTH`, are rejected. To read the other variables too, or none, call
-    /// [`libpq_variables`](Self::libpq_variables).
+    /// requires TLS, `PGSSLROOTCERT` if the server is verified, and `PGCHANNELBINDING=require`.
+    /// Unsupported ones, such as `PGREQUIREAUTH`, are rejected. To read the other variables too, or
+    /// none, call [`libpq_variables`](Self::libpq_variables).
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -182,9 +182,9 @@ impl PostgresConfig {
 
     /// Sets the CA certificate that verifies the server, as PEM data or the path of a PEM file.
     ///
-    /// This makes `verify-full` the default `sslmode`, and is an error with `disable` or
-    /// `no-verify`. Defaults to the system's roots and the bundled web PKI roots. A file is read
-    /// for every new connection, so you can rotate it.
+    /// This requires TLS and makes `verify-full` the default `sslmode`. It is an error with
+    /// `disable` or `no-verify`. Defaults to the system's roots and the bundled web PKI roots. A
+    /// file is read for every new connection, so you can rotate it.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.root_certificate = Some(Pem::read("root_certificate", &pem.into()));
@@ -193,8 +193,8 @@ impl PostgresConfig {
 
     /// Sets the certificate and private key for mutual TLS, each as PEM data or a file path.
     ///
-    /// Files are read for every new connection, so you can rotate them. This setting is an error
-    /// with `sslmode=disable`.
+    /// Files are read for every new connection, so you can rotate them. This setting requires TLS,
+    /// and is an error with `sslmode=disable`.
     #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn client_certificate(
         mut self,

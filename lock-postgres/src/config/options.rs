@@ -48,11 +48,12 @@ pub(super) fn is_harmless(option: &str, value: &str) -> bool {
     HARMLESS.contains(&option)
         || matches!(
             (option, value),
-            ("gssencmode", "disable" | "prefer")
-                | ("requiressl", "0")
-                | ("sslcertmode", "allow")
-                | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
-                | ("ssl_max_protocol_version", "TLSv1.3")
+            ("gssencmode", "disable" | "prefer") | ("requiressl", "0") | ("sslcertmode", "allow")
+        )
+        || matches!(
+            (option, value.to_ascii_lowercase().as_str()),
+            ("ssl_min_protocol_version", "tlsv1" | "tlsv1.1" | "tlsv1.2")
+                | ("ssl_max_protocol_version", "tlsv1.3")
         )
 }
 
@@ -123,6 +124,11 @@ impl Address<'_> {
             None if requires_tls => Mode::VerifyFull,
             Some("disable") => Mode::Disable,
             Some("allow" | "prefer") if system => Mode::VerifyFull,
+            // A certificate setting rules out the fallback to plaintext.
+            None | Some("allow" | "prefer") if has_root || has_certificate => match root {
+                Some(_) => Mode::VerifyCa,
+                None => Mode::NoVerify,
+            },
             None | Some("allow" | "prefer") => Mode::Prefer,
             Some("no-verify") => Mode::NoVerify,
             Some("verify-ca") => Mode::VerifyCa,

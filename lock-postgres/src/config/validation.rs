@@ -39,7 +39,8 @@ impl PostgresConfig {
         if let Some(variable) = refused {
             return Err(Error::unsupported(format!(
                 "Leasehold can't honour {variable}, and won't connect with less protection than \
-                 it asks for. If it is meant for other connections, set it only for those. \
+                 it asks for. If it is meant for other connections, set it only for those, or \
+                 call `libpq_variables(|_| None)` in a program. \
                  Leasehold verifies a server with `sslmode=verify-full` and `sslrootcert=FILE`"
             )));
         }

@@ -158,6 +158,8 @@ fn unsupported_security_variable_is_refused_where_it_would_apply() {
         ("PGSSLCERTMODE", "require", &[tcp], &[plain, socket]),
         ("PGSSLMINPROTOCOLVERSION", "TLSv1.3", &[tcp], &[plain, socket]),
         ("PGSSLMINPROTOCOLVERSION", "TLSv1.2", &[], &[tcp]),
+        ("PGSSLMINPROTOCOLVERSION", "tlsv1.2", &[], &[tcp]),
+        ("PGSSLCERTMODE", "disable", &["postgres://127.0.0.1?sslcert=crt"], &[tcp]),
         ("PGREQUIREPEER", "postgres", &[socket], &[tcp]),
     ] {
         for url in applies_to {
@@ -168,6 +170,12 @@ fn unsupported_security_variable_is_refused_where_it_would_apply() {
             with_variables(url, &[(name, value)]).validate().unwrap();
         }
     }
+
+    let disabled = [("PGSSLMODE", "disable"), ("PGSSLCRL", "crl.pem")];
+    with_variables(tcp, &disabled).validate().unwrap();
+    let overridden = with_variables(&format!("{tcp}?sslmode=require"), &disabled);
+    let error = overridden.validate().unwrap_err();
+    assert!(error.to_string().contains("`libpq_variables(|_| None)`"), "{error}");
 }
 
 /// The test runs itself in a subprocess, to set environment variables safely.
@@ -196,6 +204,8 @@ async fn default_config_honours_only_variables_that_demand_protection() {
         (url, "PGREQUIRESSL=1", "with PGREQUIRESSL from"),
         (url, "PGSSLROOTCERT=system", "with PGSSLROOTCERT from"),
         (url, "PGSSLMODE=verify-ca PGSSLROOTCERT=/no/such", "with PGSSLROOTCERT from"),
+        (&format!("{url}?sslmode=prefer"), "PGSSLMODE=verify-full PGSSLROOTCERT=/no/such", ""),
+        (url, "PGSSLMODE=disable PGSSLCRL=crl.pem", ""),
         (url, "PGCHANNELBINDING=require", "with PGCHANNELBINDING from"),
         (url, "PGREQUIREAUTH=scram-sha-256", "can't honour PGREQUIREAUTH"),
         (&format!("{url}?sslmode=disable"), "PGSSLMODE=require PGSSLCRL=crl.pem", ""),
@@ -209,6 +219,32 @@ async fn default_config_honours_only_variables_that_demand_protection() {
         command.envs(variables.split(' ').map(|pair| pair.split_once('=').unwrap()));
         let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
         assert!(stdout.contains("1 passed"), "{variables}: {stdout}");
+    }
+}
+
+/// The test runs itself in a subprocess, to set environment variables safely.
+#[cfg(feature = "__tls")]
+#[test]
+fn default_config_uses_pgsslrootcert_wherever_it_verifies() {
+    if env::var("CASE_ROOT").is_err() {
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args([thread::current().name().unwrap(), "--exact"]);
+        command.env("CASE_ROOT", "1").env("PGSSLROOTCERT", "/no/such");
+        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(stdout.contains("1 passed"), "{stdout}");
+        return;
+    }
+
+    for (options, is_used) in [
+        ("sslmode=verify-full", true),
+        ("ssl=true", true),
+        ("sslmode=verify-full&sslrootcert=system", false),
+        ("sslmode=no-verify", false),
+        ("sslmode=prefer", false),
+    ] {
+        let error = lenient_config(format!("postgres://127.0.0.1?{options}")).validate().err();
+        let argument = error.as_ref().map(leasehold::Error::argument);
+        assert_eq!(argument, is_used.then_some(Some("sslrootcert")), "{options}");
     }
 }
 

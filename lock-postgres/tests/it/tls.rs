@@ -345,7 +345,11 @@ pub(crate) mod enabled {
         let url = PostgresServer::shared().url();
         assert_eq!(encryption_finding(lenient_config(&url)).await, PLAINTEXT);
 
+        let Identity { certificate, key } = Identity::self_signed(2100);
         for config in [
+            lenient_config(&url).client_certificate(&*certificate, &*key),
+            lenient_config(format!("{url}?sslmode=allow")).client_certificate(&*certificate, &*key),
+            lenient_config(format!("{url}?sslmode=prefer")).root_certificate(&*certificate),
             lenient_config(format!("{url}?sslmode=require")),
             lenient_config(format!("{url}?sslmode=no-verify")),
             lenient_config(format!("{url}?ssl=true")),
