@@ -45,7 +45,8 @@ impl ConfigBuilder {
     ///
     /// # Errors
     ///
-    /// See [`env`](Self::env).
+    /// Returns [`Invalid`](crate::ErrorKind::Invalid) if a value cannot be parsed. Unlike `env`,
+    /// this does not detect mistyped names.
     pub fn variables(mut self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         self.ttl = read("ttl", &lookup)?.or(self.ttl);
         self.max_ttl = read("max_ttl", &lookup)?.or(self.max_ttl);

@@ -81,20 +81,38 @@ fn is_mistyped(variable: &str, prefix: &str, name: &str) -> bool {
 }
 
 /// Checks the environment for a backend's protective settings under another conventional prefix.
-/// `namespace` is the key prefix or schema in use. A program's own `prefix` has no such siblings.
+/// A program's own `prefix` has no such siblings.
+///
+/// `namespace` is the key prefix or schema in use. `is_in_effect` says whether a certificate
+/// setting has the given value, or whether the full quarantine is on.
 ///
 /// # Errors
 /// [`Invalid`](ErrorKind::Invalid) if such a variable asks for something that is not in effect.
-pub fn reject_misplaced(prefix: &str, names: &BTreeSet<String>, namespace: &str) -> Result<()> {
-    let Some((_, own_name, _)) = NAMESPACES.into_iter().find(|(own, ..)| *own == prefix) else {
-        return Ok(());
+pub fn reject_misplaced(
+    prefix: &str,
+    names: &BTreeSet<String>,
+    namespace: &str,
+    is_in_effect: impl Fn(&str, &str) -> bool,
+) -> Result<()> {
+    let backend = NAMESPACES.into_iter().find(|(_, name, _)| names.contains(*name));
+    let (own_prefix, own_name, sibling) = match backend {
+        Some((own, name, _)) if prefix == own => (own, name, LOCKER_PREFIX),
+        Some((own, name, _)) if prefix == LOCKER_PREFIX => (own, name, own),
+        _ => return Ok(()),
     };
 
     for (right_prefix, right_name, spellings) in NAMESPACES {
-        // The other backend's variable is in its place, since a host may use both servers.
-        let allowed = [Some(namespace.to_owned()), value_of(right_prefix, right_name)];
+        // A host may use both servers, so the other backend's variables and their copies pass.
+        let is_other = right_prefix != own_prefix;
+        let mut allowed = vec![Some(namespace.to_owned())];
+        if is_other {
+            allowed.push(value_of(right_prefix, right_name));
+            allowed.push(value_of(prefix, right_name).filter(|_| prefix == LOCKER_PREFIX));
+        }
+
         for name in spellings {
-            let mut places = PREFIXES.into_iter();
+            let mut places =
+                PREFIXES.into_iter().filter(|place| !is_other || *place != right_prefix);
             if let Some(place) = places.find(|place| differs(value_of(place, name), &allowed)) {
                 return Err(rejection(&format!("{place}{name}"), prefix, own_name));
             }
@@ -102,8 +120,13 @@ pub fn reject_misplaced(prefix: &str, names: &BTreeSet<String>, namespace: &str)
     }
 
     for name in PROTECTIONS.into_iter().filter(|name| names.contains(*name)) {
-        if differs(value_of(LOCKER_PREFIX, name), &[value_of(prefix, name)]) {
-            return Err(rejection(&format!("{LOCKER_PREFIX}{name}"), prefix, name));
+        let Some(value) = value_of(sibling, name) else { continue };
+        let is_met = match (name, setting::parse::<bool>(&value)) {
+            ("FULL_QUARANTINE", Ok(false)) => true,
+            _ => is_in_effect(name, &value),
+        };
+        if !is_met {
+            return Err(rejection(&format!("{sibling}{name}"), prefix, name));
         }
     }
     Ok(())

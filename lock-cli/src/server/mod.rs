@@ -67,10 +67,10 @@ impl Server {
 
         let flags = self.flags(&url)?;
         let environment = setting::environment(kind.prefix());
-        variables::reject_ignored(kind)?;
+        let lookup = |name: &str| flags(name).or_else(|| environment(name));
+        variables::reject_ignored(kind, lookup)?;
         variables::misplaced(kind).iter().for_each(print_stderr);
 
-        let lookup = |name: &str| flags(name).or_else(|| environment(name));
         Ok(match kind {
             Kind::Redis => Settings::Redis(Box::new(self.redis(&url, lookup)?)),
             Kind::Postgres => Settings::Postgres(Box::new(self.postgres(&url, lookup, verbose)?)),

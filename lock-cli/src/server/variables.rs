@@ -29,22 +29,35 @@ pub(crate) fn namespace(kind: Kind) -> String {
     value_of(kind.prefix(), name).unwrap_or_else(|| default.to_owned())
 }
 
-/// Refuses a mistyped setting, and a misplaced one that asks for protection.
-pub(super) fn reject_ignored(kind: Kind) -> Result<(), Failure> {
+/// Refuses a mistyped setting, and a misplaced one that asks for protection. `lookup` returns the
+/// backend's settings in use.
+pub(super) fn reject_ignored(
+    kind: Kind,
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<(), Failure> {
     reject_mistyped(LOCKER_PREFIX, &names(None))
-        .and_then(|()| reject_for_backend(kind, &names(Some(kind))))
+        .and_then(|()| reject_for_backend(kind, &names(Some(kind)), lookup))
         .map_err(|error| Failure::setting(&error))
 }
 
 /// The same for the schema alone.
 pub(crate) fn reject_ignored_schema() -> Result<(), Failure> {
-    reject_for_backend(Kind::Postgres, &["LOCK_SCHEMA".to_owned()].into())
+    reject_for_backend(Kind::Postgres, &["LOCK_SCHEMA".to_owned()].into(), |_| None)
         .map_err(|error| Failure::setting(&error))
 }
 
-fn reject_for_backend(kind: Kind, names: &BTreeSet<String>) -> Result<(), Error> {
+fn reject_for_backend(
+    kind: Kind,
+    names: &BTreeSet<String>,
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<(), Error> {
     reject_mistyped(kind.prefix(), names)?;
-    reject_misplaced(kind.prefix(), names, &namespace(kind))
+    reject_misplaced(kind.prefix(), names, &namespace(kind), |name, value| {
+        lookup(name).is_some_and(|used| match name {
+            "FULL_QUARANTINE" => setting::parse::<bool>(&used) == Ok(true),
+            _ => setting::trim(&used) == value,
+        })
+    })
 }
 
 /// A warning for each other variable with the name of a setting, but with a prefix under which it

@@ -38,7 +38,7 @@ const REFUSED: [(&str, &str, &str); 21] = [
 ];
 
 /// Sets of variables that pass on both servers.
-const HARMLESS: [&str; 5] = [
+const HARMLESS: [&str; 6] = [
     // Kubernetes, for services with these names.
     "LEASEHOLD_PORT=1 LEASEHOLD_SERVICE_HOST=h LEASEHOLD_REDIS_PORT=tcp://h:1 \
      LEASEHOLD_REDIS_SERVICE_HOST=h LEASEHOLD_REDIS_SERVICE_PORT=1 LEASEHOLD_REDIS_PORT_6379_TCP=1 \
@@ -51,6 +51,8 @@ const HARMLESS: [&str; 5] = [
     // Each backend has its own, and the other variables repeat them.
     "LEASEHOLD_REDIS_PREFIX=a LEASEHOLD_PREFIX=a LEASEHOLD_REDIS_PREFX=a \
      LEASEHOLD_POSTGRES_LOCK_SCHEMA=b LEASEHOLD_SCHEMA=b",
+    // A protection that is off.
+    "LEASEHOLD_FULL_QUARANTINE=off",
     // A program's own prefixes.
     "LOCKS_A_PREFIX=a LOCKS_B_PREFIX=b",
 ];
@@ -100,6 +102,53 @@ fn env_refuses_only_variables_that_were_meant_as_settings() {
     for variables in HARMLESS {
         assert_passes(REDIS, pairs(variables).collect());
         assert_passes(POSTGRES, pairs(variables).collect());
+    }
+}
+
+/// The test runs itself in a subprocess, to set environment variables safely.
+#[test]
+fn env_compares_a_misplaced_variable_with_the_setting_in_effect() {
+    if env::var("CASE_EFFECT").is_err() {
+        let variables = "CASE_EFFECT=1 LEASEHOLD_FULL_QUARANTINE=on LEASEHOLD_REDIS_PREFIX=shop \
+                         LEASEHOLD_POSTGRES_SCHEMA=other";
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args([thread::current().name().unwrap(), "--exact"]).envs(pairs(variables));
+        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(stdout.contains("1 passed"), "{stdout}");
+        return;
+    }
+
+    RedisConfig::new(REDIS).full_quarantine().env("LEASEHOLD_REDIS_").map(drop).unwrap();
+    RedisConfig::new(REDIS).prefix("shop").env("LEASEHOLD_").map(drop).unwrap();
+
+    for (prefix, variable) in [
+        ("LEASEHOLD_REDIS_", "LEASEHOLD_FULL_QUARANTINE"),
+        ("LEASEHOLD_", "LEASEHOLD_REDIS_PREFIX"),
+    ] {
+        let error = RedisConfig::new(REDIS).env(prefix).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("{variable} would be ignored")), "{error}");
+    }
+}
+
+#[test]
+fn cli_accepts_a_misplaced_variable_that_is_in_effect() {
+    let env = TestEnv::new();
+    std::fs::write(env.file("ca"), "").unwrap();
+
+    for (args, variables, is_refused) in [
+        (&["list", "--url", REDIS, "--cacert", "ca"][..], "LEASEHOLD_ROOT_CERTIFICATE=ca", false),
+        (&["list", "--url", REDIS, "--cacert", "ca"], "LEASEHOLD_ROOT_CERTIFICATE=other", true),
+        (
+            &["list", "--url", REDIS],
+            "LEASEHOLD_FULL_QUARANTINE=on LEASEHOLD_REDIS_FULL_QUARANTINE=true",
+            false,
+        ),
+    ] {
+        let cli = env.spawn_with(args, |command| {
+            command.envs(pairs(variables));
+        });
+        let output = cli.wait();
+        assert_eq!(output.stderr.contains("would be ignored"), is_refused, "{output:?}");
     }
 }
 

@@ -64,15 +64,17 @@ impl PostgresConfig {
     /// variable, and omits its value unless that is a certificate's path.
     ///
     /// A variable is also refused if it is one typing error from a name of six or more characters.
-    /// With the prefix `LEASEHOLD_POSTGRES_`, so is a misplaced schema or certificate, such as
-    /// `LEASEHOLD_LOCK_SCHEMA`. Other unknown variables are ignored.
+    /// With the prefix `LEASEHOLD_POSTGRES_` or `LEASEHOLD_`, so is a schema or certificate under
+    /// the other one, unless it is already in effect. Other unknown variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;
 
         let names = setting_names(|lookup| Self::new("").variables(lookup));
         reject_mistyped(prefix, &names)?;
-        reject_misplaced(prefix, &names, &filled.lock_schema)?;
+        reject_misplaced(prefix, &names, &filled.lock_schema, |name, value| {
+            filled.is_in_effect(name, value)
+        })?;
 
         Ok(Self { environment: Some(prefix.to_owned()), ..filled })
     }
@@ -80,7 +82,8 @@ impl PostgresConfig {
     /// Like [`env`](Self::env), but calls `lookup` with each unprefixed name, such as `URL`.
     ///
     /// # Errors
-    /// The same as for [`env`](Self::env).
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. Unlike `env`, this
+    /// does not detect mistyped or misplaced names.
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let lookup = &lookup;
         let old = self;
@@ -141,6 +144,17 @@ impl PostgresConfig {
     pub fn has_complete_url(&self) -> bool {
         let url = Address::parse("url", &self.url);
         url.is_ok_and(|url| url.has_host() && url.get("dbname").is_some())
+    }
+
+    /// Whether this has the certificate that a variable asks for.
+    fn is_in_effect(&self, name: &str, value: &str) -> bool {
+        let (field, used) = match name {
+            "ROOT_CERTIFICATE" => ("root_certificate", &self.root_certificate),
+            "CLIENT_CERTIFICATE" => ("client_certificate", &self.client_certificate),
+            _ => return false,
+        };
+        let Some(Ok(used)) = used else { return false };
+        Pem::read(field, value.as_bytes()).is_ok_and(|pem| pem == *used)
     }
 
     pub(super) fn fill_from_libpq(&self, url: &mut Address<'_>) -> EnvUsage {

@@ -150,15 +150,18 @@ impl RedisConfig {
     /// setting, but omits the value.
     ///
     /// A variable is also refused if it is one typing error from a name of six or more characters.
-    /// With the prefix `LEASEHOLD_REDIS_`, so is a misplaced key prefix, certificate or full
-    /// quarantine, such as `LEASEHOLD_PREFIX`. Other unknown variables are ignored.
+    /// With the prefix `LEASEHOLD_REDIS_` or `LEASEHOLD_`, so is a key prefix, certificate or full
+    /// quarantine under the other one, unless it is already in effect. Other unknown variables are
+    /// ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
 
         let names = setting_names(|lookup| Given::from_variables(&lookup));
         reject_mistyped(prefix, &names)?;
-        reject_misplaced(prefix, &names, &filled.prefix)?;
+        reject_misplaced(prefix, &names, &filled.prefix, |name, value| {
+            filled.is_in_effect(name, value)
+        })?;
 
         filled.environment = Some(prefix.to_owned());
         Ok(filled)
@@ -168,9 +171,24 @@ impl RedisConfig {
     /// or `PREFIX`, and returns the value.
     ///
     /// # Errors
-    /// See [`env`](Self::env).
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. Unlike `env`, this
+    /// does not detect mistyped or misplaced names.
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         Ok(Given::from_variables(&lookup)?.fill(self))
+    }
+
+    /// Whether this has the protection that a variable asks for.
+    fn is_in_effect(&self, name: &str, value: &str) -> bool {
+        match (name, value) {
+            ("FULL_QUARANTINE", _) => self.full_quarantine,
+            #[cfg(feature = "__tls")]
+            ("ROOT_CERTIFICATE", pem) => self.certificates.root.as_deref() == Some(pem.as_bytes()),
+            #[cfg(feature = "__tls")]
+            ("CLIENT_CERTIFICATE", pem) => {
+                self.certificates.client.as_deref() == Some(pem.as_bytes())
+            }
+            _ => false,
+        }
     }
 }
 
