@@ -19,7 +19,7 @@ pub use crate::{
     mutex::Mutex,
     opaque::Opaque,
     runtime::{
-        simulated::{PeriodListener, SimulatedThread},
+        simulated::{SimListener, SimulatedThread},
         unawaited::is_unawaited,
         yielding::yield_now,
     },
@@ -70,10 +70,10 @@ pub fn with_simulated_thread(runtime: Runtime, thread: Arc<dyn SimulatedThread>)
     runtime.with_simulated_thread(thread)
 }
 
-/// The same runtime, whose jobs report their periods to this listener.
+/// The same runtime, whose lockers report to this listener.
 #[must_use]
-pub fn with_period_listener(runtime: Runtime, listener: Arc<dyn PeriodListener>) -> Runtime {
-    runtime.with_period_listener(listener)
+pub fn with_sim_listener(runtime: Runtime, listener: Arc<dyn SimListener>) -> Runtime {
+    runtime.with_sim_listener(listener)
 }
 
 /// The same settings, with at least this time for the response to a single attempt. Unlike a longer

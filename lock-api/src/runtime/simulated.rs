@@ -5,11 +5,11 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::Spawn;
-use crate::{Error, LockKey, mutex::Mutex};
+use crate::{Error, LeaseId, LockKey, mutex::Mutex};
 
-/// Observes jobs, so that a simulator can fit the length of a run to their periods, and report a
-/// job that never ran.
-pub trait PeriodListener: Send + Sync {
+/// Observes what a backend does not see. A simulator fits the length of a run to the periods of its
+/// jobs, reports a job that never ran, and tells a parked lease from a leaked one.
+pub trait SimListener: Send + Sync {
     /// This process has a job whose starts are `interval` apart, which differs from `period` only
     /// with a calendar. It now takes part in the run `id`, or without an id waits for the next one.
     fn note_period(&self, job: &LockKey, period: Duration, interval: Duration, id: Option<&str>);
@@ -19,6 +19,9 @@ pub trait PeriodListener: Send + Sync {
 
     /// The job could not run because of `error`. `job` is `None` if its name is invalid.
     fn note_error(&self, job: Option<&LockKey>, error: &Error);
+
+    /// This lease is left to expire on purpose.
+    fn note_parked(&self, id: LeaseId);
 }
 
 /// Stands for the thread of a [`background`](super::Runtime::background) runtime, so that a

@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) last_granted: Option<u32>,
     /// The leases whose release may not have reached the server.
     pub(super) lost_releases: BTreeSet<LeaseId>,
+    /// The leases that their locker leaves to expire on purpose.
+    pub(super) parked: BTreeSet<LeaseId>,
     /// The leases that the server no longer had when their release arrived, and that time.
     pub(super) late_releases: BTreeMap<LeaseId, Timestamp>,
     pub(super) claims: Claims,

@@ -63,7 +63,9 @@ impl Driver<'_> {
             let Some(grant) = state.grants.get(&(key.clone(), token)).copied() else { continue };
             // A client does not release a lease that it was denied. But if its request was
             // duplicated, the server may still grant the copy, for one TTL.
-            let explained = grant.is_duplicate || state.lost_releases.contains(&grant.id);
+            let explained = grant.is_duplicate
+                || state.lost_releases.contains(&grant.id)
+                || state.parked.contains(&grant.id);
             if state.is_alive(grant.client, grant.life) && !explained {
                 let finding = Finding::Orphan {
                     client: grant.client,

@@ -3,14 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
-use leasehold::{
-    __internal::{Mutex, PeriodListener},
-    Error, ErrorKind, LockKey,
-};
+use leasehold::{__internal::Mutex, Error, ErrorKind, LockKey};
 
 /// How many periods a request may take before its client counts as stuck.
 const PERIODS_PER_REQUEST: u32 = 5;
@@ -73,9 +69,19 @@ impl Jobs {
         self.attempts.lock().clone()
     }
 
-    /// Creates the listener for a new client process.
-    pub(in crate::harness::sim) fn listener(self: Arc<Self>) -> Arc<dyn PeriodListener> {
-        Arc::new(ProcessListener { jobs: self, first_ids: Mutex::default() })
+    /// Records a job's schedule, and whether a process has now taken part in its second period.
+    pub(super) fn note_period(&self, job: &LockKey, note: JobNote) {
+        self.by_name.lock().entry(job.clone()).or_insert(note).has_repeated |= note.has_repeated;
+    }
+
+    pub(super) fn note_work(&self, job: &LockKey) {
+        self.attempts.lock().ran.insert(job.clone());
+    }
+
+    pub(super) fn note_error(&self, job: Option<&LockKey>, error: &Error) {
+        if error.kind() == ErrorKind::Invalid {
+            self.attempts.lock().rejected.insert(job.cloned(), error.to_string());
+        }
     }
 
     /// How much longer than usual the fault phase lasts.
@@ -96,36 +102,5 @@ impl Jobs {
         let by_name = self.by_name.lock();
         let periods = by_name.values().map(|job| job.interval);
         periods.filter(|period| *period <= MAX_PERIOD).max().unwrap_or_default()
-    }
-}
-
-/// Receives the job events of one client process.
-struct ProcessListener {
-    jobs: Arc<Jobs>,
-    /// For each job, the id of the first period that this process took part in.
-    first_ids: Mutex<BTreeMap<LockKey, String>>,
-}
-
-impl PeriodListener for ProcessListener {
-    fn note_period(&self, job: &LockKey, period: Duration, interval: Duration, id: Option<&str>) {
-        let mut by_name = self.jobs.by_name.lock();
-        let note =
-            by_name.entry(job.clone()).or_insert(JobNote { period, interval, has_repeated: false });
-
-        if let Some(id) = id {
-            let mut first_ids = self.first_ids.lock();
-            note.has_repeated |=
-                first_ids.entry(job.clone()).or_insert_with(|| id.to_owned()) != id;
-        }
-    }
-
-    fn note_work(&self, job: &LockKey) {
-        self.jobs.attempts.lock().ran.insert(job.clone());
-    }
-
-    fn note_error(&self, job: Option<&LockKey>, error: &Error) {
-        if error.kind() == ErrorKind::Invalid {
-            self.jobs.attempts.lock().rejected.insert(job.cloned(), error.to_string());
-        }
     }
 }

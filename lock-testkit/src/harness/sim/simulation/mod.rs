@@ -3,6 +3,7 @@
 pub(super) mod attempt;
 pub(super) mod choices;
 pub(super) mod jobs;
+mod listener;
 mod run;
 pub(super) mod settings;
 mod setup;

@@ -6,12 +6,12 @@ use std::{
 };
 
 use leasehold::{
-    __internal::{with_period_listener, with_simulated_thread},
+    __internal::{with_sim_listener, with_simulated_thread},
     LockBackend, Runtime, Timestamp,
     runtime::{Entropy, SeededEntropy, Spawn},
 };
 
-use super::{Sim, choices::Chooser, setup::Components};
+use super::{Sim, choices::Chooser, listener::ProcessListener, setup::Components};
 use crate::{
     harness::sim::{
         driver::{Body, Driver},
@@ -83,11 +83,8 @@ impl Sim {
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
         let clocks = Arc::new(ClientClock { monotonic: clock.clone(), wall: wall.clone() });
         let runtime_on = |spawner: Arc<dyn Spawn>| {
-            let runtime = Runtime::new(clocks, entropy, spawner);
-            match self.settings.jobs.clone() {
-                Some(jobs) => with_period_listener(runtime, jobs.listener()),
-                None => runtime,
-            }
+            let listener = Arc::new(ProcessListener::new(Arc::clone(world)));
+            with_sim_listener(Runtime::new(clocks, entropy, spawner), listener)
         };
 
         let (runtime, backend): (_, Arc<dyn LockBackend>) = match world.deployment.get() {

@@ -82,6 +82,7 @@ impl Sim {
             grants: BTreeMap::new(),
             last_granted: None,
             lost_releases: BTreeSet::new(),
+            parked: BTreeSet::new(),
             late_releases: BTreeMap::new(),
             claims: Claims::default(),
             leases: ServerLeases::default(),
