@@ -4,7 +4,7 @@ use std::{error::Error as StdError, fmt};
 
 use crate::{Effect, Error, ErrorKind, LockKey, Ttl};
 
-/// Why a lease ended before it was released.
+/// Why a holder can no longer rely on its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 #[cfg_attr(

@@ -9,7 +9,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_free, key, manual_locker, secs, spawn};
+use crate::support::{assert_free, key, manual_locker, ms, poll_once, secs, spawn};
 
 /// Returns two lockers on one server, like two processes.
 fn two_lockers() -> (Locker, Locker, VirtualClock) {
@@ -36,6 +36,37 @@ async fn every_kind_of_lease_is_renewed() {
     clock.advance(secs(3_600)).await;
     for name in ["lock", "try", "read", "write", "permit", "a", "b", "scope", "resumed"] {
         assert!(other.try_acquire(name).await.unwrap().is_none(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn lock_all_is_renewed_after_a_wait_but_not_while_unpolled() {
+    for is_polled in [true, false] {
+        let (locker, other, clock) = two_lockers();
+        let first = other.acquire("a").await.unwrap();
+        let second = other.acquire("b").await.unwrap();
+        let mut request = Box::pin(locker.lock_all(["a", "b"]).wait_forever());
+        let mut advance_polling = async |steps| {
+            for _ in 0..steps {
+                assert!(poll_once(request.as_mut()).is_none());
+                clock.advance(ms(50)).await;
+            }
+        };
+
+        // The request queues for `a`, gets it, and waits for `b`.
+        advance_polling(60).await;
+        first.finish().await.unwrap();
+        advance_polling(4).await;
+        assert!(other.is_locked("a").await.unwrap());
+
+        let _set = if is_polled {
+            second.finish().await.unwrap();
+            Some(request.as_mut().await.unwrap())
+        } else {
+            None
+        };
+        clock.advance(secs(600)).await;
+        assert_eq!(other.is_locked("a").await.unwrap(), is_polled);
     }
 }
 
@@ -132,6 +163,15 @@ async fn closure_that_completes_after_a_loss_fails() {
 }
 
 #[tokio::test]
+async fn nested_closure_that_completes_after_a_loss_fails() {
+    let (locker, work) = blocking_work_that_loses_its_lease();
+    let scope = locker.reentrant();
+    let _outer = scope.acquire("k").await.unwrap();
+
+    assert!(scope.with("k", async |_| work()).await.unwrap_err().is_lease_lost());
+}
+
+#[tokio::test]
 async fn job_that_completes_after_a_loss_fails_but_is_not_repeated() {
     for until_done in [false, true] {
         let (locker, work) = blocking_work_that_loses_its_lease();
@@ -185,6 +225,30 @@ async fn claims_on_temporaries_continue_one_term() {
         assert!(locker.election("k").claim().await.unwrap());
     }
     assert_eq!(other.election("k").leader().await.unwrap().unwrap().term, term);
+
+    assert!(locker.election("k").resign_ownership().await.unwrap());
+    assert_free(&other, "k").await;
+}
+
+#[tokio::test]
+async fn claim_on_a_temporary_continues_after_its_local_validity() {
+    let (locker, _, clock) = two_lockers();
+    assert!(locker.election("k").claim().await.unwrap());
+
+    // The drift allowance has passed, but the server still has the lease.
+    clock.advance(ms(29_900)).await;
+    assert!(locker.election("k").claim().await.unwrap());
+}
+
+#[tokio::test]
+async fn claim_on_a_temporary_can_resign_after_a_shutdown() {
+    let (locker, other, clock) = two_lockers();
+    assert!(locker.election("k").claim().await.unwrap());
+    clock.advance(secs(10)).await;
+    assert!(locker.shutdown(secs(1)).await.is_clean());
+
+    assert_eq!(locker.election("k").claim().await.unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(other.election("k").leader().await.unwrap().unwrap().remaining, secs(20));
 
     assert!(locker.election("k").resign_ownership().await.unwrap());
     assert_free(&other, "k").await;

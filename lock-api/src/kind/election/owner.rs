@@ -5,7 +5,9 @@ use futures::future::BoxFuture;
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
-use crate::{FencingToken, Holder, Lease, Release, Result, mutex::Mutex, observe};
+use crate::{
+    FencingToken, Holder, Lease, Release, Result, locker::ParkedName, mutex::Mutex, observe,
+};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 #[derive(Default)]
@@ -37,7 +39,8 @@ impl Election {
     /// [`try_campaign`](Self::try_campaign).
     ///
     /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which
-    /// otherwise waits for the ownership until its timeout.
+    /// otherwise waits until its timeout, and then keeps the key until you resign or drop the
+    /// election.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -110,6 +113,8 @@ impl Election {
 
     /// Resigns a claimed ownership, and returns `true` if this election held it.
     ///
+    /// That includes the ownership of a dropped election with the same locker, key and label.
+    ///
     /// If a clone is in the middle of a [`claim`](Self::claim), this waits for it first. It never
     /// removes another candidate; use [`Locker::revoke`](crate::Locker::revoke) for that. It also
     /// does not end a term of [`run`](Self::run) or [`lead`](Self::lead), which ends when its body
@@ -141,11 +146,11 @@ impl Election {
                 lost.resign().await?;
             }
 
-            let leadership = match self.unpark().await? {
-                Some(leadership) => Some(leadership),
+            let leadership = match self.locker.unpark(self.parked_name()?).await? {
+                Some(guard) => Some(Leadership::new(guard)),
                 None => self.try_campaign().await?,
             };
-            let owns = leadership.is_some();
+            let owns = leadership.as_ref().is_some_and(Leadership::is_leader);
             *self.owner.leadership.lock() = leadership;
             Ok(owns)
         })
@@ -154,22 +159,18 @@ impl Election {
     fn resign_ownership_boxed(self) -> BoxFuture<'static, Result<bool>> {
         Box::pin(async move {
             let _changing = self.owner.lock_for_change().await;
-            let mut leadership = self.owner.leadership.lock().take();
-            if leadership.is_none() {
-                leadership = self.unpark().await?;
-            }
-
-            match leadership {
-                Some(leadership) => Ok(leadership.resign().await? == Release::Released),
+            let claimed = self.owner.leadership.lock().take().map(Leadership::into_guard);
+            let parked = || self.locker.take_parked(&self.parked_name().ok()?);
+            match claimed.or_else(parked) {
+                Some(guard) => Ok(guard.release().await? == Release::Released),
                 None => Ok(false),
             }
         })
     }
 
-    /// Takes up the ownership that a dropped election with this key and label has left.
-    async fn unpark(&self) -> Result<Option<Leadership>> {
-        let Ok(key) = self.key.clone() else { return Ok(None) };
-        Ok(self.locker.unpark((key, self.owner.label.clone())).await?.map(Leadership::new))
+    /// The name under which a dropped election with this key and label leaves its ownership.
+    fn parked_name(&self) -> Result<ParkedName> {
+        Ok((self.key.clone()?, self.owner.label.clone()))
     }
 }
 
