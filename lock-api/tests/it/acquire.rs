@@ -54,7 +54,7 @@ async fn misuse_errors_suggest_a_remedy() {
     assert!(error.to_string().contains("`acquire` waits"), "{error}");
 
     // The process contends with itself.
-    let guard = locker.acquire("k").await.unwrap();
+    let guard = locker.lock("k").without_keep_alive().await.unwrap();
     let error = locker.lock("k").fail_fast().await.unwrap_err();
     assert!(error.to_string().contains("Locker::reentrant"), "{error}");
 
@@ -63,7 +63,8 @@ async fn misuse_errors_suggest_a_remedy() {
     assert!(error.is_lease_lost(), "{error}");
 
     // The body outlasts a lease that is not renewed.
-    let body = spawn(locker.with("k", async |_| std::future::pending::<()>().await));
+    let body =
+        spawn(locker.lock("k").ttl(secs(30)).with(async |_| std::future::pending::<()>().await));
     clock.advance(secs(31)).await;
     let error = body.await.unwrap().unwrap_err();
     assert!(error.to_string().contains("`keep_alive()`"), "{error}");
@@ -115,7 +116,7 @@ async fn ttl_of_hours_is_granted_unless_max_ttl_is_lower() {
     let config = Config::builder().max_ttl(secs(60)).build().unwrap();
     let limited = Locker::with_config(MemoryBackend::new(), config);
     let error = limited.lock("k").ttl(secs(61)).await.unwrap_err().to_string();
-    assert!(error.contains("at most max_ttl = 60s (longer work needs `keep_alive`), value=`61s`"));
+    assert!(error.contains("at most max_ttl = 60s (longer work needs renewal), value=`61s`"));
 }
 
 #[tokio::test]

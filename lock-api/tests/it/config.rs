@@ -20,7 +20,7 @@ fn defaults_match_the_documentation() {
     assert_eq!(config.max_ttl(), Ttl::MAX);
     assert_eq!((config.wait(), config.op_timeout()), (secs(10), secs(1)));
     assert_eq!(config.drift(), DriftAllowance::default());
-    assert!(!config.keep_alive() && config.backoff().is_none());
+    assert!(config.keep_alive() && config.backoff().is_none());
     assert_eq!(config.renew_interval(config.ttl()), secs(10));
     assert_eq!(config.renew_timeout(config.ttl()), secs(1));
     assert_eq!(config.expiring_before(config.ttl()), ms(7_500));
@@ -37,7 +37,7 @@ fn out_of_range_error_names_field_value_and_bound() {
         ),
         (
             with().max_ttl(secs(60)).ttl(secs(61)),
-            "invalid ttl: must be at most max_ttl = 60s (longer work needs `keep_alive`), value=`61s`",
+            "invalid ttl: must be at most max_ttl = 60s (longer work needs renewal), value=`61s`",
         ),
         (with().ttl(Duration::ZERO), "invalid ttl: must be at least 1ms, value=`0ns`"),
         (with().max_ttl(Duration::MAX), "invalid max_ttl: must be at most 30 days"),
@@ -208,7 +208,7 @@ fn env_errors_include_the_full_variable_name() {
             ),
             (
                 "LONG_",
-                "invalid ttl: must be at most max_ttl = 60s (longer work needs `keep_alive`), value=`120s`, variable=`LONG_TTL`",
+                "invalid ttl: must be at most max_ttl = 60s (longer work needs renewal), value=`120s`, variable=`LONG_TTL`",
             ),
         ] {
             assert_eq!(error_message(prefix), expected);

@@ -13,7 +13,7 @@ use futures::{
     future::BoxFuture,
     task::{LocalSpawnExt as _, SpawnExt as _},
 };
-use leasehold::{Locker, Runtime, runtime::Spawn};
+use leasehold::{LockRequest, Locker, Runtime, runtime::Spawn};
 use leasehold_memory::MemoryBackend;
 
 /// Collects spawned tasks until the test moves them to its `LocalPool`.
@@ -92,14 +92,29 @@ fn same_seed_gives_identical_runs() {
 /// Each lease is released before its first timer is due.
 #[test]
 fn short_lived_leases_wake_background_tasks_only_once() {
+    let polls = polls_after_each_lock::<20>(|locker| locker.lock("k").without_keep_alive());
+
+    assert!(polls[0] > 0);
+    assert_eq!(polls[1..], [0; 19]);
+}
+
+/// Only a lease whose jitter is the largest so far moves the next renewal forward.
+#[test]
+fn short_lived_renewed_leases_rarely_wake_background_tasks() {
+    let polls = polls_after_each_lock::<1_000>(|locker| locker.lock("k"));
+
+    assert!(polls[1..].iter().sum::<usize>() < 20, "{polls:?}");
+}
+
+fn polls_after_each_lock<const N: usize>(request: fn(&Locker) -> LockRequest) -> [usize; N] {
     let queue = Arc::new(TaskQueue::default());
     let runtime = Runtime::manual(1).0.with_spawner(Arc::<TaskQueue>::clone(&queue));
     let locker = Locker::new(MemoryBackend::with_runtime(runtime));
     let mut pool = LocalPool::new();
     let polls = Rc::new(Cell::new(0));
 
-    let polls_after_each_pair = [(); 20].map(|()| {
-        pool.run_until(async { locker.acquire("k").await?.finish().await }).unwrap();
+    [(); N].map(|()| {
+        pool.run_until(async { request(&locker).await?.finish().await }).unwrap();
         for Task(mut task) in std::mem::take(&mut *queue.0.lock().unwrap()) {
             let polls = Rc::clone(&polls);
             let counted = poll_fn(move |context| {
@@ -110,8 +125,5 @@ fn short_lived_leases_wake_background_tasks_only_once() {
         }
         pool.run_until_stalled();
         polls.take()
-    });
-
-    assert!(polls_after_each_pair[0] > 0);
-    assert_eq!(polls_after_each_pair[1..], [0; 19]);
+    })
 }

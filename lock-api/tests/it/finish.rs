@@ -141,9 +141,8 @@ async fn finish_fails_after_reported_loss_even_if_release_succeeds() {
 }
 
 #[tokio::test]
-async fn finish_succeeds_until_shutdown_releases_the_lease() {
-    let (locker, faults, clock) = manual_locker();
-    faults.release_always_succeeds.store(true, Ordering::SeqCst);
+async fn finish_succeeds_during_and_after_a_shutdown() {
+    let (locker, _, clock) = manual_locker();
     let prompt = locker.acquire("a").await.unwrap();
     let stuck = locker.acquire("b").await.unwrap();
 
@@ -154,14 +153,14 @@ async fn finish_succeeds_until_shutdown_releases_the_lease() {
 
     clock.advance(secs(1)).await;
     assert_eq!(shutdown.await.unwrap().unconfirmed, 0);
-    assert!(stuck.finish().await.is_err_and(|error| error.is_lease_lost()));
+    stuck.finish().await.unwrap();
 }
 
 /// The guard expires earlier than the lease on the server, by the drift allowance.
 #[tokio::test]
 async fn finish_succeeds_after_local_expiry_if_server_has_the_lease() {
     let (locker, _, clock) = manual_locker();
-    let guard = locker.acquire("k").await.unwrap();
+    let guard = locker.lock("k").without_keep_alive().await.unwrap();
 
     clock.advance(guard.remaining()).await;
     assert_eq!(guard.loss(), Some(Loss::Expired));

@@ -164,7 +164,7 @@ fn unusable_client_key_does_not_block_a_new_root() {
     let first = Certificates { root: Some(write("root", "old")), identity: identity.clone() };
     let reloading = Reloading::new(first, move |content| {
         let is_usable = content.identity == identity;
-        is_usable.then(|| content.root.clone()).ok_or_else(|| leasehold::Error::unsupported("key"))
+        is_usable.then(|| content.root.clone()).ok_or_else(|| Error::unsupported("key"))
     })
     .unwrap();
 

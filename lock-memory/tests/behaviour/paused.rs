@@ -73,7 +73,8 @@ async fn long_sleep_does_not_wake_the_executor_repeatedly() {
 
 #[tokio::test(start_paused = true)]
 async fn another_thread_sees_the_paused_time() {
-    let guard = Locker::new(MemoryBackend::paused()).acquire("report").await.unwrap();
+    let locker = Locker::new(MemoryBackend::paused());
+    let guard = locker.lock("report").without_keep_alive().await.unwrap();
     sleep(HOUR).await;
 
     assert!(!std::thread::spawn(move || guard.is_valid()).join().unwrap());

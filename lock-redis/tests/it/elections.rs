@@ -102,6 +102,6 @@ async fn claim_is_exclusive_and_only_the_owner_can_resign_ownership() {
     assert!(theirs.claim().await.unwrap());
     assert!(!mine.is_owner());
 
-    drop((mine, theirs));
+    assert!(theirs.resign_ownership().await.unwrap());
     assert_free_after_shutdown(&server, vec![one, other], &["o"]).await;
 }

@@ -11,8 +11,8 @@ use leasehold_testkit::{
     proptest::strategy::{Just, Strategy},
 };
 
-// The service. Its plain guard does not stop the work, so faults show quickly. In production,
-// prefer `lock(key).with(…)`.
+// The service. Its guard is not renewed and does not stop the work, so faults show quickly. In
+// production, prefer `lock(key).with(…)`.
 
 /// Sells what is in stock, one sale at a time.
 pub struct Shop {
@@ -37,7 +37,9 @@ pub enum Sale {
 
 impl Shop {
     pub async fn sell(&self) -> Sale {
-        let Ok(lease) = self.locker.acquire("stock").await else { return Sale::TryLater };
+        let Ok(lease) = self.locker.lock("stock").without_keep_alive().await else {
+            return Sale::TryLater;
+        };
         let Some(count) = self.stock.count(lease.fence()).await else { return Sale::TryLater };
         let Some(left) = count.checked_sub(1) else { return Sale::SoldOut };
 

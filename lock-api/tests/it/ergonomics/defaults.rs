@@ -1,10 +1,12 @@
-//! Tests that an error or warning caused by a default setting names that setting.
+//! Tests that an error or warning names the setting that caused it.
 
 use std::future::pending;
 
 use leasehold::Locker;
 use leasehold_memory::MemoryBackend;
 use leasehold_test_servers::Log;
+
+use crate::support::secs;
 
 #[tokio::test(start_paused = true)]
 async fn only_expiry_without_renewal_suggests_keep_alive() {
@@ -13,10 +15,10 @@ async fn only_expiry_without_renewal_suggests_keep_alive() {
     let server = MemoryBackend::new();
     let locker = Locker::new(server.clone());
 
-    let guard = locker.acquire("a").await.unwrap();
+    let guard = locker.lock("a").ttl(secs(30)).await.unwrap();
     for error in [
-        locker.with("b", |_| pending::<()>()).await.unwrap_err(),
-        locker.lock_all(["c", "d"]).with(|_| pending::<()>()).await.unwrap_err(),
+        locker.lock("b").ttl(secs(30)).with(|_| pending::<()>()).await.unwrap_err(),
+        locker.lock_all(["c", "d"]).ttl(secs(30)).with(|_| pending::<()>()).await.unwrap_err(),
         guard.finish().await.unwrap_err(),
     ] {
         assert!(error.to_string().contains(ADVICE), "{error}");
@@ -24,7 +26,7 @@ async fn only_expiry_without_renewal_suggests_keep_alive() {
 
     let revoked = locker.acquire("e").await.unwrap();
     locker.revoke("e").await.unwrap();
-    let renewed = locker.lock("f").keep_alive().await.unwrap();
+    let renewed = locker.acquire("f").await.unwrap();
     server.set_down(true);
     renewed.lost().await;
 

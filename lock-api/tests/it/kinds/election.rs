@@ -311,7 +311,7 @@ async fn claim_holds_ownership_until_resign_ownership_or_drop() {
     assert!(theirs.owner_term().unwrap() > term);
 
     drop(theirs);
-    clock.settle().await;
+    clock.advance(secs(31)).await;
     assert_free(&locker, "o").await;
 }
 
@@ -345,8 +345,7 @@ async fn partitioned_owner_loses_ownership_before_a_takeover() {
     clock.advance(secs(1)).await;
     assert!(!one.claim().await.unwrap());
 
-    drop(other);
-    clock.settle().await;
+    assert!(other.resign_ownership().await.unwrap());
     assert!(one.claim().await.unwrap(), "lost ownership can be claimed again");
 }
 
@@ -368,7 +367,7 @@ async fn observer_does_not_keep_ownership_alive() {
     assert!(election.claim().await.unwrap());
 
     drop(election);
-    clock.settle().await;
+    clock.advance(secs(31)).await;
     assert_free(&locker, "o").await;
 }
 

@@ -168,13 +168,13 @@ async fn extension_that_a_successful_call_does_without_counts_no_failure() {
         let locker = Locker::new(backend);
 
         let scope = locker.reentrant();
-        let _outer = scope.acquire("k").await.unwrap();
+        let _outer = scope.lock("k").without_keep_alive().await.unwrap();
         server.set_down(true);
         let _inner = scope.lock("k").ttl(secs(60)).await.unwrap();
         server.set_down(false);
 
         // The first key is renewed after 10 s.
-        let busy = locker.acquire("b").await.unwrap();
+        let busy = locker.lock("b").without_keep_alive().await.unwrap();
         let all = spawn(locker.lock_all(["a", "b"]).wait(secs(60)).acquire());
         clock.advance(secs(9)).await;
         server.set_unreachable(true);

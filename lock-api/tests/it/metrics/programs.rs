@@ -168,11 +168,11 @@ impl Program {
     fn request(&self, kind: Kind, key: &str) -> BoxFuture<'static, Result<Held>> {
         let locker = &self.locker;
         let request = match kind {
-            Kind::Lock => locker.lock(key),
-            Kind::KeptAlive => locker.lock(key).keep_alive(),
+            Kind::Lock => locker.lock(key).without_keep_alive(),
+            Kind::KeptAlive => locker.lock(key),
             Kind::MinHold => locker.lock(key).min_hold(secs(45)),
             Kind::Read => locker.read(key),
-            Kind::Permit => locker.semaphore(key, 2).permits(1).keep_alive(),
+            Kind::Permit => locker.semaphore(key, 2).permits(1),
             Kind::AllKeys => return locker.lock_all(KEYS.to_vec()).map_ok(Held::Set).boxed(),
             Kind::Reentrant => return locker.reentrant().lock(key).map_ok(Held::Reentrant).boxed(),
         };
@@ -216,8 +216,12 @@ impl Program {
         let losses = || leases.iter().filter_map(Lease::loss);
         match finished {
             Some(false) => assert!(was_found || losses().count() > 0, "no loss is reported"),
-            // A lease expires on its holder's clock a little before it does on the server's.
-            Some(true) => assert!(losses().all(|loss| loss == Loss::Expired && were_on_server)),
+            // A lease expires on its holder's clock a little before it does on the server's, and
+            // a shutdown leaves it there.
+            Some(true) => {
+                let is_local = |loss| matches!(loss, Loss::Expired | Loss::Shutdown);
+                assert!(losses().all(|loss| is_local(loss) && were_on_server));
+            }
             None => {}
         }
     }

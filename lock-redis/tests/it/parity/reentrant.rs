@@ -90,6 +90,7 @@ async fn dropped_guard_does_not_block_its_own_locker() {
 
             let owner = one.election("o").label("first");
             assert!(owner.claim().await.unwrap());
+            assert!(owner.resign_ownership().await.unwrap());
             let owner = owner.label("second");
             assert!(owner.claim().await.unwrap(), "blocked by its own earlier claim");
             assert_eq!(owner.owner().await.unwrap().unwrap().label(), Some("second"));

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use leasehold::{ErrorKind, Extension, Guard, LeaseId, LockBackend as _, Locker, Release, Result};
+use leasehold::{Extension, Guard, LeaseId, LockBackend as _, Locker, Release, Result};
 use leasehold_redis::RedisBackend;
 
 use crate::support::{RedisServer, Relay, defaults, eventually, lenient_locker, long_ttl};
@@ -108,17 +108,4 @@ async fn retried_release_succeeds_even_if_an_extend_is_retried_first() {
     fixture.relay.heal();
     assert_eq!(renewing.await.unwrap(), Extension::Lost);
     assert_eq!(releasing.await.unwrap(), Release::Released);
-}
-
-/// The retry finds its id released, but by the shutdown instead of its own first attempt.
-#[tokio::test(flavor = "multi_thread")]
-async fn retried_release_reports_a_lease_lost_to_shutdown() {
-    let fixture = Fixture::new().await;
-    let guard = fixture.guard(false).await;
-
-    assert_eq!(fixture.holder.shutdown(Duration::ZERO).await.unconfirmed, 0);
-    let _next = fixture.other.acquire(guard.key()).await.unwrap();
-
-    let finished = fixture.finish(guard, async {}).await.map_err(|error| error.kind());
-    assert_eq!(finished, Err(ErrorKind::LeaseLost));
 }

@@ -38,7 +38,7 @@ impl Subject for Numbers {
             last.access("write", move |last| *last = number).await;
             number
         };
-        locker.with("numbers", next).await.ok()
+        locker.lock("numbers").without_keep_alive().with(next).await.ok()
     }
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {

@@ -10,7 +10,7 @@ use super::log_service::{LogHarness, harness, summary_of};
 /// Reads, works for a second, tries to write up to three times, and notifies in any case.
 fn retrying() -> LogHarness {
     harness(|service| async move {
-        let _guard = service.locker.acquire("log").await.ok()?;
+        let _guard = service.locker.lock("log").without_keep_alive().await.ok()?;
         service.read(None).await?;
         sleep(Duration::from_secs(1)).await;
         for _attempt in 0..3 {
@@ -190,7 +190,7 @@ fn redis_faults_have_sentences() {
     let cases = [
         (
             "freeze server for 1s before write",
-            "The Redis fault `freeze server for 1s before write` was injected at …. Client 1 had a \
+            "The Redis fault `freeze server for 1s before write 1` was injected at …. Client 1 had a \
              lease on \"log\" then, when it was about to send `write`.\n",
         ),
         (

@@ -160,7 +160,7 @@ fn plan_that_does_not_fit_the_setup_is_rejected() {
         (sentinels(), "flush replica 1", "a replica can't be flushed"),
         (sentinels(), "flush sentinel 1", "a Sentinel has no data and no replica"),
     ] {
-        let expected = format!("invalid fault plan: {reason}, fault=`{line}`");
+        let expected = format!("invalid fault plan: {reason}, fault=`{}`", plan(line));
         assert_eq!(expect_rejection(&sim(redis, line)), expected);
     }
 }

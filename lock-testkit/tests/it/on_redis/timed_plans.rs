@@ -11,7 +11,7 @@ fn sales(redis: SimRedis, replay: &str) -> Vec<(usize, u64)> {
     let start = |node: Node, sold: SimStore<usize>| async move { (node.locker(), sold) };
     let scenario = Scenario::new(usize::default, start, Just(()), |service, ()| async move {
         let (locker, sold) = &*service;
-        let _guard = locker.acquire("tickets").await.ok()?;
+        let _guard = locker.lock("tickets").without_keep_alive().await.ok()?;
         let number = sold.access("read", |sold| *sold).await;
         locker.runtime().sleep(Duration::from_millis(700)).await;
         sold.access("write", move |sold| *sold = number + 1).await;

@@ -69,7 +69,7 @@ async fn repeated_id_returns_immediately_until_its_mark_expires() {
 async fn unreleased_mark_expires_and_allows_the_run() {
     let locker = Locker::new(MemoryBackend::new());
     let mark = locker.read("bill:01").label("job-mark 5").min_hold(secs(900));
-    let left_by_a_crash = mark.await.unwrap();
+    let left_by_a_crash = mark.without_keep_alive().await.unwrap();
 
     assert_eq!(once(&locker.job("bill", PERIOD), "01").await.unwrap(), RAN);
     assert!(!left_by_a_crash.is_valid());
@@ -87,7 +87,8 @@ async fn stored_format_of_marks_is_stable() {
         assert_eq!(once(&job, id).await.unwrap(), JobOutcome::DoneElsewhere);
     }
 
-    let _left_by_a_crash = locker.lock("bill:03").label("job-check").await.unwrap();
+    let _left_by_a_crash =
+        locker.lock("bill:03").label("job-check").without_keep_alive().await.unwrap();
     let ran = job.once("03", async |lease| Ok::<_, String>(lease.token())).await;
     let Ok(JobOutcome::Ran(Ok(token))) = ran else { panic!("{ran:?}") };
 

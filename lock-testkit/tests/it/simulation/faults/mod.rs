@@ -109,7 +109,7 @@ fn only_server_clock_step_expires_a_lease() {
         run_one_client(text, |node, notes| async move {
             let wall = node.wall_clock();
             let before = wall.now();
-            let guard = node.locker().acquire("job").await.unwrap();
+            let guard = node.locker().lock("job").without_keep_alive().await.unwrap();
 
             node.runtime().sleep(Duration::from_millis(500)).await;
             let elapsed = wall.now().since(before).as_millis();
@@ -130,7 +130,7 @@ fn clock_skew_is_a_finding_only_beyond_drift_allowance() {
     let findings = |ppm: i32| {
         let text = format!("skew clock of client 1 by {ppm} ppm");
         let (run, _) = run_one_client(&text, |node, _| async move {
-            let guard = node.locker().acquire("job").await.unwrap();
+            let guard = node.locker().lock("job").without_keep_alive().await.unwrap();
             node.watch(&guard);
             node.runtime().sleep(Duration::from_secs(2)).await;
         });
