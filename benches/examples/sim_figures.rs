@@ -28,7 +28,7 @@ async fn cycle(node: Node) {
 async fn work(node: Node) {
     let locker = node.locker();
     for _ in 0..4 {
-        if let Ok(guard) = locker.lock("job").keep_alive().acquire().await {
+        if let Ok(guard) = locker.lock("job").acquire().await {
             node.watch(&guard);
             node.runtime().sleep(guard.remaining() / 2).await;
             node.point("write").await;

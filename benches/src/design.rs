@@ -120,17 +120,17 @@ fn leasehold_lock(backend: impl LockBackend, ttl: Duration, kind: Kind) -> Outco
 impl Lock for LeaseholdLock {
     async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
         match self.kind {
-            Kind::Exclusive => self.locker.lock(key).keep_alive().with(|_lease| work).await?,
+            Kind::Exclusive => self.locker.lock(key).with(|_lease| work).await?,
             Kind::PermitOf(limit) => {
                 let semaphore = self.locker.semaphore(key, limit);
-                semaphore.permits(1).keep_alive().with(|_lease| work).await?;
+                semaphore.permits(1).with(|_lease| work).await?;
             }
         }
         Ok(())
     }
 
     async fn hold_within(&self, key: &str, wait: Duration, work: Work<'_>) -> Outcome<bool> {
-        match self.locker.lock(key).wait(wait).keep_alive().with(|_lease| work).await {
+        match self.locker.lock(key).wait(wait).with(|_lease| work).await {
             Ok(()) => Ok(true),
             Err(error) if error.is_contended() => Ok(false),
             Err(error) => Err(error.into()),

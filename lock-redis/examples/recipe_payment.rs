@@ -90,7 +90,7 @@ struct Payments {
 }
 
 impl Payments {
-    #[with_lock(locker = self.locker, key = "payment:{order}", ttl = "30s", wait = "20s", keep_alive)]
+    #[with_lock(locker = self.locker, key = "payment:{order}", wait = "20s")]
     async fn pay(&self, order: u32, idempotency_key: &str) -> Result<String, PayError> {
         self.settle(order, idempotency_key).await
     }

@@ -236,7 +236,7 @@ mod third_key {
 
     async fn run(host: &Locker, name: &str, period: Duration, orders: &Mutex<()>) {
         let job = host.job(name, period).run(async |_, _| {
-            let lock = host.lock("orders").keep_alive().wait(Duration::from_secs(60));
+            let lock = host.lock("orders").wait(Duration::from_secs(60));
             lock.with(async |_| {
                 let _alone = orders.try_lock().expect("the other job is not working");
                 work(name).await

@@ -55,7 +55,7 @@ impl Version {
             Self::Final => new,
         };
 
-        let lock = locker.lock(KEY).keep_alive();
+        let lock = locker.lock(KEY);
         lock.with(async |lease| pay(&[(lease.fence_name(), lease.token())].into()).await).await?
     }
 }
