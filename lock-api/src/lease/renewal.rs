@@ -1,6 +1,6 @@
 //! Renews leases in batches, with a separate result for each lease.
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 
@@ -64,6 +64,9 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
 ///
 /// Each is extended by the time that its guard has left, since a server that has lost an extension
 /// in a failover would otherwise confirm a lease that ends sooner.
+///
+/// A call can wait for the rest of an outage, and would prolong the lease by that time. So a lease
+/// that is not renewed is extended only after the server has just responded to a probe for it.
 pub(super) async fn confirm(
     backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
@@ -71,18 +74,30 @@ pub(super) async fn confirm(
     detects_silence: bool,
 ) {
     let timeout = if detects_silence { LONG_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
-    let ttl_left = |lease: &Record| lease.ttl_left(runtime.now());
+    let mut probed = BTreeSet::new();
     loop {
         leases.retain(|lease| lease.ended().is_none());
+        let just_probed = std::mem::take(&mut probed);
+        let needs_probe = |lease: &Record| {
+            lease.terms().keep_alive.is_none() && !just_probed.contains(&lease.id())
+        };
+        let ttl = |lease: &Record| {
+            if needs_probe(lease) { Ttl::MIN } else { lease.ttl_left(runtime.now()) }
+        };
+
         let mut to_retry = Vec::new();
         for batch in leases.chunks(MAX_BATCH) {
-            let call = extend_leases(&*backend, runtime, batch, ttl_left, timeout);
+            let call = extend_leases(&*backend, runtime, batch, ttl, timeout);
             // A panic of the backend must not end the task that renews every lease of the locker.
             let outcomes = AssertUnwindSafe(call).catch_unwind().await;
             let outcomes = outcomes.unwrap_or_else(|_| vec![Outcome::Unknown; batch.len()]);
 
             for (lease, outcome) in batch.iter().zip(outcomes) {
                 match outcome {
+                    Outcome::Held if needs_probe(lease) => {
+                        probed.insert(lease.id());
+                        to_retry.push(Arc::clone(lease));
+                    }
                     Outcome::Held => {}
                     Outcome::Unknown => to_retry.push(Arc::clone(lease)),
                     Outcome::Lost(key) => lease.lose_on(key, Loss::Refused, runtime.now()),
@@ -94,7 +109,9 @@ pub(super) async fn confirm(
             return;
         }
         leases = to_retry;
-        runtime.sleep(CONFIRM_RETRY_DELAY).await;
+        if probed.is_empty() {
+            runtime.sleep(CONFIRM_RETRY_DELAY).await;
+        }
     }
 }
 
