@@ -57,8 +57,7 @@ fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
         {
             health.round_trip = health.round_trip.max(took?);
             node.reconfirm().await?;
-            let left = node.registration().map(|registration| registration.remaining_quarantine());
-            health.quarantine = health.quarantine.max(left.unwrap_or_default());
+            health.quarantine = health.quarantine.max(node.remaining_quarantine().await?);
         }
         Ok(health)
     })

@@ -41,6 +41,24 @@ impl Node {
         select(admitted, overdue).await.factor_first().0.map(drop)
     }
 
+    /// An upper bound on the remaining quarantine. It is zero only once queries are answered.
+    pub(crate) async fn remaining_quarantine(&self) -> Result<Duration> {
+        let Some(registration) = self.registration() else { return Ok(Duration::ZERO) };
+        let recorded = registration.remaining_quarantine();
+        if !recorded.is_zero() {
+            return Ok(recorded);
+        }
+
+        // The recorded time ends up to a round trip early, so a closed epoch needs a heartbeat.
+        let link = self.first_link().await?;
+        let deadline = link.runtime().now() + self.connector.response_timeout();
+        // An error means that the epoch has opened or ended, or it shows in the next probe.
+        let asking = link.quarantine(link.known_epoch_state());
+        let asking = pin!(asking.map(|left| Ok(left.unwrap_or_default())));
+        let overdue = pin!(link.overdue(deadline).map(Err));
+        select(asking, overdue).await.factor_first().0
+    }
+
     async fn probe_lane(&self, lane: usize) -> Result<Duration> {
         let link = self.nth(lane).await?;
         let runtime = self.connector.runtime();
