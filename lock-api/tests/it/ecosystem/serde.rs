@@ -45,7 +45,7 @@ async fn reports_for_an_admin_page_serialize() -> Result<(), Box<dyn std::error:
         locker.shutdown(std::time::Duration::from_secs(1)).await,
     ]);
     let expected = serde_json::json!([
-        { "exclusive": null, "permits": 1, "limit": null },
+        { "exclusive": null, "permits": 1, "limit": null, "quarantine": "0s" },
         { "round_trip": "0s", "quarantine": "0s" },
         { "leases": 1 },
         { "taken_away": [], "unconfirmed": 0 },
