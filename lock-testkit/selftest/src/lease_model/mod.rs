@@ -4,8 +4,8 @@
 //! time, and returns the states that can follow. It reads no clock and shares no code with any
 //! backend.
 //!
-//! An expiry is stored as an interval. On a virtual clock ([`Slack::EXACT`]) that is a single
-//! instant. For a real server it is as wide as the [`Slack`] allows, and each observation narrows
+//! An expiry is stored as an interval. On a virtual clock (`Slack::EXACT`) that is a single
+//! instant. For a real server it is as wide as the `Slack` allows, and each observation narrows
 //! it.
 //!
 //! On a real server, a grant to a waiter may be an *offer*: a lease that can expire after as little
