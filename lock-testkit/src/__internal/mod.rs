@@ -11,7 +11,7 @@ use crate::history::{History, Slack, Span};
 pub use crate::{
     bom::strip_bom,
     history::checker::{
-        invariants::broken,
+        invariants::{Bounds, Broken, Guarantee, broken},
         queue::{overdue_at, shared_positions},
     },
 };
