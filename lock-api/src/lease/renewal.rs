@@ -66,7 +66,8 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
 /// in a failover would otherwise confirm a lease that ends sooner.
 ///
 /// A call can wait for the rest of an outage, and would prolong the lease by that time. So a lease
-/// that is not renewed is extended only after the server has just responded to a probe for it.
+/// whose renewals don't outlast the call is extended only after the server has just responded to a
+/// probe for it.
 pub(super) async fn confirm(
     backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
@@ -78,11 +79,14 @@ pub(super) async fn confirm(
     loop {
         leases.retain(|lease| lease.ended().is_none());
         let just_probed = std::mem::take(&mut probed);
-        let needs_probe = |lease: &Record| {
-            lease.terms().keep_alive.is_none() && !just_probed.contains(&lease.id())
-        };
+        let to_probe: BTreeSet<_> = leases
+            .iter()
+            .filter(|lease| !lease.is_renewed(runtime.now() + timeout))
+            .map(|lease| lease.id())
+            .filter(|id| !just_probed.contains(id))
+            .collect();
         let ttl = |lease: &Record| {
-            if needs_probe(lease) { Ttl::MIN } else { lease.ttl_left(runtime.now()) }
+            if to_probe.contains(&lease.id()) { Ttl::MIN } else { lease.ttl_left(runtime.now()) }
         };
 
         let mut to_retry = Vec::new();
@@ -94,7 +98,7 @@ pub(super) async fn confirm(
 
             for (lease, outcome) in batch.iter().zip(outcomes) {
                 match outcome {
-                    Outcome::Held if needs_probe(lease) => {
+                    Outcome::Held if to_probe.contains(&lease.id()) => {
                         probed.insert(lease.id());
                         to_retry.push(Arc::clone(lease));
                     }
@@ -204,25 +208,42 @@ async fn extend(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
     use async_trait::async_trait;
 
     use super::*;
     use crate::{
-        Capabilities, DriftAllowance, KeyState, LeaseId, Release,
+        Capabilities, DriftAllowance, FencingToken, KeyState, LeaseId, Release,
         backend::{
-            Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, TryAcquire,
+            Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, Grant,
+            TryAcquire,
         },
-        lease::state::Terms,
+        lease::state::{KeepAlive, Terms},
+        mutex::Mutex,
     };
 
-    /// Panics at its first extension, and has no leases.
+    const TTL: Duration = Duration::from_secs(30);
+
+    /// How [`ScriptedBackend`] responds to an extension.
+    #[derive(Clone, Copy, Debug)]
+    enum Step {
+        Extend,
+        /// Extends the lease after an outage of this many seconds.
+        ExtendAfter(u64),
+        Fail,
+        Refuse,
+        Panic,
+    }
+
+    /// Responds to each extension with the next step, and records its TTL.
     #[derive(Debug)]
-    struct PanickingBackend(Runtime, AtomicBool);
+    struct ScriptedBackend {
+        runtime: Runtime,
+        steps: Vec<Step>,
+        ttls: Mutex<Vec<Duration>>,
+    }
 
     #[async_trait]
-    impl LockBackend for PanickingBackend {
+    impl LockBackend for ScriptedBackend {
         async fn try_acquire(&self, _: &AcquireRequest) -> Result<TryAcquire> {
             Err(Error::unsupported("it only extends"))
         }
@@ -231,9 +252,23 @@ mod tests {
             Err(Error::unsupported("it only extends"))
         }
 
-        async fn extend(&self, _: &LockKey, _: LeaseId, _: Ttl) -> Result<Extension> {
-            assert!(self.1.swap(true, Ordering::SeqCst), "injected panic");
-            Ok(Extension::Lost)
+        async fn extend(&self, _: &LockKey, _: LeaseId, ttl: Ttl) -> Result<Extension> {
+            let step = {
+                let mut ttls = self.ttls.lock();
+                ttls.push(ttl.get());
+                self.steps.get(ttls.len() - 1).copied()
+            };
+
+            match step.unwrap_or(Step::Refuse) {
+                Step::Extend => Ok(Extension::Extended),
+                Step::ExtendAfter(seconds) => {
+                    self.runtime.sleep(Duration::from_secs(seconds)).await;
+                    Ok(Extension::Extended)
+                }
+                Step::Fail => Err(Error::no_answer("extend", Duration::ZERO)),
+                Step::Refuse => Ok(Extension::Lost),
+                Step::Panic => panic!("injected panic"),
+            }
         }
 
         async fn release(&self, _: &LockKey, _: LeaseId) -> Result<Release> {
@@ -249,7 +284,7 @@ mod tests {
         }
 
         fn runtime(&self) -> &Runtime {
-            &self.0
+            &self.runtime
         }
 
         fn batch(&self) -> Option<&dyn BatchBackend> {
@@ -265,17 +300,54 @@ mod tests {
         }
     }
 
+    fn renewed_for(max_lifetime: Option<Duration>) -> KeepAlive {
+        KeepAlive { interval: TTL / 3, retry: TTL / 10, timeout: TTL / 10, max_lifetime }
+    }
+
+    /// Confirms a lease that has just been granted. Returns the TTL of each call, and the loss.
+    async fn run(keep_alive: Option<KeepAlive>, steps: &[Step]) -> (Vec<Duration>, Option<Loss>) {
+        let runtime = Runtime::tokio();
+        let ttl = Ttl::new(TTL).unwrap();
+        let request = AcquireRequest::new(LockKey::new("k").unwrap(), runtime.lease_id(), ttl);
+        let drift = DriftAllowance::NONE;
+        let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive };
+        let lease = Arc::new(Record::new(request, terms, None, 1));
+        let grant = Grant { token: FencingToken::MIN, ttl, since: runtime.now() };
+        assert!(lease.accept_grant(&grant, grant.since, || 0.0, || false));
+
+        let backend = Arc::new(ScriptedBackend {
+            runtime: runtime.clone(),
+            steps: steps.to_vec(),
+            ttls: Mutex::default(),
+        });
+        confirm(Arc::<ScriptedBackend>::clone(&backend), &runtime, vec![Arc::clone(&lease)], true)
+            .await;
+        (backend.ttls.lock().clone(), lease.loss())
+    }
+
     #[tokio::test(start_paused = true)]
     async fn confirm_retries_after_a_backend_panic() {
-        let runtime = Runtime::tokio();
-        let ttl = Ttl::MAX;
-        let drift = DriftAllowance::default();
-        let request = AcquireRequest::new(LockKey::new("k").unwrap(), runtime.lease_id(), ttl);
-        let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive: None };
-        let lease = Arc::new(Record::new(request, terms, None, 1));
-        let backend = Arc::new(PanickingBackend(runtime.clone(), AtomicBool::new(false)));
+        let (_, loss) = run(None, &[Step::Panic, Step::Refuse]).await;
+        assert_eq!(loss, Some(Loss::Refused));
+    }
 
-        confirm(backend, &runtime, vec![Arc::clone(&lease)], false).await;
-        assert_eq!(lease.loss(), Some(Loss::Refused));
+    #[tokio::test(start_paused = true)]
+    async fn renewed_lease_is_confirmed_in_one_call() {
+        assert_eq!(run(Some(renewed_for(None)), &[Step::Extend]).await, (vec![TTL], None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn outage_does_not_prolong_a_lease_whose_renewals_end() {
+        for keep_alive in [None, Some(renewed_for(Some(TTL / 6)))] {
+            let ttls = vec![Ttl::MIN.get(), Duration::from_secs(20)];
+            assert_eq!(run(keep_alive, &[Step::ExtendAfter(10), Step::Extend]).await, (ttls, None));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_confirmation_is_retried_after_another_probe() {
+        let steps = [Step::Extend, Step::Fail, Step::Extend, Step::Extend];
+        let ttls = vec![Ttl::MIN.get(), TTL, Ttl::MIN.get(), TTL - CONFIRM_RETRY_DELAY];
+        assert_eq!(run(None, &steps).await, (ttls, None));
     }
 }

@@ -73,25 +73,30 @@ async fn holder_restores_an_extension_that_the_standby_missed() {
     let second = standby.port();
     let both = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
     let locker = Locker::new(connect(both).await);
-    let guard = locker.acquire("k").await.unwrap();
+    let renewed = locker.acquire("renewed").await.unwrap();
+    let fixed = locker.lock("fixed").ttl(LONG).await.unwrap();
 
     let written = primary.sql("SELECT pg_current_wal_lsn()");
     let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
     wait_until("the lease is replicated", || async { standby.sql(&replayed) == "t" }).await;
 
     standby.kill();
-    guard.extend(EXTENSION).await.unwrap().or_lost().unwrap();
+    for guard in [&renewed, &fixed] {
+        guard.extend(EXTENSION).await.unwrap().or_lost().unwrap();
+    }
     primary.kill();
     standby.start_again();
     standby.promote();
 
-    let on_server = async || Some(locker.summary("k").await.ok()?.exclusive?.remaining);
-    wait_until("the lease lasts as long as its guard", || async {
-        on_server().await.is_some_and(|remaining| remaining >= guard.remaining())
-    })
-    .await;
-    assert!(guard.remaining() > EXTENSION / 2);
-    assert!(on_server().await.unwrap() <= EXTENSION, "a confirmation must not prolong the lease");
+    for guard in [&renewed, &fixed] {
+        let on_server = async || Some(locker.summary(guard.key()).await.ok()?.exclusive?.remaining);
+        wait_until("the lease lasts as long as its guard", || async {
+            on_server().await.is_some_and(|remaining| remaining >= guard.remaining())
+        })
+        .await;
+        assert!(guard.remaining() > EXTENSION / 2);
+        assert!(on_server().await.unwrap() <= EXTENSION, "the lease must not be prolonged");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
