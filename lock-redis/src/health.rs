@@ -20,8 +20,9 @@ pub struct Health {
 impl RedisBackend {
     /// Checks whether the server can grant locks, now or when its quarantine ends.
     ///
-    /// This takes one round trip on each connection to each primary, so you can call it every
-    /// second. Read [`Locker::health`](leasehold::Locker::health) before you use it in a probe.
+    /// This takes one round trip on each connection to each primary, and one more at the end of a
+    /// quarantine, so you can call it every second. Read
+    /// [`Locker::health`](leasehold::Locker::health) before you use it in a probe.
     ///
     /// # Errors
     /// Returns the error that an acquire would get if the server is unreachable, unresponsive, a

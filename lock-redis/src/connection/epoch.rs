@@ -74,6 +74,11 @@ impl Epoch {
         self.closed.store(closed, Ordering::Release);
     }
 
+    /// Stores the Redis key that the first heartbeat would use.
+    pub(crate) fn set_name(&self, name: String) {
+        *self.name.lock() = name;
+    }
+
     pub(crate) fn end(&self) {
         self.has_ended.store(true, Ordering::Release);
     }

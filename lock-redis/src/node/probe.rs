@@ -8,7 +8,10 @@ use futures::{
 };
 use leasehold::Result;
 
-use super::server::Node;
+use super::{
+    call::{RetryPolicy, RetryState},
+    server::Node,
+};
 use crate::{
     error::{is_migrating, unexpected_reply},
     recovery::{Intent, Outcome},
@@ -50,13 +53,19 @@ impl Node {
         }
 
         // The recorded time ends up to a round trip early, so a closed epoch needs a heartbeat.
-        let link = self.first_link().await?;
-        let deadline = link.runtime().now() + self.connector.response_timeout();
-        // An error means that the epoch has opened or ended, or it shows in the next probe.
-        let asking = link.quarantine(link.known_epoch_state());
-        let asking = pin!(asking.map(|left| Ok(left.unwrap_or_default())));
-        let overdue = pin!(link.overdue(deadline).map(Err));
-        select(asking, overdue).await.factor_first().0
+        let mut retries = RetryState::begin(self, RetryPolicy::UntilTimeout);
+        loop {
+            let link = retries.link(self, 0).await?;
+            let remaining = {
+                let asking = pin!(link.quarantine(link.known_epoch_state()));
+                let overdue = pin!(retries.give_up(self, &link).map(Err));
+                select(asking, overdue).await.factor_first().0
+            };
+            match remaining {
+                Ok(remaining) => return Ok(remaining),
+                Err(error) => retries.failed(self, error)?,
+            }
+        }
     }
 
     async fn probe_lane(&self, lane: usize) -> Result<Duration> {

@@ -89,7 +89,7 @@ impl<'a> Session<'a> {
                 notices: &mut notices,
                 environment,
             });
-            (decision, publish_epoch(slot))
+            (decision, publish_epoch(slot, &keyspace))
         });
 
         self.apply_notices(notices, &epoch, &keyspace);
@@ -186,7 +186,8 @@ impl<'a> Session<'a> {
 }
 
 /// Publishes the current epoch state to the connections, and returns their view of it.
-fn publish_epoch(ServerSlot { server, epoch: shared, .. }: &mut ServerSlot) -> Arc<Epoch> {
+fn publish_epoch(slot: &mut ServerSlot, keyspace: &Keyspace) -> Arc<Epoch> {
+    let ServerSlot { server, epoch: shared, .. } = slot;
     let epoch = &server.epoch;
     if shared.number() != epoch.number {
         shared.end();
@@ -195,6 +196,9 @@ fn publish_epoch(ServerSlot { server, epoch: shared, .. }: &mut ServerSlot) -> A
 
     if epoch.has_response() {
         shared.update(epoch.status.closed, &epoch.status.name);
+    } else {
+        // A user who may only read never gets a response, and its queries need this name too.
+        shared.set_name(keyspace.epoch());
     }
     if epoch.phase() == Phase::Ended {
         shared.end();

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use futures::executor::block_on;
 use leasehold::{
-    Effect, Error, ErrorKind, Extension, ListRequest, Locker, Result, timeout_at,
+    Effect, Error, ErrorKind, Extension, ListRequest, Locker, Result, Runtime, timeout_at,
     wrap::QuorumBackend,
 };
 use leasehold_redis::PlainRedis;
@@ -43,6 +44,12 @@ fn reclaim(holder: &Process, request: &AcquireRequest) {
     holder.run(eventually("the lease is extended", async || {
         extend().await.is_ok_and(|extension| extension == Extension::Extended)
     }));
+}
+
+/// Creates the user `reader` with the password `pw`, who may not write.
+fn add_reader(server: &RedisServer) {
+    let rule = "ACL SETUSER reader on >pw ~* &* +@all -@write";
+    server.command(&rule.split(' ').collect::<Vec<_>>());
 }
 
 async fn wait_until_free(locker: &Locker, name: &str) {
@@ -222,6 +229,40 @@ fn observe_reports_no_vacancy_until_the_quarantine_is_over() {
     assert_eq!(observer.run(changes.next()).unwrap(), None);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_are_answered_once_health_reports_no_quarantine() {
+    let server = RedisServer::start();
+    let backend = Arc::new(config(&server).connect().await.unwrap());
+    let locker = Locker::new(Arc::clone(&backend));
+    wait_until_free(&locker, "k").await;
+
+    server.command(&["FLUSHALL"]);
+    assert_quarantine(locker.is_locked("k").await);
+    eventually("the quarantine ends", async || {
+        backend.health().await.unwrap().quarantine.is_zero()
+    })
+    .await;
+    assert!(!locker.is_locked("k").await.unwrap());
+}
+
+/// The process is paused while the first quarantine runs out, and the second flush happens.
+#[test]
+fn health_does_not_miss_a_quarantine_that_follows_another() {
+    let server = RedisServer::start();
+    let process = Process::start(config(&server));
+    let locker = Locker::new(Arc::clone(&process.backend));
+    process.run(wait_until_free(&locker, "k"));
+
+    server.command(&["FLUSHALL"]);
+    assert_quarantine(process.run(locker.is_locked("k")));
+    let first = process.run(process.backend.health()).unwrap().quarantine;
+    block_on(Runtime::background().sleep(first));
+
+    server.command(&["FLUSHALL"]);
+    let health = process.run(process.backend.health());
+    assert!(!health.as_ref().is_ok_and(|health| health.quarantine.is_zero()), "{health:?}");
+}
+
 /// The process is paused between the calls, so only a heartbeat that is due can add a script.
 #[test]
 fn query_of_a_free_key_takes_one_script_outside_a_quarantine() {
@@ -241,8 +282,7 @@ fn query_of_a_free_key_takes_one_script_outside_a_quarantine() {
 #[tokio::test(flavor = "multi_thread")]
 async fn user_who_may_only_read_gets_answers() {
     let server = RedisServer::start();
-    let rule = "ACL SETUSER reader on >pw ~* &* +@all -@write";
-    server.command(&rule.split(' ').collect::<Vec<_>>());
+    add_reader(&server);
     let reader = Locker::new(defaults(server.url_as("reader", "pw")).connect().await.unwrap());
 
     // No process has begun an epoch.
@@ -260,11 +300,36 @@ async fn user_who_may_only_read_gets_answers() {
     assert_eq!(reader.list("").await.unwrap().len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn user_who_may_only_read_notices_the_quarantine_of_a_shard() {
+    let cluster = Cluster::start(2, false);
+    for node in &cluster.nodes {
+        add_reader(&node.server);
+    }
+    let flushed = cluster.owner(cluster.slot("k"));
+    let elsewhere = cluster.keys_of(1 - flushed).next().unwrap();
+    let url = cluster.nodes[0].server.url_as("reader", "pw");
+    let reader = Locker::new(defaults(url).connect().await.unwrap());
+    assert!(!reader.is_locked("k").await.unwrap());
+
+    let writer = Locker::new(long_quarantine(cluster.url()).connect_lazy().unwrap());
+    wait_until_free(&writer, "k").await;
+    wait_until_free(&writer, &elsewhere).await;
+    assert_eq!(reader.list("").await.unwrap(), []);
+
+    cluster.nodes[flushed].server.command(&["FLUSHALL"]);
+    assert_quarantine(writer.is_locked("k").await);
+    assert_unknown(&reader).await;
+    assert_quarantine(reader.list("").await);
+    assert!(!reader.is_locked(&elsewhere).await.unwrap());
+
+    wait_until_free(&reader, "k").await;
+}
+
 #[test]
 fn user_who_may_only_read_gets_no_answer_while_a_process_is_awaited() {
     let server = RedisServer::start();
-    let rule = "ACL SETUSER reader on >pw ~* &* +@all -@write";
-    server.command(&rule.split(' ').collect::<Vec<_>>());
+    add_reader(&server);
     let paused = Process::start(config(&server));
     paused.run(expect_granted(&*paused.backend, &lease("other", 30)));
     let reader = Process::start(defaults(server.url_as("reader", "pw")));
