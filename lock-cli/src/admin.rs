@@ -3,14 +3,15 @@
 use std::{collections::HashSet, mem, time::Duration};
 
 use leasehold::{
-    Config, ConfigBuilder, Error, KeyPage, KeyState, Leader, ListRequest, Locker, Runtime, Ttl,
+    __internal::variables::value_of, Config, ConfigBuilder, Error, KeyPage, KeyState, Leader,
+    ListRequest, Locker, Runtime, Ttl,
 };
 
 use crate::{
     address::LOCKER_PREFIX,
     args::{Elect, Inspect, List, Revoke},
     log,
-    server::{EXIT_TIMEOUT, OutageTimeout, RETRY_INTERVAL, Server, env_value},
+    server::{EXIT_TIMEOUT, OutageTimeout, RETRY_INTERVAL, Server},
     show,
     status::{Failure, UNAVAILABLE, print_stderr},
 };
@@ -21,7 +22,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The configuration of a locker that acquires no lease, so only `op_timeout` matters. Its
 /// environment variable overrides `defaults`.
 fn config(defaults: ConfigBuilder) -> Result<Config, Failure> {
-    let lookup = |name: &str| env_value(LOCKER_PREFIX, name).filter(|_| name == "OP_TIMEOUT");
+    let lookup = |name: &str| value_of(LOCKER_PREFIX, name).filter(|_| name == "OP_TIMEOUT");
     // A shorter ttl would limit the `op_timeout`.
     let read = || defaults.ttl(Ttl::MAX.get()).variables(lookup)?.build();
     log::with_warnings(read)

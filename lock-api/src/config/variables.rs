@@ -28,11 +28,14 @@ const NAMESPACES: [(&str, &str, &[&str]); 2] = [
 /// The other settings without which a backend works, but with less protection.
 const PROTECTIONS: [&str; 3] = ["ROOT_CERTIFICATE", "CLIENT_CERTIFICATE", "FULL_QUARANTINE"];
 
-/// The trimmed value of a variable, unless it is unset or blank.
+/// The value of a variable, unless it is unset or blank.
 #[must_use]
 pub fn value_of(prefix: &str, name: &str) -> Option<String> {
-    let value = setting::environment(prefix)(name)?;
-    Some(setting::trim(&value).to_owned()).filter(|value| !value.is_empty())
+    setting::environment(prefix)(name).filter(|value| !setting::trim(value).is_empty())
+}
+
+fn trimmed(prefix: &str, name: &str) -> Option<String> {
+    value_of(prefix, name).map(|value| setting::trim(&value).to_owned())
 }
 
 /// The names of a configuration's settings: those that `read` looks up.
@@ -58,7 +61,7 @@ pub fn reject_mistyped(prefix: &str, names: &BTreeSet<String>) -> Result<()> {
         let Some(name) = names.iter().find(|name| is_mistyped(&variable, prefix, name)) else {
             continue;
         };
-        if differs(value_of("", &variable), &[value_of(prefix, name)]) {
+        if differs(trimmed("", &variable), &[trimmed(prefix, name)]) {
             return Err(rejection(&variable, prefix, name));
         }
     }
@@ -106,21 +109,21 @@ pub fn reject_misplaced(
         let is_other = right_prefix != own_prefix;
         let mut allowed = vec![Some(namespace.to_owned())];
         if is_other {
-            allowed.push(value_of(right_prefix, right_name));
-            allowed.push(value_of(prefix, right_name).filter(|_| prefix == LOCKER_PREFIX));
+            allowed.push(trimmed(right_prefix, right_name));
+            allowed.push(trimmed(prefix, right_name).filter(|_| prefix == LOCKER_PREFIX));
         }
 
         for name in spellings {
             let mut places =
                 PREFIXES.into_iter().filter(|place| !is_other || *place != right_prefix);
-            if let Some(place) = places.find(|place| differs(value_of(place, name), &allowed)) {
+            if let Some(place) = places.find(|place| differs(trimmed(place, name), &allowed)) {
                 return Err(rejection(&format!("{place}{name}"), prefix, own_name));
             }
         }
     }
 
     for name in PROTECTIONS.into_iter().filter(|name| names.contains(*name)) {
-        let Some(value) = value_of(sibling, name) else { continue };
+        let Some(value) = trimmed(sibling, name) else { continue };
         let is_met = match (name, setting::parse::<bool>(&value)) {
             ("FULL_QUARANTINE", Ok(false)) => true,
             _ => is_in_effect(name, &value),

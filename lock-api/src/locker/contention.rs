@@ -146,14 +146,12 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Contention> {
         return None;
     };
 
-    let holders = state.leases.iter().map(|lease| &lease.holder);
-    let named = holders.filter(|holder| **holder != Holder::anonymous());
-    let first = state.leases.iter().find(|lease| lease.holder != Holder::anonymous());
+    let named = || state.leases.iter().filter(|lease| lease.holder != Holder::anonymous());
     Some(Contention {
         reason,
-        held_for: first.and_then(LeaseInfo::known_age),
+        held_for: named().next().and_then(LeaseInfo::known_age),
         retry_after: state.leases.iter().filter_map(LeaseInfo::known_remaining).min(),
-        holders: named.take(MAX_NAMED_HOLDERS).cloned().collect(),
+        holders: named().take(MAX_NAMED_HOLDERS).map(|lease| lease.holder.clone()).collect(),
     })
 }
 

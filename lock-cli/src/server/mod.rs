@@ -20,7 +20,7 @@ use crate::{
     status::{CONFIG, Failure, USAGE, print_stderr},
 };
 pub(crate) use outage::{OutageTimeout, RETRY_INTERVAL, connect};
-pub(crate) use variables::{env_value, namespace, reject_ignored_schema};
+pub(crate) use variables::{namespace, reject_ignored_schema};
 
 /// The timeout for each cleanup step at exit: deregistering from the server, and flushing logs.
 pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -15,18 +15,13 @@ use crate::{
     status::Failure,
 };
 
-/// The value of an environment variable, unless it is unset or blank.
-pub(crate) fn env_value(prefix: &str, name: &str) -> Option<String> {
-    setting::environment(prefix)(name).filter(|value| !setting::trim(value).is_empty())
-}
-
 /// The key prefix or schema in use.
 pub(crate) fn namespace(kind: Kind) -> String {
     let (name, default) = match kind {
         Kind::Redis => ("PREFIX", "lh"),
         Kind::Postgres => ("LOCK_SCHEMA", "leasehold"),
     };
-    value_of(kind.prefix(), name).unwrap_or_else(|| default.to_owned())
+    value_of(kind.prefix(), name).as_deref().map_or(default, setting::trim).to_owned()
 }
 
 /// Refuses a mistyped setting, and a misplaced one that asks for protection. `lookup` returns the
@@ -76,14 +71,14 @@ pub(super) fn misplaced(kind: Kind) -> Vec<String> {
             readers.iter().find(|(_, names)| names.contains(name)).map(|(prefix, _)| *prefix);
 
         for prefix in [LOCKER_PREFIX, kind.prefix(), other.prefix()] {
-            let Some(value) = env_value(prefix, name) else { continue };
+            let Some(value) = value_of(prefix, name) else { continue };
             let is_read = readers
                 .iter()
                 .any(|(read_under, names)| *read_under == prefix && names.contains(name));
             // A host may know both servers, and `--url` chooses.
             let is_other_backend = prefix == other.prefix();
             let is_harmless =
-                match right_prefix.and_then(|right_prefix| env_value(right_prefix, name)) {
+                match right_prefix.and_then(|right_prefix| value_of(right_prefix, name)) {
                     Some(used) => is_other_backend || used == value,
                     None => is_other_backend && name == "URL",
                 };
