@@ -1,13 +1,13 @@
 //! Tests that the CLI and the libraries refuse the same mistyped and misplaced variables.
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
-use std::{env, process::Command, thread};
+use std::env;
 
 use leasehold::{Config, ErrorKind, Result};
 use leasehold_postgres::PostgresConfig;
 use leasehold_redis::RedisConfig;
 
-use crate::support::TestEnv;
+use crate::support::{TestEnv, assert_passes_in_subprocess};
 
 const REDIS: &str = "redis://127.0.0.1:1";
 const POSTGRES: &str = "postgres://127.0.0.1:1/shop";
@@ -87,11 +87,7 @@ fn env_refuses_only_variables_that_were_meant_as_settings() {
     }
 
     let assert_passes = |url: &str, variables: Vec<(&str, &str)>| {
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args([thread::current().name().unwrap(), "--exact"]).env("CASE_URL", url);
-        let stdout = command.envs(variables.clone()).output().unwrap().stdout;
-        let stdout = String::from_utf8(stdout).unwrap();
-        assert!(stdout.contains("1 passed"), "{variables:?}: {stdout}");
+        assert_passes_in_subprocess(&[vec![("CASE_URL", url)], variables].concat());
     };
 
     let own = (REDIS, "LOCKS_A_PREFX", "LOCKS_A_PREFIX");
@@ -111,11 +107,7 @@ fn env_compares_a_misplaced_variable_with_the_setting_in_effect() {
     if env::var("CASE_EFFECT").is_err() {
         let variables = "CASE_EFFECT=1 LEASEHOLD_FULL_QUARANTINE=on LEASEHOLD_REDIS_PREFIX=shop \
                          LEASEHOLD_POSTGRES_SCHEMA=other";
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args([thread::current().name().unwrap(), "--exact"]).envs(pairs(variables));
-        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        assert!(stdout.contains("1 passed"), "{stdout}");
-        return;
+        return assert_passes_in_subprocess(&pairs(variables).collect::<Vec<_>>());
     }
 
     RedisConfig::new(REDIS).full_quarantine().env("LEASEHOLD_REDIS_").map(drop).unwrap();

@@ -2,16 +2,17 @@
 
 use std::{
     env,
-    process::Command,
     sync::{Arc, Mutex},
-    thread,
 };
 
 use leasehold::{ErrorKind, LockBackend as _};
 use leasehold_postgres::{Credentials, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, free_port};
 
-use crate::support::{Database, LONG, expect_granted, lenient_config, request, wait_until};
+use crate::support::{
+    Database, LONG, assert_passes_in_subprocess, expect_granted, lenient_config, request,
+    wait_until,
+};
 
 /// A server whose user `shop` needs the password `first`.
 pub(crate) fn server_with_password() -> PostgresServer {
@@ -213,12 +214,9 @@ async fn default_config_honours_only_variables_that_demand_protection() {
         (url, "PGHOST=/no/such PGPORT=1 PGDATABASE=other PGUSER=job PGOPTIONS=-x", ""),
         (&server.url_of("shop", "postgres"), "PGPASSWORD=first", "password missing"),
     ] {
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args([thread::current().name().unwrap(), "--exact"]);
-        command.env("CASE_URL", url).env("CASE_ERROR", expected);
-        command.envs(variables.split(' ').map(|pair| pair.split_once('=').unwrap()));
-        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        assert!(stdout.contains("1 passed"), "{variables}: {stdout}");
+        let mut all = vec![("CASE_URL", url), ("CASE_ERROR", expected)];
+        all.extend(variables.split(' ').map(|pair| pair.split_once('=').unwrap()));
+        assert_passes_in_subprocess(&all);
     }
 }
 
@@ -227,12 +225,7 @@ async fn default_config_honours_only_variables_that_demand_protection() {
 #[test]
 fn default_config_uses_pgsslrootcert_wherever_it_verifies() {
     if env::var("CASE_ROOT").is_err() {
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args([thread::current().name().unwrap(), "--exact"]);
-        command.env("CASE_ROOT", "1").env("PGSSLROOTCERT", "/no/such");
-        let stdout = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        assert!(stdout.contains("1 passed"), "{stdout}");
-        return;
+        return assert_passes_in_subprocess(&[("CASE_ROOT", "1"), ("PGSSLROOTCERT", "/no/such")]);
     }
 
     for (options, is_used) in [

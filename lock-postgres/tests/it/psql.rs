@@ -3,15 +3,16 @@
 use std::{
     env,
     panic::{AssertUnwindSafe, catch_unwind},
-    process::Command,
-    thread,
 };
 
 use leasehold::ErrorKind;
 use leasehold_postgres::Credentials;
 use leasehold_test_servers::PostgresServer;
 
-use crate::{auth::server_with_password, support::lenient_config};
+use crate::{
+    auth::server_with_password,
+    support::{assert_passes_in_subprocess, lenient_config},
+};
 
 fn psql_connects(server: &PostgresServer, url: &str) -> bool {
     let run = || server.run("psql", &["-Xw", "--dbname", url, "--command", "SELECT"]);
@@ -98,16 +99,13 @@ async fn password_is_that_of_the_system_user_despite_logname() {
     let content = format!("*:*:*:shop:first\n*:*:*:{user}:own");
     let url = url_with_passfile(&server, &content).replace("//shop@", "//");
 
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args([thread::current().name().unwrap(), "--exact"]).env("CASE_URL", url);
-    let output = command.envs([("LOGNAME", "shop"), ("USER", "shop")]).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+    assert_passes_in_subprocess(&[("CASE_URL", &url), ("LOGNAME", "shop"), ("USER", "shop")]);
 }
 
 #[cfg(feature = "__tls")]
 #[tokio::test]
 async fn certificate_files_give_the_same_result_as_in_psql() {
-    use std::fs;
+    use std::{fs, process::Command};
 
     use leasehold_test_servers::secured::Authority;
 

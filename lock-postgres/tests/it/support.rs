@@ -1,10 +1,13 @@
 //! Helpers that the tests share.
 
 use std::{
+    env,
+    process::Command,
     sync::{
         LazyLock,
         atomic::{AtomicU32, Ordering},
     },
+    thread,
     time::Duration,
 };
 
@@ -131,4 +134,15 @@ pub(crate) async fn wait_for_waiters(backend: &PostgresBackend, key: &LockKey, c
 pub(crate) async fn expect_in_time<T>(description: &str, future: impl Future<Output = T>) -> T {
     let outcome = timeout_at(RUNTIME.clock(), RUNTIME.now() + LONG, Box::pin(future)).await;
     outcome.unwrap_or_else(|| panic!("{description}: not within {LONG:?}"))
+}
+
+/// Reruns the calling test in its own process with these variables, and asserts that it passes.
+pub(crate) fn assert_passes_in_subprocess(variables: &[(&str, &str)]) {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", thread::current().name().unwrap()]);
+    let output = command.envs(variables.iter().copied()).output().unwrap();
+
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{variables:?}: {printed}");
 }

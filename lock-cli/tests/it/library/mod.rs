@@ -8,13 +8,15 @@ mod defaults;
 mod jobs;
 mod process;
 
-use std::{env, process::Command, thread};
+use std::{env, thread};
 
 use futures::executor::block_on;
 use leasehold::{Config, Locker, Result};
 use leasehold_postgres::PostgresBackend;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{PostgresServer, RedisServer, until};
+
+use crate::support::assert_passes_in_subprocess;
 
 /// Reruns the calling test in its own process, and calls `test` there. Use this for tests that
 /// change process-wide state.
@@ -24,13 +26,7 @@ fn in_subprocess(test: impl FnOnce()) {
         return test();
     }
 
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", thread::current().name().unwrap()]).env(IN_SUBPROCESS, "1");
-    let output = command.output().unwrap();
-
-    let printed = [output.stdout, output.stderr].concat();
-    let printed = String::from_utf8_lossy(&printed);
-    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+    assert_passes_in_subprocess(&[(IN_SUBPROCESS, "1")]);
 }
 
 /// Calls `test` with the URL of a Redis server, and then of a PostgreSQL server.

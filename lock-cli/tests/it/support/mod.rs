@@ -2,12 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 use std::{
+    env,
     fs::{self, File},
     io::Write as _,
     os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{Command, ExitStatus, Stdio},
     sync::{Arc, Once},
+    thread,
     time::Duration,
 };
 
@@ -80,7 +82,7 @@ impl TestEnv {
         inherit_no_ignored_signals();
 
         let mut command = Command::new(name);
-        let inherited = std::env::vars_os().map(|(name, _)| name);
+        let inherited = env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.to_string_lossy().starts_with("LEASEHOLD_")) {
             command.env_remove(name);
         }
@@ -245,4 +247,15 @@ fn inherit_no_ignored_signals() {
             register_conditional_default(signal, Arc::new(true.into())).unwrap();
         }
     });
+}
+
+/// Reruns the calling test in its own process with these variables, and asserts that it passes.
+pub(crate) fn assert_passes_in_subprocess(variables: &[(&str, &str)]) {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", thread::current().name().unwrap()]);
+    let output = command.envs(variables.iter().copied()).output().unwrap();
+
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{variables:?}: {printed}");
 }
