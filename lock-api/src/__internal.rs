@@ -10,7 +10,7 @@ pub use crate::{
             DIAL_INTERVAL, FailureDetector, HeldLeases, PROBE_DELAY, PROMPT_REACTION,
             SILENCE_TIMEOUT, Timeout, wait_for_late_response,
         },
-        quarantine::{Answer, Listing},
+        quarantine::{Listing, QueryResponse},
     },
     credentials::{
         Credentials, CredentialsProvider, explain_rejected_password, expose_credentials,

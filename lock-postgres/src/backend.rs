@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::{BoxFuture, join_all};
 use leasehold::{
-    __internal::{Answer as _, Listing, is_unawaited},
+    __internal::{Listing, QueryResponse as _, is_unawaited},
     Capabilities, Capability, Downgrade, Effect, Error, ErrorKind, Extension, HealthReport,
     KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Release,
     Result, Revoked, Runtime, Timestamp, Ttl, async_trait,

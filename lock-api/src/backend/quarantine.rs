@@ -1,6 +1,6 @@
-//! What a query may answer during a quarantine, in which the server may lack leases.
+//! What a query may return during a quarantine, in which the server may lack leases.
 //!
-//! A lease that the server shows is an answer. Its silence is none.
+//! A lease that the server shows is reported, but its absence does not prove that the key is free.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn unavailable(effect: Effect, message: String, quarantine: Duration) -> Error {
 }
 
 /// The server's response to a query about one key.
-pub trait Answer: Sized {
+pub trait QueryResponse: Sized {
     /// Whether the caller gets this response unchanged even during a quarantine.
     fn is_conclusive(&self) -> bool;
 
@@ -42,13 +42,13 @@ pub trait Answer: Sized {
     }
 }
 
-impl Answer for KeyState {
+impl QueryResponse for KeyState {
     fn is_conclusive(&self) -> bool {
         self.is_locked()
     }
 }
 
-impl Answer for Revoked {
+impl QueryResponse for Revoked {
     /// Even an exclusive lease proves nothing: the server may have lost its release, and the next
     /// holder's lease, which then returns.
     fn is_conclusive(&self) -> bool {
@@ -71,7 +71,7 @@ impl Answer for Revoked {
     }
 }
 
-impl Answer for KeySummary {
+impl QueryResponse for KeySummary {
     fn is_conclusive(&self) -> bool {
         self.exclusive.is_some()
     }

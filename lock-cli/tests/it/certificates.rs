@@ -93,7 +93,8 @@ async fn pinned_certificate_is_refused_for_any_other_fault() {
 async fn root_file_is_read_as_people_save_it_unless_a_block_is_damaged() {
     let authority = Authority::default();
     let servers = Servers::start(&authority.issue(&["localhost"]));
-    let (old, new) = (Authority::default().certificate, authority.certificate);
+    let old = Authority::default().certificate;
+    let new = authority.certificate;
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
 

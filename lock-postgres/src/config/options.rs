@@ -100,7 +100,8 @@ impl Address<'_> {
         certificate: Option<Pem>,
         key: Option<Pem>,
     ) -> Result<TlsSettings> {
-        let (has_root, has_certificate) = (root.is_some(), certificate.is_some());
+        let has_root = root.is_some();
+        let has_certificate = certificate.is_some();
         let system = self.get("sslrootcert") == Some("system");
         let mut pem = |given: Option<Pem>, option: &'static str| {
             let file = self.take(option).filter(|file| file != "system");

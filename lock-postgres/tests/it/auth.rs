@@ -147,7 +147,8 @@ fn unused_variables_are_reported_and_do_not_change_the_server() {
 
 #[test]
 fn unsupported_security_variable_is_refused_where_it_would_apply() {
-    let (tcp, socket) = ("postgres://127.0.0.1", "host=/run/postgresql");
+    let tcp = "postgres://127.0.0.1";
+    let socket = "host=/run/postgresql";
     let plain = "postgres://127.0.0.1?sslmode=disable";
 
     for (name, value, applies_to, not_to) in [

@@ -116,7 +116,8 @@ async fn certificate_files_give_the_same_result_as_in_psql() {
 
     let client = authority.issue(&["shop"]);
     let write = |name, content: &str| server.write(name, content).display().to_string();
-    let (old, new) = (Authority::default().certificate, &authority.certificate);
+    let old = Authority::default().certificate;
+    let new = &authority.certificate;
     let root = write("ca", new);
     let certificate = write("crt", &format!("\u{feff}{}", client.certificate));
     let key = write("key", &format!("\u{feff}{}", client.key));

@@ -27,7 +27,7 @@ async fn g8_no_query_calls_a_key_free_during_the_pause() {
     assert_quarantine(locker.semaphore("sem", 3).available().await);
     assert_quarantine(locker.list("").await);
 
-    // A lease that the server has is an answer.
+    // A lease that the server has is reported.
     assert!(locker.is_locked("sem").await.unwrap());
     assert!(locker.inspect("held").await.unwrap().is_locked());
     let first = ListRequest::new("").unwrap();

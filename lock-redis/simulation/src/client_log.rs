@@ -75,7 +75,7 @@ pub(crate) struct ClientLog {
     pub(crate) overlaps: Vec<Overlap>,
 
     pub(crate) revocations: Vec<Revocation>,
-    pub(crate) free_answers: Vec<FreeAnswer>,
+    pub(crate) free_responses: Vec<FreeResponse>,
     pub(crate) unexpected_responses: Vec<UnexpectedResponse>,
     pub(crate) accesses: Vec<Access>,
     pub(crate) attempts: Vec<LockAttempt>,
@@ -236,7 +236,7 @@ pub(crate) struct FloodRequest {
 
 /// A query that found a key free, although a guard for it was valid throughout the call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FreeAnswer {
+pub(crate) struct FreeResponse {
     pub(crate) acquisition: usize,
     pub(crate) requested_at: Time,
     pub(crate) responded_at: Time,

@@ -44,7 +44,7 @@ impl Node {
         select(admitted, overdue).await.factor_first().0.map(drop)
     }
 
-    /// An upper bound on the remaining quarantine. It is zero only once queries are answered.
+    /// An upper bound on the remaining quarantine. It is zero only once queries succeed.
     pub(crate) async fn remaining_quarantine(&self) -> Result<Duration> {
         let Some(registration) = self.registration() else { return Ok(Duration::ZERO) };
         let recorded = registration.remaining_quarantine();

@@ -1,8 +1,8 @@
-//! Decides whether the server may have lacked leases when it answered a query.
+//! Decides whether the server may have lacked leases when it ran a query.
 
 use std::time::Duration;
 
-use leasehold::{__internal::Answer, Effect, ErrorKind, Result};
+use leasehold::{__internal::QueryResponse, Effect, ErrorKind, Result};
 use redis::Value;
 
 use super::link::Link;
@@ -42,11 +42,15 @@ impl Link {
     }
 
     /// What the caller gets for a response that the server gave in this state.
-    pub(crate) async fn check_answer<T: Answer>(&self, answer: T, state: EpochState) -> Result<T> {
-        if answer.is_conclusive() {
-            return Ok(answer);
+    pub(crate) async fn check_response<T: QueryResponse>(
+        &self,
+        response: T,
+        state: EpochState,
+    ) -> Result<T> {
+        if response.is_conclusive() {
+            return Ok(response);
         }
-        answer.given(self.quarantine(state).await?)
+        response.given(self.quarantine(state).await?)
     }
 
     /// How much longer the quarantine lasts at most, or zero if a response from this state counts.

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::{
-    __internal::{Answer as _, Opaque},
+    __internal::{Opaque, QueryResponse as _},
     Downgrade, Effect, Error, KeyState, LeaseId, LockKey, Result, Revoked, Runtime, Ttl,
 };
 
@@ -98,7 +98,7 @@ impl Core {
             self.nodes.call(key, &record[0], RetryPolicy::UntilTimeout, |link| async move {
                 let value = link.queue().script(Op::Inspect, record, &[]).await?;
                 let (value, epoch_state) = link.split_query(&value)?;
-                link.check_answer(reply::inspected(value)?, epoch_state).await
+                link.check_response(reply::inspected(value)?, epoch_state).await
             });
         Ok(inspecting.await?.value)
     }
@@ -123,7 +123,7 @@ impl Core {
             });
             let ((revoked, epoch_state), _) = revoking.await?;
             if revoked.leases == 0 {
-                return link.check_answer(revoked, epoch_state).await;
+                return link.check_response(revoked, epoch_state).await;
             }
 
             // The check's own error could cause a retry, and would deny the effect. It means that

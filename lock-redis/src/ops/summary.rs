@@ -19,7 +19,7 @@ pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
         let value = link.queue().script(Op::Summary, record, &[]).await?;
         let (value, epoch_state) = link.split_query(&value)?;
         let totals = read_totals(value, 1)?.pop().unwrap_or_else(|| Ok(Totals::default()))?;
-        link.check_answer(totals.summary(), epoch_state).await
+        link.check_response(totals.summary(), epoch_state).await
     });
     Ok(call.await?.value)
 }

@@ -42,6 +42,7 @@ fn describe_request(request: &AcquireRequest, mapping: &Mapping) -> String {
         Mode::Shared { limit } => format!(", {} permits of {limit}", request.permits()),
     };
     let hold = request.min_hold().map(|hold| format!(", at least {hold:?}")).unwrap_or_default();
-    let (keys, name) = (keys.join(" and "), mapping.name(request.id()));
+    let keys = keys.join(" and ");
+    let name = mapping.name(request.id());
     format!("{keys} as {name}, {}{mode}{hold}", request.ttl())
 }

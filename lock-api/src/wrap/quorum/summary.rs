@@ -12,7 +12,7 @@ impl Quorum {
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
         if !self.count_majority(&mut tally, &mut calls, MAX_NODE_TIMEOUT, is_free).await {
-            return Err(self.too_few_answers(tally));
+            return Err(self.too_few_responses(tally));
         }
 
         if tally.yes.len() >= self.needed {
@@ -33,9 +33,9 @@ impl Quorum {
         })
     }
 
-    /// The error if too few nodes have answered. It reports a quarantine if the nodes that are in
+    /// The error if too few nodes have responded. It reports a quarantine if the nodes that are in
     /// one would complete the majority.
-    fn too_few_answers(&self, tally: Tally<(), KeySummary>) -> Error {
+    fn too_few_responses(&self, tally: Tally<(), KeySummary>) -> Error {
         let mut quarantines: Vec<_> =
             tally.failed.iter().filter_map(|(_, error)| error.quarantine()).collect();
         quarantines.sort_unstable();

@@ -20,14 +20,15 @@ pub(super) fn is_missing(facts: &Facts<'_>, index: usize) -> Option<Time> {
     missing.filter(|at| facts.must_survive(index, *at) && !facts.may_be_displaced(index, *at))
 }
 
-/// No query may find a key free whose lease must survive, unless an old primary could answer it.
+/// No query may find a key free whose lease must survive, unless an old primary could respond.
 pub(super) fn is_called_free(facts: &Facts<'_>, index: usize) -> Option<Time> {
-    let answers = facts.log.free_answers.iter().filter(|answer| answer.acquisition == index);
-    answers
-        .filter(|answer| {
-            !facts.observed.old_primaries.overlaps(answer.requested_at, answer.responded_at)
+    let responses =
+        facts.log.free_responses.iter().filter(|response| response.acquisition == index);
+    responses
+        .filter(|response| {
+            !facts.observed.old_primaries.overlaps(response.requested_at, response.responded_at)
         })
-        .map(|answer| answer.responded_at)
+        .map(|response| response.responded_at)
         .find(|&at| {
             facts.is_promised(index, at)
                 || (facts.must_survive(index, at) && !facts.may_be_displaced(index, at))

@@ -1,10 +1,10 @@
-//! Queries keys that others hold, and logs each answer that calls a held key free.
+//! Queries keys that others hold, and logs each response that calls a held key free.
 
 use std::time::Duration;
 
 use super::Worker;
 use crate::{
-    client_log::{FreeAnswer, Time},
+    client_log::{FreeResponse, Time},
     request::Query,
     rng::SeededRng,
 };
@@ -45,7 +45,7 @@ impl Worker {
             let acquisition = &log.acquisitions[*index];
             let was_held = acquisition.acquired.is_some_and(|held| held.at < requested_at);
             if acquisition.key == key && was_held && guard.is_valid() {
-                log.free_answers.push(FreeAnswer {
+                log.free_responses.push(FreeResponse {
                     acquisition: *index,
                     requested_at,
                     responded_at: self.now(),

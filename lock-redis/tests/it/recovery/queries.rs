@@ -76,7 +76,7 @@ fn g8_no_query_calls_a_held_key_free_after_a_data_loss() {
             assert_quarantine(locker.revoke("k").await);
         });
 
-        // A lease that is back is an answer, whether or not the quarantine is over.
+        // A lease that is back is reported, whether or not the quarantine is over.
         reclaim(&holder, &request);
         observer.run(async {
             assert!(locker.is_locked("k").await.unwrap());
@@ -230,7 +230,7 @@ fn observe_reports_no_vacancy_until_the_quarantine_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queries_are_answered_once_health_reports_no_quarantine() {
+async fn queries_succeed_once_health_reports_no_quarantine() {
     let server = RedisServer::start();
     let backend = Arc::new(config(&server).connect().await.unwrap());
     let locker = Locker::new(Arc::clone(&backend));
@@ -280,7 +280,7 @@ fn query_of_a_free_key_takes_one_script_outside_a_quarantine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn user_who_may_only_read_gets_answers() {
+async fn user_who_may_only_read_can_query() {
     let server = RedisServer::start();
     add_reader(&server);
     let reader = Locker::new(defaults(server.url_as("reader", "pw")).connect().await.unwrap());
@@ -327,7 +327,7 @@ async fn user_who_may_only_read_notices_the_quarantine_of_a_shard() {
 }
 
 #[test]
-fn user_who_may_only_read_gets_no_answer_while_a_process_is_awaited() {
+fn user_who_may_only_read_finds_no_key_free_while_a_process_is_awaited() {
     let server = RedisServer::start();
     add_reader(&server);
     let paused = Process::start(config(&server));
