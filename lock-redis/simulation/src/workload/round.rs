@@ -117,7 +117,7 @@ impl Worker {
 
         let Err(error) = running.await else { return };
         let has_ended = self.log.lock().acquisitions[entry.request].end.is_some();
-        entry.expect(!has_ended, "a finished body was overruled", Excuse::Nothing);
+        entry.expect(!has_ended, "a finished body was overruled", Excuse::LostData);
         if error.is_lease_lost() { entry.end(EndReason::Done) } else { entry.record_error(&error) }
     }
 
@@ -266,8 +266,10 @@ impl Worker {
         let report = locker.shutdown(timeout).await;
 
         entry.expect(!guard.is_valid(), "a guard has outlived a shutdown", Excuse::Nothing);
-        let has_waited = report.taken_away.is_empty() || self.now() >= began + GRACE_PERIOD;
-        entry.expect(has_waited, "a shutdown has left a holder no time to stop", Excuse::Nothing);
+        // A lease that has ended needs no more time.
+        let has_waited =
+            report.taken_away.is_empty() || self.now() >= valid_until.min(began + GRACE_PERIOD);
+        entry.expect(has_waited, "a shutdown has left a holder no time to stop", Excuse::Servers);
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
 
