@@ -1,7 +1,7 @@
 //! Makes an exiting thread wait for the work that it handed to the background thread.
 //!
 //! Otherwise, returning from `main` would end the process before the guards that it just dropped
-//! were released, and before the last events were delivered.
+//! were released, before its backends had signed off, and before the last events were delivered.
 
 use std::{
     cell::Cell,
@@ -9,13 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{observe, this_thread::is_on_background_thread};
+use super::exit_hooks::UserThread;
+use crate::observe;
 
 /// The maximum time that a thread waits for its exit guards.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static THREAD_FLUSH: FlushOnDrop = FlushOnDrop(Arc::default());
+    static THREAD_FLUSH: FlushOnDrop = FlushOnDrop(Arc::default(), UserThread::current());
     /// How much longer the thread may wait after `THREAD_FLUSH` was destroyed.
     static TIME_LEFT: Cell<Duration> = const { Cell::new(FLUSH_TIMEOUT) };
     /// On a background thread, the exit guard whose final drop is in progress.
@@ -45,7 +46,7 @@ struct State {
     is_awaited: bool,
 }
 
-struct FlushOnDrop(Arc<ExitFlush>);
+struct FlushOnDrop(Arc<ExitFlush>, Option<UserThread>);
 
 impl ExitGuard {
     fn open(flush: Arc<ExitFlush>) -> Self {
@@ -134,7 +135,15 @@ impl Drop for ExitGuard {
 
 impl Drop for FlushOnDrop {
     fn drop(&mut self) {
-        if !is_on_background_thread() {
+        let Some(thread) = self.1.take() else { return };
+        self.0.wait(FLUSH_TIMEOUT);
+
+        // The hooks come after the releases, so that a backend finds its leases ended.
+        let hooks = thread.end();
+        for hook in &hooks {
+            hook.before_exit(Box::new(ExitGuard::open(Arc::clone(&self.0))));
+        }
+        if !hooks.is_empty() {
             self.0.wait(FLUSH_TIMEOUT);
         }
     }
