@@ -90,8 +90,8 @@ pub enum ContentionReason {
     Queue,
     /// The server may have lost data, or has taken over from one that did.
     ///
-    /// It pauses new locks. By default, the pause can end while a lost lease is still valid.
-    /// [`holders`](Contention::holders) lists the processes that are still missing.
+    /// It pauses new locks until the holders that it knows of have returned, or their lost leases
+    /// have expired. [`holders`](Contention::holders) lists the processes that are still missing.
     Quarantine,
 }
 

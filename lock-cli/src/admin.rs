@@ -39,7 +39,7 @@ async fn run_query(
     query: impl AsyncFnOnce(Option<&Locker>) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     let config = config(defaults)?;
-    let Some(backend) = server.config(false)?.connect_without_install().await? else {
+    let Some(backend) = server.config(false)?.connect_for_queries().await? else {
         return query(None).await;
     };
 
@@ -99,7 +99,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
     let settings = server.config(args.lease.verbose)?;
     let mut printed_nobody = false;
     let backend = loop {
-        match settings.connect_without_install().await {
+        match settings.connect_for_queries().await {
             Ok(Some(backend)) => break backend,
             Ok(None) => {
                 if !mem::replace(&mut printed_nobody, true) {

@@ -1,10 +1,13 @@
 //! Wraps the Redis and PostgreSQL backends, and their settings, in one enum each.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_redis::{__internal::for_the_command, RedisBackend, RedisConfig};
+use leasehold_redis::{
+    __internal::{for_queries, for_the_command},
+    RedisBackend, RedisConfig,
+};
 
 use crate::address::Kind;
 
@@ -23,10 +26,15 @@ impl Settings {
         }
     }
 
-    /// Connects without installing the schema. Returns `None` if a PostgreSQL database lacks it, in
-    /// which case nothing is locked.
-    pub(crate) async fn connect_without_install(&self) -> Result<Option<Backend>, Error> {
-        let Self::Postgres(config) = self.clone() else { return self.connect().await.map(Some) };
+    /// Connects without installing the schema or ending a quarantine. Returns `None` if a
+    /// PostgreSQL database lacks the schema, in which case nothing is locked.
+    pub(crate) async fn connect_for_queries(&self) -> Result<Option<Backend>, Error> {
+        let config = match self.clone() {
+            Self::Redis(config) => {
+                return Ok(Some(Backend::Redis(for_queries(*config).connect().await?)));
+            }
+            Self::Postgres(config) => config,
+        };
         match config.without_install().connect().await {
             Ok(backend) => Ok(Some(Backend::Postgres(backend))),
             Err(error) if is_not_installed(&error) => Ok(None),
@@ -62,13 +70,5 @@ impl Backend {
             Self::Redis(backend) => Arc::new(backend),
             Self::Postgres(backend) => Arc::new(backend),
         }
-    }
-
-    /// Checks the server's health, and says for how much longer it grants no new locks.
-    pub(crate) async fn quarantine(&self) -> Result<Duration, Error> {
-        Ok(match self {
-            Self::Redis(backend) => backend.health().await?.quarantine,
-            Self::Postgres(backend) => backend.health().await?.quarantine,
-        })
     }
 }

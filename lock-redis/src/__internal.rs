@@ -18,6 +18,16 @@ pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
     config
 }
 
+/// Adapts a configuration for a command of the CLI that takes no lock.
+///
+/// It may lack the holders' settings, such as a full quarantine, so it never ends a quarantine for
+/// them. It does not subscribe when it connects either.
+pub const fn for_queries(config: RedisConfig) -> RedisConfig {
+    let mut config = for_the_command(config);
+    config.only_queries = true;
+    config
+}
+
 /// The shortest quarantine that a heartbeat requests.
 pub const SHORTEST_QUARANTINE: Duration = crate::timing::SHORTEST_QUARANTINE;
 

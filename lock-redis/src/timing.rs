@@ -47,6 +47,10 @@ pub(crate) const CONTACT_LOSS_LIMIT: Duration = Duration::from_secs(4);
 /// published with each grant and renewal, before its holder relies on it.
 pub(crate) const MAX_PREPUBLISHED_TTL: Duration = Duration::from_secs(60);
 
+/// How long after its last surviving manifest a process may hold leases that it lacks. A longer
+/// lease is given up before then, unless other processes have copied it.
+pub(crate) const UNLISTED_LIMIT: Duration = Duration::from_secs(72);
+
 const _: () = {
     let noticing = EPOCH_CHECK_INTERVAL.as_millis() + PROBE_DELAY.as_millis();
     // With TLS: the last epoch check; a knock and a probe, each followed by a wait for the old
@@ -88,5 +92,9 @@ const _: () = {
     assert!(
         beat < CONTACT_LOSS_LIMIT.as_millis(),
         "a process that is in contact must give up nothing"
+    );
+    assert!(
+        MAX_PREPUBLISHED_TTL.as_millis() + 2 * beat < UNLISTED_LIMIT.as_millis(),
+        "a surviving manifest can be two heartbeats older than the last contact"
     );
 };

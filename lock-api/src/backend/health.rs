@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::{LockBackend, LockKey, Result};
+use crate::{Holder, LockBackend, LockKey, Result};
 
 /// A future that waits for a backend's [first connection attempt](LockBackend::first_connection).
 pub type Connecting<'a> = BoxFuture<'a, ()>;
 
 /// The result of a successful [health check](crate::Locker::health).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct HealthReport {
@@ -21,13 +21,16 @@ pub struct HealthReport {
     /// failover. This is usually zero.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub quarantine: Duration,
+    /// A few of the processes for which the quarantine waits, because they may hold lost leases. A
+    /// process avoids that wait if it releases its locks and exits normally.
+    pub awaited: Vec<Holder>,
 }
 
 impl HealthReport {
-    /// Creates a report.
+    /// Creates a report that names no awaited process.
     #[must_use]
     pub const fn new(round_trip: Duration, quarantine: Duration) -> Self {
-        Self { round_trip, quarantine }
+        Self { round_trip, quarantine, awaited: Vec::new() }
     }
 
     /// Runs the default health check behind [`LockBackend::check_health`].

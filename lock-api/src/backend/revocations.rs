@@ -20,7 +20,7 @@ pub trait RevocationListener: Debug + Send + Sync {
         self.revoked(id);
     }
 
-    /// Called when the server is unreachable, and a replica may take over without the lease `id`.
+    /// Called when the server is unreachable, and a failover or restart may lose the lease `id`.
     ///
     /// The lease can no longer be relied on, but must still be released. The default implementation
     /// calls [`revoked`](Self::revoked).

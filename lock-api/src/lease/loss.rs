@@ -23,8 +23,8 @@ pub enum Loss {
     /// The locker was shut down, and the guard still existed shortly before the shutdown timeout.
     /// The key stays locked until the guard is dropped.
     Shutdown,
-    /// The server became unreachable before its replicas confirmed the lease, so a replica may take
-    /// over without it.
+    /// The server became unreachable before its replicas or other processes had copied the lease,
+    /// so a failover or restart may lose it.
     Unconfirmed,
 }
 
@@ -70,7 +70,7 @@ impl fmt::Display for Loss {
             Self::Revoked => "the lease was revoked",
             Self::Shutdown => "the locker was shut down",
             Self::Unconfirmed => {
-                "the server is out of reach, and its replicas may not have the lease"
+                "the server is out of reach, and a failover or restart may lose the lease"
             }
         })
     }

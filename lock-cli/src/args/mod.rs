@@ -33,8 +33,8 @@ The library's settings are read from environment variables, such as LEASEHOLD_TT
 LEASEHOLD_REDIS_PREFIX and LEASEHOLD_POSTGRES_LOCK_SCHEMA. If Redis is sharded behind one address, \
 use a hash tag as the prefix: LEASEHOLD_REDIS_PREFIX='{lh}'.
 
-Use the same settings as your services, even for check, inspect and list. If they use a full \
-quarantine, set LEASEHOLD_REDIS_FULL_QUARANTINE=on, or the CLI can end a quarantine early.";
+Use the same settings as your services. If they use a full quarantine, set \
+LEASEHOLD_REDIS_FULL_QUARANTINE=on, or run and elect can end a quarantine early.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -117,8 +117,7 @@ pub(crate) struct Revoke {
 /// Prints each finding with a remedy, most severe first, and exits with status 1 or 78 if the
 /// server is unsuitable. Changes no server setting and none of your data.
 ///
-/// Use the same settings as your services. If they use a full quarantine on Redis, set
-/// LEASEHOLD_REDIS_FULL_QUARANTINE=on, or this command can end a quarantine early.
+/// Use the same settings as your services, since the findings depend on them.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// Also exit with status 1 on warnings

@@ -1,6 +1,6 @@
 //! Tests `inspect`, `list`, `revoke`, `check`, `completions` and `man`.
 
-use std::process::Stdio;
+use std::{process::Stdio, time::Duration};
 
 use serde_json::Value;
 
@@ -239,7 +239,21 @@ fn quarantine_for_dead_holder_is_reported_and_ended_by_short_jobs() {
         assert!(output.stderr.contains("quarantine"), "{args:?}: {}", output.stderr);
     }
 
-    until("other keys are granted", || run(&["run", "-n", "free", "true"]).status == 0);
+    let entry = env.server.command(&["ZRANGE", "lh:awaited", "0", "0"]).list().remove(0).text();
+    let pid = entry.rsplit('\t').next().unwrap();
+    for args in [&["check"][..], &["run", "-n", "free", "true"]] {
+        let stderr = run(args).stderr;
+        for part in ["it waits for up to ", pid, "exits normally"] {
+            assert!(stderr.contains(part), "{args:?}: {stderr}");
+        }
+    }
+
+    // The server waits for 72 s, and then blocks only the key of the dead holder.
+    let deadline = env.now() + Duration::from_secs(75);
+    while run(&["run", "-n", "free", "true"]).status != 0 {
+        assert!(env.now() < deadline, "other keys are not granted");
+        env.sleep(Duration::from_secs(1));
+    }
     assert_eq!(run(&["run", "-n", "dead", "true"]).status, 75);
     let revoked = run(&["revoke", "free"]);
     assert_eq!((revoked.status, &*revoked.stderr), (1, ""));

@@ -6,7 +6,7 @@ use leasehold_test_servers::PostgresServer;
 
 use crate::{
     postgres::use_postgres,
-    support::{TestEnv, until},
+    support::{Output, TestEnv, until},
 };
 
 /// Starts a server that logs its requests, and pauses new locks as after a failover.
@@ -126,4 +126,30 @@ fn nested_run_waits_for_the_end_of_a_quarantine() {
 
     server.sql("UPDATE leasehold.meta SET closed_until = 0");
     assert_eq!(host.wait().status, 0);
+}
+
+/// Runs a command on Redis with the default quarantine, which the other tests turn off.
+fn run_on_redis(env: &TestEnv, args: &[&str], full_quarantine: &str) -> Output {
+    let process = env.spawn_with(args, |command| {
+        command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        command.env("LEASEHOLD_REDIS_FULL_QUARANTINE", full_quarantine);
+    });
+    process.wait()
+}
+
+/// The services use a full quarantine, of which these commands know nothing.
+#[test]
+fn queries_never_end_a_quarantine_on_redis() {
+    let env = TestEnv::new();
+    for args in [&["check"][..], &["inspect", "k"], &["list"], &["revoke", "k"]] {
+        let output = run_on_redis(&env, args, "off");
+        assert!(
+            output.status <= 1 && !output.stderr.contains("quarantine"),
+            "{args:?}: {output:?}"
+        );
+    }
+
+    let refused = run_on_redis(&env, &["run", "-n", "k", "true"], "on");
+    assert!(refused.status == 69 && refused.stderr.contains("in quarantine"), "{refused:?}");
+    assert_eq!(run_on_redis(&env, &["inspect", "k"], "off").status, 69);
 }

@@ -73,7 +73,7 @@ impl Case {
             deployment,
             workload,
             plan,
-            faults_end: PLAN_DURATION,
+            faults_end: requests.iter().map(Request::last_time).fold(PLAN_DURATION, Duration::max),
             cooldown: Duration::ZERO,
         }
     }

@@ -6,7 +6,7 @@ use humantime::parse_duration;
 
 use crate::share::Share;
 
-/// The time within which all requests and faults of a fixed plan must happen.
+/// How long a fixed plan lasts, unless one of its requests ends later.
 pub(crate) const PLAN_DURATION: Duration = Duration::from_secs(45);
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -74,6 +74,11 @@ impl Request {
         matches!(self.style, CallStyle::Renewing | CallStyle::Detaching)
     }
 
+    /// The latest time that this request names.
+    pub(crate) fn last_time(&self) -> Duration {
+        self.at.max(self.until).max(self.narrows.unwrap_or_default())
+    }
+
     /// Whether some client makes both requests, and has a `Locker` for only one of them.
     pub(crate) fn contradicts(&self, other: &Self) -> bool {
         self.has_locker() != other.has_locker()
@@ -82,11 +87,6 @@ impl Request {
 
     /// Rejects options that the workload would silently ignore.
     fn validate(self) -> Result<Self> {
-        let last = self.at.max(self.until).max(self.narrows.unwrap_or_default());
-        if last > PLAN_DURATION {
-            return Err(format!("{last:?} is after the end of a plan, at {PLAN_DURATION:?}").into());
-        }
-
         let is_plain_attempt = matches!(self.action, Action::Take(_))
             && (self.wait, self.min_hold, self.narrows) == (Duration::ZERO, None, None);
         if !self.has_locker() && !is_plain_attempt {

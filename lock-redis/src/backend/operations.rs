@@ -132,7 +132,10 @@ impl LockBackend for RedisBackend {
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
-        self.health().await.map(|health| HealthReport::new(health.round_trip, health.quarantine))
+        let health = self.health().await?;
+        let mut report = HealthReport::new(health.round_trip, health.quarantine);
+        report.awaited = health.awaited;
+        Ok(report)
     }
 
     fn fence_name(&self, key: &LockKey) -> String {

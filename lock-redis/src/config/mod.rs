@@ -76,7 +76,9 @@ pub struct RedisConfig {
     pub(crate) full_quarantine: bool,
     /// Whether `connect` waits for more than the shortest quarantines.
     pub(crate) outlasts_quarantine: bool,
-    pub(crate) quarantine_margin: Duration,
+    /// See [`for_queries`](crate::__internal::for_queries).
+    pub(crate) only_queries: bool,
+    quarantine_margin: Duration,
     pub(crate) runtime: Runtime,
     /// `None` outside of a simulation.
     pub(crate) machine: Option<Arc<dyn Machine>>,

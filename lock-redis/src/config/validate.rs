@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, Result, Ttl};
+use leasehold::{Error, Result, Ttl, observe};
 
 use super::{MIN_RECORD_TTL, RedisConfig, ScriptPath, Stores, server};
 use crate::{key::Keyspace, scripts::Settings};
 
 const MAX_LANES: usize = 16;
+
+/// After a planned `SENTINEL FAILOVER`, the old primary accepts writes for about 10 s.
+const MIN_SENTINEL_MARGIN: Duration = Duration::from_secs(12);
 
 impl RedisConfig {
     /// Validates all settings, including the URL, without connecting.
@@ -103,11 +106,30 @@ impl RedisConfig {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }
 
+    /// The `quarantine_margin` that is in effect.
+    pub(crate) fn margin(&self) -> Duration {
+        let is_too_short = self.quarantine_margin < MIN_SENTINEL_MARGIN
+            && self.server.endpoints().is_ok_and(|endpoints| endpoints.primary.is_some());
+        if is_too_short { MIN_SENTINEL_MARGIN } else { self.quarantine_margin }
+    }
+
+    /// Logs a warning if the `quarantine_margin` in effect is not the configured one.
+    pub(crate) fn warn_of_raised_margin(&self) {
+        let configured = self.quarantine_margin;
+        if self.quarantined && self.margin() != configured {
+            observe::warn!(
+                ?configured,
+                "`quarantine_margin` is raised to {MIN_SENTINEL_MARGIN:?}: with Sentinel, a replaced \
+                 primary can keep serving for about that long"
+            );
+        }
+    }
+
     /// How long a full quarantine lasts: until every lease from before a restart has ended. `None`
     /// without quarantine.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
         let ttl = self.covered_ttl();
-        let quarantine = ttl.saturating_add(ttl / 50).saturating_add(self.quarantine_margin);
+        let quarantine = ttl.saturating_add(ttl / 50).saturating_add(self.margin());
         self.quarantined.then_some(quarantine)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     facts::{Facts, Offset, Replica},
     finding::{Check, Finding, Preflight, Severity, finding},
-    lost_data::{failover, persistence},
+    lost_data::{failover, mixed_databases, persistence},
     network::{distance, ignored_knock, slow_knock},
     shards::sharding,
 };
@@ -57,6 +57,7 @@ pub(crate) fn check_settings(facts: &Facts) -> Vec<Finding> {
         unreadable_settings(facts),
         persistence(facts),
         failover(facts),
+        mixed_databases(facts),
         stored_epoch_id(facts),
         low_minimum(facts),
         lost_replicas(facts),
@@ -223,7 +224,7 @@ fn lost_replicas(facts: &Facts) -> Option<Finding> {
         finding(
             Check::Replicas,
             Severity::Warn,
-            "the Sentinels list replicas, of which none is connected: they may promote one that lacks the current locks, so two processes can hold one key if its holder is partitioned",
+            "the Sentinels list replicas, of which none is connected: they may promote one that lacks the current locks, so two processes can hold one key if its holder is partitioned and no other process reconnects",
             "reconnect the replicas. Only if they were removed permanently, run `SENTINEL RESET <name>` on one Sentinel at a time, 30 s apart, while the primary is healthy",
         )
     })

@@ -13,6 +13,10 @@ pub(crate) struct Facts {
     pub(crate) unsupported: Option<String>,
     pub(crate) sentinel: bool,
     pub(crate) cluster: bool,
+    pub(crate) is_valkey_9: bool,
+    /// The number of the database that has the locks, and of all databases that have keys.
+    pub(crate) database: i64,
+    pub(crate) used_databases: Vec<i64>,
     /// Whether the server is sharded behind one address, and the prefix does not keep all keys in
     /// one slot.
     pub(crate) sharded: bool,
@@ -96,6 +100,8 @@ impl Facts {
             unsupported: info::check_server(info).err().map(|error| error.to_string()),
             sentinel: info::mode(info) == Some("sentinel"),
             cluster: info::mode(info) == Some("cluster"),
+            is_valkey_9: matches!(field("valkey_version").and_then(version), Some([9, ..])),
+            used_databases: info.lines().filter_map(database_number).collect(),
             replica,
             maxmemory: field("maxmemory").and_then(|bytes| bytes.parse().ok()),
             maxmemory_policy: field("maxmemory_policy").map(str::to_owned),
@@ -120,6 +126,11 @@ impl Facts {
         self.maxmemory_policy == other.maxmemory_policy
             && (self.maxmemory == Some(0)) == (other.maxmemory == Some(0))
     }
+}
+
+/// The number in a line of `INFO keyspace`.
+fn database_number(line: &str) -> Option<i64> {
+    line.strip_prefix("db")?.split_once(':')?.0.parse().ok()
 }
 
 fn version(text: &str) -> Option<[u32; 3]> {

@@ -17,6 +17,7 @@ mod send_queue;
 mod server;
 mod settings;
 mod state;
+mod successor;
 mod sweep;
 mod timers;
 mod trial;

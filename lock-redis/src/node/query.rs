@@ -32,9 +32,9 @@ impl Link {
             Some([reply, _now]) => Some((reply, self.known_epoch_state())),
             Some([reply, now, stored, awaited @ ..]) => {
                 let awaited_until = awaited.first().and_then(number).unwrap_or(0);
-                text(stored).zip(number(now)).map(|(stored, now)| {
-                    (reply, parse(stored, self.epoch().id(), now, awaited_until))
-                })
+                text(stored)
+                    .zip(number(now))
+                    .map(|(stored, now)| (reply, self.parse_state(stored, now, awaited_until)))
             }
             _ => None,
         };
@@ -77,16 +77,30 @@ impl Link {
             Err(error) => Err(error.with_effect(Effect::None)),
         }
     }
-}
 
-/// Parses the value that `store_epoch` in `scripts/heartbeat/epoch.lua` writes, or an operator.
-fn parse(stored: &str, epoch_id: &str, now: u64, awaited_until: u64) -> EpochState {
-    let mut fields = stored.split(' ');
-    match (fields.next(), fields.nth(1).and_then(|closed| closed.parse::<u64>().ok())) {
-        (Some("open"), None) => EpochState::Open,
-        (Some(id), Some(0)) if id == epoch_id => EpochState::Open,
-        (_, closed_until) => EpochState::NotOpen(Duration::from_micros(
-            closed_until.unwrap_or(0).max(awaited_until).saturating_sub(now),
-        )),
+    /// Parses the value that `store_epoch` in `scripts/heartbeat/epoch.lua` writes, or an operator.
+    fn parse_state(&self, stored: &str, now: u64, awaited_until: u64) -> EpochState {
+        let epoch = self.epoch();
+        // A process that only sends queries leaves the epoch closed when its own quarantine is
+        // over.
+        let is_left_closed = |closed_until| {
+            self.registration().is_some_and(|registration| registration.only_queries())
+                && epoch.is_open()
+                && closed_until <= now
+                && awaited_until == 0
+        };
+
+        let mut fields = stored.split(' ');
+        match (fields.next(), fields.nth(1).and_then(|closed| closed.parse::<u64>().ok())) {
+            (Some("open"), None) => EpochState::Open,
+            (Some(id), Some(closed))
+                if id == epoch.id() && (closed == 0 || is_left_closed(closed)) =>
+            {
+                EpochState::Open
+            }
+            (_, closed_until) => EpochState::NotOpen(Duration::from_micros(
+                closed_until.unwrap_or(0).max(awaited_until).saturating_sub(now),
+            )),
+        }
     }
 }

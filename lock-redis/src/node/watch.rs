@@ -324,7 +324,10 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
             node.connector.resolver().move_registry(slot);
         }
         match node.check(Some(runtime.now()), &mut ended).await {
-            Ok(()) => failures = None,
+            Ok(()) => {
+                failures = None;
+                node.search_for_successor();
+            }
             Err(error) => failures.get_or_insert_default().note(&node, &error, ended.as_ref()),
         }
     }

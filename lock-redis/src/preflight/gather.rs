@@ -16,7 +16,7 @@ use crate::{
 pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<Facts> {
     let mut info = String::new();
     let mut round_trip = Duration::MAX;
-    for section in ["server", "memory", "persistence", "replication"] {
+    for section in ["server", "memory", "persistence", "replication", "keyspace"] {
         let sent = runtime.now();
         match connection.command(redis::cmd("INFO").arg(section)).await {
             Ok(value) => info.push_str(reply::text(&value).unwrap_or_default()),

@@ -1,18 +1,23 @@
 //! The log events and metrics of recovery.
 
-use leasehold::observe;
+use leasehold::{Holder, observe};
 use redis::ConnectionAddr;
 
 use super::decisions::Log;
-use crate::{key::Keyspace, timing::CONTACT_LOSS_LIMIT};
+use crate::{
+    key::Keyspace,
+    timing::{CONTACT_LOSS_LIMIT, MAX_PREPUBLISHED_TTL},
+};
 
 pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace: &Keyspace) {
     let server = address.to_string();
     match log {
-        Log::Closed(left) => {
+        Log::Closed { left, awaited } => {
             observe::backend::quarantine(left);
             observe::info!(
                 server,
+                names = names(&awaited),
+                ?left,
                 "the server restarted, was flushed, or is used for the first time: it is in quarantine, and grants no new locks while holders reclaim theirs"
             );
         }
@@ -22,13 +27,13 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
             observe::info!(server, restated, ?took, "the server grants new locks again");
         }
         Log::Awaits { awaited, sample, left } => {
-            let names: Vec<_> = sample.iter().map(ToString::to_string).collect();
             observe::warn!(
                 server,
                 awaited,
-                names = names.join(", "),
+                names = names(&sample),
                 ?left,
-                "new locks wait for processes that may hold some and are not back. Ending this \
+                "new locks wait for processes that may hold some and are not back. A process \
+                 avoids this pause if it releases its locks and exits normally. Ending this \
                  quarantine gives their locks to others. Only if they have all exited, run: {}",
                 end_quarantine_command(address, database, keyspace)
             );
@@ -59,6 +64,10 @@ pub(super) fn write(log: Log, address: &ConnectionAddr, database: i64, keyspace:
     }
 }
 
+fn names(holders: &[Holder]) -> String {
+    holders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
 /// The shell command that ends this quarantine. It names the server and the database, because the
 /// defaults of `redis-cli` could end another application's quarantine.
 fn end_quarantine_command(address: &ConnectionAddr, database: i64, keyspace: &Keyspace) -> String {
@@ -84,7 +93,15 @@ fn shell_quote(word: &str) -> String {
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-pub(super) fn giving_up(leases: usize) {
+pub(super) fn giving_up_uncopied(leases: usize) {
+    observe::warn!(
+        leases,
+        "the server has not been reached for {MAX_PREPUBLISHED_TTL:?}: giving up the long leases that \
+         were granted or extended just before, since it may have restarted without them"
+    );
+}
+
+pub(super) fn giving_up_unreplicated(leases: usize) {
     observe::warn!(
         leases,
         "the primary has been out of reach for {CONTACT_LOSS_LIMIT:?}: giving up the leases that its replicas \

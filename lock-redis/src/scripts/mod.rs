@@ -75,8 +75,10 @@ mod part {
     pub(super) const LATE: &str = include_str!("late.lua");
     pub(super) const HEARTBEAT: &str = concat!(
         include_str!("heartbeat/arguments.lua"),
+        include_str!("heartbeat/lag.lua"),
         include_str!("heartbeat/manifests.lua"),
         include_str!("heartbeat/fleet.lua"),
+        include_str!("heartbeat/listeners.lua"),
         include_str!("heartbeat/registry.lua"),
         include_str!("heartbeat/epoch.lua"),
         include_str!("heartbeat/absent.lua"),

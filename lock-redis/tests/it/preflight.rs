@@ -95,7 +95,10 @@ async fn persistence_finding_states_what_a_restart_loses() {
     let quarantined = connect(&ephemeral).await.unwrap().preflight().await.unwrap();
     let finding = expect_finding(&quarantined, Check::Persistence);
     assert_eq!(finding.severity, Severity::Note);
-    assert!(finding.reason.contains("every lock") && finding.reason.contains("2s"), "{finding}");
+    assert!(
+        finding.reason.contains("every lock") && finding.reason.contains("knows of it"),
+        "{finding}"
+    );
     assert!(finding.reason.contains("two processes can then hold one key"), "{finding}");
     assert!(finding.remedy.contains("`appendfsync always`"), "{finding}");
 

@@ -19,16 +19,18 @@ impl Quorum {
             && self.count_next(&mut tally, &mut calls, deadline, grants).await
         {}
 
-        // The least value that enough nodes stay within.
+        // The report with the least value that enough nodes stay within.
         let among_needed = |field: fn(&HealthReport) -> _| {
             let mut all: Vec<_> =
-                tally.yes.iter().chain(&tally.no).map(|(_, report)| field(report)).collect();
-            all.sort_unstable();
-            all.get(self.needed - 1).copied()
+                tally.yes.iter().chain(&tally.no).map(|(_, report)| report).collect();
+            all.sort_by_key(|report| field(report));
+            all.get(self.needed - 1).copied().cloned()
         };
         match among_needed(|report| report.round_trip).zip(among_needed(|report| report.quarantine))
         {
-            Some((round_trip, quarantine)) => Ok(HealthReport::new(round_trip, quarantine)),
+            Some((HealthReport { round_trip, .. }, last_to_open)) => {
+                Ok(HealthReport { round_trip, ..last_to_open })
+            }
             None => Err(self.no_quorum(tally, Effect::None)),
         }
     }

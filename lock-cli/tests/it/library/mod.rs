@@ -5,6 +5,7 @@ mod auth;
 mod blocked_callbacks;
 #[cfg(feature = "__slow_tests")]
 mod defaults;
+mod exit;
 mod jobs;
 mod process;
 

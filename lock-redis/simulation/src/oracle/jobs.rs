@@ -136,8 +136,8 @@ fn last_failure<'a>(facts: &'a Facts<'_>, run: &JobRun) -> Option<(&'a JobRun, T
     Some((last, last.failed?))
 }
 
-/// Without a fault, a loop begins at the start of its period, and a host that has not tried yet
-/// takes over as soon as a run has failed.
+/// Without a fault or a quarantine, a loop begins at the start of its period, and a host that has
+/// not tried yet takes over as soon as a run has failed.
 fn is_delayed(facts: &Facts<'_>, run: &JobRun) -> bool {
     let job = run.period.job;
     let earlier = || {
@@ -158,6 +158,7 @@ fn is_delayed(facts: &Facts<'_>, run: &JobRun) -> bool {
         && waited > START_DEADLINE * 3 / 2
         && !facts.deployment.plain_keys
         && !facts.faults.overlaps(from, run.began)
+        && !facts.has_quarantine(from, run.began)
         && can_run(facts, job, from, run.began)
 }
 

@@ -18,6 +18,7 @@ mod handshakes;
 mod holds;
 mod incidents;
 mod jobs;
+mod knowledge;
 mod latency;
 mod leases;
 mod liveness;
@@ -124,6 +125,7 @@ type QuarantineRule = (&'static str, fn(&Facts<'_>, usize) -> bool);
 const QUARANTINE_RULES: &[QuarantineRule] = &[
     ("a quarantine was too short", quarantines::is_too_short),
     ("a quarantine was too long", quarantines::is_too_long),
+    ("a quarantine has outlasted every entry", quarantines::outlasts_every_entry),
     ("a quarantine had no cause", quarantines::is_without_cause),
     ("a process has sent heartbeats without a pause", quarantines::has_heartbeat_burst),
 ];

@@ -1,11 +1,11 @@
-//! The two promises of `docs/guarantees.md`, as predicates on the faults of a run.
+//! The promises of `docs/guarantees.md`, as predicates on the faults of a run.
 //!
 //! If a seed violates a promise, fix the backend. If that is impossible, document a new exception
 //! before you add it here.
 
 use std::{fmt, ops::AddAssign, time::Duration};
 
-use super::{facts::Facts, observations::Outage};
+use super::{facts::Facts, manifests::MAX_PREPUBLISHED_TTL, observations::Outage};
 use crate::{
     client_log::{Acquisition, Overlap, Process, Time},
     setup::Setup,
@@ -15,6 +15,29 @@ use crate::{
 const MIGRATION_WINDOW: Duration = Duration::from_secs(7);
 
 impl Facts<'_> {
+    /// No restart, flush or failover gives your lock to another process while your guard is valid,
+    /// even if your process is frozen or partitioned. The exception is a holder that neither the
+    /// surviving data nor a process that reconnects knows of.
+    fn has_default_promise(&self, index: usize, until: Time) -> bool {
+        let Acquisition { process, options, .. } = self.log.acquisitions[index];
+
+        // Beyond 60 s, a long lease needs a witness, and a holder that can give it up.
+        let has_limit = |loss: &Outage| {
+            options.ttl > MAX_PREPUBLISHED_TTL
+                && (self.frozen[process.client as usize].overlaps(loss.down, until)
+                    || !self.is_known_to_a_witness(index, loss))
+        };
+        let is_covered = |loss: &Outage| {
+            self.is_known(index, loss)
+                && !(has_limit(loss) && until > loss.down + MAX_PREPUBLISHED_TTL)
+                && !self.has_missed_a_move(index, loss.down)
+        };
+
+        self.log.has_locker(process)
+            && !self.is_excepted(index, until)
+            && self.losses(index, until).all(is_covered)
+    }
+
     /// If your process keeps running and can reach Redis, no restart, flush or failover gives your
     /// lock to another process while your guard is valid.
     pub(super) fn has_first_promise(&self, index: usize, until: Time) -> bool {
@@ -54,7 +77,7 @@ impl Facts<'_> {
     }
 
     /// When the shard first opened an epoch after this loss.
-    fn end_of_recovery(&self, loss: &Outage) -> Time {
+    pub(super) fn end_of_recovery(&self, loss: &Outage) -> Time {
         let mut quarantines =
             self.quarantines().filter(|quarantine| quarantine.shard == loss.shard);
         let first =
@@ -63,7 +86,9 @@ impl Facts<'_> {
     }
 
     pub(super) fn is_promised(&self, index: usize, until: Time) -> bool {
-        self.has_first_promise(index, until) || self.has_second_promise(index, until)
+        self.has_first_promise(index, until)
+            || self.has_second_promise(index, until)
+            || self.has_default_promise(index, until)
     }
 }
 
@@ -90,6 +115,8 @@ pub(crate) struct PromiseCoverage {
     second_promise: usize,
     /// The leases under the second promise whose holders were absent with a valid guard.
     absent: usize,
+    /// The leases with such a holder that only the default promise covered.
+    known: usize,
     assumptions: usize,
     none: usize,
 }
@@ -103,6 +130,7 @@ impl PromiseCoverage {
 
             let first = facts.has_first_promise(index, end.at);
             let second = facts.has_second_promise(index, end.at);
+            let default = facts.has_default_promise(index, end.at);
             let assumed = facts.must_survive(index, end.at);
             let last_valid = lease.last_valid;
             let was_absent = last_valid >= loss.down
@@ -113,8 +141,9 @@ impl PromiseCoverage {
                 first_promise: first.into(),
                 second_promise: second.into(),
                 absent: (second && was_absent).into(),
+                known: (default && was_absent && !second).into(),
                 assumptions: assumed.into(),
-                none: (!(first || second || assumed)).into(),
+                none: (!(first || second || default || assumed)).into(),
             };
         }
         total
@@ -127,6 +156,7 @@ impl AddAssign for PromiseCoverage {
         self.first_promise += other.first_promise;
         self.second_promise += other.second_promise;
         self.absent += other.absent;
+        self.known += other.known;
         self.assumptions += other.assumptions;
         self.none += other.none;
     }
@@ -134,11 +164,12 @@ impl AddAssign for PromiseCoverage {
 
 impl fmt::Display for PromiseCoverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { leases, first_promise, second_promise, absent, assumptions, none } = self;
+        let Self { leases, first_promise, second_promise, absent, known, assumptions, none } = self;
         write!(
             f,
             "{leases} leases met a loss of data; the first promise covered {first_promise}, the \
              second {second_promise} ({absent} with an absent holder), \
+             the default promise {known} more with an absent holder, \
              the finer assumptions {assumptions}, and nothing {none}"
         )
     }

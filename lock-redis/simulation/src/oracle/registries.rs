@@ -25,7 +25,7 @@ pub(super) fn needless_entry(facts: &Facts<'_>, workload: &WorkloadConfig) -> Op
                 && acquisition.requested_at <= beat.at
                 && acquisition.end.is_none_or(|end| end.at + SETTLE_TIME > beat.at)
         };
-        beat.is_registered
+        !beat.registered_for.is_zero()
             && facts.deployment.setup == Setup::One
             && workload.role(beat.client) == Role::Idle
             && !facts.acquisitions().any(is_recent)

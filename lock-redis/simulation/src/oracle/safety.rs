@@ -74,7 +74,9 @@ pub(super) fn is_unregistered_with_replicas(facts: &Facts<'_>, index: usize) -> 
 
     let at = facts
         .heartbeats_of(process.client)
-        .find(|beat| beat.has_replicas && !beat.is_registered && beat.at > acquired_at + COPY_TIME)?
+        .find(|beat| {
+            beat.has_replicas && beat.registered_for.is_zero() && beat.at > acquired_at + COPY_TIME
+        })?
         .at;
     facts.is_in_contact(process, acquired_at, at).then_some(at)
 }

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     args::{LEAST_QUARANTINE_INDEX, micros},
     recovery::server::{Grants, Server, Setup},
-    timing::RENEWAL_PAUSE,
+    timing::{MAX_PREPUBLISHED_TTL, REGISTRATION_MARGIN, RENEWAL_PAUSE},
 };
 
 /// The approximate limit on the manifest pieces in one heartbeat.
@@ -25,6 +25,9 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     let [setup, setup_with_replicas] = setups(cx.server);
     let has_failed_over = cx.server.settings.setup == Setup::Sentinels
         && heartbeat.failover > Some(cx.server.settled_failover);
+    // A holder that is not notified can't give up a long lease that the others have not copied.
+    let publishes_pieces = !cx.environment.notifies_holders
+        && payload.entry_ttl > MAX_PREPUBLISHED_TTL + REGISTRATION_MARGIN;
     let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
 
     // If the registry has moved to another slot, or the epoch is new, the heartbeat carries this
@@ -44,6 +47,8 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         false => epoch.knows(),
     };
 
+    // A full quarantine outlasts every lease, however old the registry is.
+    let copy_age = copies.age(now).filter(|_| uploads_registry && settings.publishes_manifest);
     let stored_end = mem::take(&mut entry.stored_end);
     let (reclaimed_for, has_progressed) = absent.take_args();
     let mut args = vec![
@@ -68,10 +73,16 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         copies.origin.clone(),
         if uploads_registry { copies.fleet_arg(now) } else { String::new() },
         micros(RENEWAL_PAUSE + last.round_trip * ASSIGNMENT_ROUND_TRIPS).to_string(),
-        if has_progressed { "1" } else { "" }.to_owned(),
+        flag(has_progressed),
         if cx.environment.is_named { 0 } else { cx.environment.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
-        if has_failed_over { "1" } else { "" }.to_owned(),
+        flag(has_failed_over),
+        copy_age.map(|age| micros(age).to_string()).unwrap_or_default(),
+        settings.entry_channels.clone(),
+        micros(entry.ttl).to_string(),
+        flag(publishes_pieces),
+        flag(settings.only_queries),
+        if uploads_registry { copies.removal_count() } else { 0 }.to_string(),
     ];
     args.insert(
         LEAST_QUARANTINE_INDEX,
@@ -85,6 +96,10 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         args.extend(cx.server.copies.args(now));
     }
     args
+}
+
+fn flag(is_set: bool) -> String {
+    if is_set { "1" } else { "" }.to_owned()
 }
 
 /// The setup as `manifests.lua` spells it: one value for a server that shows no replica, and one

@@ -150,7 +150,7 @@ impl IdleRead {
                 let manifest = cx.server.copies.manifest(&name).to_owned();
                 (name, ends, manifest)
             });
-            cx.server.copy_registry(entries.collect(), self.start);
+            cx.server.copy_registry(entries.collect(), Duration::ZERO, self.start);
         }
         IdlePart::Done
     }

@@ -26,13 +26,16 @@ pub(crate) enum Notice {
 #[derive(Debug)]
 pub(crate) enum Log {
     /// A quarantine has begun, and lasts this long at most.
-    Closed(Duration),
+    Closed {
+        left: Duration,
+        awaited: Vec<Holder>,
+    },
     StillClosed(Duration),
     Opened {
         reclaimed: usize,
         took: Duration,
     },
-    /// The quarantine may need an operator.
+    /// The quarantine goes on only because of absent processes.
     Awaits {
         awaited: usize,
         sample: Vec<Holder>,

@@ -1,7 +1,5 @@
 //! Selects the steps of a report, from the announcement to the final heartbeat.
 
-use std::time::Duration;
-
 use leasehold::Result;
 
 use super::{
@@ -14,9 +12,9 @@ use super::{
 use crate::{
     recovery::{
         leases::OwnClaim,
-        server::{Grants, Phase, TYPICAL_RECONNECT_TIME},
+        server::{Grants, Phase},
     },
-    timing::{CONTACT_LOSS_LIMIT, RENEWAL_PAUSE},
+    timing::RENEWAL_PAUSE,
 };
 
 /// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
@@ -79,46 +77,19 @@ pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     copying::request_missing(cx)
 }
 
-/// Warns once per epoch of a quarantine that needs an operator. One that ends by reclaiming from
-/// the absent processes' manifests needs none, and ending it early would drop their leases.
+/// Warns once per epoch, as soon as only absent processes keep it closed.
 pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
-    let margin = cx.server.settings.margin;
     let status = &epoch.status;
-    let left = epoch.status.left();
+    let left = status.left();
 
-    let needs_operator =
-        status.grants() == Grants::Awaits && is_unusual(status.age(), left, margin);
-    if needs_operator && !epoch.has_logged_awaited {
+    let is_prolonged = status.grants() == Grants::Awaits
+        && status.earliest_end <= status.sent
+        && left > RENEWAL_PAUSE;
+    if is_prolonged && !epoch.has_logged_awaited {
         epoch.has_logged_awaited = true;
         let awaited = status.awaited;
         let sample = status.awaited_sample.clone();
         cx.log(Log::Awaits { awaited, sample, left });
-    }
-}
-
-/// Whether a quarantine of this `age` will last longer than any that ends by reclaiming from
-/// manifests.
-fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
-    age > TYPICAL_RECONNECT_TIME
-        && left > RENEWAL_PAUSE
-        && age + left > margin + CONTACT_LOSS_LIMIT + RENEWAL_PAUSE
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_usual_quarantines_need_no_operator() {
-        let unusual = |age, left| {
-            let [age, left, margin] = [age, left, 12].map(Duration::from_secs);
-            is_unusual(age, left, margin)
-        };
-
-        assert!(!unusual(6, 2), "Sentinels");
-        assert!(!unusual(6, 10), "replicas behind one address");
-        assert!(!unusual(2, 3_600), "the process may still come back");
-        assert!(unusual(6, 29));
     }
 }

@@ -144,7 +144,12 @@ impl EpochStatus {
 
 /// Decodes a process's registry name into a holder.
 pub(crate) fn decode_holder(name: &str) -> Holder {
-    Holder::decode(name.split_once(' ').map_or(name, |(_id, holder)| holder))
+    Holder::decode(match name.split_once(' ') {
+        // `UNNAMED` in `scripts/heartbeat/fleet.lua`.
+        Some(("0", _)) => "processes of a large fleet whose names were lost",
+        Some((_id, holder)) => holder,
+        None => name,
+    })
 }
 
 impl KnownEpoch {

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use leasehold::Timestamp;
+use redis::Value;
 
 use super::epoch::Grants;
-use crate::args::micros;
+use crate::{args::micros, reply};
 
 /// The last successful heartbeat. Integer times are in µs of the server's clock.
 #[derive(Debug, Default)]
@@ -55,4 +56,11 @@ impl LastHeartbeat {
     pub(crate) fn was_in(&self, recorded: &str) -> bool {
         recorded.starts_with(&format!("{} {} ", self.epoch_id, self.since))
     }
+}
+
+/// The start of the epoch in this stored state, if its id begins with `stem`.
+pub(crate) fn stored_start(stem: &str, stored: &Value) -> Option<u64> {
+    let mut fields = reply::text(stored)?.split(' ');
+    fields.next().filter(|id| id.starts_with(stem))?;
+    fields.next()?.parse().ok()
 }

@@ -2,9 +2,9 @@
 -- and the replies.
 --
 -- A heartbeat renews the process's entry in the registry, which lists who may hold leases. A new
--- epoch (see `server.lua`) stays closed until each listed process has reclaimed its leases, another
--- process has done so from its manifest, or its entry has expired. The server can lose the registry
--- too, so processes keep copies of it, and bring them to the new epoch.
+-- epoch (see `server.lua`) stays closed until each listed process has reclaimed its leases, or can
+-- no longer hold one that the server lacks. The server can lose the registry too, so processes keep
+-- copies of it, and bring them to the new epoch.
 
 -- A string: `<epoch id> <start> <closed until, or 0 if open>`, in a Cluster followed by the time of
 -- the write. An operator may set it to `open`. Other scripts know this key as `LIFE`.
@@ -74,15 +74,29 @@ local caller = {
   followed = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[22] == '1',
-  -- The manifest pieces that it uploads, by process and number. `ARGV[23]` is their count, and each
+  -- How long ago its copy of the registry was current. Nil if it brings none.
+  copy_age = tonumber(ARGV[23]),
+  -- The start of the names of the channels for registry entries (see `listeners.lua`).
+  channels = ARGV[24],
+  -- The TTL of its entry so far. A longer one is published there.
+  previous_ttl = tonumber(ARGV[25]),
+  -- Whether the new pieces of its manifest must be published too.
+  publishes_pieces = ARGV[26] == '1',
+  -- Whether it only sends queries. Its settings may differ from those of the holders.
+  only_queries = ARGV[27] == '1',
+  -- The index of the removed entries that it has seen, which are the last `ARGV[28]` entries of its
+  -- copy of the registry.
+  first_removal = #ARGV + 1 - 3 * ARGV[28],
+  -- The manifest pieces that it uploads, by process and number. `ARGV[29]` is their count, and each
   -- has three arguments: process, number and text.
   pieces = {},
   -- The index at which its copy of the registry begins. Each entry has three arguments: process,
-  -- how long that may hold leases, and manifest head.
-  first_remembered = 24 + 3 * ARGV[23],
+  -- the entry's TTL, and manifest head. The TTL is negative if the entry has expired since it was
+  -- read.
+  first_remembered = 30 + 3 * ARGV[29],
 }
 
-for i = 24, caller.first_remembered - 1, 3 do
+for i = 30, caller.first_remembered - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text

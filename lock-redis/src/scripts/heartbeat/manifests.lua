@@ -87,7 +87,7 @@ local function store_manifest(process, manifest, expiry)
   if stored and stored.number > manifest.number then return false end
 
   expiry = math.max(expiry, head_expiry(process))
-  manifest.is_stored = expiry > tonumber(now)
+  manifest.is_stored = expiry > expired_until()
   if manifest.is_stored then
     expiry = string.format('%d', expiry)
     redis.call('HSET', manifests_key, process, manifest.text)
@@ -147,17 +147,18 @@ local function old_primary_deadline(manifest)
     math.min(manifest.written, tonumber(epoch_start)) + margin)
 end
 
+local function read_expired(key)
+  local expired = string.format('%d', expired_until())
+  return redis.call('ZRANGEBYSCORE', key, '-inf', expired, 'LIMIT', '0', '{{MAX_CLEANUPS}}')
+end
+
 local function clean_up_manifests()
-  for _, process in ipairs(
-    redis.call('ZRANGEBYSCORE', head_expiries_key, '-inf', now, 'LIMIT', '0', '{{MAX_CLEANUPS}}')
-  ) do
+  for _, process in ipairs(read_expired(head_expiries_key)) do
     redis.call('HDEL', manifests_key, process)
     redis.call('ZREM', head_expiries_key, process)
   end
 
-  for _, item in ipairs(
-    redis.call('ZRANGEBYSCORE', item_expiries_key, '-inf', now, 'LIMIT', '0', '{{MAX_CLEANUPS}}')
-  ) do
+  for _, item in ipairs(read_expired(item_expiries_key)) do
     if string.find(item, '^revoked ') then
       redis.call('ZREM', item_expiries_key, item)
     else

@@ -167,7 +167,7 @@ impl Sentinels {
             dialer,
             clients,
             name,
-            margin: config.quarantine_margin,
+            margin: config.margin(),
             known: Mutex::default(),
             searching: tokio::sync::Mutex::default(),
         }

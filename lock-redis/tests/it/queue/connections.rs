@@ -80,6 +80,7 @@ fn revocation_message_is_replicated() {
 
     let mut messages = std::iter::repeat_with(|| subscriber.read().unwrap().list().pop().unwrap());
     assert_eq!(messages.next().unwrap().text(), "epoch");
+    assert!(messages.next().unwrap().text().starts_with("entered "));
     assert!(messages.next().unwrap().text().starts_with("revoked "));
 }
 

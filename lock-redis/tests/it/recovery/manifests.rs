@@ -112,7 +112,8 @@ fn dead_process_with_many_long_leases_blocks_only_its_own_keys() {
     drop(dead);
 
     let mut witness = None;
-    for with_data in [true, false, true] {
+    // Only a witness knows that the process has been silent for longer than unlisted leases last.
+    for (with_data, seconds) in [(true, 72), (false, 5), (true, 72)] {
         if with_data {
             witness = None;
         }
@@ -120,7 +121,7 @@ fn dead_process_with_many_long_leases_blocks_only_its_own_keys() {
 
         let next = witness.get_or_insert_with(|| block_on(config(&server).connect()).unwrap());
         let took = block_on(wait_out_quarantine(next));
-        assert!(took < Duration::from_millis(6_500), "{took:?}");
+        assert!(took < SECOND * seconds + Duration::from_millis(1_500), "{took:?}");
         for number in (0..6_000).step_by(199) {
             block_on(assert_held(next, &format!("k{number}")));
         }

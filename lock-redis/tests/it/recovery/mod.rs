@@ -12,6 +12,7 @@ mod paused_holders;
 mod queries;
 mod restart;
 mod unconfirmed_primary;
+mod witnesses;
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ fn restart(server: &mut RedisServer, with_data: bool) {
 /// Waits until a free key is granted, and returns how long that took.
 async fn wait_out_quarantine(backend: &RedisBackend) -> Duration {
     let started = backend.runtime().now();
-    let acquired = backend.acquire(&lease("free", 1), started + SECOND * 60).await.unwrap();
+    let acquired = backend.acquire(&lease("free", 1), started + SECOND * 90).await.unwrap();
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
     backend.runtime().now().since(started)
 }

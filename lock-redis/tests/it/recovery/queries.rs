@@ -156,7 +156,7 @@ async fn quorum_calls_a_key_free_only_with_a_majority_of_open_servers() {
 #[test]
 fn partly_reclaimed_semaphore_is_locked_but_has_no_count() {
     let mut server = RedisServer::start();
-    let [_paused, running] = [(); 2].map(|()| {
+    let [paused, running] = [(); 2].map(|()| {
         let process = Process::start(config(&server));
         process.run(expect_granted(&*process.backend, &shared("sem", 1, 3)));
         process
@@ -165,7 +165,7 @@ fn partly_reclaimed_semaphore_is_locked_but_has_no_count() {
     let locker = Locker::new(Arc::clone(&running.backend));
 
     server.restart_empty();
-    running.run(async {
+    let last = running.run(async {
         assert!(locker.is_locked("sem").await.unwrap());
         assert!(!locker.summary("sem").await.unwrap().quarantine.is_zero());
         assert_quarantine(locker.semaphore("sem", 3).available().await);
@@ -177,7 +177,11 @@ fn partly_reclaimed_semaphore_is_locked_but_has_no_count() {
         assert_eq!(page.keys.len(), 2);
         let last = first.after(page.next.unwrap());
         assert_quarantine(locker.list_page(&last).await);
+        last
+    });
 
+    paused.run_for(SECOND);
+    running.run(async {
         wait_until_free(&locker, "other").await;
         assert_eq!(locker.semaphore("sem", 3).available().await.unwrap(), 1);
         assert_eq!(locker.list_page(&last).await.unwrap().next, None);
@@ -187,7 +191,7 @@ fn partly_reclaimed_semaphore_is_locked_but_has_no_count() {
 #[test]
 fn revoke_of_a_partly_reclaimed_semaphore_fails() {
     let mut server = RedisServer::start();
-    let [_paused, running] = [(); 2].map(|()| {
+    let [paused, running] = [(); 2].map(|()| {
         let process = Process::start(config(&server));
         process.run(expect_granted(&*process.backend, &shared("sem", 1, 3)));
         process
@@ -199,8 +203,11 @@ fn revoke_of_a_partly_reclaimed_semaphore_fails() {
         assert!(locker.is_locked("sem").await.unwrap());
         let error = locker.revoke("sem").await.unwrap_err();
         assert!(is_quarantine(&error) && error.effect() == Effect::Unknown, "{error}");
+    });
 
-        // The paused holder's permit has returned.
+    // The paused holder returns with its permit.
+    paused.run_for(SECOND);
+    running.run(async {
         wait_until_free(&locker, "other").await;
         assert_eq!(locker.revoke("sem").await.unwrap().leases, 1);
     });
@@ -345,6 +352,10 @@ fn user_who_may_only_read_finds_no_key_free_while_a_process_is_awaited() {
         assert_quarantine(locker.list("").await);
     });
 
+    // An expired entry may still be awaited, if the server's data was old.
     server.command(&["ZREM", "lh:awaited", "absent"]);
+    reader.run(assert_unknown(&locker));
+
+    server.command(&["ZREM", "lh:awaited", "expired"]);
     assert!(!reader.run(locker.is_locked("k")).unwrap());
 }

@@ -8,14 +8,14 @@ mod load;
 mod new_address;
 mod partitions;
 mod planned;
+mod routine;
 mod servers;
 mod sidecar;
 mod silence;
 #[cfg(feature = "__tls")]
 mod unhealthy;
+mod unlisted;
 mod versions;
-
-use std::ops::RangeInclusive;
 
 use futures::{FutureExt as _, executor::block_on, future::abortable};
 use leasehold::{Guard, Locker, backend::TryAcquire};
@@ -34,33 +34,31 @@ async fn connect_locker(url: String) -> Locker {
 
 #[test]
 fn single_server_recovers_from_an_empty_restart() {
-    assert_recovers(Servers::single(), SECOND * 2..=SECOND * 5);
+    assert_recovers(Servers::single());
 }
 
 #[test]
 fn cluster_recovers_from_a_primary_crash() {
-    assert_recovers(Servers::cluster(), SECOND * 2..=SECOND * 5);
+    assert_recovers(Servers::cluster());
 }
 
-/// Grants resume later, because an unregistered process may use the old primary until it next
-/// queries the Sentinels.
 #[test]
 fn sentinel_setup_recovers_from_a_primary_crash() {
-    assert_recovers(Servers::sentinels(), SECOND * 4..=SECOND * 8);
+    assert_recovers(Servers::sentinels());
 }
 
 #[test]
 fn single_address_setup_recovers_from_a_primary_crash() {
-    assert_recovers(Servers::address(), SECOND * 2..=SECOND * 16);
+    assert_recovers(Servers::address());
 }
 
-/// Runs the drill. `pauses` bounds the time from the first contact with the next primary until a
-/// free key is granted.
-fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
+/// Runs the drill. The paused holder has a TTL of an hour, so the next primary waits for over a
+/// minute, and then blocks only that holder's key.
+fn assert_recovers(mut servers: Servers) {
     let is_single = matches!(servers, Servers::Single(_));
     let connect = |config: RedisConfig| Locker::new(block_on(config.connect()).unwrap());
     let bystander = connect(servers.config());
-    let [kept, released, free, short, long] = servers.keys();
+    let [kept, released, free, long] = servers.keys();
 
     // On a single server, the lease would expire if its renewal waited for the quarantine margin.
     let ttl = SECOND * if is_single { 9 } else { 30 };
@@ -72,10 +70,9 @@ fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
 
     let paused = Process::start(servers.config());
     let holder = Locker::new((*paused.backend).clone());
-    let requests = [holder.lock(&short).keep_alive(), holder.lock(&long).ttl(SECOND * 3_600)];
-    let guards = requests.map(|request| paused.run(request.acquire()).unwrap());
-    // Replicas confirm within two seconds, and processes read each other's manifests every three.
-    paused.run_for(SECOND * if is_single { 7 } else { 3 });
+    let guard = paused.run(holder.lock(&long).ttl(SECOND * 3_600).acquire()).unwrap();
+    // By then, the holder relies on the others to have copied its manifest.
+    paused.run_for(SECOND * 10);
 
     servers.prepare_failover();
     // The next primary may never receive this release.
@@ -83,23 +80,21 @@ fn assert_recovers(mut servers: Servers, pauses: RangeInclusive<Duration>) {
     servers.fail_over();
 
     let newcomer = connect(servers.config());
-    let first = block_on(newcomer.lock(free).wait(SECOND * 60).acquire()).unwrap();
+    let first = block_on(newcomer.lock(free).wait(SECOND * 90).acquire()).unwrap();
     // A token is the server's time of the grant.
     let pause = Duration::from_micros(first.token().get() - servers.epoch_began());
-    assert!(pause <= *pauses.end() + ALLOWANCE, "new locks waited for {pause:?}");
-    assert!(pause >= *pauses.start(), "new locks came after {pause:?}");
+    assert!(pause <= SECOND * 72 + ALLOWANCE, "new locks waited for {pause:?}");
+    assert!(pause >= SECOND * 60, "new locks came after {pause:?}");
 
     let try_once = |key: &str| -> Option<Guard> { block_on(newcomer.try_acquire(key)).unwrap() };
-    for key in [&short, &long, &kept] {
+    for key in [&long, &kept] {
         assert!(try_once(key).is_none(), "{key} has two holders");
     }
     assert!(try_once(&released).is_some(), "a released lease is back");
 
     block_on(kept_guard.finish()).expect("another process has lost its lease");
-    for guard in guards {
-        until("the client reconnects", || paused.run(holder.inspect(guard.key().as_str())).is_ok());
-        paused.run(guard.finish()).expect("the paused holder has lost its lease");
-    }
+    until("the client reconnects", || paused.run(holder.inspect(long.as_str())).is_ok());
+    paused.run(guard.finish()).expect("the paused holder has lost its lease");
     block_on(first.finish()).unwrap();
     poller.abort();
 }

@@ -74,6 +74,15 @@ impl Servers {
         }
     }
 
+    /// Makes the successor miss all later writes.
+    pub(super) fn disconnect_replica(&self) {
+        if !matches!(self, Self::Single(_)) {
+            let [old, next] = self.primaries();
+            next.command(&["CONFIG", "SET", "masterauth", "wrong"]);
+            old.command(&["CLIENT", "KILL", "TYPE", "replica"]);
+        }
+    }
+
     /// Waits until the successor has all writes so far. Behind one address, it is then promoted,
     /// and so misses all later writes.
     pub(super) fn prepare_failover(&self) {

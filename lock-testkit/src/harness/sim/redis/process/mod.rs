@@ -141,10 +141,12 @@ impl Process {
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
             }
             ("INFO", [section]) => Reply::bulk(self.info(text(section))),
-            ("PUBSUB", [_numsub, channel]) => Reply::Array(vec![
-                Reply::bulk(channel),
-                Reply::count(self.subscribers(channel).count()),
-            ]),
+            ("PUBSUB", [_numsub, channels @ ..]) => {
+                let counts = channels.iter().flat_map(|channel| {
+                    [Reply::bulk(channel), Reply::count(self.subscribers(channel).count())]
+                });
+                Reply::Array(counts.collect())
+            }
             ("PUBLISH", [channel, message]) => {
                 self.published.push((Bytes::clone(channel), Bytes::clone(message)));
                 Reply::count(self.subscribers(channel).count())

@@ -1,0 +1,70 @@
+-- Keeps registry entries from expiring during the time that nobody has seen.
+--
+-- The newest registry that a new epoch gets, from its own data or from a copy, is older than the
+-- data loss. A process in it may have renewed its entry in between. Every entry therefore lasts
+-- longer by that time, the lag, which shrinks whenever a newer registry arrives. The stored
+-- expiries don't include it, so a registry that has a lag counts as that much older in the next
+-- epoch.
+--
+-- This uses one field of `manifests_key`, which only counts in the epoch that it names:
+--
+--   lag  `<epoch start> <server start, or 0 if unknown> <time of the newest registry>`
+
+local server_start, newest_registry = 0, 0
+-- The latest possible time of the data loss, and the lag. Both are 0 in an open epoch.
+local lost_at, lag = 0, 0
+
+local function compute_lag(start)
+  lost_at = server_start > newest_registry and server_start or tonumber(start)
+  lag = newest_registry > 0 and math.max(lost_at - newest_registry, 0) or 0
+end
+
+local function load_lag(start)
+  local stored_start, stored_newest = string.match(redis.call('HGET', manifests_key, 'lag') or '',
+    '^' .. start .. ' (%d+) (%d+)$')
+  server_start, newest_registry = tonumber(stored_start or 0), tonumber(stored_newest or 0)
+  compute_lag(start)
+end
+
+local function store_lag()
+  compute_lag(epoch_start)
+  if newest_registry == 0 then return end
+
+  redis.call('HSET', manifests_key, 'lag',
+    string.format('%s %d %d', epoch_start, server_start, newest_registry))
+end
+
+-- Begins the lag of a new epoch, whose surviving registry was current at this time.
+local function begin_lag(registry_time)
+  -- The time of a promotion is unknown, and so is that of a hidden restart.
+  local uptime_seconds = not (server.may_be_successor or {{stored_epoch_id}})
+    and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
+  server_start = uptime_seconds and now_us - uptime_seconds * 1000000 or 0
+
+  -- The previous server's clock may have been ahead.
+  newest_registry = math.min(registry_time, now_us)
+  store_lag()
+end
+
+-- Records that the caller has brought a copy of the registry, if that is the newest one.
+local function note_copy_age()
+  if caller.copy_age and now_us - caller.copy_age > newest_registry then
+    newest_registry = now_us - caller.copy_age
+    store_lag()
+  end
+end
+
+-- When an entry with this stored expiry ends.
+local function with_lag(expiry)
+  return math.max(tonumber(expiry), math.min(expiry + lag, lost_at + {{unlisted_limit}}))
+end
+
+-- The lag that was in effect at this time. After the limit, no unlisted lease is left.
+local function lag_at(time)
+  return time < lost_at + {{unlisted_limit}} and lag or 0
+end
+
+-- The latest stored expiry of an entry that has ended.
+local function expired_until()
+  return now_us - lag_at(now_us)
+end
