@@ -143,6 +143,16 @@ fn lock_schema_variable_applies_to_run_and_schema_commands() {
 }
 
 #[test]
+fn schema_in_url_is_refused_with_the_name_of_the_variable() {
+    let env = TestEnv::new();
+    let url = "postgres://shop@127.0.0.1:1/shop?schema=north";
+
+    let output = run(&env, Some(url), &[], "run k true");
+    assert_eq!(output.status, 78, "{}", output.stderr);
+    assert!(output.stderr.contains("LEASEHOLD_POSTGRES_LOCK_SCHEMA"), "{}", output.stderr);
+}
+
+#[test]
 fn lock_schema_with_comment_or_variable_warns_and_works() {
     let env = TestEnv::new();
     let server = PostgresServer::start();

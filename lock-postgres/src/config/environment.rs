@@ -72,7 +72,7 @@ impl PostgresConfig {
 
         let names = setting_names(|lookup| Self::new("").variables(lookup));
         reject_mistyped(prefix, &names)?;
-        reject_misplaced(prefix, &names, &filled.lock_schema, |name, value| {
+        reject_misplaced(prefix, &names, filled.schema_name(), |name, value| {
             filled.is_in_effect(name, value)
         })?;
 
@@ -96,7 +96,8 @@ impl PostgresConfig {
             url: read("url", lookup)?.unwrap_or(old.url),
             listen_url: read("listen_url", lookup)?.or(old.listen_url),
             lock_schema: read("lock_schema", lookup)?
-                .map_or(old.lock_schema, |SchemaName(name)| name),
+                .map(|SchemaName(name)| name)
+                .or(old.lock_schema),
             root_certificate: pem("root_certificate")?.map(Ok).or(old.root_certificate),
             client_certificate: pem("client_certificate")?.map(Ok).or(old.client_certificate),
             client_key: pem("client_key")?.map(Ok).or(old.client_key),

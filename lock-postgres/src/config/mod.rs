@@ -5,6 +5,7 @@ mod environment;
 mod libpq;
 mod options;
 mod pairs;
+mod search_path;
 mod url;
 mod validation;
 
@@ -17,7 +18,6 @@ use leasehold::{
 };
 
 use crate::{Credentials, Finding, PostgresBackend, connect::Pipeline, preflight, schema};
-use address::Address;
 use libpq::Libpq;
 
 /// Configuration for a [`PostgresBackend`].
@@ -39,7 +39,7 @@ use libpq::Libpq;
 pub struct PostgresConfig {
     url: String,
     listen_url: Option<String>,
-    lock_schema: String,
+    lock_schema: Option<String>,
     /// These are read when they are set, since a pipe can be read only once.
     root_certificate: Option<Result<Pem>>,
     client_certificate: Option<Result<Pem>>,
@@ -103,7 +103,7 @@ impl PostgresConfig {
         Self {
             url: url.into(),
             listen_url: None,
-            lock_schema: schema::DEFAULT.to_owned(),
+            lock_schema: None,
             root_certificate: None,
             client_certificate: None,
             client_key: None,
@@ -173,10 +173,11 @@ impl PostgresConfig {
     /// created if it is missing, and may contain other tables.
     ///
     /// **All processes that share locks must use the same schema.** The same key in two schemas is
-    /// two locks, with different [`fence_name`](leasehold::Lease::fence_name)s. URL options such as
-    /// `schema` and `search_path` have no effect on this setting.
+    /// two locks, with different [`fence_name`](leasehold::Lease::fence_name)s. The URL's `schema`,
+    /// `currentSchema` and `search_path` never apply to locks, so this setting is required if one
+    /// of them selects another schema than `public`.
     pub fn lock_schema(mut self, name: impl Into<String>) -> Self {
-        self.lock_schema = name.into();
+        self.lock_schema = Some(name.into());
         self
     }
 
@@ -327,10 +328,13 @@ impl PostgresConfig {
     fn preflight_boxed(&self) -> BoxFuture<'_, Result<Vec<Finding>>> {
         Box::pin(async move {
             let settings = self.validated()?;
-            let schema_option = Address::parse("url", &self.url)?.schema_option();
             self.runtime.ready()?;
-            self.runtime.run(async move { preflight::check(&settings, schema_option).await }).await
+            self.runtime.run(async move { preflight::check(&settings).await }).await
         })
+    }
+
+    fn schema_name(&self) -> &str {
+        self.lock_schema.as_deref().unwrap_or(schema::DEFAULT)
     }
 }
 
@@ -338,7 +342,7 @@ impl fmt::Debug for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresConfig")
             .field("listens", &self.listen_url.is_some())
-            .field("lock_schema", &self.lock_schema)
+            .field("lock_schema", &self.schema_name())
             .field("response_timeout", &self.response_timeout.get())
             .field("connection_timeout", &self.connection_timeout.get())
             .field("install", &self.install)

@@ -15,7 +15,7 @@ impl PostgresConfig {
     pub(super) fn validated(&self) -> Result<ValidatedConfig> {
         let check = || {
             let listener = self.listen_url.as_deref().map(|url| self.dialer("listen_url", url));
-            let schema = LockSchema::new(&self.lock_schema)?;
+            let schema = self.schema()?;
             Ok(ValidatedConfig {
                 dialer: self.dialer("url", &self.url)?,
                 listener: listener.transpose()?,
@@ -31,6 +31,22 @@ impl PostgresConfig {
             Some(prefix) => error.with_variable_under(prefix),
             None => error,
         })
+    }
+
+    /// Tenants whose URLs differ only in their schema would share their locks and jobs. Following
+    /// the URL instead would split the locks of a running deployment.
+    fn schema(&self) -> Result<LockSchema> {
+        if self.lock_schema.is_none()
+            && let Some(option) = Address::parse("url", &self.url)?.schema_option()
+        {
+            let bound = format!(
+                "set (LEASEHOLD_POSTGRES_LOCK_SCHEMA for the CLI), since `{option}` in the url \
+                 does not apply to locks: use `leasehold` to keep existing locks and share them \
+                 with the whole database, or a schema per tenant"
+            );
+            return Err(Error::invalid("lock_schema", "", bound));
+        }
+        LockSchema::new(self.schema_name())
     }
 
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {

@@ -24,12 +24,8 @@ use crate::{
 /// How long to wait for a concurrent installer if only the fence needs an upgrade.
 const FENCE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// All findings, the worst first. This installs nothing. `schema_option` is an option of the url
-/// that looks as if it chose the schema.
-pub(crate) async fn check(
-    settings: &ValidatedConfig,
-    schema_option: Option<&str>,
-) -> Result<Vec<Finding>> {
+/// All findings, the worst first. This installs nothing.
+pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
     let read = |mut link: Link| async move {
         let facts = Facts::read(&mut link, settings).await?;
         let published = publications::check(&mut link, &facts, settings).await?;
@@ -41,7 +37,6 @@ pub(crate) async fn check(
     let is_fit = reject_if_unfit(&findings).is_ok();
     findings.extend(published);
     findings.extend(rules::encryption(&link));
-    findings.extend(schema_option.map(|option| rules::schema_option(option, &settings.schema)));
 
     if is_fit {
         findings.extend(trial::listen(&mut link, settings).await?);

@@ -103,18 +103,6 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     Some(Finding::new("replicas", severity, &reason, &remedy))
 }
 
-/// For an option of the url that chooses the schema of an application's own tables.
-pub(super) fn schema_option(option: &str, name: &LockSchema) -> Finding {
-    let reason = format!(
-        "`{option}` in the url has no effect on locks: they are in the schema `{name}`, and shared \
-         with all who use that schema"
-    );
-    let remedy = "to use another schema, set lock_schema (LEASEHOLD_POSTGRES_LOCK_SCHEMA for the \
-                  CLI) in all processes. If any are running, follow \"Move locks in two steps\" in \
-                  docs/settings.md";
-    Finding::new("schema", Note, &reason, remedy)
-}
-
 pub(super) fn encryption(link: &Link) -> Option<Finding> {
     if let Some(failure) = &link.tls_failure {
         let cause = failure.to_string();

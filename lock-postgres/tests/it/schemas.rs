@@ -133,21 +133,44 @@ async fn scripts_and_suggested_grants_work_for_custom_schema() {
 }
 
 #[tokio::test]
-async fn schema_option_in_url_is_ignored_with_a_note() {
+async fn schema_in_url_is_refused_until_lock_schema_is_set() {
     let url = Database::new().url();
     let held = Locker::new(connect(&url).await).acquire("a").await.unwrap();
 
-    for option in ["schema=shop", "currentSchema=shop", "options[search_path]=shop"] {
+    for option in [
+        "schema=north",
+        "currentSchema=north,public",
+        "search_path=north",
+        "options[search_path]=north,+public",
+        "options=-csearch_path%3Dnorth",
+        "options=--Search-Path%3D%22$user%22,north",
+        "schema=public&options=-c%20search_path%3Dpublic%20-c%20search_path%3Dnorth",
+    ] {
         let config = lenient_config(format!("{url}?{option}"));
-        let found = config.preflight().await.unwrap();
-        let is_expected = |reason: &str| reason.contains("in the url has no effect on locks");
-        assert!(
-            found
-                .iter()
-                .any(|finding| finding.severity == Severity::Note && is_expected(&finding.reason))
-        );
+        let error = config.clone().connect().await.unwrap_err();
+        assert_eq!((error.kind(), error.argument()), (ErrorKind::Invalid, Some("lock_schema")));
+        assert!(error.to_string().contains("does not apply to locks"), "{option}: {error}");
 
-        let locker = Locker::new(config.connect().await.unwrap());
+        let shared = Locker::new(config.clone().lock_schema("leasehold").connect().await.unwrap());
+        assert!(shared.is_locked(held.key()).await.unwrap(), "{option}");
+
+        let own = config.variables(|name| (name == "LOCK_SCHEMA").then(|| "north".into())).unwrap();
+        assert!(!Locker::new(own.connect().await.unwrap()).is_locked(held.key()).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn default_search_path_in_url_needs_no_lock_schema() {
+    let url = Database::new().url();
+    let held = Locker::new(connect(&url).await).acquire("a").await.unwrap();
+
+    for option in [
+        "schema=public",
+        "currentSchema=public,extensions",
+        "options[search_path]=%22$user%22,+public",
+        "options=-c%20search_path%3Dpublic%20-c%20jit%3Doff",
+    ] {
+        let locker = Locker::new(connect(format!("{url}?{option}")).await);
         assert!(locker.is_locked(held.key()).await.unwrap(), "{option}");
     }
 }

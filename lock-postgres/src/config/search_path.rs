@@ -1,0 +1,30 @@
+//! Finds the schema that an address selects for the application's own tables.
+
+use super::address::Address;
+
+/// The options with which drivers select a schema.
+const OPTIONS: [&str; 3] = ["schema", "currentSchema", "search_path"];
+
+impl Address<'_> {
+    /// The option that selects a schema outside the default path, if there is one.
+    pub(super) fn schema_option(&self) -> Option<&'static str> {
+        let named = OPTIONS.into_iter().find(|name| self.get(name).is_some_and(is_custom));
+        let in_options = self.get("options").and_then(last_search_path);
+        named.or_else(|| in_options.is_some_and(|path| is_custom(&path)).then_some("search_path"))
+    }
+}
+
+/// The `search_path` that the server would take from `options`.
+fn last_search_path(options: &str) -> Option<String> {
+    // The server ignores case in a setting's name, and reads a dash as an underscore.
+    let options = options.to_ascii_lowercase().replace('-', "_").replace(r"\ ", "");
+    let (_, rest) = options.rsplit_once("search_path=")?;
+    rest.split(char::is_whitespace).next().map(str::to_owned)
+}
+
+/// Whether the path has a schema of its own before `public`. Later ones only supply extensions.
+fn is_custom(path: &str) -> bool {
+    let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
+    let mut before_public = schemas.take_while(|schema| *schema != "public");
+    before_public.any(|schema| !matches!(schema, "" | "$user"))
+}
