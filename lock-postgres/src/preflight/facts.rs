@@ -130,7 +130,7 @@ impl Facts {
             *version = 2;
         }
 
-        if facts.is_older() && facts.lacks_a_table() {
+        if facts.lacks_a_table() {
             facts.script_stops_subscriber =
                 publications::has_subscriber(link, &facts, settings).await?;
         }
@@ -139,10 +139,6 @@ impl Facts {
 
     fn can_read_status(&self) -> bool {
         self.may_lock == Some(true) && self.lacking(&["meta", "status"]).is_empty()
-    }
-
-    fn is_older(&self) -> bool {
-        self.status.as_ref().is_some_and(|status| status.version < VERSION)
     }
 
     /// Whether leases were lost with their table, so that the script makes new locks wait.

@@ -46,7 +46,9 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
     let lacks = |parts: String| format!("the schema `{name}` is incomplete: it lacks {parts}");
     let (mut reason, verb, otherwise) = match facts.schema() {
         Schema::Current if facts.has_current_fence() => return None,
-        Schema::Current if runs_script => (old_fence, "repairs", Warn),
+        Schema::Current if runs_script || facts.script_stops_subscriber => {
+            (old_fence, "repairs", Warn)
+        }
         Schema::Current => {
             let command = name.script_command();
             let remedy = format!("as its owner, run the SQL that `{command} --fence` prints");
@@ -93,7 +95,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
     Some(if runs_script {
         let severity = if facts.repair_starts_quarantine() { Warn } else { Note };
         Finding::new("schema", severity, &reason, &remedy)
-    } else if install && facts.schema() == Schema::Missing {
+    } else if install && facts.schema() == Schema::Missing && !facts.script_stops_subscriber {
         let reason =
             format!("{reason}, and user {} lacks the privileges to install it", facts.user);
         let remedy = format!(

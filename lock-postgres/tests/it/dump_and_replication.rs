@@ -1,11 +1,11 @@
 //! Tests databases that were copied by a dump or by logical replication.
 
-use leasehold::{LockBackend as _, Runtime, Timestamp, backend::Acquire};
+use leasehold::{ErrorKind, LockBackend as _, Runtime, Timestamp, backend::Acquire};
 use leasehold_postgres::{BACKEND_SQL, Severity};
 use leasehold_test_servers::{Log, PostgresServer};
 
 use crate::{
-    preflight::findings,
+    preflight::{assert_refused, findings},
     support::{
         Database, LONG, connect, execute, expect_granted, lenient_config, query_i64, request,
         session, wait_until,
@@ -65,15 +65,13 @@ async fn backend_connected_during_restore_survives_next_failover() {
 }
 
 #[tokio::test]
-async fn publication_causes_warning_and_remedy_fixes_subscriber() {
-    let log = Log::start();
+async fn install_that_would_stop_a_subscriber_is_refused_with_a_remedy() {
     let publisher = PostgresServer::start_with(&["wal_level=logical"]);
     let subscriber = PostgresServer::start_with(&["wal_retrieve_retry_interval=100"]);
     let orders = "CREATE TABLE orders (id int PRIMARY KEY)";
     publisher.sql(&format!("{orders}; CREATE PUBLICATION own FOR TABLE orders"));
 
-    // The backend's task runs on this thread, where the log is captured.
-    let config = lenient_config(publisher.url()).runtime(Runtime::tokio());
+    let config = lenient_config(publisher.url());
     assert_eq!(findings(&config).await, [("schema", Severity::Note)]);
 
     if publisher.sql("SELECT current_setting('server_version_num')::int >= 150000") == "t" {
@@ -86,19 +84,56 @@ async fn publication_causes_warning_and_remedy_fixes_subscriber() {
     subscriber.sql(orders);
     subscriber
         .sql(&format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION whole", publisher.url()));
-    assert_eq!(findings(&config).await[0], ("publication", Severity::Warn));
+    let remedy = "prints on each subscriber, and then on this server";
+    assert_refused(config.clone(), "schema", "would stop the subscribers", ErrorKind::Unsupported)
+        .await;
+    assert!(config.preflight().await.unwrap()[0].remedy.contains(remedy));
 
-    let held = request("held", LONG * 10);
-    expect_granted(&config.connect().await.unwrap(), &held).await;
-    assert_eq!(log.count("the publication whole includes"), 1);
+    publisher.sql("INSERT INTO orders VALUES (1)");
+    let orders = "SELECT count(*) FROM orders";
+    wait_until("the order is replicated", || async { subscriber.sql(orders) == "1" }).await;
 
     subscriber.sql(BACKEND_SQL);
+    publisher.sql(BACKEND_SQL);
     subscriber.sql("ALTER SUBSCRIPTION s REFRESH PUBLICATION");
-    publisher.sql("INSERT INTO orders VALUES (1)");
+    let held = request("held", LONG * 10);
+    expect_granted(&config.connect().await.unwrap(), &held).await;
+    publisher.sql("INSERT INTO orders VALUES (2)");
     let copied = "SELECT count(*) FROM orders, leasehold.claims, leasehold.meta";
-    wait_until("all rows are replicated", || async { subscriber.sql(copied) == "2" }).await;
+    wait_until("all rows are replicated", || async { subscriber.sql(copied) == "4" }).await;
 
     subscriber.sql("DROP SUBSCRIPTION s");
     assert_locks_work(&subscriber.url()).await;
     assert!(connect(subscriber.url()).await.inspect(held.key()).await.unwrap().is_locked());
+}
+
+#[tokio::test]
+async fn install_runs_on_connect_if_it_stops_no_subscriber() {
+    let log = Log::start();
+    let server = PostgresServer::start_with(&["wal_level=logical"]);
+    // The backend's task runs on this thread, where the log is captured.
+    let config = lenient_config(server.url()).runtime(Runtime::tokio());
+
+    server.sql("CREATE PUBLICATION whole FOR ALL TABLES");
+    expect_granted(&config.clone().connect().await.unwrap(), &request("a", LONG)).await;
+    assert_eq!(log.count("the publication whole includes"), 1);
+
+    server.sql("DROP PUBLICATION whole; CREATE TABLE orders (); CREATE PUBLICATION p FOR TABLE orders");
+    server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')");
+    expect_granted(&config.lock_schema("shop").connect().await.unwrap(), &request("a", LONG)).await;
+}
+
+#[tokio::test]
+async fn locks_work_without_a_fence_whose_repair_would_stop_a_subscriber() {
+    let server = PostgresServer::start_with(&["wal_level=logical"]);
+    server.sql(BACKEND_SQL);
+    server.sql("DROP TABLE leasehold.fences; CREATE PUBLICATION whole FOR ALL TABLES");
+    server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')");
+
+    expect_granted(&connect(server.url()).await, &request("a", LONG)).await;
+    assert_eq!(server.sql("SELECT to_regclass('leasehold.fences')"), "");
+
+    let found = lenient_config(server.url()).preflight().await.unwrap().remove(0);
+    assert_eq!((found.check, found.severity), ("schema", Severity::Warn));
+    assert!(found.remedy.contains("on each subscriber"), "{found}");
 }
