@@ -62,7 +62,7 @@ impl PostgresConfig {
     /// | Connection string | Meaning |
     /// |---|---|
     /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or pooler; `postgresql://` also works |
-    /// | `postgres://USER@HOST,HOST/DATABASE` | the first host that is a primary |
+    /// | `postgres://USER@HOST,HOST/DATABASE` | the host that is the primary |
     /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a Unix socket |
     /// | `…?sslmode=require&sslrootcert=FILE` | verified TLS; the CA file is optional |
     /// | `…?sslcert=FILE&sslkey=FILE` | a client certificate |
@@ -79,8 +79,9 @@ impl PostgresConfig {
     ///
     /// Hosts are tried in order, unless you set `load_balance_hosts=random`. If a host or IP
     /// address has not connected within a twentieth of the connection timeout, the next one is
-    /// tried concurrently. The order therefore does not protect you from an old primary that has
-    /// come back, but [`preflight`](Self::preflight) reports one.
+    /// tried concurrently. A new connection then asks the other hosts, and moves to one that was
+    /// promoted later. It waits a fifth of the connection timeout for a silent host.
+    /// [`preflight`](Self::preflight) reports an old primary that has come back.
     ///
     /// # TLS
     /// With the `tls-aws-lc-rs` or `tls` feature, the default is unverified TLS if the server

@@ -22,7 +22,7 @@ use tokio_postgres::{
 use super::{Encryption, EnvHints, Link, Login, Mode, Tls, login};
 
 /// One host of a url.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Server {
     /// A name, an address, or the folder of a socket.
     pub(crate) host: String,
@@ -131,7 +131,9 @@ impl Dialer {
         config.host(&server.host).port(server.port);
 
         let opened = self.open(server, &mut config).await;
-        opened.map_err(|error| login::explain(error, &config, from_file))
+        let mut link = opened.map_err(|error| login::explain(error, &config, from_file))?;
+        link.server = Some(server.clone());
+        Ok(link)
     }
 
     async fn open(&self, server: &Server, config: &mut Config) -> Result<Link> {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, types::Type};
 
 use super::{
+    Server,
     cancel::Peer,
     login::user_name,
     tls::{Connector, Encryption},
@@ -43,6 +44,8 @@ pub(crate) struct Link {
     client: Client,
     socket: Socket,
     peer: Option<Peer>,
+    /// The host of the url that it leads to.
+    pub(super) server: Option<Server>,
     /// The name that the client logged in with. A pooler may map it to another role.
     pub(super) user: String,
     pub(crate) encryption: Encryption,
@@ -75,6 +78,7 @@ impl Link {
             client,
             socket,
             peer,
+            server: None,
             user: user_name(config),
             encryption: Encryption::None,
             tls_failure: None,

@@ -9,7 +9,7 @@ use leasehold::{
 };
 use tokio::sync::{Notify, watch};
 
-use super::{Dialer, Link, backoff::ReconnectBackoff};
+use super::{Dialer, Link, backoff::ReconnectBackoff, latest_primary};
 use crate::inbox::Inbox;
 
 /// How often a test notification is sent until one arrives.
@@ -106,7 +106,11 @@ async fn ping(link: &mut Link, dialer: &Dialer) -> Option<String> {
 /// Connects, and listens on the channel of this client.
 pub(crate) async fn subscribe(dialer: &Dialer, client: &str) -> Result<Link> {
     let listen = format!("LISTEN {client}");
-    dialer.dial(|mut link: Link| async move { link.script(&listen).await.map(|()| link) }).await
+    let subscribe = |link| async move {
+        let mut link = latest_primary(link, dialer).await;
+        link.script(&listen).await.map(|()| link)
+    };
+    dialer.dial(subscribe).await
 }
 
 /// Sends a message that means nothing, on another connection than the one that listens.

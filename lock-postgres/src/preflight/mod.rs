@@ -17,7 +17,7 @@ use rules::evaluate;
 
 use crate::{
     Severity,
-    connect::{Link, ValidatedConfig},
+    connect::{Link, ValidatedConfig, latest_primary},
     schema,
 };
 
@@ -26,7 +26,8 @@ const FENCE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// All findings, the worst first. This installs nothing.
 pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
-    let read = |mut link: Link| async move {
+    let read = |link: Link| async move {
+        let mut link = latest_primary(link, &settings.dialer).await;
         let facts = Facts::read(&mut link, settings).await?;
         let published = publications::check(&mut link, &facts, settings).await?;
         Ok((facts, published, link))
@@ -55,10 +56,11 @@ pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
 /// Refuses a new connection that is not fit for locks. With `install`, it first installs, upgrades
 /// or repairs the schema, if this user may.
 pub(crate) async fn admit(
-    mut link: Link,
+    link: Link,
     settings: &ValidatedConfig,
     install: bool,
 ) -> Result<Link> {
+    let mut link = Box::pin(latest_primary(link, &settings.dialer)).await;
     let mut facts = Facts::read(&mut link, settings).await?;
     reject_if_unfit(&evaluate(&facts, settings, install))?;
     if install && facts.should_run_script() && facts.lacks_a_table() {

@@ -2,8 +2,9 @@
 
 use std::net::TcpListener;
 
+use leasehold::{LockBackend as _, Runtime};
 use leasehold_postgres::Severity;
-use leasehold_test_servers::{PostgresServer, free_port};
+use leasehold_test_servers::{Log, PostgresServer, free_port};
 
 use crate::{
     preflight::findings,
@@ -44,6 +45,41 @@ async fn first_of_two_primaries_is_used_and_preflight_reports_both() {
     assert_eq!(findings(&lenient_config(url([first, first], &name))).await, [usual]);
     let one_is_down = lenient_config(url([free_port(), first], &name));
     assert_eq!(findings(&one_is_down).await, [usual, ("hosts", Severity::Note)]);
+}
+
+#[tokio::test]
+async fn new_process_avoids_an_old_primary_that_came_back() {
+    let log = Log::start();
+    let mut old = PostgresServer::start();
+    connect(old.url()).await;
+    old.sql("UPDATE leasehold.meta SET failover_wait = '0'");
+    let new = PostgresServer::standby_of(&old);
+    old.kill();
+    new.promote();
+    let held = request("a", LONG);
+    expect_granted(&connect(new.url()).await, &held).await;
+    old.start_again();
+
+    for (ports, warnings) in [([new.port(), old.port()], 0), ([old.port(), new.port()], 2)] {
+        let both = url(ports, "postgres");
+        // The backend's task runs on this thread, where the log is captured.
+        let config = lenient_config(&both).listen(&both).runtime(Runtime::tokio());
+        let backend = config.clone().connect().await.unwrap();
+        assert!(backend.inspect(held.key()).await.unwrap().is_locked(), "{ports:?}");
+        expect_granted(&backend, &request(&both, LONG)).await;
+        assert_eq!(log.count("a replaced primary accepts writes again"), warnings);
+    }
+
+    // The timelines of unrelated servers say nothing about which one is in use.
+    let unrelated = PostgresServer::start();
+    // All test servers are copies of one directory, and so have the same identifier.
+    unrelated.sql(
+        "ALTER FUNCTION pg_control_system RENAME TO hidden;
+        CREATE FUNCTION pg_catalog.pg_control_system(OUT system_identifier int, OUT other int)
+        LANGUAGE sql AS 'SELECT 7, 7'",
+    );
+    let backend = connect(url([unrelated.port(), new.port()], "postgres")).await;
+    assert!(!backend.inspect(held.key()).await.unwrap().is_locked());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
