@@ -1,4 +1,4 @@
--- The sweep, the settings after a copy, and the quarantine after a failover.
+-- The upkeep of the tables: the settings after a copy, and the sweep.
 
 -- A restore or a subscription puts its row of `meta` beside that of the installation. A constraint
 -- would make that copy fail. So calls use the newest row, which here gets the safest of all values.
@@ -9,7 +9,8 @@ BEGIN
     UPDATE leasehold.meta own
     SET (version, oldest_client, failover_wait, timeline, closed_until, floor, unswept) = (
         SELECT max(version), max(oldest_client), max(failover_wait),
-            coalesce(own.timeline, max(timeline)), max(closed_until), max(floor), min(unswept)
+            leasehold.history(own.timeline) || '{"pending": "restore"}',
+            max(closed_until), max(floor), min(unswept)
         FROM leasehold.meta);
     DELETE FROM leasehold.meta WHERE swept < (SELECT max(swept) FROM leasehold.meta);
 END $$;
@@ -61,39 +62,5 @@ BEGIN
     SET floor = greatest(floor, highest), swept = t, unswept = this_second - remembered - 1
     WHERE swept = last;
     RETURN false;
-END $$;
-
--- A promotion begins a new timeline, and so does a recovery to an earlier point in time.
-CREATE OR REPLACE FUNCTION leasehold.timeline() RETURNS text LANGUAGE sql AS
-$$ SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8) $$;
-
--- For how long this server has certainly been the primary. Every user sees the last checkpoint, in
--- whole seconds, and some see the WAL writer, which a standby does not have.
-CREATE OR REPLACE FUNCTION leasehold.primary_for() RETURNS interval LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN greatest('0', clock_timestamp() - least(
-        (SELECT checkpoint_time + '1s' FROM pg_control_checkpoint()
-            WHERE lpad(upper(to_hex(timeline_id)), 8, '0') = leasehold.timeline()),
-        (SELECT max(backend_start) FROM pg_stat_activity WHERE backend_type = 'walwriter')));
-EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR undefined_function THEN
-    RETURN '0';
-END $$;
-
--- Grants of the old timeline may be lost, so nothing is granted until they are over. Tokens jump a
--- minute ahead, in case this server's clock is behind, and waiters draw new ones.
-CREATE OR REPLACE FUNCTION leasehold.begin_quarantine(old_timeline text) RETURNS void
-LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM leasehold.merge_settings();
-    UPDATE leasehold.meta SET timeline = leasehold.timeline(),
-        closed_until = greatest(closed_until, leasehold.clock()
-            + (date_part('epoch', failover_wait - leasehold.primary_for()) * 1000000)::bigint),
-        floor = greatest(floor, leasehold.clock(), (SELECT max(token) FROM leasehold.claims))
-            + 60000000
-    WHERE timeline = old_timeline;
-    IF FOUND THEN
-        UPDATE leasehold.claims SET open = false, ttl = 0, ends = leasehold.clock()
-        WHERE open AND state IN ('waiting', 'offered');
-    END IF;
 END $$;
 

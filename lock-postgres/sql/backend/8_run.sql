@@ -34,7 +34,7 @@ BEGIN
     END LOOP;
     -- The version tells a client that was connected before the upgrade that it may send lines.
     batch := CASE WHEN has_lines THEN '[' || array_to_string(results, ',') || ']'
-        ELSE '{"version": 3,' || substr(results[1], 2) END;
+        ELSE '{"version": 4,' || substr(results[1], 2) END;
     IF messages IS NOT NULL THEN
         -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
         SET LOCAL synchronous_commit = off;
@@ -51,6 +51,7 @@ BEGIN
 END $$;
 
 -- Clients of every version ask this of each new connection, so the rows of a copy are merged here.
+-- A standby is noted too, since a short-lived process may never sweep.
 CREATE OR REPLACE FUNCTION leasehold.status(OUT version int, OUT oldest_client int,
     OUT failover_wait text, OUT sees_failovers boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -58,15 +59,16 @@ SET lock_timeout = '1s' AS $$
 DECLARE copies int;
 BEGIN
     SELECT max(m.version), max(m.oldest_client), max(m.failover_wait)::text,
-        bool_or(timeline IS NOT NULL), count(*) - 1
+        bool_or(timeline NOT LIKE '%"timeline": null%') IS TRUE, count(*) - 1
     INTO version, oldest_client, failover_wait, sees_failovers, copies FROM leasehold.meta m;
-    IF copies > 0 THEN
-        BEGIN
-            PERFORM leasehold.merge_settings();
-            SET LOCAL synchronous_commit = local;
-        EXCEPTION WHEN read_only_sql_transaction OR transaction_rollback THEN
-            NULL; -- a standby, or another connection was faster
-        END;
-    END IF;
+    BEGIN
+        IF copies > 0 THEN PERFORM leasehold.merge_settings(); END IF;
+        PERFORM leasehold.note_standby();
+        SET LOCAL synchronous_commit = local;
+    EXCEPTION WHEN read_only_sql_transaction OR transaction_rollback OR undefined_function
+        OR undefined_table
+    THEN
+        NULL; -- a standby, another connection was faster, or the preflight will report a missing part
+    END;
 END $$;
 

@@ -17,6 +17,7 @@ use super::{
     tls::{Connector, Encryption},
 };
 use crate::{
+    Finding,
     error::{from_driver, is_about_standby, not_replicated, unexpected},
     protocol::{Batch, Reply},
 };
@@ -51,6 +52,8 @@ pub(crate) struct Link {
     pub(crate) encryption: Encryption,
     /// Why the connection is in clear text, if the server has offered TLS.
     pub(crate) tls_failure: Option<Error>,
+    /// What the preflight has found if the schema is usable, but not current.
+    pub(crate) outdated_schema: Option<Finding>,
     pub(super) latency: Latency,
 }
 
@@ -82,6 +85,7 @@ impl Link {
             user: user_name(config),
             encryption: Encryption::None,
             tls_failure: None,
+            outdated_schema: None,
             latency: Latency::default(),
         })
     }

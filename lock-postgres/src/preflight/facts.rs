@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::publications;
 use crate::{
     connect::{Link, ValidatedConfig},
-    schema::{FENCE_PARTS, FENCE_VERSION, PARTS, PARTS_SINCE_2, PARTS_SINCE_3, VERSION},
+    schema::{FENCE_PARTS, FENCE_VERSION, OLDEST_VERSION, PARTS, VERSION},
 };
 
 /// What any user may ask. It names nothing in the schema, so it can't fail for lack of that.
@@ -105,8 +105,16 @@ pub(super) enum Schema {
     LacksSettings,
     /// Whole, but of an earlier version, on which this client does not work.
     Old,
+    /// Whole, and of an earlier version on which this client works with less protection.
+    Outdated,
     /// Whole, or of a later version, whose parts this client does not know.
     Current,
+}
+
+impl Schema {
+    pub(super) const fn is_usable(&self) -> bool {
+        matches!(self, Self::Outdated | Self::Current)
+    }
 }
 
 impl Facts {
@@ -115,7 +123,7 @@ impl Facts {
         let lock_timeout = settings.dialer.lock_timeout();
         let mut facts: Self = link.read(&schema.rewrite(FACTS), lock_timeout).await?;
 
-        let all = PARTS.iter().chain(&PARTS_SINCE_2).chain(&PARTS_SINCE_3).chain(&FENCE_PARTS);
+        let all = PARTS.iter().flat_map(|(_, parts)| *parts).chain(&FENCE_PARTS);
         let present = all.filter(|part| facts.parts.contains(&schema.part(part)));
         facts.parts = present.map(ToString::to_string).collect();
 
@@ -124,10 +132,12 @@ impl Facts {
         }
 
         // The version is in a row, which a copy of the data brings without the functions.
-        if facts.lacking(&PARTS_SINCE_3) == PARTS_SINCE_3
-            && let Some(Status { version: version @ 3, .. }) = &mut facts.status
-        {
-            *version = 2;
+        for (added_in, parts) in PARTS.into_iter().skip(1).rev() {
+            if facts.lacking(parts) == parts
+                && let Some(status) = facts.status.as_mut().filter(|row| row.version == added_in)
+            {
+                status.version -= 1;
+            }
         }
 
         if facts.lacks_a_table() {
@@ -169,20 +179,17 @@ impl Facts {
 
     pub(super) fn schema(&self) -> Schema {
         let version = self.status.as_ref().map(|status| status.version);
-        let mut lacking = self.lacking(&PARTS);
-        match version {
-            _ if self.owner.is_none() => return Schema::Missing,
-            Some(later) if later > VERSION => return Schema::Current,
-            Some(2) => lacking.extend(self.lacking(&PARTS_SINCE_2)),
-            Some(3) => lacking.extend(self.lacking(&[&PARTS_SINCE_2[..], &PARTS_SINCE_3].concat())),
-            None if lacking.is_empty() => return Schema::LacksSettings,
-            _ => {}
-        }
+        let expected = PARTS.iter().filter(|(added_in, _)| *added_in <= version.unwrap_or(1));
+        let lacking: Vec<_> = expected.flat_map(|(_, parts)| self.lacking(parts)).collect();
 
-        match lacking.is_empty() {
-            false => Schema::Lacks(lacking),
-            true if version == Some(VERSION) => Schema::Current,
-            true => Schema::Old,
+        match version {
+            _ if self.owner.is_none() => Schema::Missing,
+            Some(later) if later > VERSION => Schema::Current,
+            _ if !lacking.is_empty() => Schema::Lacks(lacking),
+            None => Schema::LacksSettings,
+            Some(VERSION) => Schema::Current,
+            Some(OLDEST_VERSION..) => Schema::Outdated,
+            Some(_) => Schema::Old,
         }
     }
 

@@ -6,7 +6,7 @@ use super::{
     facts::{Facts, Schema},
     publications,
 };
-use crate::schema::{LockSchema, VERSION};
+use crate::schema::{LockSchema, OLDEST_VERSION, VERSION};
 
 pub(super) fn permissions(facts: &Facts, name: &LockSchema) -> Option<Finding> {
     let user = &facts.user;
@@ -64,9 +64,17 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         Schema::LacksSettings => {
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
+        Schema::Outdated => {
+            let reason = format!(
+                "the schema has version {version}, which lacks the protections of version \
+                 {VERSION}: two processes can hold one key after a restore, after a promotion \
+                 that shows no new timeline, or after a failover if the TTL exceeds failover_wait"
+            );
+            (reason, "upgrades", Warn)
+        }
         Schema::Old => {
             let reason =
-                format!("the schema has version {version}, and this client needs {VERSION}");
+                format!("the schema has version {version}, and this client needs {OLDEST_VERSION}");
             (reason, "upgrades", Refuse)
         }
     };

@@ -21,8 +21,8 @@ use crate::{
     schema,
 };
 
-/// How long to wait for a concurrent installer if only the fence needs an upgrade.
-const FENCE_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long to wait for a concurrent installer if locks work without the script.
+const OPTIONAL_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// All findings, the worst first. This installs nothing.
 pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
@@ -42,7 +42,7 @@ pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
     if is_fit {
         findings.extend(trial::listen(&mut link, settings).await?);
     }
-    if is_fit && facts.schema() == Schema::Current {
+    if is_fit && facts.schema().is_usable() {
         findings.extend(trial::lock(link, settings).await?);
     } else {
         link.close();
@@ -55,11 +55,7 @@ pub(crate) async fn check(settings: &ValidatedConfig) -> Result<Vec<Finding>> {
 
 /// Refuses a new connection that is not fit for locks. With `install`, it first installs, upgrades
 /// or repairs the schema, if this user may.
-pub(crate) async fn admit(
-    link: Link,
-    settings: &ValidatedConfig,
-    install: bool,
-) -> Result<Link> {
+pub(crate) async fn admit(link: Link, settings: &ValidatedConfig, install: bool) -> Result<Link> {
     let mut link = Box::pin(latest_primary(link, &settings.dialer)).await;
     let mut facts = Facts::read(&mut link, settings).await?;
     reject_if_unfit(&evaluate(&facts, settings, install))?;
@@ -74,16 +70,16 @@ pub(crate) async fn admit(
             break;
         }
 
-        // Locks don't need the fence.
-        let is_only_for_fence = facts.schema() == Schema::Current;
+        // Locks need neither the fence nor the newest schema.
+        let is_optional = facts.schema().is_usable();
         let max_wait = settings.dialer.lock_timeout();
-        let wait = if is_only_for_fence { max_wait.min(FENCE_LOCK_TIMEOUT) } else { max_wait };
+        let wait = if is_optional { max_wait.min(OPTIONAL_LOCK_TIMEOUT) } else { max_wait };
         match link.script(&schema::installation(&settings.schema, unless_in_progress, wait)).await {
             Ok(()) => facts = Facts::read(&mut link, settings).await?,
-            Err(error) if is_only_for_fence && error.code().is_some() => {
+            Err(error) if is_optional && error.code().is_some() => {
                 let server = &settings.dialer.server;
                 let error = &error as &dyn std::error::Error;
-                observe::warn!(server, error, "can't upgrade or repair the fence now");
+                observe::warn!(server, error, "can't upgrade or repair the schema now");
                 break;
             }
             Err(error) => {
@@ -96,6 +92,9 @@ pub(crate) async fn admit(
 
     // Another user, or another version, may have been faster.
     reject_if_unfit(&evaluate(&facts, settings, false))?;
+    if facts.schema() == Schema::Outdated {
+        link.outdated_schema = installation::schema(&facts, &settings.schema, false);
+    }
     Ok(link)
 }
 

@@ -69,17 +69,17 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     let wait = &status.failover_wait;
 
     let (severity, reason, remedy) = if !status.sees_failovers {
-        let reason = "the server does not show its timeline, so a failover goes unnoticed: if it \
-                      loses commits, two processes can hold one key";
+        let reason = "the server does not show its timeline, so a failover can go unnoticed: if \
+                      it loses commits, two processes can hold one key";
         (Warn, reason.to_owned(), synchronous.to_owned())
     } else if facts.synchronous && status.waits {
         let reason = format!(
             "new locks wait {wait} after a failover, in case the promoted standby lacks a grant"
         );
         let remedy = format!(
-            "keep every TTL within that time. If commits wait for only some standbys, as with \
-             `ANY 1` or `FIRST 1`, a synchronous standby can lack some. Only if the one that you \
-             promote always has every commit, UPDATE {meta} SET failover_wait = '0'"
+            "if commits wait for only some standbys, as with `ANY 1` or `FIRST 1`, a synchronous \
+             standby can lack some. Only if the one that you promote always has every commit, \
+             UPDATE {meta} SET failover_wait = '0'"
         );
         (Note, reason, remedy)
     } else if facts.synchronous {
@@ -87,16 +87,13 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     } else if status.waits {
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
-        let remedy = "keep every TTL within that time. To avoid the pause, see \"A failover \
-                      without the pause\" in docs/postgres-failovers.md";
+        let remedy = "a request with a longer TTL waits for that long. To avoid the pause, see \"A \
+                      failover without the pause\" in docs/postgres-failovers.md";
         (Note, reason, remedy.to_owned())
     } else {
         let reason = "failover_wait is 0, but commits wait for no synchronous standby: after a \
                       failover, two processes can hold one key";
-        let remedy = format!(
-            "set it to at least your longest TTL, as in UPDATE {meta} SET failover_wait = '30s', \
-             or {synchronous}"
-        );
+        let remedy = format!("UPDATE {meta} SET failover_wait = '30s', or {synchronous}");
         (Warn, reason.to_owned(), remedy)
     };
 

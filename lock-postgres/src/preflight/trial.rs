@@ -6,11 +6,12 @@ use leasehold::{LockKey, Result, Ttl, backend::AcquireRequest, timeout_at};
 
 use super::{
     Finding,
-    Severity::{Refuse, Warn},
+    Severity::{Note, Refuse, Warn},
 };
 use crate::{
     connect::{Link, ValidatedConfig, send_test, subscribe},
     error::unexpected,
+    health::{self, Failover},
     inbox::Inbox,
     protocol::{AcquireMethod, Batch, Op, Reply, Response},
     schema::LockSchema,
@@ -20,12 +21,12 @@ use crate::{
 const MAX_TOKEN_CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 
 /// The SQLSTATE `object_not_in_prerequisite_state`, which Aurora is expected to return for
-/// `pg_current_wal_lsn()`. The installation script makes the schema stop calling that function.
+/// `pg_current_wal_lsn()`. Schema version 3 calls that function in every batch.
 const TIMELINE_UNAVAILABLE: &str = "55000";
 
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
-pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<Option<Finding>> {
+pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<Vec<Finding>> {
     let ValidatedConfig { dialer, response_timeout, .. } = settings;
     let runtime = &settings.dialer.runtime;
     let client = Inbox::new(runtime, false).client;
@@ -38,6 +39,7 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<O
         Op::request(&request, &client, AcquireMethod::Waiting(Duration::ZERO)),
         Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", &key, id) },
         Op::on_lease("release", &key, id),
+        Op::health(),
     ];
     let ops = ops.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>();
     let ops = [Batch::new(&ops.map_err(|error| unexpected(&error))?)];
@@ -49,37 +51,53 @@ pub(super) async fn lock(mut link: Link, settings: &ValidatedConfig) -> Result<O
     let Some(reply) = reply else {
         link.abandon(runtime.clone(), dialer.timeout.get()).await;
         let reason = format!("a trial lock got no response within {response_timeout:?}");
-        return Ok(Some(Finding::new("lock", Refuse, &reason, slow)));
+        return Ok(vec![Finding::new("lock", Refuse, &reason, slow)]);
     };
     link.close();
 
     Ok(match reply {
         Ok(replies) => replies
             .iter()
-            .find_map(|reply| quarantine(reply, &settings.schema).or_else(|| clock(reply, ttl))),
+            .flat_map(|reply| [clock(reply, ttl), quarantine(reply, &settings.schema)])
+            .flatten()
+            .collect(),
         Err(error) => {
             let command = settings.schema.script_command();
             let repair = format!("as the schema's owner, run the SQL that `{command}` prints");
             let is_transient = error.is_retryable() && error.code() != Some(TIMELINE_UNAVAILABLE);
             let remedy = if is_transient { slow } else { &repair };
-            Some(Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy))
+            vec![Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy)]
         }
     })
 }
 
+/// A warning while all new locks wait, and then a note, since those with a long TTL may still do.
 fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
+    let (_, failover) = health::read(reply.answers.last()?)?;
     let left = reply.quarantine.div_ceil(1_000_000);
-    let mut reason = format!("leases may have been lost, so new locks wait {left} s more");
-    if reply.quarantine > reply.failover_wait {
-        reason += "; since that began, failover_wait was lowered or the clock was set back";
+
+    let mut effects = Vec::new();
+    if left > 0 {
+        effects.push(format!("new locks wait {left} s more"));
     }
+    if reply.quarantine > reply.failover_wait {
+        effects
+            .push("since that began, failover_wait was lowered or the clock was set back".into());
+    }
+    let mut reason = "leases may have been lost".to_owned();
+    if let Some(Failover { cause, elapsed }) = failover {
+        reason += &format!(" {} s ago, when {cause}", elapsed.as_secs());
+        effects.push("a request waits until its own TTL has passed since the loss".into());
+    }
+    let reason = format!("{reason}, so {}", effects.join("; "));
 
     let remedy = format!(
         "wait. Only if no lease was lost, or your longest TTL has passed since the pause began, \
          end it with UPDATE {} SET closed_until = 0",
         schema.qualified("meta")
     );
-    (left > 0).then(|| Finding::new("lock", Warn, &reason, &remedy))
+    let severity = if left > 0 { Warn } else { Note };
+    (!effects.is_empty()).then(|| Finding::new("lock", severity, &reason, &remedy))
 }
 
 /// Warns of tokens that the fence refuses. Tokens never fall, so they stay ahead of a clock that

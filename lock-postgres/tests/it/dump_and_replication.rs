@@ -1,24 +1,35 @@
 //! Tests databases that were copied by a dump or by logical replication.
 
-use leasehold::{ErrorKind, LockBackend as _, Runtime, Timestamp, backend::Acquire};
-use leasehold_postgres::{BACKEND_SQL, Severity};
+use leasehold::{
+    ErrorKind, LockBackend as _, Runtime, Timestamp,
+    backend::{Acquire, TryAcquire},
+};
+use leasehold_postgres::{BACKEND_SQL, FailoverCause, Severity};
 use leasehold_test_servers::{Log, PostgresServer};
 
 use crate::{
     preflight::{assert_refused, findings},
     support::{
-        Database, LONG, connect, execute, expect_granted, lenient_config, query_i64, request,
-        session, wait_until,
+        Database, LONG, SECOND, connect, execute, expect_granted, lenient_config, query_i64,
+        request, session, wait_until,
     },
 };
 
-/// Asserts that locks are granted before and after a simulated failover. Returns the first token.
-async fn assert_locks_work(url: &str) -> u64 {
+/// Asserts that a copy with data begins with a pause, and that locks are granted before and after a
+/// simulated failover. Returns the first token.
+async fn assert_locks_work(url: &str, has_data: bool) -> u64 {
     let backend = connect(url).await;
+    let health = backend.health().await.unwrap();
+    let cause = health.last_failover.map(|failover| failover.cause);
+    assert_eq!(cause, has_data.then_some(FailoverCause::Restore));
+    let outcome = backend.try_acquire(&request("paused", SECOND)).await.unwrap();
+    assert_eq!(matches!(outcome, TryAcquire::Held(_)), has_data, "{outcome:?}");
+
+    execute(url, "UPDATE leasehold.meta SET closed_until = 0").await;
     let token = expect_granted(&backend, &request("before", LONG)).await.token;
 
     execute(url, "UPDATE leasehold.meta SET timeline = '0', failover_wait = '1ms'").await;
-    let outcome = backend.acquire(&request("after", LONG), Timestamp::MAX).await;
+    let outcome = backend.acquire(&request("after", SECOND / 10), Timestamp::MAX).await;
     assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
     assert_eq!(query_i64(&session(url).await, "SELECT count(*) FROM leasehold.meta").await, 1);
     token.get()
@@ -49,9 +60,25 @@ async fn locks_work_after_each_form_of_dump_and_restore() {
 
         server.run("pg_restore", &[form, "--dbname", &url, &source.name]);
         let has_data = form != "--schema-only";
-        assert_eq!(assert_locks_work(&url).await > floor, has_data, "{form}");
+        assert_eq!(assert_locks_work(&url, has_data).await > floor, has_data, "{form}");
         assert_eq!(connect(&url).await.inspect(held.key()).await.unwrap().is_locked(), has_data);
     }
+}
+
+#[tokio::test]
+async fn restore_in_place_pauses_locks_but_a_clone_or_vacuum_full_does_not() {
+    let server = PostgresServer::shared();
+    let source = Database::new();
+    server.run("psql", &["--dbname", &source.url(), "--command", BACKEND_SQL]);
+    let clone = Database::with(&format!("TEMPLATE {}", source.name));
+    server.run("pg_dump", &["--format=custom", "--file", &source.name, &source.url()]);
+
+    execute(&clone.url(), "VACUUM FULL leasehold.claims").await;
+    assert_locks_work(&clone.url(), false).await;
+
+    expect_granted(&connect(source.url()).await, &request("paused", LONG)).await;
+    server.run("pg_restore", &["--clean", "--dbname", &source.url(), &source.name]);
+    assert_locks_work(&source.url(), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,7 +130,7 @@ async fn install_that_would_stop_a_subscriber_is_refused_with_a_remedy() {
     wait_until("all rows are replicated", || async { subscriber.sql(copied) == "4" }).await;
 
     subscriber.sql("DROP SUBSCRIPTION s");
-    assert_locks_work(&subscriber.url()).await;
+    assert_locks_work(&subscriber.url(), true).await;
     assert!(connect(subscriber.url()).await.inspect(held.key()).await.unwrap().is_locked());
 }
 
@@ -118,7 +145,9 @@ async fn install_runs_on_connect_if_it_stops_no_subscriber() {
     expect_granted(&config.clone().connect().await.unwrap(), &request("a", LONG)).await;
     assert_eq!(log.count("the publication whole includes"), 1);
 
-    server.sql("DROP PUBLICATION whole; CREATE TABLE orders (); CREATE PUBLICATION p FOR TABLE orders");
+    server.sql(
+        "DROP PUBLICATION whole; CREATE TABLE orders (); CREATE PUBLICATION p FOR TABLE orders",
+    );
     server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')");
     expect_granted(&config.lock_schema("shop").connect().await.unwrap(), &request("a", LONG)).await;
 }

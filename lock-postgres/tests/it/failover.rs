@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold::{ContentionReason, ErrorKind, Locker, Release};
+use leasehold::{Config, ContentionReason, ErrorKind, Locker, Release};
+use leasehold_postgres::FailoverCause;
 use leasehold_test_servers::PostgresServer;
 
 use crate::{
     faults::shifted_clock,
     preflight::assert_refused,
-    support::{LONG, RUNTIME, connect, lenient_config, wait_until},
+    support::{LONG, RUNTIME, connect, lenient_config, wait_for_replay, wait_until},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,14 +27,12 @@ async fn promotion_preserves_mutual_exclusion_and_token_order() {
     let second = standby.port();
     let both = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
     let backend = connect(both).await;
-    let locker = Locker::new(backend.clone());
+    let locker = Locker::with_config(backend.clone(), Config::builder().ttl(WAIT).build().unwrap());
     let replicated = locker.lock("replicated").ttl(LONG * 2).acquire().await.unwrap();
     let moving = locker.lock("moving").ttl(LONG * 2).acquire().await.unwrap();
     let handover = moving.detach().await.unwrap();
 
-    let written = primary.sql("SELECT pg_current_wal_lsn()");
-    let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
-    wait_until("the leases are replicated", || async { standby.sql(&replayed) == "t" }).await;
+    wait_for_replay(&primary, &standby).await;
 
     // The standby misses this grant, and its clock is behind after the promotion.
     standby.kill();
@@ -76,9 +75,7 @@ async fn holder_restores_an_extension_that_the_standby_missed() {
     let renewed = locker.acquire("renewed").await.unwrap();
     let fixed = locker.lock("fixed").ttl(LONG).await.unwrap();
 
-    let written = primary.sql("SELECT pg_current_wal_lsn()");
-    let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
-    wait_until("the lease is replicated", || async { standby.sql(&replayed) == "t" }).await;
+    wait_for_replay(&primary, &standby).await;
 
     standby.kill();
     for guard in [&renewed, &fixed] {
@@ -115,6 +112,7 @@ async fn failover_wait_counts_from_the_promotion() {
     RUNTIME.sleep(Duration::from_secs(3)).await;
 
     let backend = connect(standby.url_of("shop", "postgres")).await;
-    assert_eq!(backend.health().await.unwrap().quarantine, Duration::ZERO);
-    assert_eq!(standby.sql("SELECT timeline FROM leasehold.meta"), "00000002");
+    let health = backend.health().await.unwrap();
+    assert_eq!(health.quarantine, Duration::ZERO);
+    assert_eq!(health.last_failover.unwrap().cause, FailoverCause::Promotion);
 }

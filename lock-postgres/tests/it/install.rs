@@ -1,8 +1,8 @@
 //! Tests the installation and repair of the schema, and the privileges that they need.
 
 use futures::future::join_all;
-use leasehold::{Effect, ErrorKind, LockBackend as _, Timestamp, backend::Acquire};
-use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, Severity};
+use leasehold::{Effect, ErrorKind, LockBackend as _};
+use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, FailoverCause, Severity};
 
 use crate::{
     preflight::findings,
@@ -125,7 +125,7 @@ async fn connect_lazy_repeats_preflight_until_it_passes() {
 async fn preflight_reports_and_connect_repairs_any_missing_part() {
     let _exclusive = CPU_HEAVY.lock().await;
     let url = Database::new().url();
-    execute(&url, &format!("{BACKEND_SQL} UPDATE leasehold.meta SET failover_wait = '1ms'")).await;
+    execute(&url, BACKEND_SQL).await;
     let damages = "
         SELECT 'DROP ROUTINE ' || oid::regprocedure || ' CASCADE' FROM pg_proc
         WHERE pronamespace = 'leasehold'::regnamespace
@@ -147,8 +147,8 @@ async fn preflight_reports_and_connect_repairs_any_missing_part() {
         assert_eq!(found[0], ("schema", expected), "{damage}");
 
         let backend = connect(&url).await;
-        let outcome = backend.acquire(&request(damage, LONG), Timestamp::MAX).await;
-        assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{damage}: {outcome:?}");
+        execute(&url, "UPDATE leasehold.meta SET closed_until = 0").await;
+        expect_granted(&backend, &request(damage, LONG)).await;
         assert_eq!(
             findings(&lenient_config(&url)).await,
             [("replicas", Severity::Note)],
@@ -163,7 +163,9 @@ async fn repair_of_dropped_claims_table_starts_quarantine() {
     execute(&url, &format!("{BACKEND_SQL} DROP TABLE leasehold.claims CASCADE; {BACKEND_SQL}"))
         .await;
 
-    assert!(!connect(&url).await.health().await.unwrap().quarantine.is_zero());
+    let health = connect(&url).await.health().await.unwrap();
+    assert!(!health.quarantine.is_zero());
+    assert_eq!(health.last_failover.unwrap().cause, FailoverCause::Repair);
     assert_eq!(findings(&lenient_config(&url)).await[0], ("lock", Severity::Warn));
 }
 

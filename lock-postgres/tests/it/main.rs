@@ -38,6 +38,8 @@ mod load;
 #[cfg(feature = "__slow_tests")]
 mod lock_conflicts;
 #[cfg(feature = "__slow_tests")]
+mod long_ttls;
+#[cfg(feature = "__slow_tests")]
 mod lost_updates;
 #[cfg(feature = "__slow_tests")]
 mod many_waiters;
@@ -46,6 +48,8 @@ mod metrics;
 mod preflight;
 mod psql;
 mod quarantine;
+#[cfg(feature = "__slow_tests")]
+mod restarts;
 mod schemas;
 #[cfg(feature = "__slow_tests")]
 mod sequences;

@@ -99,7 +99,7 @@ async fn clock_steps_and_promotions_preserve_waits_and_mutual_exclusion() {
                 .unwrap();
             if random_below(40) == 0 {
                 session.batch_execute("UPDATE leasehold.meta SET timeline = '0'").await.unwrap();
-                closed_until = Some(now + FAILOVER_WAIT);
+                closed_until = Some(now + FAILOVER_WAIT.max(TTL));
             }
 
             let kinds = ["acquire", "acquire", "poll", "extend", "release"];

@@ -124,6 +124,16 @@ pub(crate) async fn wait_until<F: Future<Output = bool>>(
     }
 }
 
+/// Waits until `standby` streams from `primary`, and has all of its commits so far.
+pub(crate) async fn wait_for_replay(primary: &PostgresServer, standby: &PostgresServer) {
+    let written = primary.sql("SELECT pg_current_wal_lsn()");
+    let replayed = format!(
+        "SELECT pg_last_wal_replay_lsn() >= '{written}' FROM pg_stat_wal_receiver
+        WHERE status = 'streaming'"
+    );
+    wait_until("the standby catches up", || async { standby.sql(&replayed) == "t" }).await;
+}
+
 pub(crate) async fn wait_for_waiters(backend: &PostgresBackend, key: &LockKey, count: usize) {
     let are_queued =
         || async { backend.inspect(key).await.is_ok_and(|state| state.waiters.len() == count) };

@@ -216,7 +216,28 @@ impl PostgresServer {
         until("the server has exited", || states(&processes).iter().all(|state| *state == 'Z'));
     }
 
-    /// Starts the server after a [`kill`](Self::kill), and waits for its crash recovery.
+    /// Shuts the server down cleanly, as `pg_ctl stop` does, and waits for it to exit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the shutdown fails.
+    pub fn stop(&mut self) {
+        signal("-INT", &[self.child.id().to_string()]);
+        self.folder.unregister();
+        assert!(self.child.wait().unwrap().success(), "{}", self.log());
+    }
+
+    /// Makes a stopped standby start as a primary, without a promotion or a new timeline.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the server is not a standby.
+    pub fn remove_standby_signal(&self) {
+        fs::remove_file(self.folder.join("data/standby.signal")).unwrap();
+    }
+
+    /// Starts the server after a [`kill`](Self::kill) or a [`stop`](Self::stop), and waits for any
+    /// crash recovery.
     ///
     /// # Panics
     ///

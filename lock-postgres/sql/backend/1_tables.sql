@@ -1,4 +1,5 @@
 -- Tables and types. Each is created as version 1 had it, and then gets what later versions added.
+-- A new table or column stops a logical subscriber that lacks it, so version 4 adds neither.
 
 -- One row. A copy of another database's data brings a second: see `merge_settings`.
 IF to_regclass('leasehold.meta') IS NULL THEN
@@ -7,7 +8,7 @@ IF to_regclass('leasehold.meta') IS NULL THEN
         oldest_client int NOT NULL DEFAULT 1,    -- clients made for an older version are refused
         failover_wait interval NOT NULL DEFAULT '30s'
             CHECK (failover_wait BETWEEN '0' AND '30 days'),
-        timeline      text,                      -- null if the server does not show it
+        timeline      text,                      -- see `history`
         closed_until  bigint NOT NULL DEFAULT 0, -- the end of the quarantine
         floor         bigint NOT NULL DEFAULT 0, -- no deleted claim had a greater token
         swept         bigint NOT NULL DEFAULT 0

@@ -1,7 +1,8 @@
--- The backend, version 3. The files of this folder, in order, are one statement that installs,
+-- The backend, version 4. The files of this folder, in order, are one statement that installs,
 -- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
 -- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
 DO $install$ DECLARE
+    this_version CONSTANT int := 4;
     caller text := pg_catalog.current_setting('role');
     callers_timeout text := pg_catalog.current_setting('lock_timeout');
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
@@ -33,7 +34,7 @@ SET LOCAL lock_timeout = '300ms';
 IF to_regclass('leasehold.meta') IS NOT NULL THEN
     SELECT max(version) INTO stored FROM leasehold.meta;
 END IF;
-IF stored > 3 THEN
+IF stored > this_version THEN
     PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
     RETURN;
 END IF;

@@ -5,6 +5,9 @@
 CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
 $$ SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint $$;
 
+CREATE OR REPLACE FUNCTION leasehold.micros(span interval) RETURNS bigint LANGUAGE sql IMMUTABLE AS
+$$ SELECT (date_part('epoch', span) * 1000000)::bigint $$;
+
 -- The row of `meta`, without a look at the dead versions that sweeps have left.
 CREATE OR REPLACE FUNCTION leasehold.settings() RETURNS SETOF leasehold.meta LANGUAGE sql STABLE AS
 $$ SELECT * FROM leasehold.meta ORDER BY swept DESC LIMIT 1 $$;
