@@ -157,6 +157,35 @@ BEGIN
     END IF;
 END $$;
 
+-- Stores the rest of a minimum hold that the last failover has lost. This grants nothing. The
+-- client was told of the hold at `stored_at`, and says whether it has released the lease since.
+CREATE OR REPLACE FUNCTION leasehold.restore_hold(request leasehold.op, now bigint,
+    quarantine bigint, stored_at bigint, is_released boolean, OUT result leasehold.result)
+LANGUAGE plpgsql AS $$
+DECLARE
+    sweep_margin CONSTANT bigint := leasehold.micros('1 second');
+    own_key text := request.keys[1]; found_state leasehold.state; is_lost boolean;
+    head leasehold.head;
+BEGIN
+    SELECT state INTO found_state FROM leasehold.claims WHERE id = request.id AND key = own_key;
+    is_lost := quarantine > 0 AND CASE
+        -- If this server has a later sweep, it had the claim too. The hold was then revoked.
+        WHEN found_state IS NULL THEN stored_at > (leasehold.last_loss()).swept - sweep_margin
+        WHEN found_state = 'held' THEN is_released
+        ELSE found_state <> 'released' END;
+    result := (json_build_object('done', is_lost IS TRUE), is_lost, NULL::text[]);
+    IF is_lost IS NOT TRUE THEN RETURN; END IF;
+
+    -- Leases come before waiters, so those must queue again.
+    UPDATE leasehold.claims SET open = false, ttl = 0, ends = now
+    WHERE key = own_key AND open AND token > 0 AND (state = 'waiting' OR id = request.id);
+    head := leasehold.advance(own_key, now, quarantine);
+    PERFORM leasehold.claim(request, now, greatest(now, head.closed + 1, head.last + 1), head.low,
+        head.older, false);
+    UPDATE leasehold.claims SET state = 'released', ends = now + hold
+    WHERE id = request.id AND key = own_key;
+END $$;
+
 -- Clients for version 3 don't ask for the cause, and could not read it.
 CREATE OR REPLACE FUNCTION leasehold.health(now bigint, quarantine bigint, with_cause boolean)
 RETURNS json LANGUAGE plpgsql AS $$

@@ -15,6 +15,7 @@ mod passfile;
 mod pipeline;
 mod probe;
 mod readiness;
+mod recent_holds;
 mod settings;
 mod submission;
 mod successor;

@@ -68,7 +68,8 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             let reason = format!(
                 "the schema has version {version}, which lacks the protections of version \
                  {VERSION}: two processes can hold one key after a restore, after a promotion \
-                 that shows no new timeline, or after a failover if the TTL exceeds failover_wait"
+                 that shows no new timeline, or after a failover if the TTL exceeds failover_wait. \
+                 A failover can also repeat a job"
             );
             (reason, "upgrades", Warn)
         }

@@ -40,6 +40,8 @@ mod lock_conflicts;
 #[cfg(feature = "__slow_tests")]
 mod long_ttls;
 #[cfg(feature = "__slow_tests")]
+mod lost_holds;
+#[cfg(feature = "__slow_tests")]
 mod lost_updates;
 #[cfg(feature = "__slow_tests")]
 mod many_waiters;
