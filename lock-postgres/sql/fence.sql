@@ -148,9 +148,92 @@ BEGIN
     RETURN deleted;
 END $$;
 
+-- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
+-- the database may read Leasehold's too. In a database without tables, that is its owner, and
+-- whoever will only read new ones. This runs with the rights of its caller.
+CREATE OR REPLACE FUNCTION leasehold.admit_backups() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    home CONSTANT regnamespace := 'leasehold'::regnamespace;
+    prefix CONSTANT text := (SELECT replace(relname, 'fences', '') FROM pg_class
+        WHERE oid = to_regclass('leasehold.fences'));
+    own CONSTANT oid[] := array_remove(ARRAY[to_regclass('leasehold.fences'),
+        to_regclass('leasehold.forgotten'), to_regclass('leasehold.meta'),
+        to_regclass('leasehold.claims'), to_regclass('leasehold.clients'),
+        to_regclass('leasehold.flushes')], NULL);
+    -- The tables of an extension are dumped only if they have its configuration.
+    others CONSTANT oid[] := ARRAY(SELECT candidate.oid
+        FROM pg_class candidate JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)'
+            AND candidate.oid <> ALL (own)
+            AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid
+                WHERE classid = 'pg_class'::regclass AND objid = candidate.oid AND deptype = 'e'
+                    AND array_position(extconfig, objid) IS NULL));
+    groups CONSTANT oid[] := ARRAY(SELECT DISTINCT roleid FROM pg_auth_members);
+    reader regrole; bypasses_rls boolean; can_dump boolean; unreadable oid[]; relation regclass;
+BEGIN
+    -- A group comes before its members, which then get no grant that keeps them from being dropped.
+    FOR reader, bypasses_rls IN SELECT oid, rolbypassrls FROM pg_roles candidate
+        WHERE rolname !~ '^pg_'
+        ORDER BY (SELECT count(*) FROM unnest(groups) AS each_group
+            WHERE pg_has_role(candidate.oid, each_group, 'USAGE') AND each_group <> candidate.oid)
+    LOOP
+        unreadable := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (own)
+            AND has_table_privilege(oid, 'SELECT WITH GRANT OPTION')
+            AND NOT has_table_privilege(reader, oid, 'SELECT'));
+        CONTINUE WHEN unreadable = '{}' AND has_schema_privilege(reader, home, 'USAGE');
+
+        can_dump := others = '{}'
+            AND reader IN (SELECT datdba FROM pg_database WHERE datname = current_database()
+                UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
+                WHERE defaclobjtype = 'r' GROUP BY 1 HAVING every(privilege_type = 'SELECT'));
+        FOREACH relation IN ARRAY others LOOP
+            SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
+                AND has_table_privilege(reader, oid, 'SELECT')
+                AND (NOT relrowsecurity OR bypasses_rls
+                    OR NOT relforcerowsecurity AND pg_has_role(reader, relowner, 'USAGE'))
+            INTO can_dump FROM pg_class WHERE oid = relation;
+            EXIT WHEN NOT can_dump;
+        END LOOP;
+        CONTINUE WHEN can_dump IS NOT TRUE;
+
+        IF NOT has_schema_privilege(reader, home, 'USAGE') THEN
+            -- USAGE activates all other privileges in the schema, also those of the role's members:
+            -- default privileges on what is installed here, and any on an application's objects.
+            IF NOT has_schema_privilege(home, 'USAGE WITH GRANT OPTION') OR EXISTS (
+                SELECT FROM pg_roles member
+                WHERE pg_has_role(member.oid, reader, 'USAGE')
+                    AND NOT has_schema_privilege(member.oid, home, 'USAGE')
+                    AND (EXISTS (SELECT FROM pg_proc routine WHERE pronamespace = home
+                            AND (prosecdef OR NOT starts_with(proname, prefix))
+                            AND has_function_privilege(member.oid, routine.oid, 'EXECUTE'))
+                        OR EXISTS (SELECT FROM pg_default_acl, aclexplode(defaclacl)
+                            WHERE pg_get_userbyid(defaclrole) = current_user
+                                AND defaclnamespace IN (0, home) AND defaclobjtype IN ('r', 'f')
+                                AND privilege_type <> 'SELECT' AND grantee <> 0
+                                AND pg_has_role(member.oid, grantee, 'USAGE'))
+                        OR EXISTS (SELECT FROM pg_class part WHERE relnamespace = home
+                            AND has_table_privilege(member.oid, part.oid,
+                                'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER'
+                                || CASE WHEN part.oid = ANY (own) THEN '' ELSE ', SELECT' END))))
+            THEN
+                RAISE WARNING '% can no longer dump this database: it lacks USAGE on the schema %',
+                    reader, home USING HINT = 'That grant may allow it more than reading.';
+                CONTINUE;
+            END IF;
+            EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, reader);
+        END IF;
+
+        FOREACH relation IN ARRAY unreadable LOOP
+            EXECUTE format('GRANT SELECT ON %s TO %s', relation, reader);
+        END LOOP;
+    END LOOP;
+END $$;
+
 -- Only of what is new: the rest keeps the grants that it was given.
 FOREACH routine IN ARRAY missing LOOP
     EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', routine);
 END LOOP;
+PERFORM leasehold.admit_backups();
 PERFORM set_config('role', caller, true);
 END $install$;

@@ -21,5 +21,11 @@ PERFORM leasehold.begin_quarantine(timeline) FROM leasehold.meta;
 FOREACH routine IN ARRAY missing LOOP
     EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine);
 END LOOP;
+-- The fence may have another owner, whose code must not run with these rights.
+IF EXISTS (SELECT FROM pg_catalog.pg_proc
+    WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
+THEN
+    PERFORM leasehold.admit_backups();
+END IF;
 PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
 END $install$;

@@ -1,10 +1,13 @@
-//! Tests `pg_dump` as a user who can read only the application's tables.
+//! Tests `pg_dump` as a user who can read only the application's tables, and who gains access.
 
-use leasehold_postgres::FENCE_SQL;
+use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, backend_sql};
 use leasehold_test_servers::PostgresServer;
 
-use crate::support::{
-    Database, LONG, connect, execute, expect_granted, new_user, query_i64, request, session,
+use crate::{
+    support::{
+        Database, LONG, connect, execute, expect_granted, new_user, query_i64, request, session,
+    },
+    upgrade::SCHEMA_3,
 };
 
 /// A database with one order, and a user who has backed it up before Leasehold is installed.
@@ -51,35 +54,136 @@ async fn count(url: &str, rows: &str) -> i64 {
     query_i64(&session(url).await, &format!("SELECT count(*) FROM {rows}")).await
 }
 
-#[tokio::test]
-#[should_panic(expected = "permission denied for schema leasehold")]
-async fn pg_dump_fails_after_the_first_connection() {
-    let shop = Shop::new().await;
+/// Asserts that each statement fails for lack of a privilege.
+async fn assert_denied(url: &str, statements: &[&str]) {
+    let session = session(url).await;
+    for sql in statements {
+        let error = session.batch_execute(sql).await.expect_err(sql);
+        assert_eq!(error.code().unwrap().code(), "42501", "{url}: {sql}");
+    }
+}
 
-    shop.take_lock().await;
-    shop.dump(&[]);
+fn released_fence() -> &'static str {
+    SCHEMA_3.split_inclusive("END $install$;").next().unwrap()
+}
+
+const READS: [&str; 2] = ["TABLE leasehold.claims", "TABLE leasehold.fences"];
+
+const WRITES: [&str; 9] = [
+    "CALL leasehold.run('', '[]')",
+    "SELECT leasehold.apply('[]')",
+    "SELECT leasehold.revoke('held', 0, 0)",
+    "SELECT leasehold.begin_quarantine('')",
+    "SELECT leasehold.fence('held', 7)",
+    "SELECT setval('leasehold.forgotten', 7)",
+    "DELETE FROM leasehold.claims",
+    "SELECT FROM leasehold.claims FOR UPDATE",
+    "UPDATE leasehold.meta SET failover_wait = '0'",
+];
+
+#[tokio::test]
+async fn pg_dump_includes_leases_but_its_user_can_change_none() {
+    for earlier in ["", released_fence(), SCHEMA_3] {
+        let shop = Shop::new().await;
+        execute(&shop.database.url(), earlier).await;
+
+        shop.take_lock().await;
+        shop.dump(&[]);
+
+        let copy = shop.restore();
+        assert_eq!(count(&copy, "orders").await, 1);
+        assert_eq!(count(&copy, "leasehold.claims").await, 1);
+        assert_denied(&shop.database.url_as(&shop.backup_user), &WRITES).await;
+    }
 }
 
 #[tokio::test]
-#[should_panic(expected = "permission denied for schema leasehold")]
-async fn pg_dump_fails_with_only_the_fence() {
+async fn pg_dump_works_with_only_the_fence_and_with_several_schemas() {
     let shop = Shop::new().await;
 
-    execute(&shop.database.url(), FENCE_SQL).await;
-    shop.dump(&[]);
+    for script in [FENCE_SQL.into(), backend_sql("public").unwrap(), backend_sql("a $b").unwrap()] {
+        execute(&shop.database.url(), &script).await;
+        shop.dump(&[]);
+    }
 }
 
 #[tokio::test]
-async fn pg_dump_includes_leases_with_pg_read_all_data() {
+async fn owner_of_an_empty_database_can_dump_it_after_a_migration() {
+    let [owner, other] = [new_user(), new_user()];
+    let shop = Shop { database: Database::with(&format!("OWNER {owner}")), backup_user: owner };
+
+    execute(&shop.database.url(), BACKEND_SQL).await;
+    shop.dump(&[]);
+    assert_denied(&shop.database.url_as(&other), &READS).await;
+}
+
+#[tokio::test]
+async fn user_who_cannot_read_every_row_gains_no_access() {
+    let database = Database::new();
+    let users = [(); 4].map(|()| new_user());
+    let [reader, lacks_table, lacks_schema, lacks_rows] = &users;
+    let all = users.join(", ");
+    let setup = format!(
+        "CREATE SCHEMA shop; CREATE TABLE shop.orders (); CREATE TABLE shop.salaries ();
+        GRANT USAGE ON SCHEMA shop TO {all}; GRANT SELECT ON ALL TABLES IN SCHEMA shop TO {all};
+        ALTER TABLE shop.orders ENABLE ROW LEVEL SECURITY;
+        ALTER ROLE {reader} BYPASSRLS; ALTER ROLE {lacks_table} BYPASSRLS;
+        ALTER ROLE {lacks_schema} BYPASSRLS;
+        REVOKE SELECT ON shop.salaries FROM {lacks_table};
+        REVOKE USAGE ON SCHEMA shop FROM {lacks_schema}"
+    );
+    execute(&database.url(), &setup).await;
+
+    connect(database.url()).await;
+    execute(&database.url_as(reader), &READS.join(";")).await;
+    for user in [lacks_table, lacks_schema, lacks_rows] {
+        assert_denied(&database.url_as(user), &READS).await;
+    }
+}
+
+#[tokio::test]
+async fn member_of_a_reading_group_can_dump_and_still_be_dropped() {
+    let member = new_user();
     let shop = Shop::new().await;
-    execute(&shop.database.url(), &format!("GRANT pg_read_all_data TO {}", shop.backup_user)).await;
+    execute(&shop.database.url(), &format!("GRANT {} TO {member}", shop.backup_user)).await;
+    let shop = Shop { backup_user: member, ..shop };
 
     shop.take_lock().await;
     shop.dump(&[]);
+    execute(&shop.database.url(), &format!("DROP ROLE {}", shop.backup_user)).await;
+}
 
-    let copy = shop.restore();
-    assert_eq!(count(&copy, "orders").await, 1);
-    assert_eq!(count(&copy, "leasehold.claims").await, 1);
+#[tokio::test]
+async fn no_grant_activates_default_privileges_that_could_change_a_lease() {
+    for (earlier, privileges) in [
+        ("", "EXECUTE ON ROUTINES"),
+        ("", "UPDATE ON SEQUENCES"),
+        ("", "ALL ON TABLES"),
+        (released_fence(), "ALL ON TABLES"),
+    ] {
+        let shop = Shop::new().await;
+        execute(&shop.database.url(), earlier).await;
+        let member = new_user();
+        let reader = &shop.backup_user;
+        let setup = format!(
+            "GRANT {reader} TO {member}; ALTER DEFAULT PRIVILEGES GRANT {privileges} TO {member}"
+        );
+        execute(&shop.database.url(), &setup).await;
+
+        shop.take_lock().await;
+        assert_denied(&shop.database.url_as(&member), &WRITES).await;
+        let warning = format!("{reader} can no longer dump this database");
+        assert!(PostgresServer::shared().log().contains(&warning), "{privileges}");
+    }
+}
+
+#[tokio::test]
+async fn no_grant_exposes_an_applications_function() {
+    let shop = Shop::new().await;
+    let setup = "CREATE SCHEMA app; CREATE FUNCTION app.secret() RETURNS int RETURN 7";
+    execute(&shop.database.url(), &format!("{setup}; {}", backend_sql("app").unwrap())).await;
+
+    assert_denied(&shop.database.url_as(&shop.backup_user), &["SELECT app.secret()"]).await;
 }
 
 #[tokio::test]

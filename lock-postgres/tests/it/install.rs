@@ -141,7 +141,8 @@ async fn preflight_reports_and_connect_repairs_any_missing_part() {
 
     for damage in damages.iter().map(|row| row.get::<_, &str>(0)) {
         execute(&url, damage).await;
-        let affects_fence = damage.contains("fence") || damage.contains("forgotten");
+        let affects_fence =
+            ["fence", "forgotten", "backups"].iter().any(|part| damage.contains(part));
         let expected = if affects_fence { Severity::Warn } else { Severity::Refuse };
         let found = findings(&lenient_config(&url).without_install()).await;
         assert_eq!(found[0], ("schema", expected), "{damage}");
