@@ -7,14 +7,29 @@ DO $install$ DECLARE
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
     needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
     membership text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
-    owner name; version int; missing text[]; routine text;
+    creator name; owner name; version int; missing text[]; routine text;
 BEGIN
 -- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
 PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
 PERFORM pg_catalog.pg_advisory_xact_lock(1279806542, pg_catalog.hashtext('leasehold'));
+
+-- A user that expires will be dropped with all that it owns. So what is new goes to the permanent
+-- role that lets this user create it. Other users keep it, since they may be tenants of one group.
+SELECT heir.rolname INTO creator
+FROM pg_catalog.pg_roles installer, pg_catalog.pg_database, aclexplode(coalesce(
+    (SELECT coalesce(nspacl, acldefault('n', nspowner)) FROM pg_catalog.pg_namespace
+        WHERE nspname = 'leasehold'), datacl, acldefault('d', datdba))), pg_catalog.pg_roles heir
+WHERE installer.rolname = current_user AND isfinite(installer.rolvaliduntil)
+    AND NOT installer.rolsuper AND datname = current_database() AND privilege_type = 'CREATE'
+    AND heir.oid = CASE grantee WHEN 'pg_database_owner'::regrole THEN datdba ELSE grantee END
+    AND isfinite(heir.rolvaliduntil) IS NOT TRUE
+    AND pg_has_role(heir.oid, 'USAGE') AND pg_has_role(heir.oid, membership)
+ORDER BY heir.rolsuper, heir.rolname LIMIT 1;
+creator := coalesce(creator, current_user);
+
 -- IF NOT EXISTS would need the right to create schemas also where this one exists.
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'leasehold') THEN
-    CREATE SCHEMA leasehold;
+    EXECUTE format('CREATE SCHEMA %I AUTHORIZATION %I', 'leasehold', creator);
 END IF;
 
 -- The version is in the source of the function, which every user can read and every dump has.
@@ -22,7 +37,7 @@ SELECT pg_get_userbyid(proowner), coalesce(substring(prosrc FROM '-- version (\d
 INTO owner, version FROM pg_catalog.pg_proc
 WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'fence' AND prosrc LIKE '%LH001%';
 owner := coalesce(owner, (SELECT tableowner FROM pg_catalog.pg_tables
-    WHERE schemaname = 'leasehold' AND tablename = 'fences'), current_user);
+    WHERE schemaname = 'leasehold' AND tablename = 'fences'), creator);
 IF version > 2 THEN
     RETURN;
 ELSIF NOT pg_has_role(owner, membership) THEN

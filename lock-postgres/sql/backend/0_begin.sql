@@ -19,6 +19,10 @@ owner := coalesce(
         WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'apply'),
     (SELECT tableowner FROM pg_catalog.pg_tables
         WHERE schemaname = 'leasehold' AND tablename = 'meta'),
+    -- A user that expires leaves it to the owner of the fence, where the reason is given.
+    (SELECT tableowner FROM pg_catalog.pg_tables, pg_catalog.pg_roles
+        WHERE schemaname = 'leasehold' AND tablename = 'fences' AND rolname = current_user
+            AND isfinite(rolvaliduntil) AND NOT rolsuper AND pg_has_role(tableowner, membership)),
     current_user);
 IF NOT pg_has_role(owner, membership) THEN
     RAISE WARNING 'the schema % is left as it is: only % can upgrade or repair it, or you after %',

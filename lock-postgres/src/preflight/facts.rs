@@ -26,6 +26,8 @@ SELECT pg_catalog.to_json(facts)::text FROM (SELECT
         WHERE nspname = 'leasehold'), has_database_privilege(current_database(), 'CREATE'))
         AS may_create,
     quote_ident(owner) AS owner, pg_has_role(owner, membership) AS owns,
+    EXISTS (SELECT FROM pg_roles WHERE rolname = owner AND isfinite(rolvaliduntil))
+        AS owner_expires,
     EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND rolcreaterole)
         AND EXISTS (SELECT FROM pg_roles WHERE rolname = owner AND NOT rolsuper) AS is_admin,
     ARRAY(SELECT relname FROM pg_class WHERE relnamespace = schema
@@ -72,6 +74,7 @@ pub(super) struct Facts {
     pub(super) owner: Option<String>,
     owns: Option<bool>,
     pub(super) may_lock: Option<bool>,
+    pub(super) owner_expires: bool,
     /// Whether this user manages roles, and the owner is no superuser.
     is_admin: bool,
     /// The relations and routines in the schema: once they are read, only those of Leasehold, by

@@ -30,6 +30,20 @@ pub(super) fn permissions(facts: &Facts, name: &LockSchema) -> Option<Finding> {
     (facts.may_lock == Some(false)).then(|| Finding::new("permissions", Refuse, &reason, &grants))
 }
 
+/// The script avoids such an owner only in a new schema, and only if it finds a permanent role.
+pub(super) fn expiring_owner(facts: &Facts, name: &LockSchema) -> Option<Finding> {
+    let owner = facts.owner.as_ref().filter(|_| facts.owner_expires)?;
+    let reason = format!(
+        "the locks in the schema `{name}` belong to {owner}, a user that expires: DROP OWNED would \
+         delete all leases and fences"
+    );
+    let remedy = format!(
+        "before you drop that user, give its objects to a permanent role with REASSIGN OWNED BY \
+         {owner} TO role"
+    );
+    Some(Finding::new("permissions", Warn, &reason, &remedy))
+}
+
 /// The finding about a schema that is missing, damaged, old or too new. `install` says whether
 /// connecting would run the script.
 pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<Finding> {

@@ -4,7 +4,7 @@ use super::{
     Finding,
     Severity::{Note, Refuse, Warn},
     facts::{Facts, Status},
-    installation::{permissions, schema},
+    installation::{expiring_owner, permissions, schema},
 };
 use crate::{
     connect::{Encryption, Link, ValidatedConfig},
@@ -58,6 +58,7 @@ pub(super) fn evaluate(facts: &Facts, settings: &ValidatedConfig, install: bool)
     }
 
     findings.extend(permissions(facts, name).or_else(|| schema(facts, name, install)));
+    findings.extend(expiring_owner(facts, name));
     findings.extend(facts.status.as_ref().and_then(|status| failover(facts, status, name)));
     findings
 }

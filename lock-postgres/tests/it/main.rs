@@ -18,6 +18,7 @@ mod conformance;
 mod cost;
 #[cfg(feature = "__slow_tests")]
 mod dump_and_replication;
+mod expiring_user;
 #[cfg(feature = "__slow_tests")]
 mod failover;
 #[cfg(feature = "__slow_tests")]
