@@ -36,8 +36,9 @@ BEGIN
     FOREACH k IN ARRAY o.keys LOOP
         SELECT * INTO c FROM leasehold.claims
         WHERE id = o.id AND key = k AND (open OR ends > t AND ttl IS DISTINCT FROM 0);
-        -- Who has its lease needs nothing of the others.
-        IF o.op = 'poll' OR (c.open AND c.ends > t AND c.state IN ('held', 'offered')) IS NOT TRUE
+        -- Who has its lease needs nothing of the others, unless it polls for other sharers.
+        IF (c.open AND c.ends > t AND c.state IN ('held', 'offered')
+            AND (c.lim = 0 OR o.op <> 'poll')) IS NOT TRUE
         THEN
             h := leasehold.advance(k, t, quarantine, floor, present);
             r.messages := r.messages || h.messages || CASE o.op WHEN 'poll' THEN h.reminders END;

@@ -151,12 +151,25 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    located record := leasehold.locate(k);
+    exclusive json; used numeric; limit_in_use bigint; greatest_limit bigint;
 BEGIN
-    RETURN (SELECT json_build_object('summary', json_build_object(
-        'exclusive', json_agg(leasehold.show(c, t)) FILTER (WHERE state <> 'waiting' AND lim = 0),
-        'permits', sum(permits) FILTER (WHERE state <> 'waiting' AND lim IS DISTINCT FROM 0),
-        'lim', max(nullif(lim, 0))))
-        FROM leasehold.live_claims(k, t) AS c);
+    SELECT json_agg(leasehold.show(claim, t)) FILTER (WHERE state <> 'waiting' AND lim = 0),
+        sum(permits) FILTER (WHERE state <> 'waiting' AND lim IS DISTINCT FROM 0),
+        max(lim) FILTER (WHERE state <> 'waiting' AND lim > 0), max(lim)
+    INTO exclusive, used, limit_in_use, greatest_limit
+    FROM leasehold.open_claims(k, located.low, located.older) AS claim
+    WHERE (state <> 'waiting' OR lim > 0) AND ends > t;
+    -- A waiter's ticket matters only if it would bring a limit that no lease has.
+    IF greatest_limit > coalesce(limit_in_use, 0) THEN
+        limit_in_use := coalesce((
+            SELECT lim FROM leasehold.open_claims(k, located.low, located.older)
+            WHERE lim > coalesce(limit_in_use, 0) AND ends > t AND leasehold.has_ticket(client, t)
+            LIMIT 1), limit_in_use);
+    END IF;
+    RETURN json_build_object('summary',
+        json_build_object('exclusive', exclusive, 'permits', used, 'lim', limit_in_use));
 END $$;
 
 CREATE OR REPLACE FUNCTION leasehold.list(o leasehold.op, t bigint) RETURNS json

@@ -12,7 +12,7 @@ CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAG
 DECLARE
     has_lines boolean := starts_with(batch, '{');
     lines text[] := CASE WHEN has_lines THEN string_to_array(batch, chr(10)) ELSE ARRAY[batch] END;
-    line text; done record; results text[]; messages text[]; durability text;
+    line text; done record; results text; messages text[]; durability text;
 BEGIN
     FOREACH line IN ARRAY lines LOOP
         IF current_setting('transaction_isolation') <> 'read committed' THEN
@@ -25,16 +25,19 @@ BEGIN
             IF NOT has_lines THEN RAISE; END IF;
             done := leasehold.apply((line::jsonb || '{"again": true}')::json);
         END;
-        results := results || to_json(done)::text;
+        results := concat_ws(',', results, row_to_json(done));
         messages := messages || done.messages;
         durability := coalesce(nullif(current_setting('synchronous_commit'), 'off'), durability);
         SET LOCAL synchronous_commit = off;
         COMMIT;
         EXIT WHEN clock_timestamp() > statement_timestamp() + '250ms';
     END LOOP;
-    -- The version tells a client that was connected before the upgrade that it may send lines.
-    batch := CASE WHEN has_lines THEN '[' || array_to_string(results, ',') || ']'
-        ELSE '{"version": 4,' || substr(results[1], 2) END;
+    IF has_lines THEN
+        batch := '[' || results || ']';
+    ELSE
+        -- The version tells a client that was connected before the upgrade that it may send lines.
+        batch := '{"version": 4,' || substr(results, 2);
+    END IF;
     IF messages IS NOT NULL THEN
         -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
         SET LOCAL synchronous_commit = off;
