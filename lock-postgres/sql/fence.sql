@@ -3,6 +3,8 @@
 -- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
 -- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
 DO $install$ DECLARE
+    -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
+    script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
     caller text := pg_catalog.current_setting('role');
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
     needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
@@ -10,8 +12,8 @@ DO $install$ DECLARE
     creator name; owner name; version int; missing text[]; routine text;
 BEGIN
 -- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
-PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
-PERFORM pg_catalog.pg_advisory_xact_lock(1279806542, pg_catalog.hashtext('leasehold'));
+PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
+PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
 -- A user that expires will be dropped with all that it owns. So what is new goes to the permanent
 -- role that lets this user create it. Other users keep it, since they may be tenants of one group.
@@ -79,9 +81,9 @@ CREATE OR REPLACE FUNCTION leasehold.fence(
 DECLARE
     -- Tokens follow a clock, in microseconds. One from the future would lock all holders out.
     highest bigint := date_part('epoch', clock_timestamp() + '1 hour') * 1000000;
-    idle interval := current_setting('idle_in_transaction_session_timeout');
-    unread bigint := current_setting('tcp_user_timeout');
-    most bigint;
+    idle_timeout interval := current_setting('idle_in_transaction_session_timeout');
+    unread_timeout bigint := current_setting('tcp_user_timeout');
+    max_idle_millis bigint;
     is_new boolean;
     seen bigint;
 BEGIN
@@ -100,16 +102,17 @@ BEGIN
 
     -- The row stays locked until the transaction ends. It is written even for an equal token, so
     -- that a transaction with an older snapshot fails.
-    INSERT INTO leasehold.fences AS f
+    INSERT INTO leasehold.fences AS stored
     VALUES (key, token, owner, CASE WHEN shared THEN 0 ELSE token END, owner)
     ON CONFLICT (name) DO UPDATE SET
         used = clock_timestamp(),
-        newest = greatest(f.newest, token),
-        newest_by = CASE WHEN token > f.newest THEN owner ELSE f.newest_by END,
-        writer = CASE WHEN shared THEN f.writer ELSE token END,
-        writer_by = CASE WHEN shared THEN f.writer_by ELSE owner END
-    WHERE CASE WHEN shared THEN token > f.writer OR (token, owner) = (f.writer, f.writer_by)
-        ELSE token > f.newest OR (token, owner) = (f.newest, f.newest_by) END
+        newest = greatest(stored.newest, token),
+        newest_by = CASE WHEN token > stored.newest THEN owner ELSE stored.newest_by END,
+        writer = CASE WHEN shared THEN stored.writer ELSE token END,
+        writer_by = CASE WHEN shared THEN stored.writer_by ELSE owner END
+    WHERE CASE WHEN shared
+        THEN token > stored.writer OR (token, owner) = (stored.writer, stored.writer_by)
+        ELSE token > stored.newest OR (token, owner) = (stored.newest, stored.newest_by) END
     RETURNING used IS NULL INTO is_new;
 
     IF NOT FOUND THEN
@@ -130,12 +133,14 @@ BEGIN
 
     -- A holder that pauses in its transaction would keep the row from the next one. While the
     -- server sends it a result, its session is not idle; only Linux has a limit for that.
-    most := ceil(date_part('epoch', max_idle) * 1000);
-    IF most > 0 AND (idle = '0' OR idle > max_idle) THEN
-        PERFORM set_config('idle_in_transaction_session_timeout', most::text, true);
+    max_idle_millis := ceil(date_part('epoch', max_idle) * 1000);
+    IF max_idle_millis > 0 AND (idle_timeout = '0' OR idle_timeout > max_idle) THEN
+        PERFORM set_config('idle_in_transaction_session_timeout', max_idle_millis::text, true);
     END IF;
-    IF most > 0 AND unread NOT BETWEEN 1 AND most AND version() LIKE '%linux%' THEN
-        PERFORM set_config('tcp_user_timeout', most::text, true);
+    IF max_idle_millis > 0 AND unread_timeout NOT BETWEEN 1 AND max_idle_millis
+        AND version() LIKE '%linux%'
+    THEN
+        PERFORM set_config('tcp_user_timeout', max_idle_millis::text, true);
     END IF;
     RETURN true;
 END $$;
@@ -145,6 +150,7 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    script_locks CONSTANT int := 1279806540;
     since timestamptz := clock_timestamp() - unused_for;
     oldest bigint := date_part('epoch', since) * 1000000;
     deleted bigint;
@@ -153,7 +159,7 @@ BEGIN
         RAISE 'invalid unused_for: must be at least 0, value=`%`', unused_for
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    PERFORM pg_advisory_xact_lock(1279806540, 1); -- the sequence must only grow
+    PERFORM pg_advisory_xact_lock(script_locks, 1); -- the sequence must only grow
     PERFORM setval('leasehold.forgotten', oldest) FROM leasehold.forgotten
     WHERE last_value < oldest;
     DELETE FROM leasehold.fences WHERE name IN (

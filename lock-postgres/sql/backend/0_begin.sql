@@ -3,6 +3,8 @@
 -- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
 DO $install$ DECLARE
     this_version CONSTANT int := 4;
+    -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
+    script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
     caller text := pg_catalog.current_setting('role');
     callers_timeout text := pg_catalog.current_setting('lock_timeout');
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
@@ -11,8 +13,8 @@ DO $install$ DECLARE
     owner name; stored int; lost_claims boolean; missing text[]; routine text;
 BEGIN
 -- One installer of a schema at a time, as for the fence.
-PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
-PERFORM pg_catalog.pg_advisory_xact_lock(1279806542, pg_catalog.hashtext('leasehold'));
+PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
+PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
 
 owner := coalesce(
     (SELECT pg_get_userbyid(proowner) FROM pg_catalog.pg_proc

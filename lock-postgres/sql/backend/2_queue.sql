@@ -1,6 +1,9 @@
--- The queue of a key. In all functions `t` is the present instant, and `quarantine` is for how much
--- longer nothing may be granted. `floor` and `present` save a query if the caller has them: the
--- floor as it was at any earlier time, and a client that has a ticket.
+-- The queue of a key.
+--
+-- In all files, the parameter `t` is the present instant, `k` a key, `o` an operation and `r` its
+-- result. Renaming them would drop their functions under running calls. `quarantine` is for how
+-- much longer nothing may be granted. `floor` and `present` save a query if the caller has them:
+-- the floor as it was at any earlier time, and a client that has a ticket.
 
 CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
 $$ SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint $$;
@@ -14,11 +17,11 @@ $$ SELECT * FROM leasehold.meta ORDER BY swept DESC LIMIT 1 $$;
 
 -- How long a ticket, or an offer, lasts without a word from its client.
 CREATE OR REPLACE FUNCTION leasehold.patience() RETURNS bigint LANGUAGE sql IMMUTABLE AS
-$$ SELECT 3000000::bigint $$;
+$$ SELECT leasehold.micros('3 seconds') $$;
 
 -- How long a used id is refused: longer than an acquire can be under way.
 CREATE OR REPLACE FUNCTION leasehold.memory() RETURNS bigint LANGUAGE sql IMMUTABLE AS
-$$ SELECT 10000000::bigint $$;
+$$ SELECT leasehold.micros('10 seconds') $$;
 
 CREATE OR REPLACE FUNCTION leasehold.fits(used bigint, lim bigint, permits bigint) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permits <= lim $$;
@@ -39,11 +42,11 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.locate(k text, floor bigint DEFAULT NULL, OUT closed bigint,
     OUT low bigint, OUT older bigint[]) LANGUAGE plpgsql AS $$
 BEGIN
-    IF floor IS NULL THEN SELECT m.floor INTO floor FROM leasehold.settings() m; END IF;
-    SELECT token, c.low, c.older INTO closed, low, older FROM leasehold.claims c
+    IF floor IS NULL THEN SELECT meta.floor INTO floor FROM leasehold.settings() meta; END IF;
+    SELECT token, claim.low, claim.older INTO closed, low, older FROM leasehold.claims claim
     WHERE key = k AND NOT open AND token > 0 AND token > floor ORDER BY token DESC LIMIT 1;
     IF NOT FOUND THEN
-        SELECT c.low, c.older INTO low, older FROM leasehold.claims c
+        SELECT claim.low, claim.older INTO low, older FROM leasehold.claims claim
         WHERE key = k AND open AND token > 0 ORDER BY token DESC LIMIT 1;
         closed := floor;
     END IF;
@@ -52,8 +55,8 @@ END $$;
 -- In the order of their tokens, so leases come before waiters.
 CREATE OR REPLACE FUNCTION leasehold.open_claims(k text, bound bigint, below bigint[])
 RETURNS SETOF leasehold.claims LANGUAGE sql STABLE AS $$
-    SELECT c.* FROM unnest(below) AS wanted, LATERAL (SELECT * FROM leasehold.claims
-        WHERE key = k AND open AND token > 0 AND token = wanted LIMIT 1) AS c
+    SELECT claim.* FROM unnest(below) AS wanted, LATERAL (SELECT * FROM leasehold.claims
+        WHERE key = k AND open AND token > 0 AND token = wanted LIMIT 1) AS claim
     UNION ALL (SELECT * FROM leasehold.claims
         WHERE key = k AND open AND token > 0 AND token >= bound ORDER BY token)
 $$;
@@ -62,53 +65,62 @@ $$;
 CREATE OR REPLACE FUNCTION leasehold.advance(k text, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT h leasehold.head)
 LANGUAGE plpgsql AS $$
-DECLARE at record := leasehold.locate(k, floor); c record; scan refcursor; asker text := present;
+DECLARE
+    head ALIAS FOR h;
+    max_older CONSTANT int := 200;
+    located record := leasehold.locate(k, floor);
+    claim record; scan refcursor; asker text := present;
 BEGIN
-    h.closed := at.closed;
+    head.closed := located.closed;
     -- A loop over a query would read dozens of waiters ahead, and this needs only the first.
-    IF at.older IS NULL THEN
+    IF located.older IS NULL THEN
         OPEN scan NO SCROLL FOR SELECT * FROM leasehold.claims
-        WHERE key = k AND open AND token > 0 AND token >= at.low ORDER BY token;
+        WHERE key = k AND open AND token > 0 AND token >= located.low ORDER BY token;
     ELSE
-        OPEN scan NO SCROLL FOR SELECT * FROM leasehold.open_claims(k, at.low, at.older);
+        OPEN scan NO SCROLL FOR SELECT * FROM leasehold.open_claims(k, located.low, located.older);
     END IF;
     LOOP
-        FETCH scan INTO c;
+        FETCH scan INTO claim;
         EXIT WHEN NOT FOUND;
-        h.last := c.token;
-        IF c.state = 'waiting' AND c.client IS DISTINCT FROM present THEN
-            IF leasehold.has_ticket(c.client, t) THEN present := c.client; ELSE c.ends := t; END IF;
+        head.last := claim.token;
+        IF claim.state = 'waiting' AND claim.client IS DISTINCT FROM present THEN
+            IF leasehold.has_ticket(claim.client, t) THEN
+                present := claim.client;
+            ELSE
+                claim.ends := t;
+            END IF;
         END IF;
-        IF c.ends <= t THEN
+        IF claim.ends <= t THEN
             UPDATE leasehold.claims SET open = false,
                 ttl = CASE state WHEN 'released' THEN ttl ELSE 0 END,
                 ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
-            WHERE id = c.id AND key = k;
+            WHERE id = claim.id AND key = k;
             CONTINUE;
         END IF;
         -- A lease that has outlasted a later claim is named, so that `low` can pass it.
-        IF c.state <> 'waiting' AND c.token < at.closed AND h.low IS NULL
-            AND coalesce(cardinality(h.older), 0) < 200
+        IF claim.state <> 'waiting' AND claim.token < located.closed AND head.low IS NULL
+            AND coalesce(cardinality(head.older), 0) < max_older
         THEN
-            h.older := h.older || c.token;
+            head.older := head.older || claim.token;
         ELSE
-            h.low := coalesce(h.low, c.token);
+            head.low := coalesce(head.low, claim.token);
         END IF;
-        IF c.state = 'waiting' THEN
-            h.waits := quarantine > 0 OR NOT leasehold.fits(h.used, least(h.lim, c.lim), c.permits);
-            EXIT WHEN h.waits;
-            c.ends := t + least(c.ttl, leasehold.patience());
+        IF claim.state = 'waiting' THEN
+            head.waits := quarantine > 0
+                OR NOT leasehold.fits(head.used, least(head.lim, claim.lim), claim.permits);
+            EXIT WHEN head.waits;
+            claim.ends := t + least(claim.ttl, leasehold.patience());
             UPDATE leasehold.claims
-            SET state = 'offered', since = t, ends = c.ends, low = h.low, older = h.older
-            WHERE id = c.id AND key = k;
-            h.messages := h.messages || leasehold.wake(c.client, c.id);
-        ELSIF c.state = 'offered' AND c.client = asker THEN
-            h.reminders := h.reminders || leasehold.wake(c.client, c.id);
+            SET state = 'offered', since = t, ends = claim.ends, low = head.low, older = head.older
+            WHERE id = claim.id AND key = k;
+            head.messages := head.messages || leasehold.wake(claim.client, claim.id);
+        ELSIF claim.state = 'offered' AND claim.client = asker THEN
+            head.reminders := head.reminders || leasehold.wake(claim.client, claim.id);
         END IF;
-        h.used := coalesce(h.used, 0) + c.permits;
-        h.lim := least(h.lim, c.lim);
-        h.soonest := least(h.soonest, c.ends - t);
-        h.holders := (h.holders || c.holder)[1:5];
+        head.used := coalesce(head.used, 0) + claim.permits;
+        head.lim := least(head.lim, claim.lim);
+        head.soonest := least(head.soonest, claim.ends - t);
+        head.holders := (head.holders || claim.holder)[1:5];
     END LOOP;
     CLOSE scan;
 END $$;

@@ -5,37 +5,38 @@
 CREATE OR REPLACE FUNCTION leasehold.release(o leasehold.op, t bigint, quarantine bigint,
     floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
-DECLARE k text := o.keys[1]; c leasehold.claims; newest leasehold.state;
+DECLARE own_key text := o.keys[1]; claim leasehold.claims; newest leasehold.state;
 BEGIN
-    SELECT * INTO c FROM leasehold.claims WHERE id = o.id AND key = k;
+    SELECT * INTO claim FROM leasehold.claims WHERE id = o.id AND key = own_key;
     r.answer := json_build_object('done',
-        coalesce(c.open AND c.ends > t AND c.state IN ('held', 'offered'), false));
+        coalesce(claim.open AND claim.ends > t AND claim.state IN ('held', 'offered'), false));
     -- A release that a crash undoes would block the key for the rest of the ttl.
-    r.durable := c.open AND c.state = 'held';
-    IF c.open AND c.ends > t AND c.since + c.hold > t
-        AND (c.state = 'released' OR c.state = 'held' AND o.op = 'release')
+    r.durable := claim.open AND claim.state = 'held';
+    IF claim.open AND claim.ends > t AND claim.since + claim.hold > t
+        AND (claim.state = 'released' OR claim.state = 'held' AND o.op = 'release')
     THEN
         UPDATE leasehold.claims SET state = 'released', ends = since + hold
-        WHERE id = o.id AND key = k;
-        r.messages := leasehold.wake_first(k, c.token);
+        WHERE id = o.id AND key = own_key;
+        r.messages := leasehold.wake_first(own_key, claim.token);
         RETURN;
     END IF;
     UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory(), ttl = nullif(ttl, 0)
-    WHERE id = o.id AND key = k;
+    WHERE id = o.id AND key = own_key;
     IF NOT FOUND THEN
         INSERT INTO leasehold.claims (id, key, token, low, open, ends)
-        VALUES (o.id, k, 0, 0, false, t + leasehold.memory());
-    ELSIF c.open THEN
+        VALUES (o.id, own_key, 0, 0, false, t + leasehold.memory());
+    ELSIF claim.open THEN
         -- Waiters come last. Without one, the other leases of a shared key need not be read.
-        IF c.lim IS DISTINCT FROM 0 THEN
+        IF claim.lim IS DISTINCT FROM 0 THEN
             SELECT state INTO newest FROM leasehold.claims
-            WHERE key = k AND open AND token > 0 AND token > c.token ORDER BY token DESC LIMIT 1;
+            WHERE key = own_key AND open AND token > 0 AND token > claim.token
+            ORDER BY token DESC LIMIT 1;
         END IF;
-        IF c.lim = 0 OR newest = 'waiting' THEN
-            r.messages := (leasehold.advance(k, t, quarantine, floor, present)).messages;
+        IF claim.lim = 0 OR newest = 'waiting' THEN
+            r.messages := (leasehold.advance(own_key, t, quarantine, floor, present)).messages;
         END IF;
-        IF c.state = 'waiting' AND o.op = 'release' THEN
-            r.messages := r.messages || leasehold.wake(c.client, c.id);
+        IF claim.state = 'waiting' AND o.op = 'release' THEN
+            r.messages := r.messages || leasehold.wake(claim.client, claim.id);
         END IF;
     END IF;
 END $$;
@@ -51,41 +52,41 @@ END $$;
 -- Keeps `permits` of a shared lease. If that is null, makes a writer a reader.
 CREATE OR REPLACE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE k text := o.keys[1]; c leasehold.claims;
+DECLARE own_key text := o.keys[1]; claim leasehold.claims;
 BEGIN
-    SELECT * INTO c FROM leasehold.claims
-    WHERE id = o.id AND key = k AND open AND state IN ('held', 'offered') AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims
+    WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered') AND ends > t;
     r.answer := json_build_object('done', FOUND);
     IF NOT FOUND THEN
         RETURN;
-    ELSIF o.permits IS NULL AND (c.lim > 0 OR c.permits > 1)
-        OR o.permits IS NOT NULL AND (c.lim = 0 OR c.permits < o.permits)
+    ELSIF o.permits IS NULL AND (claim.lim > 0 OR claim.permits > 1)
+        OR o.permits IS NOT NULL AND (claim.lim = 0 OR claim.permits < o.permits)
     THEN
         r.answer := '"id_reused"';
         RETURN;
     END IF;
     UPDATE leasehold.claims SET lim = nullif(lim, 0), permits = coalesce(o.permits, 1)
-    WHERE id = o.id AND key = k;
-    r := (r.answer, true, (leasehold.advance(k, t, quarantine)).messages);
+    WHERE id = o.id AND key = own_key;
+    r := (r.answer, true, (leasehold.advance(own_key, t, quarantine)).messages);
 END $$;
 
 -- Replaces the exclusive lease of the id `old` with one for the request.
 CREATE OR REPLACE FUNCTION leasehold.resume(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE k text := o.keys[1]; c leasehold.claims; drawn bigint; place bigint; waiter uuid;
+DECLARE own_key text := o.keys[1]; claim leasehold.claims; drawn bigint; place bigint; waiter uuid;
 BEGIN
-    SELECT * INTO c FROM leasehold.claims
-    WHERE id = o.id AND key = k AND ends > t AND ttl IS DISTINCT FROM 0;
+    SELECT * INTO claim FROM leasehold.claims
+    WHERE id = o.id AND key = own_key AND ends > t AND ttl IS DISTINCT FROM 0;
     IF FOUND THEN
         r.answer := '"id_reused"';
-        IF c.open AND c.state = 'held' AND c.lim = 0 THEN
+        IF claim.open AND claim.state = 'held' AND claim.lim = 0 THEN
             PERFORM leasehold.extend(o, t);
-            r := (leasehold.granted(c.token, 0), true, NULL::text[]);
+            r := (leasehold.granted(claim.token, 0), true, NULL::text[]);
         END IF;
         RETURN;
     END IF;
-    SELECT * INTO c FROM leasehold.claims
-    WHERE id = o.old AND key = k AND open AND state = 'held' AND lim = 0 AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims
+    WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0 AND ends > t;
     IF NOT FOUND THEN
         r.answer := json_build_object('done', false);
         RETURN;
@@ -94,31 +95,32 @@ BEGIN
             json_build_object('reason', 'quarantine', 'retry_after', quarantine));
         RETURN;
     END IF;
-    SELECT greatest(t, (leasehold.locate(k)).closed + 1, max(token) + 1) INTO drawn
-    FROM leasehold.claims WHERE key = k AND open AND token > 0 AND token >= c.token;
+    SELECT greatest(t, (leasehold.locate(own_key)).closed + 1, max(token) + 1) INTO drawn
+    FROM leasehold.claims WHERE key = own_key AND open AND token > 0 AND token >= claim.token;
     UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory()
-    WHERE id = o.old AND key = k;
+    WHERE id = o.old AND key = own_key;
     drawn := leasehold.claim(o, t, drawn, NULL, NULL, false);
     -- The waiters are granted later, so they need greater tokens.
     place := drawn;
     FOR waiter IN SELECT id FROM leasehold.claims
-        WHERE key = k AND open AND token > 0 AND token > c.token AND state = 'waiting'
+        WHERE key = own_key AND open AND token > 0 AND token > claim.token AND state = 'waiting'
         ORDER BY token
     LOOP
         place := place + 1;
-        UPDATE leasehold.claims SET token = place WHERE id = waiter AND key = k;
+        UPDATE leasehold.claims SET token = place WHERE id = waiter AND key = own_key;
     END LOOP;
-    r := (leasehold.granted(drawn, 0), true, leasehold.wake_first(k, drawn));
+    r := (leasehold.granted(drawn, 0), true, leasehold.wake_first(own_key, drawn));
 END $$;
 
 -- The leases and the waiters of a key.
 CREATE OR REPLACE FUNCTION leasehold.live_claims(k text, t bigint) RETURNS SETOF leasehold.claims
 LANGUAGE plpgsql AS $$
-DECLARE at record := leasehold.locate(k);
+DECLARE located record := leasehold.locate(k);
 BEGIN
-    RETURN QUERY SELECT * FROM leasehold.open_claims(k, at.low, at.older) AS c
+    RETURN QUERY SELECT * FROM leasehold.open_claims(k, located.low, located.older) AS claim
     WHERE ends > t AND (state <> 'waiting'
-        OR EXISTS (SELECT FROM leasehold.clients WHERE client = c.client AND until > t OFFSET 0));
+        OR EXISTS (SELECT FROM leasehold.clients
+            WHERE client = claim.client AND until > t OFFSET 0));
 END $$;
 
 CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
@@ -146,8 +148,8 @@ $$;
 
 CREATE OR REPLACE FUNCTION leasehold.inspect(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN (SELECT coalesce(json_agg(leasehold.show(c, t) ORDER BY token), '[]')
-        FROM leasehold.live_claims(k, t) AS c);
+    RETURN (SELECT coalesce(json_agg(leasehold.show(claim, t) ORDER BY token), '[]')
+        FROM leasehold.live_claims(k, t) AS claim);
 END $$;
 
 CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
@@ -174,12 +176,12 @@ END $$;
 
 CREATE OR REPLACE FUNCTION leasehold.list(o leasehold.op, t bigint) RETURNS json
 LANGUAGE plpgsql AS $$
+DECLARE last_character CONSTANT text := chr(1114111); -- U+10FFFF; no key has more than 128 of it
 BEGIN
     RETURN (SELECT json_build_object('page',
         coalesce(json_agg(json_build_array(key, leasehold.inspect(key, t)) ORDER BY key), '[]'))
         FROM (SELECT DISTINCT key FROM leasehold.claims
-            -- No key has more than 128 times the last character.
-            WHERE key BETWEEN o.prefix AND o.prefix || repeat(chr(1114111), 128) AND key > o.after
+            WHERE key BETWEEN o.prefix AND o.prefix || repeat(last_character, 128) AND key > o.after
                 AND open AND token > 0 AND ends > t
                 AND (state <> 'waiting' OR leasehold.has_ticket(client, t))
             ORDER BY key LIMIT o.page) AS page);

@@ -1,6 +1,6 @@
 -- Noticing that leases may have been lost, and the quarantine that follows.
 
--- Names this run of the server and this copy of the table. While it stays the same, nothing is lost.
+-- Names this run of the server and this copy of the table. Nothing is lost while it is the same.
 CREATE OR REPLACE FUNCTION leasehold.origin() RETURNS text LANGUAGE sql STABLE AS $$
     SELECT (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint::text
         || ' ' || 'leasehold.claims'::regclass::oid::text || ' '
@@ -77,8 +77,8 @@ CREATE OR REPLACE FUNCTION leasehold.cause_of_loss(known jsonb, present jsonb) R
 LANGUAGE sql AS $$
     SELECT CASE
         WHEN known ->> 'pending' IS NOT NULL THEN known ->> 'pending'
-        WHEN known ->> 'system' <> present ->> 'system' OR known ->> 'claims' <> present ->> 'claims'
-            THEN 'restore'
+        WHEN known ->> 'system' <> present ->> 'system'
+            OR known ->> 'claims' <> present ->> 'claims' THEN 'restore'
         WHEN known ->> 'timeline' <> present ->> 'timeline' THEN 'promotion'
         -- A standby that was restarted as a primary looks like a primary that has crashed.
         WHEN known -> 'had_standby' IS NOT NULL
@@ -163,14 +163,14 @@ CREATE OR REPLACE FUNCTION leasehold.restore_hold(request leasehold.op, now bigi
     quarantine bigint, stored_at bigint, is_released boolean, OUT result leasehold.result)
 LANGUAGE plpgsql AS $$
 DECLARE
-    sweep_margin CONSTANT bigint := leasehold.micros('1 second');
     own_key text := request.keys[1]; found_state leasehold.state; is_lost boolean;
     head leasehold.head;
 BEGIN
     SELECT state INTO found_state FROM leasehold.claims WHERE id = request.id AND key = own_key;
     is_lost := quarantine > 0 AND CASE
         -- If this server has a later sweep, it had the claim too. The hold was then revoked.
-        WHEN found_state IS NULL THEN stored_at > (leasehold.last_loss()).swept - sweep_margin
+        WHEN found_state IS NULL
+            THEN stored_at > (leasehold.last_loss()).swept - leasehold.sweep_margin()
         WHEN found_state = 'held' THEN is_released
         ELSE found_state <> 'released' END;
     result := (json_build_object('done', is_lost IS TRUE), is_lost, NULL::text[]);

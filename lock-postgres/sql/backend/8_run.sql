@@ -61,9 +61,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '1s' AS $$
 DECLARE copies int;
 BEGIN
-    SELECT max(m.version), max(m.oldest_client), max(m.failover_wait)::text,
+    SELECT max(meta.version), max(meta.oldest_client), max(meta.failover_wait)::text,
         bool_or(timeline NOT LIKE '%"timeline": null%') IS TRUE, count(*) - 1
-    INTO version, oldest_client, failover_wait, sees_failovers, copies FROM leasehold.meta m;
+    INTO version, oldest_client, failover_wait, sees_failovers, copies FROM leasehold.meta AS meta;
     BEGIN
         IF copies > 0 THEN PERFORM leasehold.merge_settings(); END IF;
         PERFORM leasehold.note_standby();
@@ -71,7 +71,7 @@ BEGIN
     EXCEPTION WHEN read_only_sql_transaction OR transaction_rollback OR undefined_function
         OR undefined_table
     THEN
-        NULL; -- a standby, another connection was faster, or the preflight will report a missing part
+        NULL; -- a standby, another connection was faster, or a part is missing
     END;
 END $$;
 
