@@ -4,9 +4,9 @@ mod pooler;
 mod programs;
 
 use std::{
-    fs,
+    fs, io,
     path::PathBuf,
-    process::{Child, Command},
+    process::{Child, Command, Output},
     sync::LazyLock,
 };
 
@@ -153,6 +153,23 @@ impl PostgresServer {
     #[doc(hidden)]
     pub fn run(&self, name: &str, arguments: &[&str]) {
         output(self.folder.command(program(name)).args(arguments)).unwrap();
+    }
+
+    /// Stops the server, and runs one statement per line in single-user mode, as the argument of
+    /// `wrapper`. That measures the statements without any background process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wrapper can't be run.
+    #[doc(hidden)]
+    pub fn run_single_user(mut self, wrapper: &Command, statements: &str) -> io::Result<Output> {
+        self.stop();
+        let input = fs::File::open(self.write("statements.sql", statements))?;
+
+        let mut command = self.folder.command(wrapper.get_program());
+        command.args(wrapper.get_args()).arg(program("postgres")).args(["--single", "-D", "data"]);
+        command.args(self.settings.iter().flat_map(|setting| ["-c", setting]));
+        command.arg("postgres").stdin(input).output()
     }
 
     /// Writes a file that only the server's user can read, and returns its path.
