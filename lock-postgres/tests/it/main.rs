@@ -33,6 +33,8 @@ mod idle_waiters;
 mod install;
 mod keys_and_queues;
 #[cfg(feature = "__slow_tests")]
+mod last_release;
+#[cfg(feature = "__slow_tests")]
 mod listen;
 #[cfg(feature = "__slow_tests")]
 mod load;
