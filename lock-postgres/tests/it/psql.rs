@@ -111,7 +111,8 @@ async fn certificate_files_give_the_same_result_as_in_psql() {
 
     let authority = Authority::default();
     let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
-    let identity = authority.issue(&["127.0.0.1"]);
+    // Before version 15, `psql` does not match an IP address in a certificate.
+    let identity = authority.issue(&["localhost"]);
     let (server, _) = crate::tls::enabled::tls_server(&identity, &authority.certificate, rules);
 
     let client = authority.issue(&["shop"]);
@@ -123,7 +124,7 @@ async fn certificate_files_give_the_same_result_as_in_psql() {
     let key = write("key", &format!("\u{feff}{}", client.key));
     let url = format!(
         "{}?sslmode=verify-full&sslrootcert={root}&sslcert={certificate}&sslkey={key}",
-        server.url()
+        server.url().replace("127.0.0.1", "localhost")
     );
 
     for (content, connects) in [
