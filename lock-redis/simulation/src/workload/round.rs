@@ -267,8 +267,9 @@ impl Worker {
 
         entry.expect(!guard.is_valid(), "a guard has outlived a shutdown", Excuse::Nothing);
         // A lease that has ended needs no more time.
-        let has_waited =
-            report.taken_away.is_empty() || self.now() >= valid_until.min(began + GRACE_PERIOD);
+        let has_waited = report.taken_away.is_empty()
+            || self.now() >= began + GRACE_PERIOD
+            || self.node.runtime().now() >= valid_until;
         entry.expect(has_waited, "a shutdown has left a holder no time to stop", Excuse::Servers);
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
