@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, Locker, fenced::FencedStore};
 use leasehold_redis::{FencedRedis, RedisBackend};
+use leasehold_test_servers::Log;
 
 use crate::support::{
     contention::ContentionWorkload,
@@ -27,6 +28,25 @@ async fn planned_failover_preserves_mutual_exclusion() {
     workload.wait_for_grants(1_000).await;
     let longest = workload.stop().await;
     assert!(longest < Duration::from_secs(10), "a release was lost: {longest:?}");
+}
+
+#[tokio::test]
+async fn short_quarantine_margin_is_raised_with_a_warning() {
+    let (primary, _replica, sentinels) = sentinels::watched();
+    let config = defaults(sentinels.url()).full_quarantine().max_ttl(Duration::from_secs(1));
+
+    let log = Log::start();
+    let backend = config.quarantine_margin(Duration::ZERO).connect().await.unwrap();
+    let lines = log.take();
+    let warnings =
+        lines.iter().filter(|line| line.contains("`quarantine_margin` is raised to 12s"));
+    assert_eq!(warnings.count(), 1, "{lines:#?}");
+
+    primary.command(&["FLUSHALL"]);
+    eventually("the quarantine has the raised margin", async || {
+        backend.health().await.is_ok_and(|health| health.quarantine > Duration::from_secs(10))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
