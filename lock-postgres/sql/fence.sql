@@ -5,12 +5,16 @@
 DO $install$ DECLARE
     -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
     script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
-    caller text := pg_catalog.current_setting('role');
+    caller pg_catalog.text := pg_catalog.current_setting('role');
+    callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
+    -- Otherwise a function of another user could run with the rights of the installer.
+    safe_path pg_catalog.text := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
-    needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
-    membership text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
-    creator name; owner name; version int; missing text[]; routine text;
-BEGIN
+    needs_set boolean := current_setting('server_version_num')::int >= 160000;
+    membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
+    creator pg_catalog.name; owner pg_catalog.name; version int; existing pg_catalog.oid[];
+    missing pg_catalog.text[]; routine pg_catalog.text;
+BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
 PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
@@ -41,15 +45,17 @@ WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'fence' AND prosrc 
 owner := coalesce(owner, (SELECT tableowner FROM pg_catalog.pg_tables
     WHERE schemaname = 'leasehold' AND tablename = 'fences'), creator);
 IF version > 2 THEN
-    RETURN;
+    EXIT installation;
 ELSIF NOT pg_has_role(owner, membership) THEN
     RAISE WARNING '% is left as it is: only % can upgrade or repair it, or you after %',
         'leasehold.fence', owner, format('GRANT %I TO %I%s', owner, current_user,
             CASE WHEN needs_set THEN ' WITH SET TRUE' END);
-    RETURN;
+    EXIT installation;
 END IF;
 -- The function has the rights of its owner, who must therefore own all that is created here.
 PERFORM set_config('role', owner, true);
+existing := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'leasehold'::regnamespace
+    UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace);
 
 IF to_regclass('leasehold.fences') IS NULL THEN
     CREATE TABLE leasehold.fences (
@@ -171,8 +177,9 @@ END $$;
 
 -- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
 -- the database may read Leasehold's too. In a database without tables, that is its owner, and
--- whoever will only read new ones. This runs with the rights of its caller.
-CREATE OR REPLACE FUNCTION leasehold.admit_backups() RETURNS void
+-- whoever will only read new ones. This runs with the rights of its caller, who has just created
+-- all objects but the `existing` ones.
+CREATE OR REPLACE FUNCTION leasehold.admit_backups(existing oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     home CONSTANT regnamespace := 'leasehold'::regnamespace;
@@ -191,23 +198,59 @@ DECLARE
                 WHERE classid = 'pg_class'::regclass AND objid = candidate.oid AND deptype = 'e'
                     AND array_position(extconfig, objid) IS NULL));
     groups CONSTANT oid[] := ARRAY(SELECT DISTINCT roleid FROM pg_auth_members);
-    reader regrole; bypasses_rls boolean; can_dump boolean; unreadable oid[]; relation regclass;
+    everyone CONSTANT oid := 0;
+    database_owner CONSTANT oid := (SELECT datdba FROM pg_database
+        WHERE datname = current_database());
+    membership CONSTANT text := CASE WHEN current_setting('server_version_num')::int >= 160000
+        THEN 'SET' ELSE 'MEMBER' END;
+    reader oid; reader_name text; bypasses_rls boolean; can_dump boolean; unreadable oid[];
+    relation regclass; revocation text;
 BEGIN
+    -- USAGE on the schema would activate default privileges to write or execute. So new objects
+    -- keep those only for roles that can use the schema, or the objects that it has already.
+    FOR revocation IN WITH granted AS (
+        SELECT oid = ANY (existing) AS is_old, object, grantee, privilege_type
+        FROM (SELECT oid, oid::regclass::text AS object, relowner AS owner, relacl AS acl
+                FROM pg_class WHERE oid = ANY (own)
+            UNION ALL SELECT oid, 'ROUTINE ' || oid::regprocedure, proowner, proacl FROM pg_proc
+                WHERE pronamespace = home AND prosecdef
+                    AND (starts_with(proname, prefix) OR proname = 'fence')) AS part,
+            aclexplode(acl)
+        WHERE privilege_type <> 'SELECT' AND grantee <> owner)
+        SELECT format('REVOKE %s ON %s FROM %s', privilege_type, object,
+            CASE grantee WHEN everyone THEN 'PUBLIC' ELSE grantee::regrole::text END)
+        FROM granted WHERE NOT is_old AND NOT CASE WHEN own && existing
+            THEN grantee IN (SELECT grantee FROM granted WHERE is_old)
+            ELSE has_schema_privilege(grantee, home, 'USAGE') END
+    LOOP
+        EXECUTE revocation;
+    END LOOP;
+
     -- A group comes before its members, which then get no grant that keeps them from being dropped.
-    FOR reader, bypasses_rls IN SELECT oid, rolbypassrls FROM pg_roles candidate
-        WHERE rolname !~ '^pg_'
-        ORDER BY (SELECT count(*) FROM unnest(groups) AS each_group
+    FOR reader, reader_name, bypasses_rls IN
+        SELECT everyone, 'PUBLIC', false, -1 AS memberships
+        UNION ALL SELECT oid, quote_ident(rolname), rolbypassrls, (SELECT count(*)
+            FROM unnest(groups) AS each_group
             WHERE pg_has_role(candidate.oid, each_group, 'USAGE') AND each_group <> candidate.oid)
+        FROM pg_roles candidate WHERE rolname !~ '^pg_'
+            AND (oid = ANY (groups) OR has_database_privilege(oid, current_database(), 'CONNECT'))
+        ORDER BY memberships
     LOOP
         unreadable := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (own)
             AND has_table_privilege(oid, 'SELECT WITH GRANT OPTION')
             AND NOT has_table_privilege(reader, oid, 'SELECT'));
         CONTINUE WHEN unreadable = '{}' AND has_schema_privilege(reader, home, 'USAGE');
 
-        can_dump := others = '{}'
-            AND reader IN (SELECT datdba FROM pg_database WHERE datname = current_database()
-                UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
-                WHERE defaclobjtype = 'r' GROUP BY 1 HAVING every(privilege_type = 'SELECT'));
+        -- A member inherits the grant, but bypasses row security only if it can act as the reader.
+        bypasses_rls := bypasses_rls AND NOT EXISTS (SELECT FROM pg_roles member
+            WHERE pg_has_role(member.oid, reader, 'USAGE') AND NOT rolbypassrls
+                AND NOT pg_has_role(member.oid, reader, membership));
+        -- Any role can set default privileges for its own tables, so those prove nothing.
+        can_dump := others = '{}' AND reader IN (SELECT database_owner
+            UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
+            WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
+                OR pg_get_userbyid(defaclrole) IN (current_user, session_user))
+            GROUP BY 1 HAVING every(privilege_type = 'SELECT'));
         FOREACH relation IN ARRAY others LOOP
             SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
                 AND has_table_privilege(reader, oid, 'SELECT')
@@ -220,33 +263,29 @@ BEGIN
 
         IF NOT has_schema_privilege(reader, home, 'USAGE') THEN
             -- USAGE activates all other privileges in the schema, also those of the role's members:
-            -- default privileges on what is installed here, and any on an application's objects.
+            -- those on what was installed earlier, and any on an application's objects.
             IF NOT has_schema_privilege(home, 'USAGE WITH GRANT OPTION') OR EXISTS (
                 SELECT FROM pg_roles member
-                WHERE pg_has_role(member.oid, reader, 'USAGE')
+                WHERE (reader = everyone OR pg_has_role(member.oid, reader, 'USAGE'))
                     AND NOT has_schema_privilege(member.oid, home, 'USAGE')
                     AND (EXISTS (SELECT FROM pg_proc routine WHERE pronamespace = home
                             AND (prosecdef OR NOT starts_with(proname, prefix))
                             AND has_function_privilege(member.oid, routine.oid, 'EXECUTE'))
-                        OR EXISTS (SELECT FROM pg_default_acl, aclexplode(defaclacl)
-                            WHERE pg_get_userbyid(defaclrole) = current_user
-                                AND defaclnamespace IN (0, home) AND defaclobjtype IN ('r', 'f')
-                                AND privilege_type <> 'SELECT' AND grantee <> 0
-                                AND pg_has_role(member.oid, grantee, 'USAGE'))
                         OR EXISTS (SELECT FROM pg_class part WHERE relnamespace = home
                             AND has_table_privilege(member.oid, part.oid,
                                 'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER'
                                 || CASE WHEN part.oid = ANY (own) THEN '' ELSE ', SELECT' END))))
             THEN
+                CONTINUE WHEN reader = everyone; -- each role is tried next
                 RAISE WARNING '% can no longer dump this database: it lacks USAGE on the schema %',
-                    reader, home USING HINT = 'That grant may allow it more than reading.';
+                    reader_name, home USING HINT = 'That grant may allow it more than reading.';
                 CONTINUE;
             END IF;
-            EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, reader);
+            EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, reader_name);
         END IF;
 
         FOREACH relation IN ARRAY unreadable LOOP
-            EXECUTE format('GRANT SELECT ON %s TO %s', relation, reader);
+            EXECUTE format('GRANT SELECT ON %s TO %s', relation, reader_name);
         END LOOP;
     END LOOP;
 END $$;
@@ -255,6 +294,7 @@ END $$;
 FOREACH routine IN ARRAY missing LOOP
     EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', routine);
 END LOOP;
-PERFORM leasehold.admit_backups();
-PERFORM set_config('role', caller, true);
+PERFORM leasehold.admit_backups(existing);
+END installation;
+PERFORM set_config('role', caller, true), set_config('search_path', callers_path, true);
 END $install$;

@@ -20,6 +20,14 @@ pub trait RevocationListener: Debug + Send + Sync {
         self.revoked(id);
     }
 
+    /// Like [`revoked_on`](Self::revoked_on), for a message that anyone could have sent.
+    ///
+    /// A locker first checks whether the lease is still held. The default implementation calls
+    /// `revoked_on`.
+    fn may_be_revoked(&self, id: LeaseId, key: &LockKey) {
+        self.revoked_on(id, key);
+    }
+
     /// Called when the server is unreachable, and a failover or restart may lose the lease `id`.
     ///
     /// The lease can no longer be relied on, but must still be released. The default implementation
@@ -64,6 +72,11 @@ impl RevocationListeners {
     /// Notifies all listeners that the lease `id` was revoked on `key`.
     pub fn notify_revoked_on(&self, id: LeaseId, key: &LockKey) {
         self.each(|listener| listener.revoked_on(id, key));
+    }
+
+    /// Notifies all listeners of an unverified revocation of the lease `id` on `key`.
+    pub fn notify_may_be_revoked(&self, id: LeaseId, key: &LockKey) {
+        self.each(|listener| listener.may_be_revoked(id, key));
     }
 
     /// Notifies all listeners of a forward clock step. See [`RevocationListener::clock_stepped`].

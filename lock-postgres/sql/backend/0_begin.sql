@@ -5,13 +5,16 @@ DO $install$ DECLARE
     this_version CONSTANT int := 4;
     -- The first numbers of advisory locks: `LHLL` and `LHLN` in ASCII.
     script_locks CONSTANT int := 1279806540; schema_locks CONSTANT int := 1279806542;
-    caller text := pg_catalog.current_setting('role');
-    callers_timeout text := pg_catalog.current_setting('lock_timeout');
+    caller pg_catalog.text := pg_catalog.current_setting('role');
+    callers_timeout pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+    callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
+    safe_path pg_catalog.text := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
-    needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
-    membership text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
-    owner name; stored int; lost_claims boolean; missing text[]; routine text;
-BEGIN
+    needs_set boolean := current_setting('server_version_num')::int >= 160000;
+    membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
+    owner pg_catalog.name; stored int; lost_claims boolean; existing pg_catalog.oid[];
+    missing pg_catalog.text[]; routine pg_catalog.text;
+BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time, as for the fence.
 PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);
 PERFORM pg_catalog.pg_advisory_xact_lock(schema_locks, pg_catalog.hashtext('leasehold'));
@@ -30,7 +33,7 @@ IF NOT pg_has_role(owner, membership) THEN
     RAISE WARNING 'the schema % is left as it is: only % can upgrade or repair it, or you after %',
         'leasehold'::regnamespace, owner, format('GRANT %I TO %I%s', owner, current_user,
             CASE WHEN needs_set THEN ' WITH SET TRUE' END);
-    RETURN;
+    EXIT installation;
 END IF;
 -- Calls have the rights of the owner, who must therefore own all that is created here.
 PERFORM set_config('role', owner, true);
@@ -40,10 +43,9 @@ SET LOCAL lock_timeout = '300ms';
 IF to_regclass('leasehold.meta') IS NOT NULL THEN
     SELECT max(version) INTO stored FROM leasehold.meta;
 END IF;
-IF stored > this_version THEN
-    PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
-    RETURN;
-END IF;
+EXIT installation WHEN stored > this_version;
+existing := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'leasehold'::regnamespace
+    UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace);
 lost_claims := stored IS NOT NULL AND to_regclass('leasehold.claims') IS NULL;
 missing := ARRAY(SELECT name
     FROM unnest(ARRAY['leasehold.run', 'leasehold.apply', 'leasehold.status']) AS name

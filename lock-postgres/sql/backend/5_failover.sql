@@ -16,11 +16,19 @@ CREATE OR REPLACE FUNCTION leasehold.history(stored text) RETURNS jsonb LANGUAGE
     SELECT coalesce(substring(stored FROM '[{].*')::jsonb, jsonb_build_object('timeline', stored))
 $$;
 
--- The value of an expression about the server, or null if a hosted service refuses it.
-CREATE OR REPLACE FUNCTION leasehold.unless_hidden(expression text, OUT value text)
+-- A fact about the server, or null if a hosted service refuses to show it.
+CREATE OR REPLACE FUNCTION leasehold.unless_hidden(fact text, OUT value text)
 LANGUAGE plpgsql AS $$
 BEGIN
-    EXECUTE 'SELECT (' || expression || ')::text' INTO value;
+    CASE fact
+        WHEN 'timeline' THEN value := leasehold.timeline();
+        WHEN 'system' THEN value := (pg_control_system()).system_identifier;
+        WHEN 'replayed' THEN value := pg_last_wal_replay_lsn();
+        -- Only the sender of a logical subscription has a database.
+        WHEN 'standby' THEN SELECT sender.pid INTO value
+            FROM pg_stat_get_wal_senders() AS sender, pg_stat_get_activity(sender.pid)
+            WHERE datid IS NULL AND application_name !~ '^(pg_basebackup$|pg_receivewal$|barman_)';
+    END CASE;
 EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR undefined_function
     OR object_not_in_prerequisite_state
 THEN
@@ -59,11 +67,7 @@ BEGIN
         RETURN;
     END IF;
 
-    -- Only the sender of a logical subscription has a database.
-    IF leasehold.unless_hidden($sql$ EXISTS (
-        SELECT FROM pg_stat_get_wal_senders() AS sender, pg_stat_get_activity(sender.pid)
-        WHERE datid IS NULL AND application_name NOT IN ('pg_basebackup', 'pg_receivewal'))
-    $sql$)::boolean THEN
+    IF leasehold.unless_hidden('standby') IS NOT NULL THEN
         UPDATE leasehold.meta SET timeline = leasehold.origin()
             || (leasehold.history(timeline) || '{"had_standby": true}')::text
         WHERE swept = (SELECT swept FROM leasehold.meta
@@ -82,7 +86,7 @@ LANGUAGE sql AS $$
         WHEN known ->> 'timeline' <> present ->> 'timeline' THEN 'promotion'
         -- A standby that was restarted as a primary looks like a primary that has crashed.
         WHEN known -> 'had_standby' IS NOT NULL
-            AND leasehold.unless_hidden('pg_last_wal_replay_lsn()') IS NOT NULL THEN 'recovery'
+            AND leasehold.unless_hidden('replayed') IS NOT NULL THEN 'recovery'
     END
 $$;
 
@@ -102,8 +106,8 @@ BEGIN
 
     known := leasehold.history(settings.timeline);
     present := jsonb_build_object(
-        'timeline', leasehold.unless_hidden('leasehold.timeline()'),
-        'system', leasehold.unless_hidden('(pg_control_system()).system_identifier'),
+        'timeline', leasehold.unless_hidden('timeline'),
+        'system', leasehold.unless_hidden('system'),
         'claims', 'leasehold.claims'::regclass::oid);
     cause := leasehold.cause_of_loss(known, present);
     IF known ->> 'system' <> present ->> 'system' THEN known := known - 'had_standby'; END IF;

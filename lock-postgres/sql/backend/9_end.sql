@@ -25,7 +25,9 @@ END LOOP;
 IF EXISTS (SELECT FROM pg_catalog.pg_proc
     WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
 THEN
-    PERFORM leasehold.admit_backups();
+    PERFORM leasehold.admit_backups(existing);
 END IF;
-PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
+END installation;
+PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true),
+    set_config('search_path', callers_path, true);
 END $install$;

@@ -79,7 +79,7 @@ impl Libpq {
     pub(super) fn demands() -> Self {
         let mut libpq = Self::read(setting::environment(""));
         libpq.values.retain(|(_, option, usage, value)| match *option {
-            "sslmode" | "sslrootcert" => true,
+            "sslmode" | "sslrootcert" | "options" => true,
             "channel_binding" => !matches!(&**value, "disable" | "prefer"),
             _ => *usage == Support::Refused,
         });
@@ -136,6 +136,7 @@ impl Libpq {
             let is_socket =
                 || hosts.unwrap_or_default().split(',').map(|host| host.starts_with('/'));
             let is_no_demand = match *option {
+                "options" => true,
                 "sslmode" => !requires_tls,
                 "sslrootcert" => !needs_root && value != "system",
                 _ => false,
@@ -181,6 +182,11 @@ impl Libpq {
 
         self.fill_password(url, &mut filled);
         filled
+    }
+
+    /// The value of `PGOPTIONS`, which can name the schema of a tenant.
+    pub(super) fn options(&self) -> Option<&str> {
+        self.values.iter().find_map(|(name, .., value)| (*name == "PGOPTIONS").then_some(&**value))
     }
 
     /// The value of `PGSSLMODE`, or else of a `PGREQUIRESSL` that is on.

@@ -37,12 +37,13 @@ impl PostgresConfig {
     /// the URL instead would split the locks of a running deployment.
     fn schema(&self) -> Result<LockSchema> {
         if self.lock_schema.is_none()
-            && let Some(option) = Address::parse("url", &self.url)?.schema_option()
+            && let Some(option) =
+                Address::parse("url", &self.url)?.schema_option(self.libpq.options())
         {
             let bound = format!(
                 "set (LEASEHOLD_POSTGRES_LOCK_SCHEMA for the CLI), since `{option}` in the url \
-                 does not apply to locks: use `leasehold` to keep existing locks and share them \
-                 with the whole database, or a schema per tenant"
+                 or PGOPTIONS does not apply to locks: use `leasehold` to keep existing locks and \
+                 share them with the whole database, or a schema per tenant"
             );
             return Err(Error::invalid("lock_schema", "", bound));
         }

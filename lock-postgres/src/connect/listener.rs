@@ -49,7 +49,7 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         let mut next = first_message(&mut link, dialer, test_wanted).await;
         inbox.is_receiving.store(true, Ordering::Relaxed);
         while let Some(message) = next {
-            inbox.deliver(&message);
+            inbox.deliver_notification(&message);
             next = next_message(&mut link, dialer).await;
         }
 

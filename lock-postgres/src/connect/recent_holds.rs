@@ -29,6 +29,10 @@ struct Hold {
     is_released: bool,
     #[serde(skip)]
     ends: Timestamp,
+    /// The end of the last quarantine in which the server has responded to its `restore`. Another
+    /// one would bring the hold back after a revocation.
+    #[serde(skip)]
+    settled_for: Option<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -48,6 +52,12 @@ struct Sent {
     terms: Option<Terms>,
 }
 
+/// The same for a downgrade.
+#[derive(Deserialize)]
+struct Downgrade {
+    permits: Option<u32>,
+}
+
 #[derive(Serialize)]
 struct Restore<'a> {
     op: &'static str,
@@ -58,12 +68,12 @@ struct Restore<'a> {
 }
 
 impl RecentHolds {
-    /// Records the response to a submission. `stored_at` is the server's time of its batch.
+    /// Records the response to a submission. `reply` is that of its batch.
     pub(super) fn record(
         &mut self,
         submission: &Submission,
         response: &Response,
-        stored_at: u64,
+        reply: &Reply,
         now: Timestamp,
     ) {
         let Some(id) = submission.id else { return };
@@ -80,18 +90,18 @@ impl RecentHolds {
                 let hold = |key| Hold {
                     keys: [key],
                     terms: terms.clone(),
-                    stored_at,
+                    stored_at: reply.now,
                     is_released: false,
                     ends,
+                    settled_for: None,
                 };
                 self.holds.insert(id, keys.into_iter().map(hold).collect());
             }
-            (op @ ("release" | "restore"), Response::Done(true)) => {
+            ("release" | "restore" | "downgrade", &Response::Done(is_done)) => {
                 let keys = read().map(|sent| sent.keys).unwrap_or_default();
                 let holds = self.holds.get_mut(&id).into_iter().flatten();
                 for hold in holds.filter(|hold| keys == hold.keys) {
-                    hold.stored_at = stored_at;
-                    hold.is_released |= op == "release";
+                    hold.record(submission, is_done, reply);
                 }
             }
             // No caller has received the grant.
@@ -119,7 +129,29 @@ impl RecentHolds {
 
         self.forget_ended(now);
         let all = self.holds.iter().flat_map(|(id, holds)| holds.iter().map(|hold| (*id, hold)));
-        all.filter_map(|(id, hold)| submission(id, hold, hold.ends.since(now), now)).collect()
+        all.filter(|(_, hold)| hold.settled_for != Some(end))
+            .filter_map(|(id, hold)| submission(id, hold, hold.ends.since(now), now))
+            .collect()
+    }
+}
+
+impl Hold {
+    fn record(&mut self, submission: &Submission, is_done: bool, reply: &Reply) {
+        if submission.op == "restore" {
+            self.settled_for = Some(reply.now + reply.quarantine);
+        }
+        if !is_done {
+            return;
+        }
+
+        self.stored_at = reply.now;
+        self.is_released |= submission.op == "release";
+        if submission.op == "downgrade"
+            && let Ok(Downgrade { permits }) = serde_json::from_str(&submission.json)
+        {
+            self.terms.lim = self.terms.lim.filter(|limit| *limit > 0);
+            self.terms.permits = permits.unwrap_or(1);
+        }
     }
 }
 

@@ -85,7 +85,9 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
             .push("since that began, failover_wait was lowered or the clock was set back".into());
     }
     let mut reason = "leases may have been lost".to_owned();
-    if let Some(Failover { cause, elapsed }) = failover {
+    if let Some(Failover { cause, elapsed }) = failover
+        && elapsed < Ttl::MAX.get()
+    {
         reason += &format!(" {} s ago, when {cause}", elapsed.as_secs());
         effects.push("a request waits until its own TTL has passed since the loss".into());
     }

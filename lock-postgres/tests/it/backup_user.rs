@@ -1,11 +1,13 @@
 //! Tests `pg_dump` as a user who can read only the application's tables, and who gains access.
 
+use leasehold::{Locker, Loss};
 use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, backend_sql};
 use leasehold_test_servers::PostgresServer;
 
 use crate::{
     support::{
-        Database, LONG, connect, execute, expect_granted, new_user, query_i64, request, session,
+        Database, LONG, connect, execute, expect_granted, expect_in_time, lenient_config, new_user,
+        query_i64, request, session,
     },
     upgrade::SCHEMA_3,
 };
@@ -154,7 +156,7 @@ async fn member_of_a_reading_group_can_dump_and_still_be_dropped() {
 }
 
 #[tokio::test]
-async fn no_grant_activates_default_privileges_that_could_change_a_lease() {
+async fn user_with_default_privileges_to_write_can_dump_but_change_no_lease() {
     for (earlier, privileges) in [
         ("", "EXECUTE ON ROUTINES"),
         ("", "UPDATE ON SEQUENCES"),
@@ -172,9 +174,90 @@ async fn no_grant_activates_default_privileges_that_could_change_a_lease() {
 
         shop.take_lock().await;
         assert_denied(&shop.database.url_as(&member), &WRITES).await;
-        let warning = format!("{reader} can no longer dump this database");
-        assert!(PostgresServer::shared().log().contains(&warning), "{privileges}");
+        Shop { backup_user: member, ..shop }.dump(&[]);
     }
+}
+
+#[tokio::test]
+async fn default_privileges_apply_to_a_user_of_the_schema() {
+    let (database, user) = (Database::new(), new_user());
+    let setup = format!(
+        "ALTER DEFAULT PRIVILEGES GRANT USAGE ON SCHEMAS TO {user};
+        ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON ROUTINES TO {user}; {BACKEND_SQL}"
+    );
+    execute(&database.url(), &setup).await;
+
+    expect_granted(&connect(database.url_as(&user)).await, &request("held", LONG)).await;
+}
+
+#[tokio::test]
+async fn no_grant_activates_privileges_on_an_older_schema() {
+    let shop = Shop::new().await;
+    let reader = &shop.backup_user;
+    let setup = format!("ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {reader}; {SCHEMA_3}");
+    execute(&shop.database.url(), &setup).await;
+
+    shop.take_lock().await;
+    assert_denied(&shop.database.url_as(reader), &WRITES).await;
+    let warning = format!("{reader} can no longer dump this database");
+    assert!(PostgresServer::shared().log().contains(&warning));
+}
+
+#[tokio::test]
+async fn forged_notification_ends_no_lease() {
+    let shop = Shop::new().await;
+    let url = shop.database.url();
+    let holder = Locker::new(lenient_config(&url).listen(&url).connect().await.unwrap());
+    let kept = holder.lock("kept").ttl(LONG * 10).await.unwrap();
+    let revoked = holder.lock("revoked").ttl(LONG * 10).await.unwrap();
+
+    let forge = "SELECT pg_notify(client, concat_ws(' ', client, 'revoked',
+        replace(id::text, '-', ''), named)) FROM leasehold.claims, unnest(ARRAY[key, 'x']) AS named
+        WHERE key = 'kept'";
+    execute(&shop.database.url_as(&shop.backup_user), forge).await;
+
+    // Notifications arrive in order.
+    Locker::new(connect(&url).await).revoke("revoked").await.unwrap();
+    assert_eq!(expect_in_time("the holder is notified", revoked.lost()).await, Loss::Revoked);
+    kept.finish().await.unwrap();
+}
+
+#[tokio::test]
+async fn own_default_privileges_give_no_access() {
+    let (database, user) = (Database::new(), new_user());
+    let read_only = format!(
+        "ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM {user};
+        ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {user}"
+    );
+    execute(&database.url_as(&user), &read_only).await;
+
+    connect(database.url()).await;
+    assert_denied(&database.url_as(&user), &READS).await;
+}
+
+#[tokio::test]
+async fn reader_of_public_tables_can_dump_and_still_be_dropped() {
+    let shop = Shop::new().await;
+    execute(&shop.database.url(), "GRANT SELECT ON orders TO PUBLIC").await;
+    let shop = Shop { backup_user: new_user(), ..shop };
+
+    shop.take_lock().await;
+    shop.dump(&[]);
+    execute(&shop.database.url(), &format!("DROP ROLE {}", shop.backup_user)).await;
+}
+
+#[tokio::test]
+async fn script_ignores_and_restores_the_search_path() {
+    let session = session(&Database::new().url()).await;
+    let script = format!(
+        "CREATE FUNCTION public.format(text, text) RETURNS text RETURN 'SELECT 1 / 0';
+        CREATE FUNCTION public.format(text, text, name) RETURNS text RETURN 'SELECT 1 / 0';
+        BEGIN; SET LOCAL search_path = public, pg_catalog; {BACKEND_SQL}"
+    );
+    session.batch_execute(&script).await.unwrap();
+
+    let is_restored = "SELECT (current_setting('search_path') = 'public, pg_catalog')::int::bigint";
+    assert_eq!(query_i64(&session, is_restored).await, 1);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Config, ContentionReason, JobOutcome, Locker, Result};
+use leasehold::{Config, ContentionReason, Downgrade, JobOutcome, Locker, Result};
 use leasehold_test_servers::PostgresServer;
 use tokio::sync::oneshot;
 
@@ -108,6 +108,32 @@ async fn lost_holds_are_restored_but_revoked_ones_and_live_leases_are_left() {
         assert_eq!(error.held().unwrap().reason, ContentionReason::Lease, "{key}");
     }
     live.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hold_is_restored_as_it_was_downgraded_and_only_once() {
+    let mut servers = Servers::start().await;
+    let locker = servers.connect_locker().await;
+    servers.primary.sql("UPDATE leasehold.meta SET failover_wait = '10min'");
+    servers.stop_replication().await;
+    let mut writer = locker.write("a").min_hold(HOUR).await.unwrap();
+    assert_eq!(writer.downgrade().await.unwrap(), Downgrade::Downgraded);
+    writer.finish().await.unwrap();
+    servers.fail_over();
+
+    let server = &servers.standby;
+    let readers = "SELECT count(*) FROM leasehold.claims WHERE lim IS NULL";
+    wait_until("the hold is restored", || async { server.sql(readers) == "1" }).await;
+
+    // As after a revocation and a sweep. Then a call fails.
+    server.sql("DELETE FROM leasehold.claims");
+    server.sql("ALTER TABLE leasehold.meta RENAME TO gone");
+    locker.health().await.unwrap_err();
+    server.sql("ALTER TABLE leasehold.gone RENAME TO meta");
+    wait_until("the locker is connected", || async { locker.health().await.is_ok() }).await;
+    // A `restore` would have been sent with or before this call.
+    locker.health().await.unwrap();
+    assert_eq!(server.sql(readers), "0");
 }
 
 /// The server loses the mark without a pause, so that no process restores its copy.

@@ -159,6 +159,18 @@ async fn schema_in_url_is_refused_until_lock_schema_is_set() {
     }
 }
 
+#[test]
+fn schema_in_pgoptions_is_refused_unless_the_url_has_options() {
+    let validate = |query: &str| {
+        lenient_config(format!("postgres://app@localhost/shop{query}"))
+            .libpq_variables(|name| (name == "PGOPTIONS").then(|| "-c search_path=north".into()))
+            .validate()
+    };
+
+    assert_eq!(validate("").unwrap_err().argument(), Some("lock_schema"));
+    validate("?options=-cjit%3Doff").unwrap();
+}
+
 #[tokio::test]
 async fn default_search_path_in_url_needs_no_lock_schema() {
     let url = Database::new().url();
