@@ -177,7 +177,7 @@ END $$;
 
 -- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
 -- the database may read Leasehold's too. In a database without tables, that is its owner, and
--- whoever will only read new ones. This runs with the rights of its caller, who has just created
+-- whoever will read the new ones. This runs with the rights of its caller, who has just created
 -- all objects but the `existing` ones.
 CREATE OR REPLACE FUNCTION leasehold.admit_backups(existing oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -250,7 +250,9 @@ BEGIN
             UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
             WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
                 OR pg_get_userbyid(defaclrole) IN (current_user, session_user))
-            GROUP BY 1 HAVING every(privilege_type = 'SELECT'));
+            -- A role that will write in some other schema is probably a tenant.
+            GROUP BY 1 HAVING every(privilege_type = 'SELECT') OR bool_or(privilege_type = 'SELECT'
+                AND defaclnamespace IN (0, to_regnamespace('public'))));
         FOREACH relation IN ARRAY others LOOP
             SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
                 AND has_table_privilege(reader, oid, 'SELECT')

@@ -26,6 +26,22 @@ IF EXISTS (SELECT FROM pg_catalog.pg_proc
     WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
 THEN
     PERFORM leasehold.admit_backups(existing);
+ELSIF missing <> '{}' THEN
+    -- That owner may have given readers USAGE, which would activate their default privileges.
+    FOR routine IN SELECT DISTINCT format('REVOKE %s ON %s FROM %s', privilege_type, object,
+            CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+        FROM (SELECT oid, oid::regclass::text AS object, relacl AS acl FROM pg_class
+                WHERE oid IN (to_regclass('leasehold.meta'), to_regclass('leasehold.claims'),
+                    to_regclass('leasehold.clients'), to_regclass('leasehold.flushes'))
+            UNION ALL SELECT oid, 'ROUTINE ' || name, proacl FROM pg_proc, unnest(missing) AS name
+                WHERE oid = to_regproc(name)) AS part, aclexplode(acl)
+        WHERE oid <> ALL (existing) AND privilege_type <> 'SELECT'
+            AND pg_get_userbyid(grantee) <> owner
+    LOOP
+        EXECUTE routine;
+    END LOOP;
+    RAISE WARNING '% has another owner, so nobody was given access to the new tables or routines',
+        'leasehold.fence' USING HINT = 'Grant SELECT on the tables to the user of pg_dump.';
 END IF;
 END installation;
 PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true),

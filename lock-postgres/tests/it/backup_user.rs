@@ -204,6 +204,40 @@ async fn no_grant_activates_privileges_on_an_older_schema() {
 }
 
 #[tokio::test]
+async fn fence_of_another_owner_activates_no_default_privileges() {
+    let [owner, writer] = [new_user(), new_user()];
+    let database = Database::with(&format!("OWNER {owner}"));
+    let setup = format!(
+        "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {writer};
+        ALTER DEFAULT PRIVILEGES GRANT ALL ON ROUTINES TO {writer};
+        CREATE TABLE orders (); SET ROLE {owner}; {FENCE_SQL}; RESET ROLE; {BACKEND_SQL}"
+    );
+    execute(&database.url(), &setup).await;
+
+    let url = database.url_as(&writer);
+    assert_eq!(count(&url, "leasehold.claims").await, 0);
+    assert_denied(&url, &["SELECT leasehold.apply('[]')", "DELETE FROM leasehold.claims"]).await;
+    assert!(PostgresServer::shared().log().contains("leasehold.fence has another owner"));
+}
+
+#[tokio::test]
+async fn future_writer_of_an_empty_database_can_dump_it_but_a_tenant_gains_no_access() {
+    let shop = Shop { database: Database::new(), backup_user: new_user() };
+    let (writer, tenant) = (&shop.backup_user, new_user());
+    let setup = format!(
+        "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {writer}; CREATE SCHEMA north;
+        ALTER DEFAULT PRIVILEGES IN SCHEMA north GRANT ALL ON TABLES TO {tenant};
+        GRANT USAGE ON SCHEMA north TO {writer}"
+    );
+    execute(&shop.database.url(), &setup).await;
+
+    shop.take_lock().await;
+    shop.dump(&[]);
+    assert_denied(&shop.database.url_as(writer), &WRITES).await;
+    assert_denied(&shop.database.url_as(&tenant), &READS).await;
+}
+
+#[tokio::test]
 async fn forged_notification_ends_no_lease() {
     let shop = Shop::new().await;
     let url = shop.database.url();

@@ -178,7 +178,7 @@ END $$;
 
 -- `pg_dump` fails as a whole at a table that it can't read. So whoever can read all other tables of
 -- the database may read Leasehold's too. In a database without tables, that is its owner, and
--- whoever will only read new ones. This runs with the rights of its caller, who has just created
+-- whoever will read the new ones. This runs with the rights of its caller, who has just created
 -- all objects but the `existing` ones.
 CREATE OR REPLACE FUNCTION leasehold.admit_backups(existing oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -251,7 +251,9 @@ BEGIN
             UNION SELECT grantee FROM pg_default_acl, aclexplode(defaclacl)
             WHERE defaclobjtype = 'r' AND grantee <> defaclrole AND (defaclrole = database_owner
                 OR pg_get_userbyid(defaclrole) IN (current_user, session_user))
-            GROUP BY 1 HAVING every(privilege_type = 'SELECT'));
+            -- A role that will write in some other schema is probably a tenant.
+            GROUP BY 1 HAVING every(privilege_type = 'SELECT') OR bool_or(privilege_type = 'SELECT'
+                AND defaclnamespace IN (0, to_regnamespace('public'))));
         FOREACH relation IN ARRAY others LOOP
             SELECT has_schema_privilege(reader, relnamespace, 'USAGE')
                 AND has_table_privilege(reader, oid, 'SELECT')
@@ -1626,6 +1628,22 @@ IF EXISTS (SELECT FROM pg_catalog.pg_proc
     WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
 THEN
     PERFORM leasehold.admit_backups(existing);
+ELSIF missing <> '{}' THEN
+    -- That owner may have given readers USAGE, which would activate their default privileges.
+    FOR routine IN SELECT DISTINCT format('REVOKE %s ON %s FROM %s', privilege_type, object,
+            CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+        FROM (SELECT oid, oid::regclass::text AS object, relacl AS acl FROM pg_class
+                WHERE oid IN (to_regclass('leasehold.meta'), to_regclass('leasehold.claims'),
+                    to_regclass('leasehold.clients'), to_regclass('leasehold.flushes'))
+            UNION ALL SELECT oid, 'ROUTINE ' || name, proacl FROM pg_proc, unnest(missing) AS name
+                WHERE oid = to_regproc(name)) AS part, aclexplode(acl)
+        WHERE oid <> ALL (existing) AND privilege_type <> 'SELECT'
+            AND pg_get_userbyid(grantee) <> owner
+    LOOP
+        EXECUTE routine;
+    END LOOP;
+    RAISE WARNING '% has another owner, so nobody was given access to the new tables or routines',
+        'leasehold.fence' USING HINT = 'Grant SELECT on the tables to the user of pg_dump.';
 END IF;
 END installation;
 PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true),
