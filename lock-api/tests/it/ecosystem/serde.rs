@@ -46,7 +46,7 @@ async fn reports_for_an_admin_page_serialize() -> Result<(), Box<dyn std::error:
     ]);
     let expected = serde_json::json!([
         { "exclusive": null, "permits": 1, "limit": null, "quarantine": "0s" },
-        { "round_trip": "0s", "quarantine": "0s" },
+        { "round_trip": "0s", "quarantine": "0s", "awaited": [] },
         { "leases": 1 },
         { "taken_away": [], "unconfirmed": 0 },
     ]);

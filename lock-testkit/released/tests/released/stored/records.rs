@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use leasehold::{
     ContentionReason, Downgrade, ErrorKind, Extension, FencingToken, Holder, JobOutcome, LeaseId,
     Limit, ListRequest, LockBackend, LockKey, Locker, Mode, Release, Ttl,
@@ -107,6 +108,13 @@ fn shared(name: &str, byte: u8, limit: Limit, permits: u32) -> AcquireRequest {
 }
 
 impl Opened {
+    /// The processes of a sample are absent and have long TTLs, so this takes about 72 s.
+    async fn wait_out_quarantine(&self) {
+        let deadline = self.backend.runtime().now() + Duration::from_secs(90);
+        let free = self.backend.acquire(&ask("free", 1), deadline).await;
+        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+    }
+
     async fn granted(&self, request: &AcquireRequest) -> FencingToken {
         match self.backend.try_acquire(request).await {
             Ok(TryAcquire::Granted(grant)) => grant.token,
@@ -286,19 +294,18 @@ async fn a_lease_on_a_plain_key_is_held_extended_and_released() {
 
 #[tokio::test]
 async fn the_leases_of_an_absent_process_are_restated_from_its_note() {
-    for release in WITH_NOTES {
+    join_all(WITH_NOTES.map(async |release| {
         let opened = restored(release, true).await;
         // Only a process on plain keys reads the note of another one.
         let plain = PlainRedis::connect(opened.config.clone()).await.unwrap();
-        let deadline = opened.backend.runtime().now() + MINUTE;
-        let free = opened.backend.acquire(&ask("free", 1), deadline).await;
-        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+        opened.wait_out_quarantine().await;
         assert!(plain.inspect(&key("plain:held")).await.unwrap().is_locked());
         for (name, byte) in [("held", 0x10), ("downgraded", 0x60)] {
             assert_eq!(opened.held(&ask(name, 1)).await, ContentionReason::Lease, "{name}");
             opened.released(name, byte).await;
         }
-    }
+    }))
+    .await;
 }
 
 /// The server has restarted empty under a large fleet. One process has returned, and has reclaimed for those that it can name.
@@ -319,15 +326,14 @@ async fn an_epoch_that_awaits_unnamed_processes_stays_closed() {
 /// The server has lost its data, and one process has reclaimed `held` for another one, which the field `absent` names.
 #[tokio::test]
 async fn a_lease_that_was_reclaimed_for_an_absent_process_outlasts_the_next_restart_too() {
-    for restarted in [false, true] {
+    join_all([false, true].map(async |restarted| {
         let opened = restored("a7b9c8e-absent", restarted).await;
-        let deadline = opened.backend.runtime().now() + MINUTE;
-        let free = opened.backend.acquire(&ask("free", 1), deadline).await;
-        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+        opened.wait_out_quarantine().await;
 
         assert_eq!(opened.held(&ask("held", 2)).await, ContentionReason::Lease);
         opened.released("held", 0x10).await;
-    }
+    }))
+    .await;
 }
 
 #[tokio::test]
@@ -346,17 +352,16 @@ async fn the_mark_of_a_job_keeps_its_run_from_being_repeated() {
 
 #[tokio::test]
 async fn leases_under_a_hash_tag_are_read_from_records_and_from_a_manifest() {
-    for restarted in [false, true] {
+    join_all([false, true].map(async |restarted| {
         let opened = restored_under("{lh}", "fca3761-hash-tag", restarted).await;
-        let deadline = opened.backend.runtime().now() + MINUTE;
-        let free = opened.backend.acquire(&ask("free", 1), deadline).await;
-        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+        opened.wait_out_quarantine().await;
 
         for (name, byte) in [("stock", 0xb0), ("{odd} [key]*", 0x90), ("permits", 0x50)] {
             assert_eq!(opened.held(&ask(name, 2)).await, ContentionReason::Lease, "{name}");
             opened.released(name, byte).await;
         }
-    }
+    }))
+    .await;
 }
 
 #[tokio::test]
