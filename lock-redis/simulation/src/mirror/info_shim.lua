@@ -1,5 +1,5 @@
--- Stands before a script whose real server lacks the replicas or the Cluster of the imitated one.
--- It answers `INFO` with the imitation's sections, which are the last three of ARGV.
+-- Precedes each script, since the real server lacks the simulated one's uptime, replicas and Cluster.
+-- `INFO` returns the simulated sections, which are the last three of ARGV, except for a `-`.
 local redis = (function(real)
   local info = {}
   info.commandstats = table.remove(ARGV)
@@ -7,7 +7,7 @@ local redis = (function(real)
   info.server = table.remove(ARGV)
   local function telling(call)
     return function(command, ...)
-      if command == 'INFO' then return info[(...)] end
+      if command == 'INFO' and info[(...)] ~= '-' then return info[(...)] end
       return call(command, ...)
     end
   end

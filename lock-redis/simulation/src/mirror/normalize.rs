@@ -10,8 +10,8 @@ use super::{
     resp::{bulk, bytes, parts, text, word},
 };
 
-/// The `INFO` fields that the backend reads from a standalone server, apart from the version. It
-/// reads the offset and uptime only with replicas or in a Cluster.
+/// The `INFO` fields that the backend reads from a standalone server, apart from the version and
+/// the uptime. It reads the offset only with replicas.
 const INFO_FIELDS: [&str; 11] = [
     "redis_mode",
     "run_id",

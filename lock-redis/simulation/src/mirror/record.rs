@@ -48,8 +48,8 @@ pub(super) struct Command {
     pub(super) effects: Effects,
     /// The server's data afterwards.
     pub(super) data: Data,
-    /// The [`SECTIONS`] of `INFO`, unless the server is standalone.
-    pub(super) info: Option<[String; 3]>,
+    /// The [`SECTIONS`] of `INFO`. A `-` replaces those that a real server can reproduce.
+    pub(super) info: [String; 3],
 }
 
 #[derive(Debug)]
@@ -71,7 +71,8 @@ impl Incarnation {
 
 impl Command {
     pub(super) fn is_on_a_replica(&self) -> bool {
-        self.info.as_ref().is_some_and(|[_, replication, _]| replication.contains("role:slave"))
+        let [_, replication, _] = &self.info;
+        replication.contains("role:slave")
     }
 }
 
@@ -114,8 +115,10 @@ impl Observer for Recorder {
                     written: written.clone(),
                     effects: view.effects(server).clone(),
                     data: view.data(server).clone(),
-                    info: (!self.is_standalone)
-                        .then(|| SECTIONS.map(|section| view.info(server, section))),
+                    info: SECTIONS.map(|section| match self.is_standalone && section != "server" {
+                        true => "-".to_owned(),
+                        false => view.info(server, section),
+                    }),
                 };
                 add(server, Step::Ran(Box::new(command)));
             }

@@ -1,7 +1,8 @@
 //! Replays the recording of a simulated server on a real one, and compares the two.
 //!
 //! The real server is always standalone. If the simulated one is not, the real one is loaded with
-//! whatever replication or migration delivered, and scripts see the simulated `INFO`.
+//! whatever replication or migration delivered, and scripts see the simulated `INFO`. They always
+//! see its section `server`, which has the uptime.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map},
@@ -33,6 +34,8 @@ pub(super) struct Tally {
 /// A real server that follows one incarnation of a simulated server.
 pub(super) struct Twin<'a> {
     real: RealServer,
+    /// Whether the simulated server has neither replicas nor a Cluster.
+    is_standalone: bool,
     to_real: Translation,
     from_real: Translation,
     connections: BTreeMap<u64, Connection>,
@@ -78,6 +81,7 @@ impl<'a> Twin<'a> {
         let data = Some(incarnation.data.clone());
         Ok(Self {
             real,
+            is_standalone,
             to_real,
             from_real,
             connections: BTreeMap::new(),
@@ -121,7 +125,7 @@ impl<'a> Twin<'a> {
                 self.real.call(&[&b"SCRIPT"[..], b"LOAD", &words[1]])?;
             }
             return self.replace(&command.data);
-        } else if depends_on_topology(command) {
+        } else if !self.is_standalone && depends_on_topology(command) {
             self.tally.skipped += 1;
             return self.real.call(&["PING"]).map(drop);
         }
@@ -152,9 +156,7 @@ impl<'a> Twin<'a> {
     fn translate(&mut self, command: &Command) -> Vec<Bytes> {
         let mut words: Vec<_> =
             command.words.iter().map(|argument| self.to_real.word(argument)).collect();
-        let (Some(info), [name, script, ..]) = (&command.info, &mut words[..]) else {
-            return words;
-        };
+        let [name, script, ..] = &mut words[..] else { return words };
 
         match text(name) {
             "EVAL" => {
@@ -168,7 +170,7 @@ impl<'a> Twin<'a> {
             "EVALSHA" => *script = word(self.digests.get(script).unwrap_or(script)),
             _ => return words,
         }
-        words.extend(info.iter().map(word));
+        words.extend(command.info.iter().map(|section| self.to_real.word(section.as_bytes())));
         words
     }
 
@@ -233,13 +235,13 @@ impl<'a> Twin<'a> {
 }
 
 /// Whether the reply depends on replicas or on a Cluster, which the real server lacks.
-fn depends_on_topology(Command { words, reply, info, .. }: &Command) -> bool {
+fn depends_on_topology(Command { words, reply, .. }: &Command) -> bool {
     let is_refused = normalize::code(reply).is_some_and(|code| TOPOLOGY_ERRORS.contains(&code));
     let is_topology_query = match text(&words[0]) {
         "INFO" => words.get(1).is_none_or(|section| text(section) != "memory"),
         name => name == "CLUSTER",
     };
-    info.is_some() && (is_refused || is_topology_query)
+    is_refused || is_topology_query
 }
 
 fn ensure_equal(what: &str, simulated: &Reply, real: &Reply) -> Result {
