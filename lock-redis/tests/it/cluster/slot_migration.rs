@@ -323,6 +323,22 @@ async fn revocation_reaches_the_holder_after_all_nodes_are_replaced() {
     assert!(lost.is_some(), "the holder was not notified");
 }
 
+/// Nobody waits for a key there, but the process may be the only witness of its holders.
+#[tokio::test(flavor = "multi_thread")]
+async fn process_listens_for_new_holders_at_an_added_primary() {
+    let cluster = Cluster::start(2, false);
+    cluster.give([0, 16_383], 0);
+    let _idle = RedisBackend::connect(cluster.url()).await.unwrap();
+    let is_subscribed = |node: usize| {
+        let channels = cluster.nodes[node].server.command(&["PUBSUB", "CHANNELS", "lh:entries:*"]);
+        !channels.list().is_empty()
+    };
+    eventually("it subscribes at the first node", async || is_subscribed(0)).await;
+
+    cluster.give([8_192, 16_383], 1);
+    eventually("it subscribes at the added node", async || is_subscribed(1)).await;
+}
+
 /// The release script has never run on this connection, and can't while the slot migrates. If each
 /// release took a round trip of its own, they would block all keys of the shard.
 #[test]
