@@ -77,7 +77,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if cx.environment.is_named { 0 } else { cx.environment.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
         flag(has_failed_over),
-        copy_age.map(|age| micros(age).to_string()).unwrap_or_default(),
+        copy_age.map(|age| format!("{} {}", micros(age), last.since)).unwrap_or_default(),
         settings.entry_channels.clone(),
         micros(entry.ttl).to_string(),
         flag(publishes_pieces),

@@ -30,6 +30,11 @@ impl SuccessorSearch {
         self.expected = self.expected.max(replicas);
     }
 
+    /// Whether the primary has a replica, or one has left that is still searched for.
+    pub(super) const fn expects_replica(&self) -> bool {
+        self.expected > 0
+    }
+
     /// Returns whether a search is due, and records it. A successor would wait for this process for
     /// `awaited_for`.
     pub(crate) fn begin(&mut self, awaited_for: Duration, now: Timestamp) -> bool {

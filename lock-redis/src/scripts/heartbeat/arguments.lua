@@ -74,8 +74,8 @@ local caller = {
   followed = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[22] == '1',
-  -- How long ago its copy of the registry was current. Nil if it brings none.
-  copy_age = tonumber(ARGV[23]),
+  -- Empty, or `<how long ago its copy of the registry was current> <start of its last epoch>`.
+  copy_age = ARGV[23],
   -- The start of the names of the channels for registry entries (see `listeners.lua`).
   channels = ARGV[24],
   -- The TTL of its entry so far. A longer one is published there.

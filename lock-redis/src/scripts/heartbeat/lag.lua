@@ -46,10 +46,12 @@ local function begin_lag(registry_time)
   store_lag()
 end
 
--- Records that the caller has brought a copy of the registry, if that is the newest one.
+-- Records that the caller has brought a copy of the registry, if that is the newest one. A caller
+-- that joins this epoch again has only copied what the server knows already.
 local function note_copy_age()
-  if caller.copy_age and now_us - caller.copy_age > newest_registry then
-    newest_registry = now_us - caller.copy_age
+  local age, last_start = string.match(caller.copy_age, '^(%d+) (%d+)$')
+  if age and last_start ~= epoch_start and now_us - age > newest_registry then
+    newest_registry = now_us - age
     store_lag()
   end
 end

@@ -102,6 +102,27 @@ fn old_snapshot_protects_a_lone_holder() {
     assert_outwaits(&guard, &rival, TTL + SECOND * 5);
 }
 
+/// A changed setting makes the rival join the epoch again, with its copy of the registry.
+#[test]
+fn joining_again_does_not_shorten_the_wait_for_an_old_snapshot() {
+    let mut server = RedisServer::start();
+    let paused = Process::start(config(&server));
+    let holder = Locker::new((*paused.backend).clone());
+    let guard = paused.run(holder.lock("k").ttl(TTL).keep_alive().acquire()).unwrap();
+    server.command(&["SAVE"]);
+
+    paused.run_for(TTL + SECOND);
+    server.start_again();
+    let rival = Locker::new(block_on(config(&server).connect()).unwrap());
+    let (refused, took) = block_on(timed(rival.lock("k").wait(SECOND * 10).acquire()));
+    assert!(refused.is_err() && took > SECOND * 9, "{refused:?} after {took:?}");
+
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    let _next = block_on(rival.lock("k").wait(TTL + ALLOWANCE).acquire()).unwrap();
+    assert!(!guard.is_valid(), "two holders");
+}
+
 /// Nobody is partitioned, and no connection ends.
 #[test]
 fn holder_follows_the_address_while_the_old_primary_serves() {
