@@ -13,7 +13,7 @@ DO $install$ DECLARE
     needs_set boolean := current_setting('server_version_num')::int >= 160000;
     membership pg_catalog.text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
     owner pg_catalog.name; stored int; lost_claims boolean; existing pg_catalog.oid[];
-    missing pg_catalog.text[]; routine pg_catalog.text;
+    relations pg_catalog.oid[]; missing pg_catalog.text[]; routine pg_catalog.text;
 BEGIN <<installation>> BEGIN
 -- One installer of a schema at a time, as for the fence.
 PERFORM pg_catalog.pg_advisory_xact_lock_shared(script_locks, 0);

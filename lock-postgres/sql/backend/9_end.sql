@@ -21,18 +21,19 @@ PERFORM leasehold.begin_quarantine(timeline) FROM leasehold.meta;
 FOREACH routine IN ARRAY missing LOOP
     EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine);
 END LOOP;
+relations := ARRAY[to_regclass('leasehold.meta'), to_regclass('leasehold.claims'),
+    to_regclass('leasehold.clients'), to_regclass('leasehold.flushes')];
 -- The fence may have another owner, whose code must not run with these rights.
 IF EXISTS (SELECT FROM pg_catalog.pg_proc
     WHERE oid = to_regproc('leasehold.admit_backups') AND pg_has_role(proowner, owner, 'MEMBER'))
 THEN
     PERFORM leasehold.admit_backups(existing);
-ELSIF missing <> '{}' THEN
+ELSIF missing <> '{}' OR NOT relations <@ existing THEN
     -- That owner may have given readers USAGE, which would activate their default privileges.
     FOR routine IN SELECT DISTINCT format('REVOKE %s ON %s FROM %s', privilege_type, object,
             CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
         FROM (SELECT oid, oid::regclass::text AS object, relacl AS acl FROM pg_class
-                WHERE oid IN (to_regclass('leasehold.meta'), to_regclass('leasehold.claims'),
-                    to_regclass('leasehold.clients'), to_regclass('leasehold.flushes'))
+                WHERE oid = ANY (relations)
             UNION ALL SELECT oid, 'ROUTINE ' || name, proacl FROM pg_proc, unnest(missing) AS name
                 WHERE oid = to_regproc(name)) AS part, aclexplode(acl)
         WHERE oid <> ALL (existing) AND privilege_type <> 'SELECT'
@@ -41,7 +42,8 @@ ELSIF missing <> '{}' THEN
         EXECUTE routine;
     END LOOP;
     RAISE WARNING '% has another owner, so nobody was given access to the new tables or routines',
-        'leasehold.fence' USING HINT = 'Grant SELECT on the tables to the user of pg_dump.';
+        'leasehold.fence' USING HINT =
+            'Grant EXECUTE on the routines to applications, and SELECT on the tables for pg_dump.';
 END IF;
 END installation;
 PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true),

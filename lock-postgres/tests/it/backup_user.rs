@@ -218,6 +218,9 @@ async fn fence_of_another_owner_activates_no_default_privileges() {
     assert_eq!(count(&url, "leasehold.claims").await, 0);
     assert_denied(&url, &["SELECT leasehold.apply('[]')", "DELETE FROM leasehold.claims"]).await;
     assert!(PostgresServer::shared().log().contains("leasehold.fence has another owner"));
+
+    execute(&database.url(), &format!("DROP TABLE leasehold.clients; {BACKEND_SQL}")).await;
+    assert_denied(&url, &["DELETE FROM leasehold.clients"]).await;
 }
 
 #[tokio::test]
