@@ -48,7 +48,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     };
 
     // A full quarantine outlasts every lease, however old the registry is.
-    let copy_age = copies.age(now).filter(|_| uploads_registry && settings.publishes_manifest);
+    let copy_age = copies.age_arg(now).filter(|_| uploads_registry && settings.publishes_manifest);
     let stored_end = mem::take(&mut entry.stored_end);
     let (reclaimed_for, has_progressed) = absent.take_args();
     let mut args = vec![
@@ -77,7 +77,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if cx.environment.is_named { 0 } else { cx.environment.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
         flag(has_failed_over),
-        copy_age.map(|age| format!("{} {}", micros(age), last.since)).unwrap_or_default(),
+        copy_age.unwrap_or_default(),
         settings.entry_channels.clone(),
         micros(entry.ttl).to_string(),
         flag(publishes_pieces),

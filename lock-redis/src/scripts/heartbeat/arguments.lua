@@ -74,7 +74,7 @@ local caller = {
   followed = tonumber(ARGV[21]),
   -- Whether its Sentinels have failed over since it last saw an open epoch.
   has_failed_over = ARGV[22] == '1',
-  -- Empty, or `<how long ago its copy of the registry was current> <start of its last epoch>`.
+  -- Empty, or `<how long ago its copy of the registry was read> <the registry's lag then>`.
   copy_age = ARGV[23],
   -- The start of the names of the channels for registry entries (see `listeners.lua`).
   channels = ARGV[24],

@@ -8,14 +8,14 @@
 --
 -- This uses one field of `manifests_key`, which only counts in the epoch that it names:
 --
---   lag  `<epoch start> <server start, or 0 if unknown> <time of the newest registry>`
+--   lag  `<epoch start> <server start if that was the loss, or 0> <time of the newest registry>`
 
 local server_start, newest_registry = 0, 0
 -- The latest possible time of the data loss, and the lag. Both are 0 in an open epoch.
 local lost_at, lag = 0, 0
 
 local function compute_lag(start)
-  lost_at = server_start > newest_registry and server_start or tonumber(start)
+  lost_at = server_start > 0 and server_start or tonumber(start)
   lag = newest_registry > 0 and math.max(lost_at - newest_registry, 0) or 0
 end
 
@@ -26,34 +26,34 @@ local function load_lag(start)
   compute_lag(start)
 end
 
-local function store_lag()
-  compute_lag(epoch_start)
-  if newest_registry == 0 then return end
+-- Records a registry that was current at the time `seen`, when it had a lag of `earlier_lag`.
+local function note_registry(seen, earlier_lag)
+  -- It may come from an old primary, from a clock that was ahead, or from this epoch itself.
+  local time = math.min(seen, tonumber(epoch_start)) - earlier_lag
+  -- If it was current while this server was running, the data was lost at an unknown later time.
+  local start = seen < server_start and server_start or 0
+  local has_changed = time > newest_registry or start ~= server_start
 
-  redis.call('HSET', manifests_key, 'lag',
-    string.format('%s %d %d', epoch_start, server_start, newest_registry))
+  server_start, newest_registry = start, math.max(newest_registry, time)
+  compute_lag(epoch_start)
+  if has_changed then
+    redis.call('HSET', manifests_key, 'lag',
+      string.format('%s %d %d', epoch_start, server_start, newest_registry))
+  end
 end
 
--- Begins the lag of a new epoch, whose surviving registry was current at this time.
-local function begin_lag(registry_time)
+-- Begins the lag of a new epoch with its surviving registry.
+local function begin_lag(seen, earlier_lag)
   -- The time of a promotion is unknown, and so is that of a hidden restart.
   local uptime_seconds = not (server.may_be_successor or {{stored_epoch_id}})
     and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
-  server_start = uptime_seconds and now_us - uptime_seconds * 1000000 or 0
-
-  -- The previous server's clock may have been ahead.
-  newest_registry = math.min(registry_time, now_us)
-  store_lag()
+  server_start, newest_registry = uptime_seconds and now_us - uptime_seconds * 1000000 or 0, 0
+  note_registry(seen, earlier_lag)
 end
 
--- Records that the caller has brought a copy of the registry, if that is the newest one. A caller
--- that joins this epoch again has only copied what the server knows already.
 local function note_copy_age()
-  local age, last_start = string.match(caller.copy_age, '^(%d+) (%d+)$')
-  if age and last_start ~= epoch_start and now_us - age > newest_registry then
-    newest_registry = now_us - age
-    store_lag()
-  end
+  local age, copy_lag = string.match(caller.copy_age, '^(%d+) (%d+)$')
+  if age then note_registry(now_us - age, tonumber(copy_lag)) end
 end
 
 -- When an entry with this stored expiry ends.
