@@ -237,7 +237,9 @@ impl Sender {
             operations.iter().filter(leaves_no_record).count() * 2 > operations.len()
         };
         let in_bulk = self.allows_bulk && operations.len() > 1 && mostly_leaves_no_record();
-        self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
+        // Only a group with several acquires creates records without a Redis TTL.
+        let acquires = operations.iter().filter(|operation| !operation.is_release()).count();
+        self.server.wrote_in_bulk.fetch_or(in_bulk && acquires > 1, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
 
         let first = [head, &self.server.process.channel];

@@ -174,3 +174,21 @@ async fn abandoned_records_from_bulk_writes_are_swept() {
     lock_and_count_leftovers(&next, &[]).await;
     until("every record has a TTL", || !keys.iter().any(is_pinned));
 }
+
+/// A sweep reads every record, so a fleet must not start one for each small batch.
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_that_creates_no_record_starts_no_sweep() {
+    let server = RedisServer::start();
+    let _opens_the_server = connect(defaults(server.url())).await;
+    let locker = connect(defaults(server.url())).await;
+
+    let mut guards = Vec::new();
+    for number in 0..16 {
+        guards.push(locker.acquire(format!("k{number}")).await.unwrap());
+    }
+    let scans = server.calls("scan");
+    join_all(guards.into_iter().map(async |guard| guard.finish().await.unwrap())).await;
+
+    locker.runtime().sleep(Duration::from_secs(4)).await;
+    assert_eq!(server.calls("scan"), scans);
+}
