@@ -265,8 +265,8 @@ fn push_time(text: &mut String, time: u64) {
 fn push_id(text: &mut String, id: LeaseId) {
     let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
     let mut digits = [0; constants::ID_LEN];
-    for (two, byte) in digits.chunks_exact_mut(2).zip(id.expose_bytes()) {
-        two.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
+    for (two, byte) in digits.as_chunks_mut().0.iter_mut().zip(id.expose_bytes()) {
+        *two = [digit(byte >> 4), digit(byte & 15)];
     }
     text.push_str(str::from_utf8(&digits).unwrap_or_default());
 }

@@ -206,7 +206,7 @@ mod tests {
 
     impl Report for Signal {
         const THREAD: &str = "signals";
-        const BATCH_DELAY: Duration = Duration::from_secs(3_600);
+        const BATCH_DELAY: Duration = Duration::from_hours(1);
 
         fn deliver(self) {
             self.0.send(()).unwrap();

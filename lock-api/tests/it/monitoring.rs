@@ -131,8 +131,8 @@ fn documented_signs_use_existing_metrics_and_labels() {
         let parts: Vec<_> = sign.split('|').nth(1).unwrap().split('`').collect();
         let name = format!("leasehold_{}", parts[1]);
         expect_labels(&name);
-        for value in parts[2..].chunks_exact(2) {
-            assert_has_label_value(&name, value[0].split_whitespace().last().unwrap(), value[1]);
+        for [label, value] in parts[2..].as_chunks().0 {
+            assert_has_label_value(&name, label.split_whitespace().last().unwrap(), value);
         }
     }
 }

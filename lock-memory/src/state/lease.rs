@@ -84,7 +84,7 @@ impl Lease {
 /// there: reading methods take `now` and skip them, and operations that change the key
 /// [`purge`](Self::purge) them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Leases(SmallVec<[Lease; 1]>);
+pub(super) struct Leases(SmallVec<Lease, 1>);
 
 impl Leases {
     pub(super) fn live(&self, now: Timestamp) -> impl Iterator<Item = &Lease> {

@@ -66,7 +66,7 @@ fn handle_retry(
     states: &mut [&mut State],
     live: &[FencingToken],
 ) -> Result<TryAcquire, Refusal> {
-    let whole = live.len() == states.len() && live.windows(2).all(|pair| pair[0] == pair[1]);
+    let whole = live.len() == states.len() && live.array_windows().all(|[one, next]| one == next);
     if !whole {
         return Err(Refusal::IdReused);
     }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The fence rejects tokens that are more than this far ahead of the server's clock.
-const MAX_TOKEN_CLOCK_SKEW: Duration = Duration::from_secs(3_600);
+const MAX_TOKEN_CLOCK_SKEW: Duration = Duration::from_hours(1);
 
 /// The SQLSTATE `object_not_in_prerequisite_state`, which Aurora is expected to return for
 /// `pg_current_wal_lsn()`. Schema version 3 calls that function in every batch.

@@ -31,7 +31,7 @@ pub use unsafe_settings::UnsafeSettings;
 pub(crate) use url::Endpoints;
 
 /// The shortest Redis TTL of a record in use.
-const MIN_RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+const MIN_RECORD_TTL: Duration = Duration::from_hours(24);
 
 /// Configuration for a [`RedisBackend`](crate::RedisBackend).
 ///

@@ -134,7 +134,7 @@ impl Connection {
         let postpone =
             |due| (due <= now.as_nanos()).then(|| (now + SCRIPT_EPOCH_CHECK_INTERVAL).as_nanos());
         let postponed =
-            self.0.next_epoch_check.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
+            self.0.next_epoch_check.try_update(Ordering::Relaxed, Ordering::Relaxed, postpone);
         if postponed.is_ok() { VERIFY_EPOCH.to_owned() } else { quarantine }
     }
 

@@ -24,7 +24,7 @@ impl Uploads {
     pub(super) fn next_call(&self) -> Upload {
         match self
             .number
-            .fetch_update(Relaxed, Relaxed, |number| (number % 2 == 1).then_some(number + 1))
+            .try_update(Relaxed, Relaxed, |number| (number % 2 == 1).then_some(number + 1))
         {
             Ok(wanted) => Upload { sends_source: true, number: wanted + 1 },
             Err(number) => Upload { sends_source: false, number },

@@ -21,7 +21,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// How long after its last occurrence a rejection is not logged again. Rejections of single locks
 /// have no other end, since a grant may be for another lock.
-const LOG_SUPPRESSION_TIME: Duration = Duration::from_secs(3600);
+const LOG_SUPPRESSION_TIME: Duration = Duration::from_hours(1);
 
 /// How far a token may be ahead of the server's clock before that is logged.
 const MAX_TOKEN_LEAD: Duration = Duration::from_secs(600);

@@ -22,7 +22,7 @@ use super::{
 use crate::suite::execute::panic_message;
 
 /// The extra time that a case may sleep on tokio's paused clock before it counts as hung.
-const MAX_IDLE: Duration = Duration::from_secs(6 * 3_600);
+const MAX_IDLE: Duration = Duration::from_hours(6);
 
 /// The results of a [`Suite`] run. It displays as the failures, followed by the totals.
 ///

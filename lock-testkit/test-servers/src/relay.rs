@@ -328,10 +328,7 @@ impl Shared {
             thread::sleep(due.since(CLOCK.now()));
 
             let is_cut = is_response
-                && self
-                    .pending_cuts
-                    .fetch_update(SeqCst, SeqCst, |cuts| cuts.checked_sub(1))
-                    .is_ok();
+                && self.pending_cuts.try_update(SeqCst, SeqCst, |cuts| cuts.checked_sub(1)).is_ok();
             let bytes = if is_cut { &bytes[..bytes.len() / 2] } else { &bytes };
 
             let is_lost = connection.silent.load(SeqCst) || self.partitioned.load(SeqCst);

@@ -157,7 +157,7 @@ impl Scripts {
         }
 
         let keys = &args[..text(count).parse().unwrap()];
-        if keys.windows(2).any(|pair| hash_tag(text(&pair[0])) != hash_tag(text(&pair[1]))) {
+        if keys.array_windows().any(|[one, next]| hash_tag(text(one)) != hash_tag(text(next))) {
             return ["EVAL", REJECTION, "0"].map(Vec::from).into();
         }
 

@@ -229,7 +229,7 @@ mod tests {
     use crate::Runtime;
 
     const SECOND: Duration = Duration::from_secs(1);
-    const NEVER: Duration = Duration::from_secs(3_600);
+    const NEVER: Duration = Duration::from_hours(1);
     const DEFAULT: Timeout = Timeout::Default(PROBE_DELAY);
 
     /// Waits for a response with this latency. Returns whether it arrived, the duration of the wait

@@ -27,7 +27,7 @@ const STARTS_AS_EVIDENCE: usize = 3;
 const MAX_SKIPPING_RESULTS: usize = 8;
 
 /// Unusable results that are closer together than this share one warning.
-const WARNING_INTERVAL: Duration = Duration::from_secs(3_600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The rule that a function breaks if two of its results contradict each other.
 const CONSISTENT: &str = "whose starts don't depend on when it is asked";

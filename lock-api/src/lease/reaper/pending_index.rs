@@ -41,7 +41,7 @@ pub(crate) struct PendingIndex {
 #[derive(Debug, Default)]
 struct Releases {
     /// For each key the numbers of its releases, which grow.
-    by_key: HashMap<LockKey, SmallVec<[u64; 2]>, RandomState>,
+    by_key: HashMap<LockKey, SmallVec<u64, 2>, RandomState>,
     next: u64,
 }
 

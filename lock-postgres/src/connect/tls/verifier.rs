@@ -33,7 +33,7 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let parsed =
             Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        let key = parsed.tbs_certificate.subject_public_key_info.subject_public_key;
+        let key = &parsed.tbs_certificate().subject_public_key_info().subject_public_key;
 
         let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);

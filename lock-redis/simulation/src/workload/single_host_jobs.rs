@@ -13,7 +13,7 @@ use crate::{
     rng::SeededRng,
 };
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 /// The documented time for which a run is remembered after its period.
 const MARK_RETENTION: Duration = Duration::from_secs(600);
 

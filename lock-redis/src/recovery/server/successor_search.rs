@@ -9,7 +9,7 @@ const FREQUENT_SEARCH_TIME: Duration = Duration::from_secs(60);
 /// The longest interval between later searches, each of which costs a handshake.
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// After this long, a replica that has left counts as removed.
-const SEARCH_TIME: Duration = Duration::from_secs(60 * 60);
+const SEARCH_TIME: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct SuccessorSearch {

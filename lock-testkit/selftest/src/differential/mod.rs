@@ -64,7 +64,7 @@ impl Compared {
     #[must_use]
     pub fn disagree(&self) -> bool {
         let said: Vec<bool> = [self.brute, self.lock, self.linear].into_iter().flatten().collect();
-        said.windows(2).any(|pair| pair[0] != pair[1])
+        said.array_windows().any(|[one, next]| one != next)
     }
 }
 

@@ -6,7 +6,7 @@ use leasehold::{
     ContentionReason, Downgrade, Error, Extension, KeyState, LockKey, Mode, Release, Result,
     backend::{Acquire, AcquireRequest, Grant, Resume, TryAcquire},
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::{
     call::Response,
@@ -72,14 +72,15 @@ fn seen(state: &KeyState) -> Outcome {
 
 /// The outcomes that record an answer in a history: one for each lease of a batch, none for a
 /// summary or a listing, else one.
-pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
-    smallvec![match answer {
+pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<Outcome, 1> {
+    SmallVec::inline([match answer {
         Err(error) => failed(error),
         Ok(Response::TryAcquire(TryAcquire::Granted(grant)))
         | Ok(Response::Resume(Resume::Granted(grant)))
         | Ok(Response::Acquire(Acquire::Granted(grant))) => granted(grant),
-        Ok(Response::Resume(Resume::Lost)) =>
-            Outcome::Held { reason: history::ContentionReason::Lease },
+        Ok(Response::Resume(Resume::Lost)) => {
+            Outcome::Held { reason: history::ContentionReason::Lease }
+        }
         Ok(Response::TryAcquire(TryAcquire::Held(held))) => {
             Outcome::Held { reason: reason(held.reason) }
         }
@@ -88,8 +89,9 @@ pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
             _ => Outcome::TimedOut,
         },
         Ok(Response::Extend(Extension::Extended)) => Outcome::Extended,
-        Ok(Response::Extend(Extension::Lost) | Response::Downgrade(Downgrade::Lost)) =>
-            Outcome::Lost,
+        Ok(Response::Extend(Extension::Lost) | Response::Downgrade(Downgrade::Lost)) => {
+            Outcome::Lost
+        }
         Ok(Response::ExtendMany(each)) => {
             let one = |extension: &Result<_>| outcomes(&extension.clone().map(Response::Extend));
             return each.iter().flat_map(one).collect();
@@ -100,7 +102,8 @@ pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
         Ok(Response::Inspect(state)) => seen(state),
         Ok(Response::Revoke(revoked)) => Outcome::Revoked { leases: revoked.leases },
         // A history has no operation for these.
-        Ok(Response::Raise(_) | Response::Summary(_) | Response::List(_)) =>
-            return SmallVec::new(),
-    }]
+        Ok(Response::Raise(_) | Response::Summary(_) | Response::List(_)) => {
+            return SmallVec::new();
+        }
+    }])
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold::{KeySummary, LockBackend, Result, backend::ExtendRequest};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{Recording, convert, pending::Pending, probe::QueueProbe};
 use crate::{
@@ -110,7 +110,7 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
     }
 
     /// Opens an operation in the history: one for each lease of a batch, and none for a listing.
-    fn begin(&self, ask: &Request) -> SmallVec<[Pending<'_>; 1]> {
+    fn begin(&self, ask: &Request) -> SmallVec<Pending<'_>, 1> {
         let name = |id| self.recording.name(&self.client, id);
         let extend = |lease: &ExtendRequest| Call::Extend {
             lease: name(lease.id),
@@ -160,7 +160,7 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
                 return SmallVec::new();
             }
         };
-        smallvec![open(call)]
+        SmallVec::inline([open(call)])
     }
 }
 

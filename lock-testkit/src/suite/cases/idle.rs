@@ -6,7 +6,7 @@ use leasehold::{ErrorKind, Extension, Release};
 
 use crate::suite::trial::{Lease, MAX_TRANSIT, Trial};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A backend that discards idle keys must still grant greater tokens for them afterwards.
 pub(crate) async fn g2_tokens_grow_over_a_long_idle_time(trial: &Trial) {

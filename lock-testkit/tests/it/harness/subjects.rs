@@ -73,7 +73,8 @@ impl Subject for Counting {
             *count += step;
             *count
         });
-        Some(count.await).filter(|_| counter.kind != Self::Silent)
+        let count = count.await;
+        (counter.kind != Self::Silent).then_some(count)
     }
 
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {

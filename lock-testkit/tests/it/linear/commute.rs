@@ -102,8 +102,8 @@ fn random_history(rng: &mut SmallRng) -> Vec<Recorded<BankOp, BankRet>> {
         if let Some(index) = running[client].take() {
             let before = state;
             let results = [0, 1, 2, 3, 4].map(BankRet::Coins);
-            let results = results.into_iter().chain([BankRet::Done, BankRet::Refused]);
-            let possible = results.clone().find(|ret| {
+            let mut results = results.into_iter().chain([BankRet::Done, BankRet::Refused]);
+            let possible = results.find(|ret| {
                 let mut next = Vec::new();
                 let window = Window { from_ns: 0, to_ns: u64::MAX };
                 Bank.step(&before, &history[index].op, Some(ret), window, &mut next);

@@ -134,7 +134,7 @@ impl Driver<'_> {
         let mut now = self.world.now();
         let mut steps_at_instant = self.steps_at_instant;
         let mut ticked = false;
-        let mut ticks: SmallVec<[_; 8]> =
+        let mut ticks: SmallVec<_, 8> =
             self.ticking().map(|machine| (machine.next_tick().max(now), machine)).collect();
 
         // Ties go to the client with the lowest number.

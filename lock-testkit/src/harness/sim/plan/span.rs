@@ -15,7 +15,7 @@ impl Span {
     /// The empty span.
     pub(crate) const ZERO: Self = Self::Time(Duration::ZERO);
     /// The maximum of [`Span::Time`].
-    pub(crate) const LONGEST: Duration = Duration::from_secs(3600);
+    pub(crate) const LONGEST: Duration = Duration::from_hours(1);
     /// The maximum of [`Span::Ttls`].
     pub(crate) const MOST_MILLIS: u32 = 1_000_000;
 

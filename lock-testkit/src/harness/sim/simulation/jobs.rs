@@ -15,7 +15,7 @@ const PERIODS_PER_REQUEST: u32 = 5;
 const PERIODS_WITH_FAULTS: u32 = 2;
 
 /// A longer period adds no time, because a client that hangs would take minutes to simulate.
-const MAX_PERIOD: Duration = Duration::from_secs(86_400);
+const MAX_PERIOD: Duration = Duration::from_hours(24);
 
 /// The jobs that a run has seen, by name.
 #[derive(Debug)]

@@ -18,8 +18,9 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
 /// been returned. The leases must be sorted by token.
 fn on_key(granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
-    for pair in granted_leases.windows(2).filter(|pair| pair[0].token == pair[1].token) {
-        broken.push(violation("one token for two leases", &pair[0], &pair[1]));
+    for [one, next] in granted_leases.array_windows().filter(|[one, next]| one.token == next.token)
+    {
+        broken.push(violation("one token for two leases", one, next));
     }
 
     // Go from the greatest token down, tracking the grant that returned first.

@@ -115,15 +115,15 @@ pub(super) struct Tokens {
 }
 
 /// A small set of operation indices, in ascending order.
-pub(super) type SortedOps = SmallVec<[u32; 2]>;
+pub(super) type SortedOps = SmallVec<u32, 2>;
 
 /// A possible state of a partition's keys, and the effects that the open operations have had.
 #[derive(Clone, Debug)]
 pub(super) struct Configuration<const W: usize> {
     /// The live leases, sorted by key and then by lease.
-    pub(super) entries: SmallVec<[LeaseEntry; 1]>,
+    pub(super) entries: SmallVec<LeaseEntry, 1>,
     /// The state of the tokens, by key.
-    pub(super) tokens: SmallVec<[Tokens; 1]>,
+    pub(super) tokens: SmallVec<Tokens, 1>,
     /// The open operations whose outcome has already been explained.
     pub(super) linearized: Slots<W>,
     /// The open operations that have had an effect which no response shows, such as a grant whose
@@ -133,7 +133,7 @@ pub(super) struct Configuration<const W: usize> {
     pub(super) requeued: SortedOps,
     /// The `(key, lease)` pairs that cannot be granted again, sorted. Only those that a later
     /// operation could observe are stored.
-    pub(super) tombstones: SmallVec<[(u32, u32); 1]>,
+    pub(super) tombstones: SmallVec<(u32, u32), 1>,
     /// The possible values of the current time and the expiries.
     pub(super) zone: Zone,
 }
@@ -155,7 +155,7 @@ impl<const W: usize> Configuration<W> {
     pub(super) fn initial(keys: usize, now: i64) -> Self {
         Self {
             entries: SmallVec::new(),
-            tokens: SmallVec::from_elem(Tokens::default(), keys),
+            tokens: smallvec::from_elem(Tokens::default(), keys),
             linearized: Slots::EMPTY,
             used: SortedOps::new(),
             requeued: SortedOps::new(),

@@ -14,7 +14,7 @@ pub(super) fn renew_on_key<const W: usize>(
     key: u32,
     lease: u32,
     lifetime: Span,
-    successors: &mut SmallVec<[Configuration<W>; 2]>,
+    successors: &mut SmallVec<Configuration<W>, 2>,
 ) {
     let Some(entry) = config.find_held(key, lease) else {
         return;

@@ -3,7 +3,7 @@
 //! An orphan just blocks its key until it expires, so orphans are interchangeable. They share one
 //! lease index, and only the one that expires last is kept for each key.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::configuration::{Configuration, LeaseEntry, NO_OPERATION, UNSEEN_TOKEN};
 use super::partition::{LeaseTerms, Op};
@@ -17,8 +17,8 @@ pub(super) const ORPHAN: u32 = u32::MAX - 1;
 pub(super) fn orphan_lease<const W: usize>(
     config: Configuration<W>,
     op: &Op,
-) -> SmallVec<[Configuration<W>; 2]> {
-    let mut configs = smallvec![config];
+) -> SmallVec<Configuration<W>, 2> {
+    let mut configs = SmallVec::inline([config]);
     for &key in &op.keys {
         configs =
             configs.into_iter().flat_map(|config| orphan_on_key(config, key, op.lease)).collect();
@@ -30,15 +30,15 @@ fn orphan_on_key<const W: usize>(
     mut config: Configuration<W>,
     key: u32,
     lease: u32,
-) -> SmallVec<[Configuration<W>; 2]> {
+) -> SmallVec<Configuration<W>, 2> {
     let Some(entry) =
         config.find_held(key, lease).filter(|entry| config.entries[*entry].token == UNSEEN_TOKEN)
     else {
-        return smallvec![config];
+        return SmallVec::inline([config]);
     };
     let Some(existing) = config.find(key, ORPHAN) else {
         mark_as_orphan(&mut config, entry);
-        return smallvec![config];
+        return SmallVec::inline([config]);
     };
 
     let new_expiry = config.expiry_var(entry);

@@ -79,7 +79,7 @@ pub(super) struct Op {
     pub(super) kind: OpKind,
     pub(super) lease: u32,
     /// Indices into [`Partition::keys`].
-    pub(super) keys: SmallVec<[u32; 2]>,
+    pub(super) keys: SmallVec<u32, 2>,
     /// The requested terms, if this is an acquire.
     pub(super) terms: Option<LeaseTerms>,
     /// Whether this is a waiting acquire.

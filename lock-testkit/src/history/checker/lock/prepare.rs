@@ -217,7 +217,7 @@ fn kind_of(op: &Operation, options: &Options, quarantined: bool) -> Option<OpKin
 struct EquivalenceClass {
     /// [`NO_LEASE`] for an acquire whose lease no other operation refers to.
     lease: u32,
-    keys: SmallVec<[u32; 2]>,
+    keys: SmallVec<u32, 2>,
     intent: Intent,
     waits: bool,
     shares_position: bool,
@@ -258,7 +258,7 @@ struct PartitionBuilder<'a> {
     /// For each lease, the number of operations that refer to it.
     reference_counts: Vec<u32>,
     /// For each lease, the indices of its acquires.
-    acquires: Vec<SmallVec<[u32; 1]>>,
+    acquires: Vec<SmallVec<u32, 1>>,
     /// For each operation, the index of the event that closes it, or `usize::MAX`.
     closed: Vec<usize>,
 }
@@ -280,7 +280,7 @@ impl<'a> PartitionBuilder<'a> {
         &mut self,
         op: &Operation,
         kind: OpKind,
-        keys: SmallVec<[u32; 2]>,
+        keys: SmallVec<u32, 2>,
         shares_position: bool,
     ) -> u32 {
         let index = to_u32(self.partition.ops.len());

@@ -19,7 +19,7 @@ pub(super) struct Table<const W: usize> {
     /// The configurations in order of insertion, with `None` for those that were subsumed later.
     configs: Vec<Option<Configuration<W>>>,
     hashes: Vec<u64>,
-    by_hash: HashMap<u64, SmallVec<[u32; 2]>, FixedState>,
+    by_hash: HashMap<u64, SmallVec<u32, 2>, FixedState>,
     len: usize,
     /// The number of comparisons so far.
     comparisons: u64,
@@ -100,7 +100,7 @@ impl<const W: usize> Table<W> {
     }
 
     /// Returns the indices of the configurations with this hash.
-    fn candidates(&self, hash: u64) -> SmallVec<[u32; 8]> {
+    fn candidates(&self, hash: u64) -> SmallVec<u32, 8> {
         if self.configs.len() >= INDEX_THRESHOLD {
             return self.by_hash.get(&hash).into_iter().flatten().copied().collect();
         }

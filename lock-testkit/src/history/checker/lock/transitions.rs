@@ -220,7 +220,7 @@ impl<'a, const W: usize> Transitions<'a, W> {
     ) {
         let Some(lifetime) = lifetime else { return };
 
-        let mut successors: SmallVec<[Configuration<W>; 2]> = SmallVec::from_iter([next]);
+        let mut successors: SmallVec<Configuration<W>, 2> = SmallVec::from_iter([next]);
         for &key in keys {
             let mut renewed = SmallVec::new();
             for config in successors {

@@ -109,9 +109,9 @@ impl<const W: usize> Transitions<'_, W> {
 
     /// Returns the tokens from responses that an unseen grant may have had: the next one on each of
     /// its keys, unless it belongs to another lease.
-    fn possible_tokens(&self, op: &Op) -> SmallVec<[u64; 2]> {
+    fn possible_tokens(&self, op: &Op) -> SmallVec<u64, 2> {
         let partition = self.preconditions.partition;
-        let mut tokens: SmallVec<[u64; 2]> = SmallVec::new();
+        let mut tokens: SmallVec<u64, 2> = SmallVec::new();
         for &key in &op.keys {
             let granted = self.from.tokens[key as usize].granted as usize;
             let Some(&token) = partition.tokens[key as usize].get(granted) else {

@@ -24,13 +24,13 @@ pub(super) struct Zone {
     /// The number of variables.
     size: usize,
     /// The matrix, in row-major order.
-    bounds: SmallVec<[i64; 9]>,
+    bounds: SmallVec<i64, 9>,
 }
 
 impl Zone {
     /// Creates a zone without leases, in which the time is exactly `now`.
     pub(super) fn at(now: i64) -> Self {
-        Self { size: 2, bounds: SmallVec::from_slice(&[0, -now, now, 0]) }
+        Self { size: 2, bounds: SmallVec::inline([0, -now, now, 0]) }
     }
 
     #[inline]
@@ -179,7 +179,7 @@ impl Zone {
 
     /// Returns the union of both zones, or `None` if no single zone represents it.
     pub(super) fn union(&self, other: &Self) -> Option<Self> {
-        let bounds: SmallVec<[i64; 9]> =
+        let bounds: SmallVec<i64, 9> =
             self.bounds.iter().zip(&other.bounds).map(|(ours, theirs)| *ours.max(theirs)).collect();
         let hull = Self { size: self.size, bounds };
 

@@ -90,8 +90,8 @@ impl Process {
             ("SET", [key, value, options @ ..]) => self.set(key, value, options)?,
             ("MSETNX", pairs) => {
                 let all_new = keys_in(command, pairs).all(|key| self.entry(key).is_none());
-                for pair in pairs.chunks_exact(2).filter(|_| all_new) {
-                    self.set(&pair[0], &pair[1], &[])?;
+                for [key, value] in pairs.as_chunks().0.iter().filter(|_| all_new) {
+                    self.set(key, value, &[])?;
                 }
                 Reply::Int(all_new.into())
             }
@@ -122,9 +122,10 @@ impl Process {
                 Reply::Int(kept.is_some().into())
             }
             ("HSET", [key, pairs @ ..]) => self.change_hash(key, |fields| {
-                let mut set =
-                    |pair: &[Bytes]| fields.insert(Arc::clone(&pair[0]), Arc::clone(&pair[1]));
-                pairs.chunks_exact(2).filter(|pair| set(pair).is_none()).count()
+                let mut set = |[field, value]: &[Bytes; 2]| {
+                    fields.insert(Arc::clone(field), Arc::clone(value))
+                };
+                pairs.as_chunks().0.iter().filter(|pair| set(pair).is_none()).count()
             })?,
             ("HDEL", [key, to_remove @ ..]) => self.change_hash(key, |fields| {
                 to_remove.iter().filter_map(|field| fields.remove(field)).count()

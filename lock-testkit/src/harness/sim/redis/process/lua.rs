@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, collections::BTreeMap, mem};
 
-use mlua::{Function, Lua, Table, Value, Variadic};
+use mlua::{
+    Function, Lua, Table, Value, Variadic,
+    state::{GcIncParams, GcMode},
+};
 
 use super::{
     Process,
@@ -116,7 +119,9 @@ fn with_interpreter<T>(
 impl Interpreter {
     fn new(lua: Lua) -> mlua::Result<Self> {
         // Collect garbage less often: the live heap is mostly compiled scripts, which never change.
-        lua.gc_inc(400, 400, 0);
+        lua.gc_set_mode(GcMode::Incremental(
+            GcIncParams::default().pause(400).step_multiplier(400),
+        ));
 
         let run = lua.create_function(|lua, args: Variadic<Value>| {
             let args = args.iter().map(to_argument).collect::<mlua::Result<Vec<_>>>()?;
