@@ -32,6 +32,8 @@ fn assert_short_pause(mut servers: Servers, limit: Duration) {
     servers.disconnect_replica();
     assert!(block_on(leaving.shutdown(SECOND)).is_clean());
     drop(leaving);
+    // Redis writes the response to a sign-off before its message to the other processes.
+    servers.primaries()[0].command(&["PING"]);
     servers.fail_over();
 
     let pause = measure_pause(&servers, &free);

@@ -66,7 +66,7 @@ impl Servers {
     }
 
     /// Returns the primary that will fail, and its successor.
-    fn primaries(&self) -> [&RedisServer; 2] {
+    pub(super) fn primaries(&self) -> [&RedisServer; 2] {
         match self {
             Self::Single(server) => [server, server],
             Self::Cluster(cluster) => [0, SHARDS].map(|node| &cluster.nodes[node].server),
