@@ -2,6 +2,10 @@
 //!
 // The files here are links to those in `docs`. Their examples run in the backends' packages.
 #![cfg_attr(all(doc, not(doctest), feature = "macros"), doc = leasehold_macros::__manual_page!("guide"))]
+#![allow(
+    rustdoc::redundant_explicit_links,
+    reason = "the macro gives each link between pages a path"
+)]
 #![cfg_attr(not(feature = "macros"), doc = "The pages are shown only with the feature `macros`.")]
 
 macro_rules! pages {
