@@ -9,7 +9,7 @@ use futures::{executor::block_on, future::join_all};
 use leasehold::Config;
 
 use super::*;
-use crate::support::{process::Process, sentinels::watched};
+use crate::support::{process::Process, sentinels::watched, server::until};
 
 /// Any of these processes may be the first to need a script. For example, a process verifies its
 /// lease only if it acquired the lease before it subscribed.
@@ -45,7 +45,7 @@ async fn a_process_keeps_its_connection_to_each_sentinel() {
 async fn wait_for_free_key(locker: &Locker) -> Duration {
     let clock = locker.runtime();
     let started = clock.now();
-    locker.lock("free").wait(SECOND * 60).await.unwrap().finish().await.unwrap();
+    locker.lock("free").wait(SECOND * 90).await.unwrap().finish().await.unwrap();
     clock.now().since(started)
 }
 
@@ -73,9 +73,13 @@ fn dead_holders_5000_leases_are_reclaimed_once_on_a_starved_server() {
 
     server.restart_empty();
     let _starved = server.starve(15);
-    let pause = block_on(wait_for_free_key(&present[0]));
-    println!("pause: {pause:?}");
-    assert!(pause < SECOND * 15, "{pause:?}");
+    let is_reclaimed = || server.command(&["HEXISTS", "lh:notes", "absent"]).int() == 1;
+    let ((), reclaim) = block_on(timed(async { until("the manifest is reclaimed", is_reclaimed) }));
+
+    // The dead holder has a long TTL, so it is awaited for the longest time.
+    let pause = reclaim + block_on(wait_for_free_key(&present[0]));
+    println!("reclaim: {reclaim:?}, pause: {pause:?}");
+    assert!(reclaim < SECOND * 15 && pause < SECOND * 75, "{reclaim:?}, {pause:?}");
     assert!(own.iter().all(|guard| guard.is_valid()));
 
     // Each lease is stored by one command.
