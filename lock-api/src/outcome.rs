@@ -262,7 +262,7 @@ pub struct LeaseInfo {
 impl LeaseInfo {
     /// The value of [`remaining`](Self::remaining) for a lease that never expires. It is 100 years,
     /// which exceeds any TTL.
-    pub const NO_END: Duration = Duration::from_hours(876000);
+    pub const NO_END: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
     /// Describes a lock held through another library, with its remaining time if that is known.
     #[must_use]

@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, time::Instant};
 
 /// 2026-01-01 00:00 UTC, as a time since 1970. It is a whole number of weeks, so the period of a
 /// weekly job begins then too.
-pub(crate) const DEFAULT_START: Duration = Duration::from_hours(490896);
+pub(crate) const DEFAULT_START: Duration = Duration::from_secs(1_767_225_600);
 
 /// Unlike the system's clock, it does not check every second whether the machine was suspended.
 /// So a long sleep is one timer.
