@@ -22,7 +22,7 @@ async fn handler_is_not_async(locker: &Locker) -> Result<u64> {
 
 #[with_lock(locker = locker, key = "k")]
 async fn body_of_another_type(locker: &Locker) -> Result<u64> {
-    Ok("seven")
+    "seven"
 }
 
 fn main() {}
