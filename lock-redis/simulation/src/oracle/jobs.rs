@@ -63,6 +63,16 @@ fn can_run(facts: &Facts<'_>, job: JobKind, from: Time, to: Time) -> bool {
     are_hosts_healthy(facts, from, to) && !runs_of(facts, job).any(blocks)
 }
 
+/// Whether a quarantine that is longer than a period overlaps this interval. Other rules check that
+/// it had a cause.
+fn has_long_pause(facts: &Facts<'_>, from: Time, to: Time) -> bool {
+    facts.quarantines().any(|quarantine| {
+        quarantine.ends > quarantine.begins + PERIOD
+            && quarantine.begins <= to
+            && quarantine.ends >= from
+    })
+}
+
 /// Runs may overlap only after both a data loss and the absence of a host.
 fn overlaps(facts: &Facts<'_>, run: &JobRun) -> bool {
     let is_anybody_absent = facts
@@ -186,14 +196,18 @@ fn is_followed_by_a_gap(facts: &Facts<'_>, run: &JobRun) -> bool {
 
     later.min_by_key(|next| next.period.number).is_some_and(|next| {
         let from = run.began.min(next.began.saturating_sub(PERIOD * 2));
-        next.period.number > run.period.number + 1 && can_run(facts, job, from, next.began + PERIOD)
+        next.period.number > run.period.number + 1
+            && can_run(facts, job, from, next.began + PERIOD)
+            && !has_long_pause(facts, from, next.began)
     })
 }
 
 /// Whether a job has not run in its last periods, although it could have.
 fn has_stopped(facts: &Facts<'_>, job: JobKind, end: Time) -> bool {
     let from = end.saturating_sub(PERIOD * 5 / 2);
-    can_run(facts, job, from, end) && runs_of(facts, job).all(|run| run.settled() < Some(from))
+    can_run(facts, job, from, end)
+        && !has_long_pause(facts, from, end)
+        && runs_of(facts, job).all(|run| run.settled() < Some(from))
 }
 
 /// `DoneElsewhere` requires a run. Without `until_done`, a host that has set the mark may still
