@@ -290,6 +290,15 @@ impl<'a> Facts<'a> {
 
     /// Whether any shard was in quarantine at any time in this interval.
     pub(super) fn has_quarantine(&self, from: Time, to: Time) -> bool {
-        self.quarantines().any(|quarantine| quarantine.begins <= to && quarantine.ends >= from)
+        self.quarantines_during(from, to).next().is_some()
+    }
+
+    pub(super) fn quarantines_during(
+        &self,
+        from: Time,
+        to: Time,
+    ) -> impl Iterator<Item = &Quarantine> {
+        self.quarantines()
+            .filter(move |quarantine| quarantine.begins <= to && quarantine.ends >= from)
     }
 }

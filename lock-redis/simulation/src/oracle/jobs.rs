@@ -66,11 +66,9 @@ fn can_run(facts: &Facts<'_>, job: JobKind, from: Time, to: Time) -> bool {
 /// Whether a quarantine that is longer than a period overlaps this interval. Other rules check that
 /// it had a cause.
 fn has_long_pause(facts: &Facts<'_>, from: Time, to: Time) -> bool {
-    facts.quarantines().any(|quarantine| {
-        quarantine.ends > quarantine.begins + PERIOD
-            && quarantine.begins <= to
-            && quarantine.ends >= from
-    })
+    facts
+        .quarantines_during(from, to)
+        .any(|quarantine| quarantine.ends > quarantine.begins + PERIOD)
 }
 
 /// Runs may overlap only after both a data loss and the absence of a host.
