@@ -42,10 +42,10 @@ async fn a_process_keeps_its_connection_to_each_sentinel() {
 }
 
 /// Waits until a free key is granted, and returns how long that took.
-async fn wait_for_free_key(locker: &Locker) -> Duration {
+async fn wait_for_free_key(locker: &Locker, limit: Duration) -> Duration {
     let clock = locker.runtime();
     let started = clock.now();
-    locker.lock("free").wait(SECOND * 90).await.unwrap().finish().await.unwrap();
+    locker.lock("free").wait(limit).await.unwrap().finish().await.unwrap();
     clock.now().since(started)
 }
 
@@ -77,7 +77,7 @@ fn dead_holders_5000_leases_are_reclaimed_once_on_a_starved_server() {
     let ((), reclaim) = block_on(timed(async { until("the manifest is reclaimed", is_reclaimed) }));
 
     // The dead holder has a long TTL, so it is awaited for the longest time.
-    let pause = reclaim + block_on(wait_for_free_key(&present[0]));
+    let pause = reclaim + block_on(wait_for_free_key(&present[0], SECOND * 75));
     println!("reclaim: {reclaim:?}, pause: {pause:?}");
     assert!(reclaim < SECOND * 15 && pause < SECOND * 75, "{reclaim:?}, {pause:?}");
     assert!(own.iter().all(|guard| guard.is_valid()));

@@ -31,7 +31,7 @@ impl Fleet {
     /// Asserts that no lease is lost, and returns how long it takes until new locks resume.
     async fn expect_recovery(&self, server: &RedisServer) -> Duration {
         let _starved = server.starve(50);
-        let pause = wait_for_free_key(&self.lockers[0]).await;
+        let pause = wait_for_free_key(&self.lockers[0], SECOND * 60).await;
 
         // Each lease is renewed in this time.
         runtime().sleep(SECOND * 12).await;
