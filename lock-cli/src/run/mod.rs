@@ -28,7 +28,7 @@ use crate::{
     show,
     status::{self, Failure, print_stderr},
 };
-use options::LockOptions;
+use options::{LockOptions, Remaining};
 use supervisor::{CommandOutcome, POLL_INTERVAL, Supervisor};
 #[cfg(unix)]
 pub(crate) use system::run_watchdog;
@@ -179,7 +179,7 @@ async fn run_under_lease(
     match outcome? {
         (CommandOutcome::Exited { status, left }, exit_signal) => {
             let mut ctrl_c = None;
-            if let Some(mut processes) = left {
+            if let Some(mut processes) = left.filter(|_| options.remaining != Remaining::Release) {
                 // If the release is retried, any signal stays pending and ends those retries.
                 let will_retry = released.as_ref().is_err_and(Error::is_retryable);
                 tokio::select! {

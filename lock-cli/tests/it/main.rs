@@ -16,6 +16,8 @@ mod library;
 mod postgres;
 #[cfg(feature = "__slow_tests")]
 mod quarantine;
+#[cfg(feature = "__slow_tests")]
+mod remaining;
 mod run;
 mod sharded;
 #[cfg(feature = "__slow_tests")]

@@ -97,10 +97,10 @@ fn nested_run_on_a_third_key_delays_a_job_without_skipping_it() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it needs Linux's /proc")]
-fn background_process_is_reported_and_does_not_keep_the_lock() {
+fn daemon_is_reported_and_does_not_keep_the_lock() {
     let env = TestEnv::new();
     // Until its `exec`, the child has the name of the shell.
-    let script = "sleep 60 & echo $! > pid; until grep -q sleep /proc/$!/comm; do :; done";
+    let script = "setsid sleep 60 & echo $! > pid; until grep -q sleep /proc/$!/comm; do :; done";
 
     let output = env.run(&["run", "k", "-c", script]);
     let pid = env.wait_for_line("pid");

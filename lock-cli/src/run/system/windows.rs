@@ -130,6 +130,11 @@ impl ProcessTree {
         match never {}
     }
 
+    /// Always `false`, since there is no SIGTERM.
+    pub(in crate::run) const fn all_received_sigterm(&self) -> bool {
+        false
+    }
+
     /// Ends all processes of the command. There is no way to ask first.
     pub(in crate::run) fn stop(&mut self) {
         self.kill();
@@ -144,6 +149,11 @@ impl ProcessTree {
     pub(in crate::run) fn still_running(&mut self) -> Vec<String> {
         let runs = matches!(self.job.try_wait(), Ok(None));
         runs.then(|| "its job object".to_owned()).into_iter().collect()
+    }
+
+    /// The same, since no process can leave the job object.
+    pub(in crate::run) fn still_running_except_daemons(&mut self) -> Vec<String> {
+        self.still_running()
     }
 
     /// Always `None`, since dropping the job object ends its processes.

@@ -10,6 +10,7 @@ pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Option<Pid>,
     pub(super) group: Option<Pid>,
+    pub(super) session: Option<Pid>,
     /// When it began, in clock ticks. This tells it from a later process with its number.
     pub(super) started: u64,
     /// Whether it has ended, and only waits for its parent to take note.
@@ -31,6 +32,7 @@ impl Process {
             pid,
             parent: parse_pid(fields.get(1)?),
             group: parse_pid(fields.get(2)?),
+            session: parse_pid(fields.get(3)?),
             started: number(19)?,
             // A process whose first thread has ended looks the same, but has more threads.
             ended: matches!(fields[0], "Z" | "X") && number(17)? <= 1,
