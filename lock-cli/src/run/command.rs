@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use leasehold::Guard;
 use tokio::process::Command;
 
+use super::nesting;
 use crate::args::Program;
 
 /// The variable with the key.
@@ -13,6 +14,9 @@ pub(super) const KEY: &str = "LEASEHOLD_KEY";
 const FENCE_NAME: &str = "LEASEHOLD_FENCE_NAME";
 /// The variable with the fencing token.
 pub(super) const TOKEN: &str = "LEASEHOLD_TOKEN";
+/// The variable with the leases of the runs around the one that has set [`KEY`] and [`TOKEN`]. Each
+/// is `TOKEN KEY`, and tabs separate them, since no key contains one.
+pub(super) const OUTER_LEASES: &str = "LEASEHOLD_OUTER_LEASES";
 /// The variable with the lease id in hex. The id proves possession, so this is set only with
 /// `--pass-lease-id`.
 pub(super) const OWNER: &str = "LEASEHOLD_OWNER";
@@ -22,6 +26,11 @@ pub(super) fn command(program: &Program, guard: &Guard) -> Command {
     let mut command = bare(program);
     command.env(KEY, guard.key().as_str()).env(TOKEN, guard.token().to_string());
     command.env(FENCE_NAME, guard.fence_name());
+
+    let outer_leases = nesting::enclosing_leases();
+    if !outer_leases.is_empty() {
+        command.env(OUTER_LEASES, outer_leases);
+    }
 
     // This program may run under another lease itself, and have the id of that one.
     command.env_remove(OWNER);
@@ -71,7 +80,7 @@ mod tests {
 
         let looked_up = looked_up.into_inner();
         assert!(looked_up.iter().any(|name| name == "LEASEHOLD_TTL"), "{looked_up:?}");
-        for name in [KEY, FENCE_NAME, TOKEN, OWNER] {
+        for name in [KEY, FENCE_NAME, TOKEN, OUTER_LEASES, OWNER] {
             assert!(!looked_up.iter().any(|setting| setting == name), "{name} is a setting");
         }
     }

@@ -1,10 +1,12 @@
 //! The `run` and `elect` subcommands, which run a command under a lock.
 //!
-//! [`options`] resolves flags and settings, and [`waiting`] acquires the lease. [`mod@command`]
-//! builds the command, [`starting`] spawns it, and [`supervisor`] terminates it before its lease
-//! expires. [`system`] contains the platform-specific handling of processes and signals.
+//! [`options`] resolves flags and settings, and [`waiting`] acquires the lease, unless [`nesting`]
+//! finds that it would wait for itself. [`mod@command`] builds the command, [`starting`] spawns it,
+//! and [`supervisor`] terminates it before its lease expires. [`system`] contains the
+//! platform-specific handling of processes and signals.
 
 mod command;
+mod nesting;
 mod options;
 mod starting;
 mod supervisor;

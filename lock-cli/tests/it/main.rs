@@ -13,6 +13,7 @@ mod environment;
 mod lease_loss;
 #[cfg(feature = "__slow_tests")]
 mod library;
+mod nested;
 mod postgres;
 #[cfg(feature = "__slow_tests")]
 mod quarantine;
