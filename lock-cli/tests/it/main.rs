@@ -24,6 +24,8 @@ mod sharded;
 #[cfg(feature = "__slow_tests")]
 mod signals;
 #[cfg(feature = "__slow_tests")]
+mod single_signal;
+#[cfg(feature = "__slow_tests")]
 mod slow_responses;
 mod spawn_failures;
 mod startup_errors;

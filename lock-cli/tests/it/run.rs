@@ -78,7 +78,7 @@ fn min_hold_makes_a_late_host_skip_the_job() {
 fn nested_run_on_a_third_key_delays_a_job_without_skipping_it() {
     let env = TestEnv::new();
     let start = |name, script| {
-        let outer = ["run", "-n", "--min-hold", "50s", "--signal-first", name];
+        let outer = ["run", "-n", "--min-hold", "50s", name];
         let inner = [env!("CARGO_BIN_EXE_leasehold"), "run", "orders", "-c", script];
         env.spawn(&[&outer[..], &inner].concat())
     };

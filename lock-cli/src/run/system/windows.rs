@@ -126,7 +126,7 @@ impl ProcessTree {
     }
 
     /// There is nothing to pass on.
-    pub(in crate::run) const fn forward(&self, never: ReceivedSignal) {
+    pub(in crate::run) const fn forward(&self, never: ReceivedSignal, _: &Runtime) {
         match never {}
     }
 
@@ -136,7 +136,7 @@ impl ProcessTree {
     }
 
     /// Ends all processes of the command. There is no way to ask first.
-    pub(in crate::run) fn stop(&mut self) {
+    pub(in crate::run) fn stop(&mut self, _: &Runtime) {
         self.kill();
     }
 

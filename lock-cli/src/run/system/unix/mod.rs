@@ -3,6 +3,7 @@
 mod process_tree;
 mod processes;
 mod programs;
+mod relays;
 mod signals;
 mod terminal;
 mod watchdog;

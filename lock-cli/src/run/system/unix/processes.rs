@@ -1,6 +1,6 @@
 //! The processes of this machine, as Linux shows them in `/proc`.
 
-use std::{collections::HashSet, fmt, fs};
+use std::{borrow::Borrow, collections::HashSet, fmt, fs};
 
 use rustix::process::{Pid, getpid};
 
@@ -43,10 +43,19 @@ impl Process {
 
     /// Whether it was started with all these `NAME=value` in its environment.
     pub(super) fn has_variables(&self, variables: &[String]) -> bool {
-        let all = fs::read(format!("/proc/{}/environ", self.pid.as_raw_nonzero()));
+        self.has_entries("environ", variables)
+    }
+
+    /// Whether it was started with this argument, or under this name.
+    pub(super) fn has_argument(&self, argument: &str) -> bool {
+        self.has_entries("cmdline", &[argument])
+    }
+
+    fn has_entries(&self, file: &str, wanted: &[impl AsRef<[u8]>]) -> bool {
+        let all = fs::read(format!("/proc/{}/{file}", self.pid.as_raw_nonzero()));
         let all = all.unwrap_or_default();
         let entries = || all.split(|byte| *byte == 0);
-        variables.iter().all(|variable| entries().any(|entry| entry == variable.as_bytes()))
+        wanted.iter().all(|wanted| entries().any(|entry| entry == wanted.as_ref()))
     }
 }
 
@@ -67,13 +76,23 @@ pub(super) fn with_descendants(is_root: impl Fn(&Process) -> bool) -> Option<Vec
 
     let pids = fs::read_dir("/proc").ok()?.flatten();
     let all = pids.filter_map(|entry| Process::read(parse_pid(entry.file_name().to_str()?)?));
-    let (mut found, mut others): (Vec<_>, Vec<_>) = all.partition(is_root);
+    Some(select_with_descendants(all, is_root))
+}
+
+/// The same among these processes.
+pub(super) fn select_with_descendants<P: Borrow<Process>>(
+    all: impl IntoIterator<Item = P>,
+    is_root: impl Fn(&Process) -> bool,
+) -> Vec<P> {
+    let (mut found, mut others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|process| is_root(process.borrow()));
 
     loop {
-        let parents: HashSet<_> = found.iter().map(|process| Some(process.pid)).collect();
-        found.extend(others.extract_if(.., |process| parents.contains(&process.parent)));
+        let parents: HashSet<_> = found.iter().map(|process| Some(process.borrow().pid)).collect();
+        found
+            .extend(others.extract_if(.., |process| parents.contains(&(*process).borrow().parent)));
         if found.len() == parents.len() {
-            return Some(found);
+            return found;
         }
     }
 }

@@ -1,0 +1,102 @@
+//! Tests that each process of a job receives a signal once, whatever relays it.
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
+
+use std::{fs, time::Duration};
+
+use crate::support::{CliProcess, TestEnv, until};
+
+/// Logs each SIGTERM to `$1.seen`, and runs until `go` exists. `wait` lets the trap run at once.
+const WORK: &str = "trap 'echo TERM >> $1.seen' TERM; echo > $1
+    while [ -e work -a ! -e go ]; do sleep 0.1 & wait $!; done";
+
+/// Longer than the time in which `leasehold` merges equal signals.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Starts a job with a main process and a worker behind `line`.
+fn start(env: &TestEnv, line: &str) -> CliProcess {
+    fs::write(env.file("work"), WORK).unwrap();
+    fs::write(env.file("job"), "sh work worker & exec sh work main").unwrap();
+
+    let cli = env.spawn_script(false, &format!("exec {line} sh job"));
+    env.wait_for_line("main");
+    env.wait_for_line("worker");
+    cli
+}
+
+/// Waits until the main process and the worker have had this many signals, and get no more.
+fn expect_signals(env: &TestEnv, expected: [usize; 2], line: &str) {
+    let seen = || ["main.seen", "worker.seen"].map(|file| env.read(file).lines().count());
+    until(line, || seen().iter().zip(expected).all(|(seen, expected)| *seen >= expected));
+    env.sleep(PAUSE);
+    assert_eq!(seen(), expected, "{line}");
+}
+
+#[test]
+fn plain_timeout_around_run_sends_one_sigterm() {
+    // Whether the two signals of `timeout` arrive separately depends on the scheduler.
+    for _ in 0..5 {
+        let env = TestEnv::new();
+        let timeout = start(&env, "timeout 1h $L run k");
+
+        timeout.signal("ALRM");
+        expect_signals(&env, [1, 1], "timeout");
+
+        fs::write(env.file("go"), "").unwrap();
+        assert_eq!(timeout.wait().status, 124);
+    }
+}
+
+#[test]
+fn each_sigterm_arrives_once_through_nested_runs_and_timeout() {
+    for (line, worker) in [
+        ("$L run a $L run b", 1),
+        ("$L run a $L run b $L run c", 1),
+        ("$L run --signal-first a $L run b", 1),
+        ("$L run a $L run --signal-first b", 0),
+        ("$L run a timeout 1h", 1),
+        ("$L run a timeout --foreground 1h", 1),
+        ("$L run a timeout 1h $L run b", 1),
+    ] {
+        let env = TestEnv::new();
+        let cli = start(&env, line);
+
+        for sent in 1..=2 {
+            cli.signal("TERM");
+            expect_signals(&env, [sent, sent * worker], line);
+        }
+
+        fs::write(env.file("go"), "").unwrap();
+        assert_eq!(cli.wait().status, 0, "{line}");
+    }
+}
+
+#[test]
+fn lease_loss_sends_one_more_sigterm_to_all_processes() {
+    for (inner, worker) in [("$L run b", 1), ("$L run --signal-first b", 0), ("timeout 1h", 1)] {
+        let env = TestEnv::new();
+        let cli = start(&env, &format!("$L run --ttl 4m -k 1m a {inner}"));
+        cli.signal("TERM");
+        expect_signals(&env, [1, worker], inner);
+
+        assert_eq!(env.run(&["revoke", "a"]).status, 0);
+        expect_signals(&env, [2, worker + 1], inner);
+
+        fs::write(env.file("go"), "").unwrap();
+        assert_eq!(cli.wait().status, 79, "{inner}");
+    }
+}
+
+/// The nested run inherits the worker, and does not regard it as a part of its command.
+#[test]
+fn sigterm_reaches_a_process_that_a_nested_run_has_inherited() {
+    let env = TestEnv::new();
+    fs::write(env.file("work"), WORK).unwrap();
+    let job = "sh work worker & exec $L run b sh work main";
+    let cli = env.spawn_script(false, &format!("exec $L run a -c '{job}'"));
+    env.wait_for_line("main");
+    env.wait_for_line("worker");
+
+    cli.signal("TERM");
+    expect_signals(&env, [1, 1], job);
+}
