@@ -107,6 +107,17 @@ fn large_ttl_without_a_unit_causes_a_warning() {
 }
 
 #[test]
+fn min_hold_above_a_day_without_a_unit_causes_a_warning() {
+    let env = TestEnv::new();
+
+    for (hold, expected) in [("600000", 1), ("86400", 0), ("600000s", 0)] {
+        let output = env.run(&["run", "--min-hold", hold, hold, "true"]);
+        let warnings = output.stderr.matches("has no unit").count();
+        assert_eq!((output.status, warnings), (0, expected), "{output:?}");
+    }
+}
+
+#[test]
 fn server_wait_outlasts_the_startup_quarantine() {
     let env = TestEnv::new();
 
