@@ -1,11 +1,12 @@
 //! The `run` and `elect` subcommands, which run a command under a lock.
 //!
 //! [`options`] resolves flags and settings, and [`waiting`] acquires the lease, unless [`nesting`]
-//! finds that it would wait for itself. [`mod@command`] builds the command, [`starting`] spawns it,
-//! and [`supervisor`] terminates it before its lease expires. [`system`] contains the
-//! platform-specific handling of processes and signals.
+//! finds that it would wait for itself. [`late_grant`] rejects a lease that would repeat a job.
+//! [`mod@command`] builds the command, [`starting`] spawns it, and [`supervisor`] terminates it
+//! before its lease expires. [`system`] handles the processes and signals of each platform.
 
 mod command;
+mod late_grant;
 mod nesting;
 mod options;
 mod starting;
@@ -30,6 +31,7 @@ use crate::{
     show,
     status::{self, Failure, print_stderr},
 };
+use late_grant::{Grant, Stopwatch};
 use options::{LockOptions, Remaining};
 use supervisor::{CommandOutcome, POLL_INTERVAL, Supervisor};
 #[cfg(unix)]
@@ -42,6 +44,7 @@ const HELPER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Runs a command while no other host does.
 pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
+    let stopwatch = Stopwatch::start();
     if let Some(why) = args.unsupported_flag_message() {
         return Err(Failure::new(status::USAGE, why));
     }
@@ -56,7 +59,7 @@ pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
     if options.makes_others_skip() {
         starting::check(&args.program)?;
     }
-    hold(&options, &args.program, &settings).await
+    hold(&options, &args.program, &settings, &stopwatch).await
 }
 
 /// Runs a command on one host at a time, for as long as any host can run it.
@@ -64,13 +67,14 @@ pub(crate) async fn elect(args: Elect, server: &Server) -> Result<u8, Failure> {
     log::show(Warnings::All);
     let settings = server.config(args.lease.verbose);
     let options = LockOptions::for_elect(&args, settings.as_ref().ok().map(Settings::kind))?;
-    hold(&options, &args.program, &settings?).await
+    hold(&options, &args.program, &settings?, &Stopwatch::start()).await
 }
 
 async fn hold(
     options: &LockOptions,
     program: &Program,
     settings: &Settings,
+    stopwatch: &Stopwatch,
 ) -> Result<u8, Failure> {
     let mut signals = Signals::listen(program.signal_first)?;
     let runtime = Runtime::tokio();
@@ -101,12 +105,26 @@ async fn hold(
             acquired = acquisition.acquire(&mut outage_timeout) => acquired,
             timed_out = wait_deadline.passed() => break Err(timed_out),
         };
-        let outcome = match acquired {
-            Ok(guard) => run_under_lease(&acquisition, guard, program, &mut signals).await,
-            Err(failure) => Err(failure),
+        let guard = match acquired {
+            Ok(guard) => guard,
+            Err(failure) => break Err(failure),
         };
 
-        match outcome {
+        if options.runs_once() {
+            let shared = backend.shared();
+            let grant = Grant { backend: &*shared, options, guard: &guard, stopwatch };
+            let admitted = tokio::select! {
+                biased;
+                signal = signals.next() => Err(Failure::signalled(signal)),
+                admitted = grant.admit() => admitted,
+            };
+            if let Err(failure) = admitted {
+                starting::release_without_hold(guard, &backend, options).await;
+                break Err(failure);
+            }
+        }
+
+        match run_under_lease(&acquisition, guard, program, &mut signals).await {
             Ok(RunOutcome::Lost { line, signalled: false }) if options.reacquire => {
                 print_stderr(line);
             }
@@ -158,12 +176,7 @@ async fn run_under_lease(
         }
         Some(Err(failure)) if options.min_hold.is_zero() => Err(failure),
         Some(Err(failure)) => {
-            if let Err(error) = starting::release_without_hold(guard, backend, options).await {
-                print_stderr(format_args!(
-                    "`{}` may stay taken for --min-hold: {error}",
-                    options.key
-                ));
-            }
+            starting::release_without_hold(guard, backend, options).await;
             return Err(failure);
         }
     };

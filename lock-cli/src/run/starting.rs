@@ -3,7 +3,7 @@
 use std::{fmt::Display, io, time::Duration};
 
 use leasehold::{
-    Error, Guard, Runtime,
+    Error, Guard, LockBackend, Runtime,
     backend::{AcquireRequest, ResumeRequest},
     timeout_at,
 };
@@ -16,7 +16,7 @@ use super::{
 use crate::{
     args::Program,
     backend::Backend,
-    status::{self, Failure},
+    status::{self, Failure, print_stderr},
 };
 
 /// Fails if the command would certainly not start. This comes before the request for the key:
@@ -53,12 +53,17 @@ fn not_started(name: impl Display, error: &io::Error) -> Failure {
 }
 
 /// Frees the key of a command that has not started, without its minimum hold.
-///
-/// The lease is handed over to one that has no hold, and that is released. A revocation would be
-/// shorter, but it names no lease, so a late one would hit the next holder.
-pub(super) async fn release_without_hold(
-    guard: Guard,
-    backend: &Backend,
+pub(super) async fn release_without_hold(guard: Guard, backend: &Backend, options: &LockOptions) {
+    if let Err(error) = hand_over_and_release(&guard, &*backend.shared(), options).await {
+        print_stderr(format_args!("`{}` may stay taken for --min-hold: {error}", options.key));
+    }
+}
+
+/// Hands the lease over to one that has no hold, and releases that. A revocation would be shorter,
+/// but it names no lease, so a late one would hit the next holder.
+async fn hand_over_and_release(
+    guard: &Guard,
+    backend: &dyn LockBackend,
     options: &LockOptions,
 ) -> Result<(), Error> {
     if !options.mode.is_exclusive() {
@@ -66,21 +71,20 @@ pub(super) async fn release_without_hold(
     }
 
     let config = &options.config;
-    let backend = backend.shared();
-    let key = guard.key().clone();
-    let old_id = guard.id();
+    let key = guard.key();
     let runtime = backend.runtime();
-    let timeout = config.op_timeout() * 2;
+    // A host with a late grant is often slow, so the `op_timeout` would be too short.
+    let timeout = config.ttl().get();
 
     let handover = backend.handover().ok_or_else(|| Error::unsupported("it can't be handed over"));
     let without_hold = AcquireRequest::new(key.clone(), runtime.lease_id(), config.ttl());
-    let request = ResumeRequest::new(old_id, without_hold.with_holder(config.holder().clone()))?;
-    let _resumed_here = guard.detach().await?;
+    let request =
+        ResumeRequest::new(guard.id(), without_hold.with_holder(config.holder().clone()))?;
 
     let releasing = async {
         let resumed = handover?.resume(&request).await;
         // Also after an error, since the new lease may have been granted.
-        backend.release(&key, request.to().id()).await?;
+        backend.release(key, request.to().id()).await?;
         resumed.map(drop)
     };
     let result = timeout_at(runtime.clock(), runtime.now() + timeout, releasing).await;

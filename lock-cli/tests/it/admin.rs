@@ -51,7 +51,8 @@ fn list_shows_exactly_the_keys_with_the_prefix() {
 
     let keys = ["job:1", "job:2", "other"];
     for key in keys {
-        assert_eq!(env.run(&["run", "--min-hold", "20", key, "true"]).status, 0);
+        // With `-w`, the run leaves no mark, which would be listed too.
+        assert_eq!(env.run(&["run", "-w", "5", "--min-hold", "20", key, "true"]).status, 0);
     }
     let listed = |args: &[&str]| {
         let listed = env.run(&[&["list"], args].concat());
