@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use leasehold_test_servers::PostgresServer;
+
 use crate::support::{CliProcess, Output, TestEnv, until};
 
 /// Starts `leasehold run OUTER`, whose command runs `leasehold run INNER` once `go` exists.
@@ -62,6 +64,24 @@ fn nested_request_behind_a_waiting_writer_is_rejected() {
         assert_rejected(&reader.wait());
         assert_eq!(writer.wait().status, 0);
     }
+}
+
+#[test]
+#[cfg(feature = "__slow_tests")]
+fn nested_reader_behind_a_writer_is_rejected_on_postgres() {
+    let env = TestEnv::new();
+    let server = PostgresServer::start();
+    // Without the variable, and with `-o`, the writer is like one on another host.
+    let job = "env -u LEASEHOLD_KEY $L run k true &
+        until $L inspect k | grep -q waits; do :; done; $L run -s k true";
+    let script = format!(
+        "unset ${{!LEASEHOLD_*}}; LEASEHOLD_POSTGRES_URL='{}' exec $L run -o -s k -c '{job}'",
+        server.url()
+    );
+
+    let output = env.spawn_script(false, &script).wait();
+    assert_rejected(&output);
+    assert!(output.stderr.contains("an earlier request waits"), "{output:?}");
 }
 
 /// A writer that arrives later is behind the nested run in the queue, so it does not block it.
