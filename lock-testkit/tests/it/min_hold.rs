@@ -178,6 +178,57 @@ fn grant_of_cancelled_call_may_be_released_without_min_hold() {
     }
 }
 
+/// Returns a timeline with an attempt whose minimum hold lasts for three TTLs.
+fn with_long_hold(outcome: Outcome) -> (Timeline, Call) {
+    let call = Call::TryAcquire(LeaseRequest { min_hold_ns: 3 * TTL, ..request("w") });
+    let mut timeline = Timeline::default();
+    let is_unknown = outcome == Outcome::unknown();
+    let op = timeline.0.invoke(0, "w", call.clone()).unwrap();
+    timeline.0.returned(0, op, outcome).unwrap();
+    if is_unknown {
+        timeline.0.settled(0, op).unwrap();
+    }
+    (timeline, call)
+}
+
+#[test]
+fn expired_lease_keeps_min_hold_only_if_delivered() {
+    let held = || Outcome::Held { reason: ContentionReason::Lease };
+    let allows = |first, outcomes: &[(u64, Outcome)]| {
+        let (mut timeline, _) = with_long_hold(first);
+        for (at, outcome) in outcomes {
+            timeline.other_try_acquire(*at, outcome.clone());
+        }
+        is_allowed(timeline)
+    };
+
+    assert!(allows(granted(1), &[(15, held()), (30, granted(2))]));
+    assert!(!allows(granted(1), &[(15, granted(2))]));
+    assert!(!allows(granted(1), &[(30, held())]));
+
+    assert!(allows(Outcome::unknown(), &[(15, held()), (18, granted(2))]));
+    assert!(!allows(Outcome::unknown(), &[(30, held())]));
+}
+
+#[test]
+fn retry_gets_expired_lease_back_unless_it_was_released() {
+    let allows = |is_released, token| {
+        let (mut timeline, retry) = with_long_hold(granted(1));
+        let extend = Call::Extend { lease: "w".into(), key: "k".into(), ttl_ns: TTL };
+        timeline.record(12, "w", extend, Outcome::Lost);
+        if is_released {
+            let release = Call::Release { lease: "w".into(), key: "k".into() };
+            timeline.record(13, "w", release, Outcome::NotHeld);
+        }
+        timeline.record(15, "w", retry, granted(token));
+        is_allowed(timeline)
+    };
+
+    assert!(allows(false, 1));
+    assert!(!allows(false, 2));
+    assert!(!allows(true, 1));
+}
+
 #[test]
 fn grant_delivered_by_retry_keeps_min_hold() {
     let mut timeline = Timeline::default();

@@ -83,6 +83,7 @@ bugs! {
     UnknownIdNotBuried "unknown_id_not_buried" "G5" Programs, "Giving up an id whose acquire has not arrived yet is not remembered.";
     // Minimum hold.
     MinHoldIgnored "min_hold_ignored" "G1" Programs, "Release frees the key during the minimum hold.";
+    MinHoldEndsAtExpiry "min_hold_ends_at_expiry" "G1" Programs, "A lease that expires loses its minimum hold.";
     MinHoldRevived "min_hold_revived" "G5" Programs, "Asking again during the minimum hold gives the released lease back.";
     MinHoldExtended "min_hold_extended" "G3" Programs, "A lease released under a minimum hold can be extended.";
     MinHoldReleasedTwice "min_hold_released_twice" "G4" Programs, "A lease released under a minimum hold can be released again.";

@@ -71,7 +71,12 @@ impl Node {
 
     /// Every state that is possible at this instant.
     pub(crate) fn at(&self, now: i64) -> impl Iterator<Item = Self> {
-        self.state.at(now).into_iter().map(move |state| Self { state, now, ..self.clone() })
+        self.state.at(now).into_iter().map(move |state| {
+            // A lease that has expired belongs to no operation, even if a retry gets it back.
+            let mut next = Self { state, now, ..self.clone() };
+            next.by.retain(|(key, lease), _| next.state.held(key, lease).is_some());
+            next
+        })
     }
 }
 
@@ -279,7 +284,7 @@ impl<'a> Rules<'a> {
             }
         }
         let looks = granted || holds_unseen(node, number) || op.is_unknown() && !node.used[number];
-        if looks && node.state.held(&request.keys[0], &request.lease).is_some() {
+        if looks && node.state.renewable(&request.keys[0], &request.lease).is_some() {
             for token in self.tokens.iter().filter(|token| !granted || **token == own) {
                 let call = Call::TryAcquire(request.clone());
                 let took = StepEffect::Effect(*token);
@@ -329,7 +334,9 @@ impl<'a> Rules<'a> {
             granted.note_unseen_grant(request, number);
             for token in &self.tokens {
                 made.extend(self.unseen_grant(node, &granted, op, request, *token, queue));
-                if op.is_unknown() && node.state.held(&request.keys[0], &request.lease).is_some() {
+                if op.is_unknown()
+                    && node.state.renewable(&request.keys[0], &request.lease).is_some()
+                {
                     let took = StepEffect::Effect(*token);
                     for state in self.model.step(&node.state, node.now, &op.call, took, queue) {
                         made.push(Node { state, ..taken.clone() });

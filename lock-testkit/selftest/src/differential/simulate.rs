@@ -136,7 +136,7 @@ impl Service<'_> {
             mode,
             permits: if shared && self.rng.random_bool(0.2) { 2 } else { 1 },
             ttl_ns: self.rng.random_range(1..=6),
-            min_hold_ns: if self.rng.random_bool(0.15) { self.rng.random_range(1..=4) } else { 0 },
+            min_hold_ns: if self.rng.random_bool(0.2) { self.rng.random_range(1..=8) } else { 0 },
         }
     }
 
@@ -227,7 +227,8 @@ impl Service<'_> {
     }
 
     fn granted(&mut self, request: &LeaseRequest) -> Outcome {
-        let held = self.state.held(&request.keys[0], &request.lease).and_then(|lease| lease.token);
+        let own = self.state.renewable(&request.keys[0], &request.lease);
+        let held = own.and_then(|lease| lease.token);
         let last = self.state.last_token.values().max().copied().unwrap_or(0);
         let token = held.unwrap_or(last + 1 + u64::from(self.rng.random_bool(0.3)));
         Outcome::Granted { token, ttl_ns: request.ttl_ns }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::LockState;
+use super::{LiveLease, LockState};
 use leasehold_testkit::history::LeaseRequest;
 use leasehold_testkit::history::Span;
 
@@ -37,40 +37,12 @@ pub(super) fn release(
         for state in &mut states {
             state.dead.insert((Arc::clone(key), Arc::clone(lease)));
         }
-        if state.held(key, lease).is_none() {
-            continue;
-        }
+        let Some(held) = state.held(key, lease) else { continue };
 
         let name = (Arc::clone(key), Arc::clone(lease));
-        states = states.into_iter().flat_map(|state| release_on_key(state, now, &name)).collect();
+        let cases = LiveLease { is_undelivered: false, ..held.clone() }.remains(now);
+        states = states.iter().flat_map(|state| state.with_each(&name, &cases)).collect();
     }
 
     next.append(&mut states);
-}
-
-/// Returns the states that can follow the release of one `(key, lease)` pair.
-fn release_on_key(mut state: LockState, now: i64, name: &(Arc<str>, Arc<str>)) -> Vec<LockState> {
-    let mut next = Vec::new();
-    let holds = state.leases.get(name).and_then(|lease| lease.holds);
-
-    // The minimum hold may still be running. Its end then becomes the expiry.
-    if let Some(holds) =
-        holds.and_then(|holds| intersection(holds, Span { lo: now + 1, hi: i64::MAX }))
-    {
-        let mut blocking = state.clone();
-        if let Some(lease) = blocking.leases.get_mut(name) {
-            lease.ends = holds;
-            lease.holds = None;
-            lease.released = true;
-        }
-        next.push(blocking);
-    }
-
-    // It may also be over, or there is none.
-    if holds.is_none_or(|holds| holds.lo <= now) {
-        state.leases.remove(name);
-        next.push(state);
-    }
-
-    next
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::expiry::intersection;
 use leasehold_testkit::history::Span;
 use leasehold_testkit::history::{LeaseRequest, Mode};
 
@@ -17,10 +18,42 @@ pub struct LiveLease {
     pub permits: u32,
     /// Its earliest and latest expiry, on the recorder's clock.
     pub ends: Span,
-    /// When its minimum hold ends, if it has one and was not released.
+    /// When its minimum hold ends, if it has one and is held.
     pub holds: Option<Span>,
-    /// Whether it was released, and only its minimum hold still blocks the key.
+    /// Whether it was released or has expired, and only its minimum hold still blocks the key.
     pub released: bool,
+    /// Whether it has a minimum hold, and no response has returned its grant so far. Once such a
+    /// lease has expired, its client may abandon the hold at any time.
+    pub is_undelivered: bool,
+}
+
+impl LiveLease {
+    /// Returns what can be left of the lease if it is released or expires at `now`: its minimum
+    /// hold, or nothing.
+    pub(super) fn remains(&self, now: i64) -> Vec<Option<Self>> {
+        let running = self.holds.and_then(|holds| intersection(holds, after(now)));
+        let hold = running.map(|ends| Self { ends, holds: None, released: true, ..self.clone() });
+        let may_be_over = self.holds.is_none_or(|holds| holds.lo <= now);
+        hold.map(Some).into_iter().chain(may_be_over.then_some(None)).collect()
+    }
+
+    /// Returns what can have become of the lease by `now`.
+    fn at(&self, now: i64) -> Vec<Option<Self>> {
+        let live = intersection(self.ends, after(now)).map(|ends| Self { ends, ..self.clone() });
+        let mut cases = if self.ends.lo <= now { self.remains(now) } else { Vec::new() };
+        cases.extend(live.map(Some));
+
+        let may_be_abandoned =
+            cases.iter().flatten().any(|lease| lease.released && lease.is_undelivered);
+        if may_be_abandoned && !cases.contains(&None) {
+            cases.push(None);
+        }
+        cases
+    }
+}
+
+const fn after(now: i64) -> Span {
+    Span { lo: now + 1, hi: i64::MAX }
 }
 
 /// The state of all keys between two operations.
@@ -47,6 +80,14 @@ impl LockState {
     #[must_use]
     pub fn held(&self, key: &Arc<str>, lease: &Arc<str>) -> Option<&LiveLease> {
         self.leases.get(&(Arc::clone(key), Arc::clone(lease))).filter(|lease| !lease.released)
+    }
+
+    /// Like [`held`](Self::held), but includes a lease that has expired during its minimum hold,
+    /// which a retry gets back.
+    #[must_use]
+    pub fn renewable(&self, key: &Arc<str>, lease: &Arc<str>) -> Option<&LiveLease> {
+        let name = (Arc::clone(key), Arc::clone(lease));
+        self.leases.get(&name).filter(|lease| !lease.released || !self.dead.contains(&name))
     }
 
     /// Whether the request's id has a tombstone on any of its keys.
@@ -89,28 +130,25 @@ impl LockState {
     pub fn at(&self, now: i64) -> Vec<Self> {
         let mut states = vec![self.clone()];
         for (name, lease) in &self.leases {
-            if now < lease.ends.lo {
-                continue;
-            }
-
-            let mut expired = states.clone();
-            for state in &mut expired {
-                state.leases.remove(name);
-            }
-
-            if now < lease.ends.hi {
-                // In the states where it is still live, it must expire after `now`.
-                for state in &mut states {
-                    if let Some(lease) = state.leases.get_mut(name) {
-                        lease.ends.lo = now + 1;
-                    }
-                }
-                states.append(&mut expired);
-            } else {
-                states = expired;
-            }
+            let cases = lease.at(now);
+            states = states.iter().flat_map(|state| state.with_each(name, &cases)).collect();
         }
 
         states
+    }
+
+    /// Returns a state for each case of a lease, in which `None` removes it.
+    pub(super) fn with_each(
+        &self,
+        name: &(Arc<str>, Arc<str>),
+        cases: &[Option<LiveLease>],
+    ) -> Vec<Self> {
+        let with = |case: &Option<LiveLease>| {
+            let mut state = self.clone();
+            state.leases.remove(name);
+            state.leases.extend(case.clone().map(|lease| (name.clone(), lease)));
+            state
+        };
+        cases.iter().map(with).collect()
     }
 }

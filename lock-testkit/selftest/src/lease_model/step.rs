@@ -80,16 +80,20 @@ impl LockModel {
         match (call, effect) {
             (Call::TryAcquire(request) | Call::Acquire { request, .. }, effect) => match effect {
                 StepEffect::Outcome(Outcome::Granted { token, ttl_ns }) => {
+                    let token = Some(*token);
+                    let waits = call.waits();
+                    let mut granted = Vec::new();
                     self.apply_grant(
                         state,
                         now,
                         request,
-                        Some(*token),
+                        token,
                         *ttl_ns,
-                        call.waits(),
+                        waits,
                         queue,
-                        next,
+                        &mut granted,
                     );
+                    next.extend(granted.into_iter().map(|state| delivered(state, request)));
                 }
                 StepEffect::Effect(token) => {
                     let ttl_ns = request.ttl_ns;
@@ -189,7 +193,7 @@ impl LockModel {
     ) -> Vec<LockState> {
         let mut next = Vec::new();
         for state in state.at(now) {
-            if !is_live(&state, request) {
+            if request.keys.iter().all(|key| state.renewable(key, &request.lease).is_none()) {
                 let ttl_ns = request.ttl_ns;
                 self.apply_grant(&state, now, request, token, ttl_ns, true, queue, &mut next);
             }
@@ -262,7 +266,7 @@ impl LockModel {
         next: &mut Vec<LockState>,
     ) {
         let held: Vec<&LiveLease> =
-            request.keys.iter().filter_map(|key| state.held(key, &request.lease)).collect();
+            request.keys.iter().filter_map(|key| state.renewable(key, &request.lease)).collect();
         if held.is_empty() {
             if !queue.ahead && self.is_grantable(state, request) {
                 next.extend(self.with_new_lease(state, now, request, token, ttl_ns));
@@ -276,7 +280,7 @@ impl LockModel {
         };
         if held.len() == request.keys.len() && held.iter().all(same_grant) {
             next.push(self.renewed(state, now, &request.keys, &request.lease, ttl_ns));
-            if waits {
+            if waits && is_live(state, request) {
                 next.push(state.clone());
             }
         }
@@ -321,6 +325,7 @@ impl LockModel {
                 ends: from_now(now, self.slack.span(ttl_ns)),
                 holds,
                 released: false,
+                is_undelivered: holds.is_some(),
             };
             state.leases.insert((Arc::clone(key), Arc::clone(&request.lease)), lease);
         }
@@ -342,12 +347,24 @@ impl LockModel {
 
         for key in keys {
             if let Some(lease) = state.leases.get_mut(&(Arc::clone(key), Arc::clone(lease))) {
+                // The lease had expired, and only its minimum hold was left.
+                if std::mem::take(&mut lease.released) {
+                    lease.holds = Some(std::mem::replace(&mut lease.ends, ends));
+                }
                 lease.ends.lo = lease.ends.lo.max(ends.lo);
                 lease.ends.hi = lease.ends.hi.max(ends.hi);
             }
         }
         state
     }
+}
+
+/// Returns the state after a response has returned the grant for a request.
+fn delivered(mut state: LockState, request: &LeaseRequest) -> LockState {
+    for ((key, name), lease) in &mut state.leases {
+        lease.is_undelivered &= *name != request.lease || !request.keys.contains(key);
+    }
+    state
 }
 
 /// Returns the state after a downgrade. An exclusive lease becomes a read lock, and a read lock

@@ -348,7 +348,8 @@ impl StepBuilder {
             },
             Focus::Holds => match raw.variant {
                 0..4 => LeaseSpec { hold: ttl / 2, ..plain },
-                4..10 => LeaseSpec { hold: ttl, ..plain },
+                4..7 => LeaseSpec { hold: ttl, ..plain },
+                7..10 => LeaseSpec { hold: ttl * 2, ..plain },
                 _ => plain,
             },
             Focus::SeveralKeys => match raw.variant {

@@ -29,7 +29,7 @@ impl Machine {
         if self.has(Bug::ClientClockDecides) {
             self.expire_ahead(now, request);
         }
-        let outcome = match self.look_up(request)? {
+        let outcome = match self.look_up(now, request)? {
             Known::Live if self.has(Bug::RepeatIsHeld) => {
                 self.held(ContentionReason::Lease, request)
             }
@@ -68,19 +68,24 @@ impl Machine {
         TryAcquire::Held(Contention { holders, ..Contention::because(reason) })
     }
 
-    fn look_up(&mut self, request: &AcquireRequest) -> Result<Known> {
+    fn look_up(&mut self, now: Timestamp, request: &AcquireRequest) -> Result<Known> {
         let id = request.id();
         let (mut live, mut released, mut queued) = (0, false, false);
         for key in request.keys() {
             let accepts_modes = self.has(Bug::OtherModeAccepted);
             let revives = self.has(Bug::MinHoldRevived);
             let key = self.key(key);
+            let was_released = key.dead.contains(&id);
             if let Some(lease) = key.leases.iter_mut().find(|lease| lease.id == id) {
                 let same = lease.mode == request.mode() && lease.permits == request.permits();
                 if !same && !accepts_modes {
                     return Err(used_before(request));
                 }
-                lease.released &= !revives;
+                // A retry gets back a lease that has expired during its minimum hold.
+                if lease.released && !was_released {
+                    lease.ends_at = now + request.ttl().get();
+                }
+                lease.released &= was_released && !revives;
                 released |= lease.released;
             }
             live += usize::from(key.held_by(id).is_some());
@@ -172,7 +177,8 @@ impl Machine {
     /// key in a second step.
     pub(in crate::broken) fn is_free(&mut self, now: Timestamp, request: &AcquireRequest) -> bool {
         self.settle(now);
-        matches!(self.look_up(request), Ok(Known::New)) && self.contention(now, request).is_none()
+        matches!(self.look_up(now, request), Ok(Known::New))
+            && self.contention(now, request).is_none()
     }
 
     /// Sets the end of a lease that was just granted: to never, or to the end of its ttl.

@@ -24,6 +24,7 @@ pub(super) struct Lease {
     pub(super) ends_at: Timestamp,
     /// The end of the minimum hold.
     pub(super) held_until: Timestamp,
+    /// Whether only its minimum hold is left, after a release or its expiry.
     pub(super) released: bool,
     /// Whether a caller has received the grant.
     pub(super) received: bool,
@@ -72,7 +73,12 @@ impl Key {
 
     pub(super) fn expire(&mut self, now: Timestamp) {
         let leases = std::mem::take(&mut self.leases);
-        for lease in leases {
+        for mut lease in leases {
+            let keeps_hold = now < lease.held_until && !self.has(Bug::MinHoldEndsAtExpiry);
+            if keeps_hold && !self.is_live(&lease, now) {
+                lease.ends_at = lease.held_until;
+                lease.released = true;
+            }
             if self.is_live(&lease, now) {
                 self.leases.push(lease);
                 continue;

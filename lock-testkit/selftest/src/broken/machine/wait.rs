@@ -126,8 +126,8 @@ impl Machine {
         for key in keys {
             let key = self.key(key);
             key.queue.retain(|waiter| waiter.request.id() != id);
-            key.leases.retain(|lease| lease.id != id || lease.released);
-            key.dead.insert(id);
+            let was_released = !key.dead.insert(id);
+            key.leases.retain(|lease| lease.id != id || (lease.released && was_released));
         }
         self.settle(now);
     }

@@ -8,6 +8,7 @@ use super::process::{Data, Entry, Value, text};
 // The byte positions of a lock record's fixed-width fields, and of the rest that follows them.
 const TOKEN: Range<usize> = 31..47;
 const EXPIRY: Range<usize> = 48..64;
+const GRANTED: Range<usize> = 65..81;
 const LEASE_ID: Range<usize> = 130..162;
 const TAIL_START: usize = 163;
 
@@ -18,14 +19,29 @@ pub struct StoredLease<'a> {
     pub id: &'a str,
     /// Its fencing token.
     pub token: u64,
-    /// Its expiry, in µs on the server's clock.
+    /// Its expiry, or the end of its minimum hold once it has no holder, in µs on the server's
+    /// clock.
     pub expires: u64,
-    /// Whether it was released, and stays only for its minimum hold.
+    /// Whether it was released or has expired, and stays only for its minimum hold.
     pub is_released: bool,
     /// How many permits it has. Zero if it is exclusive.
     pub permits: u32,
     /// The holder's label, host and process, separated by tabs.
     pub holder: &'a str,
+}
+
+impl StoredLease<'_> {
+    /// Applies the stored minimum hold. With a leading zero, that is the lease's own duration, and
+    /// the stored expiry is the end of the hold.
+    fn with_hold(mut self, granted: &str, hold: &str, time: u64) -> Option<Self> {
+        if let Some(duration) = hold.strip_prefix('0').filter(|digits| !digits.is_empty()) {
+            match granted.parse::<u64>().ok()? + duration.parse::<u64>().ok()? {
+                expires if expires > time && !self.is_released => self.expires = expires,
+                _ => self.is_released = true,
+            }
+        }
+        Some(self)
+    }
 }
 
 /// Whether a server records its epoch under this key.
@@ -49,27 +65,32 @@ pub(super) fn leases<'a>(data: &'a Data, name: &[u8], time: u64) -> Vec<StoredLe
 
     let mut leases = match text(value).starts_with("lh1 ") {
         true => {
-            exclusive_lease(text(value)).into_iter().chain(shared_leases(data, name, now)).collect()
+            let exclusive = exclusive_lease(text(value), time);
+            exclusive.into_iter().chain(shared_leases(data, name, now, time)).collect()
         }
-        false => {
-            Vec::from_iter(expires.and_then(|last_millis| plain_lease(text(value), last_millis)))
-        }
+        false => Vec::from_iter(
+            expires.and_then(|last_millis| plain_lease(text(value), last_millis, time)),
+        ),
     };
     leases.retain(|lease| lease.expires > time);
     leases
 }
 
-fn exclusive_lease(record: &str) -> Option<StoredLease<'_>> {
+fn exclusive_lease(record: &str, time: u64) -> Option<StoredLease<'_>> {
     let [hold, _extras, holder] = words(record.get(TAIL_START..)?)?;
     let token = record.get(TOKEN)?.parse().ok()?;
     let expires = record.get(EXPIRY)?.parse().ok()?;
     let id = record.get(LEASE_ID)?;
-    Some(StoredLease { id, token, expires, is_released: hold == "r", permits: 0, holder })
+    StoredLease { id, token, expires, is_released: hold == "r", permits: 0, holder }.with_hold(
+        record.get(GRANTED)?,
+        hold,
+        time,
+    )
 }
 
 /// Shared leases are stored beside the record: details in a hash, and expiries in a sorted set.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the scores are times")]
-fn shared_leases<'a>(data: &'a Data, record: &[u8], now: i64) -> Vec<StoredLease<'a>> {
+fn shared_leases<'a>(data: &'a Data, record: &[u8], now: i64, time: u64) -> Vec<StoredLease<'a>> {
     let sibling =
         |suffix: &[u8]| data.get(&[record, suffix].concat(), now).map(|entry| &entry.value);
     let (Some(Value::Hash(details)), Some(Value::Sorted(expiries))) =
@@ -79,28 +100,23 @@ fn shared_leases<'a>(data: &'a Data, record: &[u8], now: i64) -> Vec<StoredLease
     };
 
     let leases = details.iter().filter_map(|(id, details)| {
-        let [permits, _limit, token, _granted, hold, holder] = words(text(details))?;
+        let [permits, _limit, token, granted, hold, holder] = words(text(details))?;
         let token = token.parse().ok()?;
         let permits = permits.parse().ok()?;
         let expires = *expiries.get(id)? as u64;
-        Some(StoredLease {
-            id: text(id),
-            token,
-            expires,
-            is_released: hold == "r",
-            permits,
-            holder,
-        })
+        StoredLease { id: text(id), token, expires, is_released: hold == "r", permits, holder }
+            .with_hold(granted, hold, time)
     });
     leases.collect()
 }
 
 /// `last_millis` is the last millisecond in which the key exists.
-fn plain_lease(value: &str, last_millis: i64) -> Option<StoredLease<'_>> {
-    let [id, token, _granted, _hold, state, holder] = words(value)?;
+fn plain_lease(value: &str, last_millis: i64, time: u64) -> Option<StoredLease<'_>> {
+    let [id, token, granted, hold, state, holder] = words(value)?;
     let token = token.parse().ok()?;
     let expires = u64::try_from(last_millis + 1).ok()? * 1_000;
-    Some(StoredLease { id, token, expires, is_released: state == "r", permits: 0, holder })
+    StoredLease { id, token, expires, is_released: state == "r", permits: 0, holder }
+        .with_hold(granted, hold, time)
 }
 
 /// Splits `text` at spaces into exactly `N` fields, the last of which takes the remainder.

@@ -198,13 +198,18 @@ impl<'a> Facts<'a> {
         let closed = op.closed().map_or(NEVER, |stamp| stamp.at_ns);
         let lifetime = if timed_out(op) { 0 } else { request.ttl_ns };
 
-        // A lease that a waiter abandons ends at once. A released one may have a minimum hold.
+        // A lease that a waiter abandons ends at once. One that was released or has expired before
+        // that may have a minimum hold.
+        let may_have_expired = self.may_requeue(op)
+            || self.earliest_expiry(op.invoked.at_ns, request.ttl_ns) <= closed
+            || !timed_out(op);
         let released = ops.iter().any(|op| match &op.call {
             Call::Release { .. } => may_end(op),
             Call::TryAcquire(_) => op.is_unknown(),
             _ => false,
         });
-        let blocks_for = if released { lifetime.max(request.min_hold_ns) } else { lifetime };
+        let min_hold_ns = if released || may_have_expired { request.min_hold_ns } else { 0 };
+        let blocks_for = lifetime.max(min_hold_ns);
 
         let until = if blocks_for == 0 {
             closed.saturating_add(1)
@@ -241,6 +246,11 @@ impl<'a> Facts<'a> {
         let request = grant.call.request()?;
         let acquire_count = ops.iter().filter(|op| op.call.request().is_some()).count();
 
+        // A retry may have got the lease back after it had expired during its minimum hold.
+        let has_min_hold =
+            ops.iter().filter_map(|op| op.call.request()).any(|request| request.min_hold_ns > 0);
+        let is_continuous = !has_min_hold || acquire_count == 1;
+
         // Start with what the grants themselves prove.
         let mut confirmed = grant.returned_at()?;
         let mut certain_until = 0;
@@ -254,18 +264,17 @@ impl<'a> Facts<'a> {
             confirmed = confirmed.min(returned);
             latest = latest.max(self.latest_expiry(returned.at_ns, *ttl_ns));
 
-            if !op.call.waits() || acquire_count == 1 {
+            if acquire_count == 1 || (!op.call.waits() && (is_continuous || op.id == grant.id)) {
                 certain_until = certain_until.max(self.earliest_expiry(op.invoked.at_ns, *ttl_ns));
             }
             if acquire_count == 1 && request.min_hold_ns > 0 {
-                blocks_until =
-                    self.earliest_expiry(op.invoked.at_ns, request.min_hold_ns.min(*ttl_ns));
+                blocks_until = self.earliest_expiry(op.invoked.at_ns, request.min_hold_ns);
             }
         }
 
         // Renewals extend the certain interval. If the id was granted several times, it is unknown
         // which lease they renewed.
-        if is_only_grant {
+        if is_only_grant && is_continuous {
             for op in ops {
                 if let Call::Extend { ttl_ns, .. } = &op.call
                     && op.outcome() == Some(&Outcome::Extended)
@@ -335,7 +344,6 @@ impl<'a> Facts<'a> {
         ops: &[&'a Operation],
         is_only_grant: bool,
     ) -> u64 {
-        let until = self.after_renewals(initial_expiry, ops);
         let with_min_hold = |at: u64| {
             if request.min_hold_ns == 0 {
                 at
@@ -343,13 +351,14 @@ impl<'a> Facts<'a> {
                 at.max(self.latest_expiry(confirmed_ns, request.min_hold_ns))
             }
         };
+        let until = self.after_renewals(with_min_hold(initial_expiry), ops);
 
         let released = ops.iter().filter(|op| matches!(op.outcome(), Some(Outcome::Released)));
         let released =
             released.filter_map(|op| op.returned_at()).map(|stamp| stamp.at_ns + 1).min();
         match released {
             Some(at) if is_only_grant => with_min_hold(at.min(until)),
-            _ => with_min_hold(until),
+            _ => until,
         }
     }
 }

@@ -93,13 +93,16 @@ pub(super) struct LeaseEntry {
     /// The fencing token, or [`UNSEEN_TOKEN`].
     pub(super) token: u64,
     pub(super) terms: LeaseTerms,
-    /// Whether the lease was released, and only its minimum hold still blocks the key.
+    /// Whether the lease was released or has expired, and only its minimum hold blocks the key.
     pub(super) released: bool,
     /// Whether the zone has a variable for the minimum hold, directly after that for the expiry.
     pub(super) has_min_hold: bool,
     /// Whether the lease was granted without the requested minimum hold. This is possible only if
     /// no caller ever receives the grant.
     pub(super) lacks_min_hold: bool,
+    /// Whether it has a minimum hold, and no response has returned its grant so far. Once such a
+    /// lease has expired, its client may abandon the hold at any time.
+    pub(super) is_undelivered: bool,
     /// If no response shows the grant: the open acquire that got it, and may still abandon it.
     /// Otherwise [`NO_OPERATION`].
     pub(super) unseen_owner: u32,
@@ -183,6 +186,15 @@ impl<const W: usize> Configuration<W> {
         self.find(key, lease).filter(|entry| !self.entries[*entry].released)
     }
 
+    /// Like [`find_held`](Self::find_held), but includes a lease that has expired during its
+    /// minimum hold, which a retry gets back. After a release, its id has a tombstone.
+    #[inline]
+    pub(super) fn find_renewable(&self, key: u32, lease: u32) -> Option<usize> {
+        self.find(key, lease).filter(|entry| {
+            !self.entries[*entry].released || self.tombstones.binary_search(&(key, lease)).is_err()
+        })
+    }
+
     /// Whether an operation holds a lease from a grant that no response shows.
     #[inline]
     pub(super) fn has_unseen_grant(&self, op_index: u32) -> bool {
@@ -229,6 +241,37 @@ impl<const W: usize> Configuration<W> {
         }
         self.zone.remove(var);
         self.entries.remove(index);
+    }
+
+    /// Returns the configuration in which only the minimum hold is left of the entry at `index`,
+    /// and has become its expiry. `None` if it has no hold, or that must have ended.
+    pub(super) fn with_only_min_hold(&self, index: usize) -> Option<Self> {
+        if !self.entries[index].has_min_hold {
+            return None;
+        }
+
+        let var = self.expiry_var(index);
+        let mut next = self.clone();
+        if !next.zone.constrain_live(var + 1) {
+            return None;
+        }
+
+        next.zone.remove(var);
+        let entry = &mut next.entries[index];
+        entry.has_min_hold = false;
+        entry.released = true;
+        entry.unseen_owner = NO_OPERATION;
+        Some(next)
+    }
+
+    /// Removes the entry at `index` in the timings in which any minimum hold has ended. Returns
+    /// `false` if there are none.
+    #[must_use]
+    pub(super) fn remove_after_min_hold(&mut self, index: usize) -> bool {
+        let has_ended = !self.entries[index].has_min_hold
+            || self.zone.constrain_expired(self.expiry_var(index) + 1);
+        self.remove_lease(index);
+        has_ended
     }
 
     /// Restricts `zone` to the timings in which every lease is live. Returns `false` if there are

@@ -5,21 +5,29 @@
 
 use smallvec::SmallVec;
 
-use super::configuration::{Configuration, NO_OPERATION};
+use super::configuration::Configuration;
 use crate::history::Span;
 
 /// Renews a lease on one key: it expires `lifetime` from now, unless it already expires later.
 pub(super) fn renew_on_key<const W: usize>(
-    config: Configuration<W>,
+    mut config: Configuration<W>,
     key: u32,
     lease: u32,
     lifetime: Span,
     successors: &mut SmallVec<Configuration<W>, 2>,
 ) {
-    let Some(entry) = config.find_held(key, lease) else {
+    let Some(entry) = config.find_renewable(key, lease) else {
         return;
     };
     let var = config.expiry_var(entry);
+
+    // The lease had expired. Inserting the new expiry shifts the end of its hold to `var + 1`.
+    if config.entries[entry].released {
+        config.zone.insert(var, lifetime);
+        config.entries[entry].released = false;
+        config.entries[entry].has_min_hold = true;
+        return successors.push(config);
+    }
 
     // The old expiry is later, and stays.
     let mut kept = config.clone();
@@ -47,25 +55,9 @@ pub(super) fn release_on_key<const W: usize>(
         return;
     };
 
-    if config.entries[entry].has_min_hold {
-        let var = config.expiry_var(entry);
-        let min_hold_var = var + 1;
-
-        // The hold has not ended, so its end becomes the lease's expiry.
-        let mut kept = config.clone();
-        if kept.zone.constrain_live(min_hold_var) {
-            kept.zone.remove(var);
-            kept.entries[entry].has_min_hold = false;
-            kept.entries[entry].released = true;
-            kept.entries[entry].unseen_owner = NO_OPERATION;
-            successors.push(kept);
-        }
-
-        if !config.zone.constrain_expired(min_hold_var) {
-            return;
-        }
+    config.entries[entry].is_undelivered = false;
+    successors.extend(config.with_only_min_hold(entry));
+    if config.remove_after_min_hold(entry) {
+        successors.push(config);
     }
-
-    config.remove_lease(entry);
-    successors.push(config);
 }

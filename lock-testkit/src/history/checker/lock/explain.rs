@@ -25,7 +25,7 @@ pub struct PossibleLease {
     pub token: Option<u64>,
     /// The earliest and latest expiry, on the recorder's clock.
     pub ends: Span,
-    /// Whether the lease was released, and only its minimum hold still blocks the key.
+    /// Whether the lease was released or has expired, and only its minimum hold blocks the key.
     pub released: bool,
 }
 

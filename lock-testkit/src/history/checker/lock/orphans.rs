@@ -80,6 +80,7 @@ fn mark_as_orphan<const W: usize>(config: &mut Configuration<W>, entry: usize) {
         released: false,
         has_min_hold: false,
         lacks_min_hold: false,
+        is_undelivered: false,
         unseen_owner: NO_OPERATION,
     };
     config.add_lease(orphan, Span { lo: 1, hi: i64::MAX / 4 });

@@ -31,6 +31,11 @@ impl LeaseTerms {
     pub(super) fn is_offer(&self) -> bool {
         self.offer == Some(self.lifetime)
     }
+
+    /// Whether a lease or an offer on these terms can expire before its minimum hold ends.
+    pub(super) fn may_leave_hold(&self) -> bool {
+        self.min_hold.is_some_and(|hold| hold.hi > self.offer.unwrap_or(self.lifetime).lo)
+    }
 }
 
 /// The outcome of an operation. The `May…` variants are calls whose outcome is unknown.

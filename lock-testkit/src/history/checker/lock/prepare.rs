@@ -397,7 +397,8 @@ impl<'a> PartitionBuilder<'a> {
             op.class = *classes.entry(class).or_insert(next_class);
 
             let is_counted = op.keys.iter().any(|key| counted.contains(key));
-            op.is_anonymous = is_acquire && !op.is_referenced && !is_counted;
+            let may_leave_hold = op.terms.is_some_and(|terms| terms.may_leave_hold());
+            op.is_anonymous = is_acquire && !op.is_referenced && !is_counted && !may_leave_hold;
         }
 
         self.partition.max_concurrency = max_concurrency(&self.partition);

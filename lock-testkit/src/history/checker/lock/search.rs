@@ -201,6 +201,7 @@ impl<'a, const W: usize> Search<'a, W> {
 
         config.entries.iter().enumerate().all(|(index, entry)| {
             entry.unseen_owner == NO_OPERATION
+                && !(entry.released && entry.is_undelivered)
                 && !self.open.has_unknown_calls_on(entry.lease)
                 && config.zone.earliest(config.expiry_var(index)) > to
         })
@@ -381,8 +382,12 @@ fn expire<const W: usize>(
 
         let mut next = config.clone();
         if next.zone.constrain_expired(var) {
-            next.remove_lease(entry);
-            expire(next, entry, true, to, max_successors, successors);
+            if let Some(held) = next.with_only_min_hold(entry) {
+                expire(held, entry + 1, true, to, max_successors, successors);
+            }
+            if next.remove_after_min_hold(entry) {
+                expire(next, entry, true, to, max_successors, successors);
+            }
         }
 
         // Prune here, so that no subset is explored that is impossible at every instant.

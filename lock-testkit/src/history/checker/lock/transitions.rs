@@ -119,12 +119,18 @@ impl<'a, const W: usize> Transitions<'a, W> {
                 return;
             }
 
-            // A waiter may return its lease unchanged, but must renew an offer to accept it.
-            if op.waits && !entry.is_some_and(|entry| self.from.entries[entry].terms.is_offer()) {
-                self.successors.push(next());
+            let mut next = next();
+            for own in next.entries.iter_mut().filter(|entry| entry.lease == op.lease) {
+                own.is_undelivered &= !op.keys.contains(&own.key);
             }
 
-            let mut next = next();
+            // A waiter may return its lease unchanged, but must renew an offer to accept it.
+            let is_held = op.keys.iter().all(|key| self.from.find_held(*key, op.lease).is_some());
+            let is_offer = entry.is_some_and(|entry| self.from.entries[entry].terms.is_offer());
+            if op.waits && is_held && !is_offer {
+                self.successors.push(next.clone());
+            }
+
             for offer in next.entries.iter_mut().filter(|entry| entry.unseen_owner == op_index) {
                 offer.unseen_owner = NO_OPERATION;
             }
@@ -146,11 +152,11 @@ impl<'a, const W: usize> Transitions<'a, W> {
         })
     }
 
-    /// Whether a request's lease is already live with `token`, so that a retry returns it.
+    /// Whether a request already has a lease with `token` that a retry returns.
     /// [`UNSEEN_TOKEN`] matches any token.
     pub(super) fn is_live(&self, op: &Op, token: u64) -> bool {
         op.keys.iter().all(|key| {
-            self.from.find_held(*key, op.lease).is_some_and(|entry| {
+            self.from.find_renewable(*key, op.lease).is_some_and(|entry| {
                 let entry = &self.from.entries[entry];
                 let same_terms = |terms: LeaseTerms| {
                     terms.mode == entry.terms.mode && terms.permits == entry.terms.permits
@@ -202,6 +208,7 @@ impl<'a, const W: usize> Transitions<'a, W> {
                 released: false,
                 has_min_hold,
                 lacks_min_hold,
+                is_undelivered: has_min_hold && unseen_owner != NO_OPERATION,
                 unseen_owner,
             };
             next.add_lease(entry, terms.lifetime);

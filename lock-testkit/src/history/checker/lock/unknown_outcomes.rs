@@ -127,9 +127,15 @@ impl<const W: usize> Transitions<'_, W> {
         tokens
     }
 
-    /// Generates the unseen renewals, downgrades and releases of the lease at `index`.
+    /// Generates the unseen renewals, downgrades, releases and abandonments of the lease at
+    /// `index`.
     pub(super) fn unseen_changes(&mut self, index: usize) {
         let entry = self.from.entries[index];
+        if entry.released && entry.is_undelivered {
+            let mut next = self.from.clone();
+            next.remove_lease(index);
+            self.successors.push(next);
+        }
         if entry.released || entry.lease == NO_LEASE {
             return;
         }

@@ -35,7 +35,7 @@ pub(super) struct LeaseBar {
 pub(super) enum End {
     Expired,
     Released,
-    /// Released, but it blocked the key until its minimum hold was over.
+    /// Released or expired, but it blocked the key until its minimum hold was over.
     Held,
     Revoked,
     /// A release or revocation that may have happened.
@@ -50,6 +50,9 @@ pub(super) fn lease_bars(history: &History, slack: Slack) -> Vec<LeaseBar> {
     let mut builder = BarBuilder { history, slack, bars: Vec::new(), open: BTreeMap::new() };
     for op in by_return {
         builder.add_operation(op);
+    }
+    for bar in 0..builder.bars.len() {
+        builder.add_hold_after_expiry(bar);
     }
     builder.bars
 }
@@ -206,6 +209,17 @@ impl<'a> BarBuilder<'a> {
 
         if let Some(lease) = self.history.get(grant).and_then(|op| op.call.lease()) {
             self.open.remove(&(key, &**lease));
+        }
+    }
+
+    /// Prolongs a bar that nothing has ended to the end of its minimum hold.
+    fn add_hold_after_expiry(&mut self, bar: usize) {
+        let hold = self.min_hold_end(bar);
+        let bar = &mut self.bars[bar];
+        if bar.end == End::Expired && hold.latest > bar.possibly_ns {
+            bar.surely_ns = bar.surely_ns.max(hold.earliest);
+            bar.possibly_ns = hold.latest;
+            bar.end = End::Held;
         }
     }
 

@@ -131,6 +131,17 @@ fn min_hold_keeps_the_key_after_release() {
 }
 
 #[test]
+fn min_hold_keeps_the_key_after_expiry() {
+    let with_min_hold = |min_hold_ns| {
+        let request = LeaseRequest { min_hold_ns, ..LeaseRequest::exclusive("c1.1", "k", 100) };
+        expect_one_bar(vec![(10, 12, Call::TryAcquire(request), granted(100))])
+    };
+
+    assert_eq!(with_min_hold(300), (12, 310, 312, End::Held));
+    assert_eq!(with_min_hold(60), (12, 110, 112, End::Expired));
+}
+
+#[test]
 fn extend_with_unknown_effect_moves_only_the_latest_end() {
     let grant = (0, 2, try_acquire(100), granted(100));
 
