@@ -1,6 +1,7 @@
 //! Constructs the backend and routes calls through fault injection. `operations` and `optional`
 //! implement the backend traits on top of the state machine.
 
+mod lost_grant;
 mod operations;
 mod optional;
 

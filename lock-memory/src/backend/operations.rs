@@ -19,7 +19,11 @@ use crate::{state, wait::Wait, waiters::Wakers};
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for MemoryBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        with_faults!(self.try_acquire(request), request.keys());
+        if self.injects_faults() {
+            let work = |_| async { self.next_hop().try_acquire(request).await };
+            let response = self.with_faults("try_acquire", request.keys(), None, work);
+            return self.deliver(request, response).await;
+        }
 
         let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = if request.keys().len() > 1 {
@@ -45,7 +49,8 @@ impl LockBackend for MemoryBackend {
                 let deadline = if will_fail { Timestamp::ORIGIN } else { deadline };
                 self.next_hop().acquire(request, deadline).await
             };
-            return self.with_faults("acquire", request.keys(), Some(deadline), work).await;
+            let response = self.with_faults("acquire", request.keys(), Some(deadline), work);
+            return self.deliver(request, response).await;
         }
 
         if request.keys().len() > 1 {
@@ -56,11 +61,13 @@ impl LockBackend for MemoryBackend {
         let result = Wait::new(keys, runtime.clock(), request, deadline).await;
 
         // An outage that began during the wait keeps the response from its caller.
-        if self.injects_faults()
-            && let Some(error) =
-                Box::pin(self.faults().outage(runtime, Some(deadline), Effect::Unknown)).await
-        {
-            return Err(error.with_operation("acquire").with_key(request.key()));
+        if self.injects_faults() {
+            let outage = async {
+                let error = self.faults().outage(runtime, Some(deadline), Effect::Unknown).await;
+                error.map_or(Ok(()), Err)
+            };
+            let delivered = Box::pin(self.deliver(request, outage)).await;
+            delivered.map_err(|error| error.with_operation("acquire").with_key(request.key()))?;
         }
         result
     }

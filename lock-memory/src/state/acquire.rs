@@ -16,7 +16,7 @@ const MAX_REPORTED_HOLDERS: usize = 5;
 
 /// The state of a request's id on this key.
 pub(super) enum IdStatus {
-    /// The id has a live lease.
+    /// The id has a live lease, or one that has expired during its minimum hold.
     Live(Grant),
     /// The lease was released, but its minimum hold still runs.
     Released,
@@ -96,7 +96,7 @@ impl State {
     ///
     /// This first grants waiters as [`tick`](Self::tick) does. If the request still has no lease at
     /// its deadline, it leaves the queue and times out. If it was granted a lease that has since
-    /// expired, it requests a new one.
+    /// expired, it requests a new one, or renews that lease during its minimum hold.
     ///
     /// An id that was passed to [`release`](Self::release) or [`leave`](Self::leave) is rejected.
     pub fn resume(
@@ -109,7 +109,12 @@ impl State {
         let id = request.id();
 
         let outcome = match self.look_up_id(now, request) {
-            Ok(IdStatus::Live(grant)) => Ok(Turn::Granted(grant)),
+            Ok(IdStatus::Live(grant)) if self.leases.find_held(now, id).is_some() => {
+                Ok(Turn::Granted(grant))
+            }
+            Ok(IdStatus::Live(grant)) => {
+                Ok(Turn::Granted(self.refresh(now, request).unwrap_or(grant)))
+            }
             _ if now >= deadline => {
                 let held = self.held(now, request);
                 wake_ups.extend(self.leave(now, id));
@@ -164,11 +169,12 @@ impl State {
             && self.leases.admits(now, request.mode(), request.permits())
     }
 
-    /// Extends the live lease of the request's id. The lease keeps its token. `None` if the id
-    /// holds no lease.
+    /// Extends the lease of the request's id, which keeps its token. `None` if the id has no lease,
+    /// or has released it.
     pub(super) fn refresh(&mut self, now: Timestamp, request: &AcquireRequest) -> Option<Grant> {
         let lease = self.leases.find_unreleased(now, request.id())?;
         lease.extend(now, request.ttl());
+        lease.is_undelivered = false;
         Some(Grant { token: lease.token, ttl: request.ttl(), since: now })
     }
 

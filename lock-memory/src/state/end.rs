@@ -10,7 +10,7 @@ impl State {
     /// Extends the lease of `id` to at least `ttl` from now, unless it has expired or been
     /// released.
     pub fn extend(&mut self, now: Timestamp, id: LeaseId, ttl: Ttl) -> (Extension, Vec<WakeUp>) {
-        let Some(lease) = self.leases.find_unreleased(now, id) else {
+        let Some(lease) = self.leases.find_held(now, id) else {
             return (Extension::Lost, Vec::new());
         };
         lease.extend(now, ttl);
@@ -26,7 +26,7 @@ impl State {
         now: Timestamp,
         id: LeaseId,
     ) -> (Result<Downgrade, Refusal>, Vec<WakeUp>) {
-        let Some(lease) = self.leases.find_unreleased(now, id) else {
+        let Some(lease) = self.leases.find_held(now, id) else {
             return (Ok(Downgrade::Lost), Vec::new());
         };
 
@@ -51,7 +51,7 @@ impl State {
         id: LeaseId,
         permits: u32,
     ) -> (Result<Downgrade, Refusal>, Vec<WakeUp>) {
-        let Some(lease) = self.leases.find_unreleased(now, id) else {
+        let Some(lease) = self.leases.find_held(now, id) else {
             return (Ok(Downgrade::Lost), Vec::new());
         };
         if lease.claim.mode.is_exclusive() || lease.claim.permits < permits {
@@ -65,7 +65,7 @@ impl State {
     /// Raises the token of the exclusive lease of `id` to at least `token`. The key's last token is
     /// raised with it.
     pub fn raise(&mut self, now: Timestamp, id: LeaseId, token: FencingToken) -> Raise {
-        let lease = self.leases.find_unreleased(now, id);
+        let lease = self.leases.find_held(now, id);
         let Some(lease) = lease.filter(|lease| lease.claim.mode.is_exclusive()) else {
             return Raise::Lost;
         };
@@ -87,11 +87,19 @@ impl State {
             return (Release::NotHeld, granted);
         };
 
-        let held_until = lease.granted_at + lease.claim.min_hold.unwrap_or_default();
-        lease.ends_at = held_until.max(now);
+        let release = if lease.is_held(now) { Release::Released } else { Release::NotHeld };
+        let min_hold = lease.claim.min_hold.filter(|_| !lease.is_undelivered);
+        lease.ends_at = now.max(lease.granted_at + min_hold.unwrap_or_default());
         lease.released = true;
         self.tombstones.bury(now, id);
-        (Release::Released, self.tick(now))
+        (release, self.tick(now))
+    }
+
+    /// Records that no caller has received the lease of `id`, so that its release leaves no hold.
+    pub(crate) fn mark_undelivered(&mut self, now: Timestamp, id: LeaseId) {
+        if let Some(lease) = self.leases.find_unreleased(now, id) {
+            lease.is_undelivered = true;
+        }
     }
 
     /// Cancels an acquisition, whether it is queued or has just been granted.

@@ -40,13 +40,7 @@ impl State {
         self.leases.purge(now);
         self.last_token = Some(token);
 
-        let lease = Lease {
-            token,
-            granted_at: now,
-            ends_at: now + claim.ttl.get(),
-            released: false,
-            claim,
-        };
+        let lease = Lease::new(now, claim, token);
         let grant = lease.grant();
         self.leases.push(lease);
         grant

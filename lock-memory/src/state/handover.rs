@@ -28,7 +28,7 @@ impl State {
             IdStatus::Live(grant) => Ok(Resume::Granted(self.refresh(now, to).unwrap_or(grant))),
             IdStatus::Released | IdStatus::Queued => Err(Refusal::IdReused),
             IdStatus::New => {
-                let old = self.leases.find_unreleased(now, from);
+                let old = self.leases.find_held(now, from);
                 if !old.is_some_and(|lease| lease.claim.mode.is_exclusive()) {
                     return Ok(Resume::Lost);
                 }

@@ -35,14 +35,15 @@ impl State {
 }
 
 fn lease_info(lease: &Lease, now: Timestamp) -> LeaseInfo {
+    let is_held = lease.is_held(now);
     LeaseInfo {
         holder: lease.claim.holder.clone(),
         mode: lease.claim.mode,
         permits: lease.claim.permits,
         token: lease.token,
-        remaining: lease.ends_at.since(now),
+        remaining: if is_held { lease.expires_at } else { lease.ends_at }.since(now),
         age: now.since(lease.granted_at),
-        released: lease.released,
+        released: !is_held,
     }
 }
 

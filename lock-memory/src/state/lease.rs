@@ -50,26 +50,49 @@ pub(super) fn finite_limit(mode: Mode) -> Option<u32> {
     }
 }
 
-/// A lease, live in `[granted_at, ends_at)`.
+/// A lease, which blocks its key in `[granted_at, ends_at)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) claim: Claim,
     pub(super) token: FencingToken,
     pub(super) granted_at: Timestamp,
+    /// Until when it has a holder, unless it is released.
+    pub(super) expires_at: Timestamp,
+    /// The end of its minimum hold, or its expiry if that is later and it was not released.
     pub(super) ends_at: Timestamp,
-    /// Whether the lease was released. If its minimum hold still runs, it blocks the key until the
-    /// hold ends, but nobody holds it.
     pub(super) released: bool,
+    /// Whether the response with its latest grant was lost.
+    pub(super) is_undelivered: bool,
 }
 
 impl Lease {
+    pub(super) fn new(now: Timestamp, claim: Claim, token: FencingToken) -> Self {
+        let expires_at = now + claim.ttl.get();
+        let ends_at = claim.min_hold.map_or(expires_at, |hold| expires_at.max(now + hold));
+        Self {
+            claim,
+            token,
+            granted_at: now,
+            expires_at,
+            ends_at,
+            released: false,
+            is_undelivered: false,
+        }
+    }
+
+    /// Whether it has a holder, rather than only its minimum hold.
+    pub(super) fn is_held(&self, now: Timestamp) -> bool {
+        !self.released && now < self.expires_at
+    }
+
     pub(super) fn is_live(&self, now: Timestamp) -> bool {
         now < self.ends_at
     }
 
-    /// Makes the lease end no earlier than `ttl` from now.
+    /// Makes the lease expire no earlier than `ttl` from now.
     pub(super) fn extend(&mut self, now: Timestamp, ttl: Ttl) {
-        self.ends_at = self.ends_at.max(now + ttl.get());
+        self.expires_at = self.expires_at.max(now + ttl.get());
+        self.ends_at = self.ends_at.max(self.expires_at);
     }
 
     /// What its holder was granted.
@@ -95,8 +118,13 @@ impl Leases {
         self.live(now).find(|lease| lease.claim.id == id)
     }
 
-    /// The live lease of this id, to be changed. `None` if it was released, and only lasts on for
-    /// its minimum hold.
+    /// The lease of this id, to be changed, if it has a holder.
+    pub(super) fn find_held(&mut self, now: Timestamp, id: LeaseId) -> Option<&mut Lease> {
+        self.0.iter_mut().find(|lease| lease.claim.id == id && lease.is_held(now))
+    }
+
+    /// Like [`find_held`](Self::find_held), but includes a lease that has expired during its
+    /// minimum hold.
     pub(super) fn find_unreleased(&mut self, now: Timestamp, id: LeaseId) -> Option<&mut Lease> {
         self.0
             .iter_mut()

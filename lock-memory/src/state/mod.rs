@@ -25,8 +25,9 @@
 //! ```
 //!
 //! # Time
-//! A lease granted at `t` with TTL `d` is live during the half-open interval `[t, t + d)`. Every
-//! operation ignores leases that have expired by `now`.
+//! A lease granted at `t` with TTL `d` is live during the half-open interval `[t, t + d)`. A
+//! longer minimum hold blocks the key beyond that. Every operation ignores leases that have ended
+//! by `now`.
 //!
 //! An operation that *changes* the key also removes expired leases, and grants waiters in FIFO
 //! order until one conflicts. An operation that changes nothing grants nothing. Examples are

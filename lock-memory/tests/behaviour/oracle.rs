@@ -19,9 +19,20 @@ pub(crate) const IDS: u8 = 6;
 struct ObservedLease {
     token: FencingToken,
     granted_at: Timestamp,
-    ends_at: Timestamp,
+    expires_at: Timestamp,
     min_hold: Duration,
     released: bool,
+}
+
+impl ObservedLease {
+    fn is_held(&self, now: Timestamp) -> bool {
+        now < self.expires_at && !self.released
+    }
+
+    /// When the lease expires, or else when its minimum hold ends.
+    fn ends_at(&self, now: Timestamp) -> Timestamp {
+        if self.is_held(now) { self.expires_at } else { self.granted_at + self.min_hold }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -34,10 +45,10 @@ struct Observer {
 
 impl Observer {
     fn record_grant(&mut self, number: u8, grant: Grant, request: &AcquireRequest, now: Timestamp) {
-        if let Some(lease) = self.leases.get_mut(&number).filter(|lease| now < lease.ends_at) {
+        if let Some(lease) = self.leases.get_mut(&number).filter(|lease| now < lease.ends_at(now)) {
             assert!(!lease.released, "a released lease was revived");
             assert_eq!(lease.token, grant.token, "the same lease got another token");
-            lease.ends_at = lease.ends_at.max(now + request.ttl().get());
+            lease.expires_at = lease.expires_at.max(now + request.ttl().get());
             return;
         }
 
@@ -48,7 +59,7 @@ impl Observer {
         let lease = ObservedLease {
             token: grant.token,
             granted_at: now,
-            ends_at: now + grant.ttl.get(),
+            expires_at: now + grant.ttl.get(),
             min_hold: request.min_hold().unwrap_or_default(),
             released: false,
         };
@@ -56,8 +67,7 @@ impl Observer {
     }
 
     fn holds(&self, number: u8, now: Timestamp) -> bool {
-        let lease = self.leases.get(&number);
-        lease.is_some_and(|lease| now < lease.ends_at && !lease.released)
+        self.leases.get(&number).is_some_and(|lease| lease.is_held(now))
     }
 
     fn is_waiting(&self, number: u8) -> bool {
@@ -105,7 +115,7 @@ impl Observer {
                 let holds = self.holds(number, now);
                 assert_eq!(*extension == Extension::Extended, holds, "G4: extend");
                 if let Some(lease) = self.leases.get_mut(&number).filter(|_| holds) {
-                    lease.ends_at = lease.ends_at.max(now + ttl.get());
+                    lease.expires_at = lease.expires_at.max(now + ttl.get());
                 }
             }
             (Operation::Downgrade { .. }, Outcome::Downgrade(downgrade)) => {
@@ -121,14 +131,13 @@ impl Observer {
             (Operation::Release { .. }, Outcome::Release(release)) => {
                 let holds = self.holds(number, now);
                 assert_eq!(*release == Release::Released, holds, "G4: release");
-                if let Some(lease) = self.leases.get_mut(&number).filter(|_| holds) {
-                    lease.ends_at = now.max(lease.granted_at + lease.min_hold);
+                if let Some(lease) = self.leases.get_mut(&number) {
                     lease.released = true;
                 }
                 self.dequeue(number);
             }
             (Operation::Leave { .. }, _) => {
-                if self.holds(number, now) {
+                if self.leases.get(&number).is_some_and(|lease| !lease.released) {
                     self.leases.remove(&number);
                 }
                 self.dequeue(number);
@@ -140,9 +149,10 @@ impl Observer {
 
     /// Asserts that `inspect` shows exactly the leases that the outcomes imply.
     fn assert_matches(&self, key_state: &KeyState, now: Timestamp) {
-        let live = self.leases.values().filter(|lease| now < lease.ends_at);
-        let mut live: Vec<_> =
-            live.map(|lease| (lease.token, lease.ends_at.since(now), lease.released)).collect();
+        let live = self.leases.values().filter(|lease| now < lease.ends_at(now));
+        let mut live: Vec<_> = live
+            .map(|lease| (lease.token, lease.ends_at(now).since(now), !lease.is_held(now)))
+            .collect();
         live.sort();
 
         let inspected: Vec<_> = key_state
@@ -215,9 +225,9 @@ fn request_of(number: u8) -> AcquireRequest {
     let limited = Mode::Shared { limit: Limit::new(3).unwrap() };
     let (mode, permits, min_hold) = match number {
         0 => (Mode::Exclusive, 1, 0),
-        1 => (Mode::Exclusive, 1, 4),
+        1 => (Mode::Exclusive, 1, 14),
         2 => (Mode::READ, 1, 0),
-        3 => (limited, 1, 0),
+        3 => (limited, 1, 15),
         4 => (limited, 2, 0),
         _ => (Mode::READ, 1, 2),
     };
