@@ -255,7 +255,7 @@ pub struct LeaseInfo {
     /// The time since the lease was granted.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub age: Duration,
-    /// Whether the lease has been released, and remains only until its minimum hold has elapsed.
+    /// Whether the lease was released or has expired, and remains only for its minimum hold.
     pub released: bool,
 }
 

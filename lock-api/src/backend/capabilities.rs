@@ -14,7 +14,7 @@ pub enum Capability {
     Shared,
     /// One request can acquire several keys atomically.
     SeveralKeys,
-    /// A released key can stay locked until its minimum hold has elapsed.
+    /// A key can stay locked after its lease, until a minimum hold has elapsed.
     MinHold,
     /// The backend implements [`AdminBackend`](crate::backend::AdminBackend), which provides
     /// `revoke` and `list`.

@@ -27,7 +27,7 @@ pub trait DowngradeBackend: Send + Sync {
     /// and changes nothing. It can therefore be retried after a lost response.
     ///
     /// Returns [`Lost`](Downgrade::Lost) and changes nothing if the lease has ended, never existed,
-    /// is still queued, or was released with a minimum hold.
+    /// is still queued, or remains only for its minimum hold.
     ///
     /// After a downgrade, a retried [`try_acquire`](LockBackend::try_acquire) with this ID must
     /// request the read lock. Requesting the original mode fails with

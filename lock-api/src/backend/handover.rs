@@ -42,7 +42,7 @@ pub trait HandoverBackend: Send + Sync {
     /// `max(expiry, now + ttl)`. The call can therefore be retried after a lost response.
     ///
     /// Returns [`Lost`](Resume::Lost) and changes nothing if the old lease was already resumed, has
-    /// ended, never existed, is shared, or was released with a minimum hold.
+    /// ended, never existed, is shared, or remains only for its minimum hold.
     ///
     /// # Errors
     ///

@@ -18,7 +18,7 @@ pub trait VotingBackend: Send + Sync {
     /// greater stays unchanged, so the call can be retried after a lost response.
     ///
     /// Returns [`Lost`](Raise::Lost) and changes nothing if the lease has ended, never existed, is
-    /// shared, or was released with a minimum hold.
+    /// shared, or remains only for its minimum hold.
     ///
     /// # Errors
     ///

@@ -2,7 +2,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use leasehold::{Backoff, Effect, Error, ErrorKind};
+use leasehold::{Backoff, Effect, Error, ErrorKind, Locker};
+use leasehold_memory::MemoryBackend;
 
 use crate::support::{Faults, assert_free, manual_locker, ms, poll_times, secs, spawn};
 
@@ -119,6 +120,44 @@ async fn min_hold_recovers_its_grant_after_a_lost_response() {
     faults.drop_responses(false);
     clock.advance(secs(1)).await;
     assert_eq!(job.await.unwrap().unwrap().token(), granted);
+}
+
+/// Under a new id, the request would be blocked by its own hold.
+#[tokio::test]
+async fn min_hold_recovers_a_grant_that_has_expired_unread() {
+    for wait in [None, Some(secs(60))] {
+        let (locker, faults, clock) = manual_locker();
+        faults.yields.store(3, Ordering::SeqCst);
+        let request = locker.lock("job").ttl(secs(2)).min_hold(MIN_HOLD);
+        let mut job = Box::pin(request.wait(wait.unwrap_or_default()).acquire());
+        assert!(poll_times(&mut job, 5).await.is_none());
+        let granted = locker.summary("job").await.unwrap().exclusive.unwrap().token;
+        clock.advance(secs(3)).await;
+
+        let job = spawn(job);
+        clock.advance(ms(500)).await;
+        let guard = job.await.unwrap().unwrap();
+        assert!(guard.is_valid(), "{wait:?}");
+        assert_eq!(guard.token(), granted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_hold_of_a_failed_request_ends_after_a_long_outage() {
+    let backend = MemoryBackend::paused();
+    let locker = Locker::new(backend.clone());
+    let first = locker.lock("job").ttl(secs(1)).await.unwrap();
+    let job = spawn(locker.lock("job").min_hold(MIN_HOLD).wait(secs(5)));
+    locker.runtime().sleep(ms(500)).await;
+
+    backend.set_unreachable(true);
+    assert_eq!(job.await.unwrap().unwrap_err().effect(), Effect::Unknown);
+    locker.runtime().sleep(secs(120)).await;
+    assert!(!first.is_valid());
+
+    backend.set_unreachable(false);
+    locker.runtime().sleep(secs(5)).await;
+    assert!(!locker.is_locked("job").await.unwrap());
 }
 
 #[tokio::test]
