@@ -140,6 +140,7 @@ impl AcquireArgs {
         request.mode().is_exclusive()
             && request.keys().len() == 1
             && request.ttl().get() <= MAX_FAST_TTL
+            && request.min_hold().is_none_or(|hold| hold <= request.ttl().get())
             && self.resumes.is_none()
     }
 }

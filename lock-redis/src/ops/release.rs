@@ -49,6 +49,9 @@ impl Core {
             self.sent_ids.add_unacknowledged_release(id);
         }
         let Response { value, retried } = released?;
+        if kind != ReleaseKind::Plain {
+            self.sent_ids.released(id);
+        }
 
         // An earlier attempt of this release, which got no response, may have ended the lease.
         let sent_before =

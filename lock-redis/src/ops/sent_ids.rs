@@ -76,9 +76,20 @@ impl SentIds {
         {
             ids.withdrawals.insert(id, now + self.max_transit);
         } else {
-            ids.acquires.insert(id, now + self.max_transit);
+            // The server may have granted a minimum hold, which only an abandonment can end.
+            let hold = args.request.min_hold().unwrap_or_default();
+            ids.acquires.insert(id, now + self.max_transit + hold);
         }
         self.update_count(&ids);
+    }
+
+    /// Records that the server has responded to a release of an id whose acquire had no response.
+    /// From then on, only a call in transit matters.
+    pub(crate) fn released(&self, id: LeaseId) {
+        let now = self.runtime.now();
+        if let Some(until) = self.ids(now).acquires.get_mut(&id) {
+            *until = (*until).min(now + self.max_transit);
+        }
     }
 
     /// Call this just before the caller receives the lease for `request`. From then on, a release

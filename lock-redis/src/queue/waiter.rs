@@ -265,7 +265,8 @@ impl Drop for Waiter {
             // The caller's own release must also end a minimum hold, since nobody has received the
             // lease. If the request was never sent, this withdraws it, and neither release is sent.
             core.sent_ids.give_up(&self.args);
-            ops::leave(core, request.key().clone(), request.id(), request.ttl());
+            let lifetime = request.ttl().get().max(request.min_hold().unwrap_or_default());
+            ops::leave(core, request.key().clone(), request.id(), lifetime);
         }
     }
 }

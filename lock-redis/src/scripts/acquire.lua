@@ -68,7 +68,7 @@ for _, record in ipairs(records) do
       return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
     end
     keys_held, existing_lease = keys_held + 1, lease
-    if lease.hold == '{{HOLD_RELEASED}}' then released_record = released_record or record end
+    if is_given_up(record, request.id, lease) then released_record = released_record or record end
   elseif is_retired(record, request.id) then
     return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
   end
@@ -89,15 +89,12 @@ if keys_held == #records then
     })
   end
 
-  local earliest_expiry = nil
+  local shortest_ttl = math.huge
   for _, record in ipairs(records) do
-    local lease = find_lease(record, request.id)
-    local expiry = math.max(lease.expiry, now_us + request.ttl)
-    update_lease(record, request.id, lease, expiry, lease.hold)
-    record.dirty = true
-    earliest_expiry = math.min(earliest_expiry or expiry, expiry)
+    local ttl = renew_lease(record, request.id, find_lease(record, request.id), request.ttl)
+    shortest_ttl, record.dirty = math.min(shortest_ttl, ttl), true
   end
-  return reply_granted(existing_lease.token, earliest_expiry - now_us)
+  return reply_granted(existing_lease.token, shortest_ttl)
 elseif keys_held > 0 then
   return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
 end

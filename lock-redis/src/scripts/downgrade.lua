@@ -24,7 +24,7 @@ local lease = find_lease(record, id)
 
 -- A retry finds the lease in the requested mode, which also counts as done.
 local outcome = {{DOWNGRADE_DONE}}
-if not lease or lease.hold == '{{HOLD_RELEASED}}' then
+if not is_held(lease) then
   outcome = {{DOWNGRADE_LOST}}
 elseif permits then
   if not lease.permits or lease.permits < permits then

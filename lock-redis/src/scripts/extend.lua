@@ -23,13 +23,13 @@ for i, key in ipairs(KEYS) do
     local record = load_record(key)
     remove_expired(record)
     local lease = find_lease(record, id)
-    if not lease or lease.hold == '{{HOLD_RELEASED}}' then
+    if not is_held(lease) then
       if record.dirty then save_record(record) end
       return {{EXTEND_LOST}}
     end
 
     -- Save even an unchanged record, since that renews its Redis TTL.
-    update_lease(record, id, lease, math.max(lease.expiry, now_us + ttl), lease.hold)
+    renew_lease(record, id, lease, ttl)
     save_record(record)
     return {{EXTEND_DONE}}
   end)

@@ -9,26 +9,14 @@
 local record = load_record(KEYS[1])
 local leases, waiters = {}, {}
 
-local function list_lease(lease, holder)
-  leases[#leases + 1] = {
-    lease.permits or 0,
-    lease.limit,
-    string.format('%d', lease.token),
-    string.format('%d', lease.expiry),
-    string.format('%d', lease.granted),
-    lease.hold,
-    holder,
-  }
-end
-
 if has_exclusive_lease(record) then
-  list_lease(find_lease(record, record.id), record.holder)
+  leases[1] = describe(find_lease(record, record.id), record.holder)
 elseif record.used > 0 then
   for _, id in ipairs(
     checked_read(record.key .. ':x', 'ZRANGEBYSCORE', record.key .. ':x', '(' .. now, '+inf')
   ) do
     local lease = find_lease(record, id)
-    if lease then list_lease(lease, lease.holder) end
+    if lease then leases[#leases + 1] = describe(lease, lease.holder) end
   end
 end
 

@@ -107,9 +107,13 @@ local function next_token(records, epoch_id)
 end
 
 -- Stores a lease without any checks. `request` has `id`, `ttl`, `hold`, `holder` and `epoch_id`.
--- A shared request also has `permits` and `limit`, and a reclaimed one its original `granted`.
+-- A shared request also has `permits` and `limit`, and a reclaimed one its original `granted`. The
+-- minimum hold of one with `is_offer` does not outlast its TTL.
 local function grant(record, request, token)
-  local granted_at = request.granted or now_us
+  local granted_at, expiry, hold = request.granted or now_us, now_us + request.ttl, request.hold
+  if hold ~= '0' and hold ~= '{{HOLD_RELEASED}}' and not request.is_offer then
+    expiry, hold = lasting_until({ granted = granted_at, expiry = expiry, hold = hold }, expiry)
+  end
   record.last, record.epoch_id, record.dirty = token, request.epoch_id, true
 
   if not request.permits then
@@ -117,7 +121,7 @@ local function grant(record, request, token)
       remember_released(record, record.id)
     end
     record.id, record.expiry, record.granted, record.hold, record.holder =
-      request.id, now_us + request.ttl, granted_at, request.hold, request.holder
+      request.id, expiry, granted_at, hold, request.holder
     return
   end
 
@@ -133,12 +137,12 @@ local function grant(record, request, token)
     limit = request.limit,
     token = token,
     granted = granted_at,
-    hold = request.hold,
+    hold = hold,
     holder = request.holder,
-  }, now_us + request.ttl)
+  }, expiry)
 end
 
--- Returns a copy of the live lease with this id, exclusive or shared, or nil.
+-- Returns a copy of the lease with this id, exclusive or shared, if it still blocks the key.
 local function find_lease(record, id)
   if has_exclusive_lease(record) then
     if record.id ~= id then return nil end
@@ -166,7 +170,7 @@ local function update_latest_expiry(record)
     true
 end
 
--- Sets the expiry and `hold` of a live lease. `hold` only ever changes to HOLD_RELEASED.
+-- Sets the `expiry` and `hold` of a lease that `find_lease` has returned.
 local function update_lease(record, id, lease, expiry, hold)
   -- A late lease's token may be below the floor. The fast paths would trust that token, so the
   -- tombstone that turns them away must last as long as the lease.
@@ -190,8 +194,21 @@ local function update_lease(record, id, lease, expiry, hold)
   if hold ~= lease.hold then
     lease.hold = hold
     write_shared(record, id, lease)
-    remember_released(record, id)
+    if hold == '{{HOLD_RELEASED}}' then remember_released(record, id) end
   end
+end
+
+-- Makes a lease that was not released last for at least `ttl`. Returns how long it lasts.
+local function renew_lease(record, id, lease, ttl)
+  local expiry = math.max(own_expiry(lease), now_us + ttl)
+  update_lease(record, id, lease, lasting_until(lease, expiry))
+  return expiry - now_us
+end
+
+-- Whether only a minimum hold is left of the lease, and its id was released. An expired lease whose
+-- id was not released can be granted again, since nobody else has had the key.
+local function is_given_up(record, id, lease)
+  return lease.hold == '{{HOLD_RELEASED}}' or (not is_held(lease) and has_tombstone(record, id))
 end
 
 -- Ends a live lease, whose id then counts as released.

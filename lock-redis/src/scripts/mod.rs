@@ -49,7 +49,8 @@ mod part {
     pub(super) const LIFETIME: &str = include_str!("lifetime.lua");
     pub(super) const RECORD: &str =
         concat!(include_str!("lifetime.lua"), include_str!("record.lua"));
-    pub(super) const LEASE: &str = include_str!("lease.lua");
+    pub(super) const HOLD: &str = include_str!("hold.lua");
+    pub(super) const LEASE: &str = concat!(include_str!("hold.lua"), include_str!("lease.lua"));
     pub(super) const QUEUE: &str = include_str!("queue.lua");
     pub(super) const SERVER: &str = include_str!("server.lua");
     pub(super) const EPOCH: &str = include_str!("epoch.lua");
@@ -59,9 +60,11 @@ mod part {
     pub(super) const EXTEND: &str = include_str!("extend.lua");
     pub(super) const RELEASE_FAST: &str = include_str!("release_fast.lua");
     pub(super) const RELEASE: &str = include_str!("release.lua");
-    pub(super) const INSPECT: &str = include_str!("inspect.lua");
+    pub(super) const INSPECT: &str =
+        concat!(include_str!("describe.lua"), include_str!("inspect.lua"));
     pub(super) const SUMMARY_FAST: &str = include_str!("summary_fast.lua");
-    pub(super) const SUMMARY: &str = include_str!("summary.lua");
+    pub(super) const SUMMARY: &str =
+        concat!(include_str!("describe.lua"), include_str!("summary.lua"));
     pub(super) const QUERY: &str = include_str!("query.lua");
     pub(super) const SWEEP: &str = include_str!("sweep.lua");
     pub(super) const PROBE: &str = include_str!("probe.lua");
@@ -224,7 +227,7 @@ impl Scripts {
             ),
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
             resume: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESUME]),
-            raise_token: script(AllowOom, &[names, clock, part::RAISE]),
+            raise_token: script(AllowOom, &[names, clock, part::HOLD, part::RAISE]),
             group: granting(&[&group_template(clock, "false")]),
             group_in_bulk: granting(&[&group_template(clock, "true")]),
             probe: script(DenyOom, &[clock, part::PROBE]),

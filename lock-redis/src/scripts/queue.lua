@@ -223,13 +223,14 @@ local function serve(record, epoch_id, caller_channel, caller_id)
 
           -- A subscription can outlive its host, so only the calling process is known to be
           -- alive. Other waiters get an offer: a short lease, which their retry extends.
-          local is_offer = waiter.channel ~= caller_channel and waiter.ttl > {{offer_ttl}}
-          is_notified = publish(waiter.channel, is_offer and 'look ' .. waiter.id
+          waiter.is_offer = waiter.channel ~= caller_channel
+            and (waiter.ttl > {{offer_ttl}} or tonumber(waiter.hold) > waiter.ttl)
+          is_notified = publish(waiter.channel, waiter.is_offer and 'look ' .. waiter.id
             or string.format('grant %s %d %s %d %s %s',
               waiter.id, token, now, waiter.ttl, epoch_id, record.key))
 
           if is_notified then
-            if is_offer then waiter.ttl = {{offer_ttl}} end
+            if waiter.is_offer then waiter.ttl = math.min(waiter.ttl, {{offer_ttl}}) end
             grants, last_granted_position = grants + 1, position
             dequeue(record, waiter)
             grant(record, waiter, token)

@@ -13,14 +13,15 @@
 local sub = string.sub
 local stored = redis.pcall('GET', KEYS[1])
 
-if type(stored) ~= 'string'
-  or sub(stored, 1, {{first flag - 1}}) ~= '{{MAGIC}} '
-  or sub(stored, {{expiry}}) <= now
-  or sub(stored, {{id}}) ~= ARGV[1]
-  or sub(stored, {{first hold}}, {{first hold + 1}}) == '{{HOLD_RELEASED}} '
-then
-  return {{RAISE_LOST}}
-end
+local lease = type(stored) == 'string'
+  and sub(stored, 1, {{first flag - 1}}) == '{{MAGIC}} '
+  and sub(stored, {{id}}) == ARGV[1]
+  and {
+    granted = tonumber(sub(stored, {{granted}})),
+    expiry = tonumber(sub(stored, {{expiry}})),
+    hold = string.match(stored, '^%w+', {{first hold}}),
+  }
+if not is_held(lease) or lease.expiry <= tonumber(now) then return {{RAISE_LOST}} end
 
 if sub(stored, {{token}}) < ARGV[2] then
   redis.call('SETRANGE', KEYS[1], {{first token - 1}}, ARGV[2])

@@ -88,10 +88,11 @@ local function update_stored_lease(record, request, token, lease)
     return {{RECLAIM_LOST}}
   end
 
-  local expiry = request.hold == '{{HOLD_RELEASED}}' and now_us + request.ttl
-    or math.max(lease.expiry, now_us + request.ttl)
-  update_lease(record, request.id, lease, expiry,
-    request.hold == '{{HOLD_RELEASED}}' and '{{HOLD_RELEASED}}' or lease.hold)
+  if request.hold == '{{HOLD_RELEASED}}' then
+    update_lease(record, request.id, lease, now_us + request.ttl, request.hold)
+  else
+    renew_lease(record, request.id, lease, request.ttl)
+  end
 
   -- In a quorum, the token may be a greater one from another server.
   if not lease.permits then record.last = math.max(record.last, token) end

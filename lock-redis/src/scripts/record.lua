@@ -7,11 +7,11 @@
 --   flag      `+` if there are extras, otherwise `-`
 --   epoch     an epoch id (see `epoch.lua`), or dashes
 --   token     the key's latest fencing token
---   expiry    when the exclusive lease expires, or 0 once it is released
+--   expiry    until when the exclusive lease blocks the key, or 0 once it is released
 --   granted   when it was granted
 --   released  the first half of the three ids that were released before `id`, newest last
 --   id        the id of the exclusive lease, which stays after its release
---   hold      its minimum hold, or `r` if it was released and only waits for that hold to end
+--   hold      its minimum hold (see `hold.lua`)
 --   extras    `-`, or any of the following, each of which says that other Redis keys are in use:
 --               t<latest expiry>                                    tombstones in `:t`
 --               q<head>.<tail>.<waiters>.<limit>.<limited waiters>  a queue in `:w`

@@ -46,6 +46,14 @@ for _, key in ipairs(KEYS) do
 
     -- The acquire may still be in flight on an old connection.
     add_tombstones(record, { id })
+  elseif not is_held(lease) then
+    -- The lease has expired during its minimum hold. It is not marked as released, so that a retry
+    -- of this call reports the loss too.
+    add_tombstones(record, { id }, lease.expiry + {{tombstone_ttl}})
+    if kind == '{{KIND_ABANDON}}' then
+      end_lease(record, id, lease)
+      may_unblock_waiters = true
+    end
   else
     -- After a flush, another process may have reclaimed the lease late without its holder knowing.
     outcome, may_unblock_waiters =
@@ -53,9 +61,9 @@ for _, key in ipairs(KEYS) do
     if kind ~= '{{KIND_PLAIN}}' then add_tombstones(record, { id }) end
 
     -- The grant time is in the future if the clock has stepped back.
-    local hold_end = math.min(lease.granted, now_us) + tonumber(lease.hold)
-    if hold_end > now_us and kind ~= '{{KIND_ABANDON}}' then
-      update_lease(record, id, lease, hold_end, '{{HOLD_RELEASED}}')
+    local held_until = hold_end(lease) - math.max(lease.granted - now_us, 0)
+    if held_until > now_us and kind ~= '{{KIND_ABANDON}}' then
+      update_lease(record, id, lease, held_until, '{{HOLD_RELEASED}}')
       wake_first_waiter(record)
     else
       end_lease(record, id, lease)

@@ -1,5 +1,5 @@
--- The fast path for a handoff from an exclusive holder without a minimum hold to an exclusive
--- waiter at the head of the queue. It replies with `now`. Other cases fall through to
+-- The fast path for a handoff from an exclusive holder to an exclusive waiter at the head of the
+-- queue, if neither has a minimum hold. It replies with `now`. Other cases fall through to
 -- `release.lua`, which has the same keys and arguments.
 --
 -- This is part of `decide` in `group.lua`, which passes the record's text as `stored`.
@@ -32,9 +32,9 @@ then
         channel = sub(waiter, {{WAITER_CHANNEL_START}}, channel - 1)
       end
 
-      local hold, holder_start
+      local holder_start
       if id then
-        hold, holder_start = match(waiter, '^ (%w+) %- ()', id + {{ID_LEN}})
+        holder_start = match(waiter, '^ 0 %- ()', id + {{ID_LEN}})
         id = sub(waiter, id, id + ({{ID_LEN}} - 1))
       end
 
@@ -81,7 +81,7 @@ then
           local new_record = record_start .. ARGV[2]
             .. token .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
             .. sub(stored, {{first released}} + {{SHORT_ID_LEN}}, {{last short_id}})
-            .. id .. ' ' .. hold .. ' ' .. extras .. ' ' .. sub(waiter, holder_start)
+            .. id .. ' 0 ' .. extras .. ' ' .. sub(waiter, holder_start)
           call('SET', key, new_record{{ttl_option}})
           return now
         end

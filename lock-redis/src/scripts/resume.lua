@@ -30,7 +30,7 @@ local function save_and_reply(reply)
 end
 
 local new_lease = find_lease(record, request.id)
-if new_lease and (new_lease.permits or new_lease.hold == '{{HOLD_RELEASED}}')
+if new_lease and (new_lease.permits or is_given_up(record, request.id, new_lease))
   or not new_lease and is_retired(record, request.id)
 then
   return save_and_reply({ {{ACQUIRE_ID_REUSED}} })
@@ -48,16 +48,13 @@ end
 
 -- This is a retry after a lost reply.
 if new_lease then
-  update_lease(record, request.id, new_lease,
-    math.max(new_lease.expiry, now_us + request.ttl), new_lease.hold)
-  return save_and_reply({
-    {{ACQUIRE_GRANTED}}, now, string.format('%d', new_lease.token), record.expiry - now_us,
-  })
+  local ttl = renew_lease(record, request.id, new_lease, request.ttl)
+  return save_and_reply({ {{ACQUIRE_GRANTED}}, now, string.format('%d', new_lease.token), ttl })
 end
 
 -- Another process may have reclaimed the old lease late, from a manifest older than the `detach`.
 local old_lease = not has_tombstone(record, 'late ' .. old_id) and find_lease(record, old_id)
-if not old_lease or old_lease.permits or old_lease.hold == '{{HOLD_RELEASED}}' then
+if not is_held(old_lease) or old_lease.permits then
   return save_and_reply({ {{ACQUIRE_HELD}}, now, {{REASON_LEASE}}, '' })
 end
 

@@ -27,13 +27,7 @@ for i, key in ipairs(KEYS) do
 
     local lease = {{SUMMARY_NONE}}
     if has_exclusive_lease(record) then
-      lease = {
-        0, 0,
-        string.format('%d', record.last),
-        string.format('%d', record.expiry),
-        string.format('%d', record.granted),
-        record.hold, record.holder,
-      }
+      lease = describe(find_lease(record, record.id), record.holder)
     end
 
     local limit = record.finite > 0 and record.limit

@@ -1,5 +1,6 @@
 -- The fast path of `summary.lua`, with the same keys and reply. A record without extras needs no
--- parsing. If any key has another value, the whole call falls through.
+-- parsing, unless its minimum hold outlasts its lease. If any key has another value, the whole call
+-- falls through.
 
 local fast_reply = { now }
 local try_call, sub = redis.pcall, string.sub
@@ -10,6 +11,7 @@ for i, key in ipairs(KEYS) do
     fast_reply[i + 1] = {{SUMMARY_NONE}}
   elseif type(stored) == 'string'
     and sub(stored, 1, {{first epoch - 1}}) == '{{MAGIC}} {{NO_EXTRAS}} '
+    and not string.find(stored, '^0%d', {{first hold}})
   then
     fast_reply[i + 1] = {{SUMMARY_NONE}}
     if sub(stored, {{expiry}}) > now then

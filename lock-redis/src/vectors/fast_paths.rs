@@ -81,7 +81,7 @@ impl Step {
             let keys: Vec<_> = keys.iter().map(|key| LockKey::new(key).unwrap()).collect();
             let request = AcquireRequest::for_keys(keys, id, ttl(terms.ttl)).unwrap();
             let request = request.with_mode(terms.mode, 1).unwrap();
-            request.with_min_hold(Duration::from_micros(terms.hold.min(terms.ttl))).unwrap()
+            request.with_min_hold(Duration::from_micros(terms.hold)).unwrap()
         };
         match &self.action {
             Action::Try { terms, both_keys: true } => Operation::TryAcquire(request(terms, &KEYS)),

@@ -1,6 +1,6 @@
 //! Checks that a key stays locked for its minimum hold, even if nobody else requests it.
 
-use super::{facts::Facts, monitor::Inspection, requests::QUEUEING_TIME};
+use super::{facts::Facts, monitor::Inspection};
 use crate::{
     client_log::{Acquisition, Time},
     setup::Setup,
@@ -27,14 +27,10 @@ pub(super) fn ends_early(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let Acquisition { options, process, requested_at, end, .. } = facts.log.acquisitions[index];
     let at = facts.observed.leases[index].first_absent.filter(|_| !options.hands_over)?;
     let granted = facts.grant(index)?.at;
-    let end = end?;
     let is_fault_free = facts.is_fault_free(granted, at);
 
-    let is_confirmed = end.released_at().is_some_and(|released| released < end.valid_until);
-    // The hold takes effect with the release.
-    let is_released = is_confirmed
-        || (is_fault_free && end.loss.is_none() && end.valid_until > end.at + QUEUEING_TIME);
-    let hold = if is_released { options.min_hold } else { options.min_hold.min(options.ttl) };
+    let is_confirmed =
+        end.is_some_and(|end| end.released_at().is_some_and(|at| at < end.valid_until));
 
     // The rule applies if the server has kept the hold, or its process had to restore it.
     let is_stored = facts.keeps_data(requested_at, at) && facts.clock_steps.is_empty();
@@ -45,5 +41,5 @@ pub(super) fn ends_early(facts: &Facts<'_>, index: usize) -> Option<Time> {
         && facts.is_promised(index, at);
 
     let applies = (is_fault_free || is_stored || is_reclaimed) && !facts.may_be_revoked(index, at);
-    (applies && at < granted + hold * 98 / 100).then_some(at)
+    (applies && at < granted + options.min_hold * 98 / 100).then_some(at)
 }

@@ -58,7 +58,7 @@ impl RecentReleases {
                 since: lease.since,
                 recorded: lease.recorded,
                 hold_ends: lease.since + hold,
-                until: lease.until.max(lease.since + hold),
+                until: lease.until.max(lease.since + lease.hold()),
             });
         }
     }

@@ -6,7 +6,7 @@ use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::{
-    lease::{Keys, Lease, LeaseState, Loss, Release},
+    lease::{Keys, Lease, LeaseState, Loss, Release, Storage},
     table::Leases,
 };
 use crate::{
@@ -110,6 +110,17 @@ impl Leases {
 }
 
 impl Lease {
+    /// Treats the held keys of an expired lease as released, so that their minimum hold is
+    /// reclaimed.
+    pub(super) fn keep_only_hold(&mut self) {
+        let keys = self.keys;
+        self.begin_release(keys, self.until);
+        if let Some(release) = self.state.release_mut() {
+            release.pending &= !keys;
+            release.is_stored = self.storage == Storage::Stored;
+        }
+    }
+
     /// Moves a key from the held keys to those that are being released.
     fn begin_release(&mut self, key: Keys, now: Timestamp) {
         let mut release = self.state.release().copied().unwrap_or(Release {

@@ -18,7 +18,7 @@ local key = KEYS[1]
 local id = string.sub(ARGV[1], 1, {{ID_LEN}})
 local quarantine = ARGV[6] or ''
 local companions = companion_prefix(key)
-local ttl_ms = to_ms(ARGV[2])
+local ttl = tonumber(ARGV[2])
 
 -- {value, last token, tombstone}
 local stored = redis.call('MGET', key, companions .. ':plain', companions .. ':gone:' .. id)
@@ -35,10 +35,13 @@ local function reply_held()
   }
 end
 
--- A retry after a lost reply finds its own lease, and extends it.
-local stored_id, token, _, _, state = string.match(value or '', LEASE_PATTERN)
-if stored_id == id then
-  if state == '{{STATE_ON_HOLD}}' then return reply_held() end
+-- A retry after a lost reply finds its own lease, and extends it. That lease may have expired
+-- during its minimum hold, unless the id was released.
+local lease = find_lease(key, value, id)
+if lease then
+  if lease.hold == '{{HOLD_RELEASED}}' or (stored[3] and not is_held(lease)) then
+    return reply_held()
+  end
 
   -- An old primary may still be serving, and it would grant the key at the old expiry.
   if tonumber(quarantine) then
@@ -48,10 +51,8 @@ if stored_id == id then
     }
   end
 
-  ttl_ms = math.max(ttl_ms, redis.call('PTTL', key))
-  redis.call('PEXPIRE', key, ttl_ms)
-  store_token(key, token, ttl_ms)
-  return { {{ACQUIRE_GRANTED}}, now, token, ARGV[2] }
+  store_token(key, lease.token, renew_lease(key, lease, ttl))
+  return { {{ACQUIRE_GRANTED}}, now, lease.token, ARGV[2] }
 end
 
 if stored[3] then return { {{ACQUIRE_ID_REUSED}} } end
@@ -66,17 +67,16 @@ end
 if blocker then return { {{ACQUIRE_HELD}}, now, {{REASON_QUARANTINE}}, blocker - now_us } end
 
 -- The floor always counts, since a reclaim may have stored an old token after newer ones expired.
-token = now
+local token = now
 local last_token = read_floor()
 if stored[2] and stored[2] > last_token then last_token = stored[2] end
 if last_token >= now then token = string.format('%016d', last_token + 1) end
 
--- `NX` is needed because `MGET` reports a value of another type as missing.
-if not redis.call('SET', key,
-  id .. ' ' .. token .. ' ' .. now .. string.sub(ARGV[1], {{ID_LEN}} + 1), 'NX', 'PX', ttl_ms)
-then
-  return reply_held()
-end
+-- The key may exist after all, because `MGET` reports a value of another type as missing.
+local hold, holder = string.match(ARGV[1], '^ (%d+) %- (.*)$', {{ID_LEN}} + 1)
+local ttl_ms =
+  store_lease(key, { id = id, token = token, granted = now_us, hold = hold, holder = holder }, ttl)
+if not ttl_ms then return reply_held() end
 store_token(key, token, ttl_ms)
 
 if token == now then return now end

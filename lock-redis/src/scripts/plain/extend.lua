@@ -13,15 +13,13 @@ local reply = { now }
 local values = redis.call('MGET', unpack(KEYS))
 
 for i, key in ipairs(KEYS) do
-  local stored_id, token, _, _, state = string.match(values[i] or '', LEASE_PATTERN)
-  local is_held = stored_id == ARGV[2 * i - 1] and state == '{{STATE_HELD}}'
+  local lease = find_lease(key, values[i], ARGV[2 * i - 1])
 
-  if is_held then
-    local ttl_ms = math.max(to_ms(ARGV[2 * i]), redis.call('PTTL', key))
-    redis.call('PEXPIRE', key, ttl_ms)
+  reply[i + 1] = {{EXTEND_LOST}}
+  if is_held(lease) then
     -- The last token must outlive the lease, however often that is renewed.
-    store_token(key, token, ttl_ms)
+    store_token(key, lease.token, renew_lease(key, lease, ARGV[2 * i]))
+    reply[i + 1] = {{EXTEND_DONE}}
   end
-  reply[i + 1] = is_held and {{EXTEND_DONE}} or {{EXTEND_LOST}}
 end
 return reply

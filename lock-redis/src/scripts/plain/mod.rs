@@ -3,7 +3,7 @@
 
 use super::{Flags, Script, Scripts, part, query_template};
 
-const VALUE: &str = include_str!("value.lua");
+const VALUE: &str = concat!(include_str!("../hold.lua"), include_str!("value.lua"));
 const ACQUIRE: &str = include_str!("acquire.lua");
 const EXTEND: &str = include_str!("extend.lua");
 const RELEASE: &str = include_str!("release.lua");

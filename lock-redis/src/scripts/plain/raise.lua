@@ -13,12 +13,12 @@ local key = KEYS[1]
 local token = ARGV[2]
 
 local value = redis.call('MGET', key)[1]
-local stored_id, stored_token, _, _, state = string.match(value or '', LEASE_PATTERN)
-if stored_id ~= ARGV[1] or state ~= '{{STATE_HELD}}' then return {{RAISE_LOST}} end
+local lease = find_lease(key, value, ARGV[1])
+if not is_held(lease) then return {{RAISE_LOST}} end
 
-if stored_token < token then
-  redis.call('SET', key,
-    stored_id .. ' ' .. token .. string.sub(value, {{ID_LEN}} + 1 + {{TIME_LEN}} + 1), 'KEEPTTL')
+if lease.token < token then
+  lease.token = token
+  redis.call('SET', key, format_value(lease, lease.hold, '{{STATE_HELD}}'), 'KEEPTTL')
   store_token(key, token, redis.call('PTTL', key))
 end
 return {{RAISE_DONE}}

@@ -38,11 +38,11 @@ for i, key in ipairs(KEYS) do
       math.max(tonumber(stored[2] or 0), tonumber(read_floor()) or 0), tonumber(token), usage))
 
   if state == '{{STATE_RELEASED}}' or state == '{{STATE_RELEASING}}' then
-    local is_held = stored_id == id and stored_state == '{{STATE_HELD}}'
-    if is_held then redis.call('DEL', key) end
+    local is_stored = stored_id == id and stored_state == '{{STATE_HELD}}'
+    if is_stored then redis.call('DEL', key) end
 
     -- A release that is still being retried learns its outcome from the tombstone.
-    is_restored = is_held or replaces_older
+    is_restored = is_stored or replaces_older
       or (is_free and state == '{{STATE_RELEASING}}' and not stored[3])
     if is_restored then
       redis.call('SET', tombstone_key, late and '{{TOMBSTONE_LATE}}' or '{{TOMBSTONE_RELEASED}}',
@@ -56,16 +56,20 @@ for i, key in ipairs(KEYS) do
     remaining = 0
   elseif stored_id == id and stored_state == '{{STATE_HELD}}' and state == '{{STATE_HELD}}' then
     -- The server has the lease, but may have lost an extension.
-    remaining = math.max(remaining, redis.call('PTTL', key))
-    is_restored = redis.call('PEXPIRE', key, remaining)
+    remaining = renew_lease(key, find_lease(key, stored[1], id), remaining * 1000)
+    is_restored = true
   elseif (stored_id == id and state == '{{STATE_ON_HOLD}}')
     or (is_free and not (stored[3] and state == '{{STATE_HELD}}'))
   then
     -- The server lacks the lease, or may lack its release into a minimum hold.
-    local value =
-      table.concat({ id, token, string.format('%016d', now_us - age), hold, state, holder }, ' ')
+    local lease = { id = id, token = token, granted = now_us - age, hold = hold, holder = holder }
     if stored_id == id then redis.call('DEL', key) end
-    is_restored = redis.call('SET', key, value, 'NX', 'PX', remaining)
+    if state == '{{STATE_HELD}}' then
+      remaining = store_lease(key, lease, remaining * 1000)
+      is_restored = remaining
+    else
+      is_restored = redis.call('SET', key, format_value(lease, hold, state), 'NX', 'PX', remaining)
+    end
 
     if is_restored and state == '{{STATE_ON_HOLD}}' then
       redis.call('SET', tombstone_key, '{{TOMBSTONE_RELEASED}}',

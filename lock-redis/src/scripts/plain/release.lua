@@ -17,24 +17,24 @@ local tombstone_key = companion_prefix(key) .. ':gone:' .. id
 
 -- {value, tombstone}
 local stored = redis.call('MGET', key, tombstone_key)
-local stored_id, token, granted_at, hold, state, holder =
-  string.match(stored[1] or '', LEASE_PATTERN)
-local is_held = stored_id == id and state == '{{STATE_HELD}}'
+local lease = find_lease(key, stored[1], id)
+local has_holder = is_held(lease)
 
 -- If the id need not be remembered, nothing stays, since the floor covers the token. So a retry
 -- finds no trace of the lease.
-if ARGV[4] and stored_id ~= id and not stored[2] then return { {{RELEASE_UNKNOWN_ID}}, now } end
-if is_held and ARGV[4] and token < now then
+if ARGV[4] and not lease and not stored[2] then return { {{RELEASE_UNKNOWN_ID}}, now } end
+if has_holder and ARGV[4] and lease.token < now then
   redis.call('DEL', key, companion_prefix(key) .. ':plain')
   return now
 end
 
 -- The grant time is in the future if the clock has stepped back.
-local remaining_hold_ms = is_held and kind ~= '{{KIND_ABANDON}}'
-  and math.max(to_ms(math.min(granted_at, now_us) + hold - now_us), 0)
+local is_unreleased = lease and lease.hold ~= '{{HOLD_RELEASED}}'
+local remaining_hold_ms = is_unreleased and kind ~= '{{KIND_ABANDON}}'
+  and math.max(to_ms(hold_end(lease) - math.max(lease.granted, now_us)), 0)
   or 0
 
-local is_released = is_held or stored[2] == '{{TOMBSTONE_RELEASED}}'
+local is_released = has_holder or stored[2] == '{{TOMBSTONE_RELEASED}}'
 -- After a flush, another process may have reclaimed the lease late without its holder knowing.
 local was_late = stored[2] == '{{TOMBSTONE_LATE}}'
 
@@ -44,14 +44,15 @@ redis.call('SET', tombstone_key,
     or is_released and '{{TOMBSTONE_RELEASED}}'
     or '{{TOMBSTONE_ENDED}}',
   'PX', remaining_hold_ms + to_ms({{tombstone_ttl}}))
-if not is_held then return { is_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now } end
+if not is_unreleased then
+  return { is_released and {{RELEASE_ALREADY_DONE}} or {{RELEASE_LOST}}, now }
+end
 
-store_token(key, token, remaining_hold_ms)
+store_token(key, lease.token, remaining_hold_ms)
 if remaining_hold_ms > 0 then
-  redis.call('SET', key,
-    table.concat({ id, token, granted_at, hold, '{{STATE_ON_HOLD}}', holder }, ' '),
+  redis.call('SET', key, format_value(lease, lease.hold, '{{STATE_ON_HOLD}}'),
     'PX', remaining_hold_ms)
 else
   redis.call('DEL', key)
 end
-return was_late and { {{RELEASE_LOST}}, now } or now
+return (was_late or not has_holder) and { {{RELEASE_LOST}}, now } or now

@@ -27,10 +27,17 @@ async fn min_hold_can_exceed_the_ttl() {
         let state = other.inspect("job").await.unwrap();
         assert!(state.leases[0].released && state.leases[0].remaining > hour / 2, "{state:?}");
 
-        // A lease that is never released expires after its TTL, despite the minimum hold.
+        // A lease that is never released expires after its TTL, and leaves its minimum hold.
         let crashed = one.lock("crashed").ttl(ms(300)).min_hold(hour).await.unwrap();
+        crashed.lost().await;
         std::mem::forget(crashed);
-        other.lock("crashed").wait(ms(20_000)).await.unwrap().release().await.unwrap();
+        let error = other.lock("crashed").wait(ms(500)).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
+        let state = other.inspect("crashed").await.unwrap();
+        assert!(state.leases[0].released && state.leases[0].remaining > hour / 2, "{state:?}");
+
+        assert_eq!(other.revoke("crashed").await.unwrap().leases, 1);
+        other.lock("crashed").fail_fast().await.unwrap().release().await.unwrap();
     })
     .await;
 }
