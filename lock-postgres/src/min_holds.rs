@@ -1,7 +1,7 @@
 //! Tracks whether a grant with a minimum hold has reached its caller.
 //!
-//! The server keeps a minimum hold after a release. But if the caller never received the grant, no
-//! work has run and the key must be freed. Only the client can tell the difference.
+//! The server keeps a minimum hold after a release or an expiry. But if the caller never received
+//! the grant, no work has run and the key must be freed. Only the client can tell the difference.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -52,6 +52,12 @@ impl MinHoldTracker {
         OpenCall { holds: self, request, delivery: Some(Delivery::Missing) }
     }
 
+    /// Records that the server has ended the lease of an id whose grant was missing. From then on,
+    /// only a call in transit matters.
+    pub(crate) fn abandoned(&self, id: LeaseId) {
+        self.remember(id, Delivery::Missing, MAX_TRANSIT);
+    }
+
     fn remember(&self, id: LeaseId, delivery: Delivery, time: Duration) {
         let now = self.runtime.now();
         let mut ids = self.ids.lock();
@@ -92,18 +98,17 @@ impl Drop for OpenCall<'_> {
         let Self { holds, request, delivery } = *self;
         let Some(hold) = request.min_hold() else { return };
         let id = request.id();
+        let lifetime = hold.max(request.ttl().get());
 
         match delivery {
             Some(Delivery::Missing) => {
-                holds.remember(id, Delivery::Missing, request.ttl().get() + MAX_TRANSIT);
+                holds.remember(id, Delivery::Missing, lifetime + MAX_TRANSIT);
             }
             // Nobody asks under such an id after its grant, so it takes no memory for its hold.
             Some(Delivery::Received) if request.has_single_use_id() => {
                 holds.ids.lock().deliveries.remove(&id);
             }
-            Some(Delivery::Received) => {
-                holds.remember(id, Delivery::Received, hold.max(request.ttl().get()));
-            }
+            Some(Delivery::Received) => holds.remember(id, Delivery::Received, lifetime),
             None => {}
         }
     }

@@ -43,10 +43,10 @@ IF to_regclass('leasehold.claims') IS NULL THEN
         id      uuid,
         token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue; 0: none
         low     bigint NOT NULL, -- see `older`
-        ends    bigint NOT NULL, -- of the lease, the offer, the wait, or the memory of the id
+        ends    bigint NOT NULL, -- of the lease and its hold, the offer, the wait, or the memory
         since   bigint,
         ttl     bigint,          -- 0: it has lapsed, and its id is free whatever the clock says
-        hold    bigint,          -- the minimum hold
+        hold    bigint,          -- the minimum hold; see `expiry`
         permits bigint,
         lim     bigint,          -- the limit of permits; 0: exclusive; null: no limit
         state   leasehold.state,

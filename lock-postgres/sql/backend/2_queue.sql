@@ -26,6 +26,13 @@ $$ SELECT leasehold.micros('10 seconds') $$;
 CREATE OR REPLACE FUNCTION leasehold.fits(used bigint, lim bigint, permits bigint) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permits <= lim $$;
 
+-- When a lease or an offer expires. A longer minimum hold keeps the claim open beyond that: `ends`
+-- is then the end of the hold, and `ttl` says how long after `since` the lease itself expires.
+CREATE OR REPLACE FUNCTION leasehold.expiry(c leasehold.claims) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN c.ends = c.since + c.hold THEN least(c.ends, c.since + c.ttl) ELSE c.ends END
+$$;
+
 -- Tells a waiter to ask again. Anybody can listen, so this has only the beginning of its id.
 CREATE OR REPLACE FUNCTION leasehold.wake(client text, id uuid) RETURNS text LANGUAGE sql STABLE AS
 $$ SELECT client || ' wake ' || left(id::text, 8) $$;

@@ -11,7 +11,8 @@ BEGIN
     -- The floor is read last: a sweep may have deleted claims before the caller read them.
     SELECT greatest(drawn, floor + 1) INTO drawn FROM leasehold.settings();
     INSERT INTO leasehold.claims
-    SELECT o.id, drawn, coalesce(bound, drawn), t + CASE WHEN waits THEN o.wait ELSE o.ttl END,
+    SELECT o.id, drawn, coalesce(bound, drawn),
+        t + CASE WHEN waits THEN o.wait ELSE greatest(o.ttl, o.hold) END,
         t, o.ttl, o.hold, o.permits, o.lim,
         CASE WHEN waits THEN 'waiting' ELSE 'held' END::leasehold.state,
         true, unnest(o.keys), o.holder, o.client, below
@@ -81,14 +82,18 @@ BEGIN
         lowest_token := least(lowest_token, head.older[1], head.low);
     END LOOP;
 
-    -- A repeated acquire, or a waiter who takes an offer. That lease began with the offer.
+    -- A repeated acquire, or a waiter who takes an offer. That lease began with the offer. One that
+    -- has expired during its minimum hold is granted again, since nobody else has had the key.
     IF own_tokens IS NOT NULL THEN
         r.answer := '"id_reused"';
         IF cardinality(own_tokens) = cardinality(o.keys) AND claim.token = ALL (own_tokens) THEN
             start := CASE WHEN claim.state = 'offered' AND o.wait IS NOT NULL
                 THEN claim.since ELSE t END;
             FOREACH each_key IN ARRAY o.keys LOOP
-                UPDATE leasehold.claims SET state = 'held', ends = greatest(ends, start + o.ttl)
+                UPDATE leasehold.claims own
+                SET state = 'held', ends = greatest(ends, start + o.ttl, since + hold),
+                    ttl = CASE WHEN hold IS NULL THEN ttl
+                        ELSE greatest(leasehold.expiry(own), start + o.ttl) - since END
                 WHERE id = o.id AND key = each_key;
             END LOOP;
             r := (leasehold.granted(claim.token, greatest(t - start, 0)), true, r.messages);

@@ -8,8 +8,8 @@ LANGUAGE plpgsql AS $$
 DECLARE own_key text := o.keys[1]; claim leasehold.claims; newest leasehold.state;
 BEGIN
     SELECT * INTO claim FROM leasehold.claims WHERE id = o.id AND key = own_key;
-    r.answer := json_build_object('done',
-        coalesce(claim.open AND claim.ends > t AND claim.state IN ('held', 'offered'), false));
+    r.answer := json_build_object('done', coalesce(
+        claim.open AND leasehold.expiry(claim) > t AND claim.state IN ('held', 'offered'), false));
     -- A release that a crash undoes would block the key for the rest of the ttl.
     r.durable := claim.open AND claim.state = 'held';
     IF claim.open AND claim.ends > t AND claim.since + claim.hold > t
@@ -44,8 +44,11 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.extend(o leasehold.op, t bigint, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE leasehold.claims SET ends = greatest(ends, t + o.ttl)
-    WHERE id = o.id AND key = o.keys[1] AND open AND state IN ('held', 'offered') AND ends > t;
+    UPDATE leasehold.claims own SET ends = greatest(ends, t + o.ttl),
+        ttl = CASE WHEN hold IS NULL THEN ttl
+            ELSE greatest(leasehold.expiry(own), t + o.ttl) - since END
+    WHERE id = o.id AND key = o.keys[1] AND open AND state IN ('held', 'offered')
+        AND leasehold.expiry(own) > t;
     r := (json_build_object('done', FOUND), FOUND, NULL::text[]);
 END $$;
 
@@ -54,8 +57,9 @@ CREATE OR REPLACE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarant
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE own_key text := o.keys[1]; claim leasehold.claims;
 BEGIN
-    SELECT * INTO claim FROM leasehold.claims
-    WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered') AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims own
+    WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered')
+        AND leasehold.expiry(own) > t;
     r.answer := json_build_object('done', FOUND);
     IF NOT FOUND THEN
         RETURN;
@@ -80,13 +84,13 @@ BEGIN
     IF FOUND THEN
         r.answer := '"id_reused"';
         IF claim.open AND claim.state = 'held' AND claim.lim = 0 THEN
-            PERFORM leasehold.extend(o, t);
-            r := (leasehold.granted(claim.token, 0), true, NULL::text[]);
+            r := leasehold.acquire(o, t, quarantine);
         END IF;
         RETURN;
     END IF;
-    SELECT * INTO claim FROM leasehold.claims
-    WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0 AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims own
+    WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0
+        AND leasehold.expiry(own) > t;
     IF NOT FOUND THEN
         r.answer := json_build_object('done', false);
         RETURN;
@@ -139,10 +143,15 @@ BEGIN
     r.messages := r.messages || (leasehold.advance(k, t, quarantine)).messages;
 END $$;
 
+-- A lease that has expired during its minimum hold is shown as released.
 CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
 LANGUAGE sql STABLE AS $$
-    SELECT json_build_object('state', c.state, 'holder', c.holder, 'lim', c.lim,
-        'permits', c.permits, 'token', c.token, 'remaining', c.ends - t,
+    SELECT json_build_object(
+        'state', CASE WHEN c.state = 'held' AND leasehold.expiry(c) <= t
+            THEN 'released' ELSE c.state END,
+        'remaining', CASE WHEN c.state = 'held' AND leasehold.expiry(c) > t
+            THEN leasehold.expiry(c) ELSE c.ends END - t,
+        'holder', c.holder, 'lim', c.lim, 'permits', c.permits, 'token', c.token,
         'age', greatest(t - c.since, 0))
 $$;
 

@@ -76,6 +76,55 @@ async fn cancelled_min_hold_request_frees_key_on_redis() {
     assert_cancellation_frees_keys(&delayed, &observer).await;
 }
 
+/// The client is cut off before its grant arrives, for much longer than the lease's TTL and than a
+/// request can be in transit.
+#[cfg(feature = "__slow_tests")]
+async fn assert_abandonment_outlasts_partition(
+    relay: &Relay,
+    backend: impl LockBackend,
+    observer: &Locker,
+) {
+    let cut_off = Locker::new(backend);
+    let lease = || async { observer.summary("k").await.unwrap().exclusive };
+    cut_off.lock("warm").ttl(SECOND).min_hold(HOLD).await.unwrap().release().await.unwrap();
+
+    relay.delay(SECOND / 2);
+    tokio::select! {
+        biased;
+        () = wait_until("the request is granted", || async { lease().await.is_some() }) => {
+            relay.partition();
+        }
+        _ = cut_off.lock("k").ttl(SECOND).min_hold(HOLD) => panic!("the response was not delayed"),
+    }
+    observer.runtime().sleep(SECOND * 20).await;
+    assert!(lease().await.unwrap().released);
+
+    relay.delay(Duration::ZERO);
+    relay.heal();
+    wait_until("the hold has ended", || async { lease().await.is_none() }).await;
+}
+
+#[cfg(feature = "__slow_tests")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_min_hold_ends_after_a_partition_on_postgres() {
+    let database = Database::new();
+    let relay = database.relay();
+    let observer = locker(connect(database.url()).await);
+
+    assert_abandonment_outlasts_partition(&relay, connect(relay.url()).await, &observer).await;
+}
+
+#[cfg(feature = "__slow_tests")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_min_hold_ends_after_a_partition_on_redis() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let connect = async |url| RedisBackend::builder(url).connect().await.unwrap();
+    let observer = locker(connect(server.url()).await);
+
+    assert_abandonment_outlasts_partition(&relay, connect(relay.url()).await, &observer).await;
+}
+
 #[tokio::test]
 async fn cancelled_min_hold_request_frees_key_in_memory() {
     let locker = locker(MemoryBackend::new());

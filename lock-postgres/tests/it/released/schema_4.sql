@@ -400,10 +400,10 @@ IF to_regclass('leasehold.claims') IS NULL THEN
         id      uuid,
         token   bigint NOT NULL, -- drawn on arrival, so it is also the place in the queue; 0: none
         low     bigint NOT NULL, -- see `older`
-        ends    bigint NOT NULL, -- of the lease, the offer, the wait, or the memory of the id
+        ends    bigint NOT NULL, -- of the lease and its hold, the offer, the wait, or the memory
         since   bigint,
         ttl     bigint,          -- 0: it has lapsed, and its id is free whatever the clock says
-        hold    bigint,          -- the minimum hold
+        hold    bigint,          -- the minimum hold; see `expiry`
         permits bigint,
         lim     bigint,          -- the limit of permits; 0: exclusive; null: no limit
         state   leasehold.state,
@@ -511,6 +511,13 @@ $$ SELECT leasehold.micros('10 seconds') $$;
 
 CREATE OR REPLACE FUNCTION leasehold.fits(used bigint, lim bigint, permits bigint) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permits <= lim $$;
+
+-- When a lease or an offer expires. A longer minimum hold keeps the claim open beyond that: `ends`
+-- is then the end of the hold, and `ttl` says how long after `since` the lease itself expires.
+CREATE OR REPLACE FUNCTION leasehold.expiry(c leasehold.claims) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN c.ends = c.since + c.hold THEN least(c.ends, c.since + c.ttl) ELSE c.ends END
+$$;
 
 -- Tells a waiter to ask again. Anybody can listen, so this has only the beginning of its id.
 CREATE OR REPLACE FUNCTION leasehold.wake(client text, id uuid) RETURNS text LANGUAGE sql STABLE AS
@@ -632,7 +639,8 @@ BEGIN
     -- The floor is read last: a sweep may have deleted claims before the caller read them.
     SELECT greatest(drawn, floor + 1) INTO drawn FROM leasehold.settings();
     INSERT INTO leasehold.claims
-    SELECT o.id, drawn, coalesce(bound, drawn), t + CASE WHEN waits THEN o.wait ELSE o.ttl END,
+    SELECT o.id, drawn, coalesce(bound, drawn),
+        t + CASE WHEN waits THEN o.wait ELSE greatest(o.ttl, o.hold) END,
         t, o.ttl, o.hold, o.permits, o.lim,
         CASE WHEN waits THEN 'waiting' ELSE 'held' END::leasehold.state,
         true, unnest(o.keys), o.holder, o.client, below
@@ -702,14 +710,18 @@ BEGIN
         lowest_token := least(lowest_token, head.older[1], head.low);
     END LOOP;
 
-    -- A repeated acquire, or a waiter who takes an offer. That lease began with the offer.
+    -- A repeated acquire, or a waiter who takes an offer. That lease began with the offer. One that
+    -- has expired during its minimum hold is granted again, since nobody else has had the key.
     IF own_tokens IS NOT NULL THEN
         r.answer := '"id_reused"';
         IF cardinality(own_tokens) = cardinality(o.keys) AND claim.token = ALL (own_tokens) THEN
             start := CASE WHEN claim.state = 'offered' AND o.wait IS NOT NULL
                 THEN claim.since ELSE t END;
             FOREACH each_key IN ARRAY o.keys LOOP
-                UPDATE leasehold.claims SET state = 'held', ends = greatest(ends, start + o.ttl)
+                UPDATE leasehold.claims own
+                SET state = 'held', ends = greatest(ends, start + o.ttl, since + hold),
+                    ttl = CASE WHEN hold IS NULL THEN ttl
+                        ELSE greatest(leasehold.expiry(own), start + o.ttl) - since END
                 WHERE id = o.id AND key = each_key;
             END LOOP;
             r := (leasehold.granted(claim.token, greatest(t - start, 0)), true, r.messages);
@@ -766,8 +778,8 @@ LANGUAGE plpgsql AS $$
 DECLARE own_key text := o.keys[1]; claim leasehold.claims; newest leasehold.state;
 BEGIN
     SELECT * INTO claim FROM leasehold.claims WHERE id = o.id AND key = own_key;
-    r.answer := json_build_object('done',
-        coalesce(claim.open AND claim.ends > t AND claim.state IN ('held', 'offered'), false));
+    r.answer := json_build_object('done', coalesce(
+        claim.open AND leasehold.expiry(claim) > t AND claim.state IN ('held', 'offered'), false));
     -- A release that a crash undoes would block the key for the rest of the ttl.
     r.durable := claim.open AND claim.state = 'held';
     IF claim.open AND claim.ends > t AND claim.since + claim.hold > t
@@ -802,8 +814,11 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.extend(o leasehold.op, t bigint, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE leasehold.claims SET ends = greatest(ends, t + o.ttl)
-    WHERE id = o.id AND key = o.keys[1] AND open AND state IN ('held', 'offered') AND ends > t;
+    UPDATE leasehold.claims own SET ends = greatest(ends, t + o.ttl),
+        ttl = CASE WHEN hold IS NULL THEN ttl
+            ELSE greatest(leasehold.expiry(own), t + o.ttl) - since END
+    WHERE id = o.id AND key = o.keys[1] AND open AND state IN ('held', 'offered')
+        AND leasehold.expiry(own) > t;
     r := (json_build_object('done', FOUND), FOUND, NULL::text[]);
 END $$;
 
@@ -812,8 +827,9 @@ CREATE OR REPLACE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarant
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE own_key text := o.keys[1]; claim leasehold.claims;
 BEGIN
-    SELECT * INTO claim FROM leasehold.claims
-    WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered') AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims own
+    WHERE id = o.id AND key = own_key AND open AND state IN ('held', 'offered')
+        AND leasehold.expiry(own) > t;
     r.answer := json_build_object('done', FOUND);
     IF NOT FOUND THEN
         RETURN;
@@ -838,13 +854,13 @@ BEGIN
     IF FOUND THEN
         r.answer := '"id_reused"';
         IF claim.open AND claim.state = 'held' AND claim.lim = 0 THEN
-            PERFORM leasehold.extend(o, t);
-            r := (leasehold.granted(claim.token, 0), true, NULL::text[]);
+            r := leasehold.acquire(o, t, quarantine);
         END IF;
         RETURN;
     END IF;
-    SELECT * INTO claim FROM leasehold.claims
-    WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0 AND ends > t;
+    SELECT * INTO claim FROM leasehold.claims own
+    WHERE id = o.old AND key = own_key AND open AND state = 'held' AND lim = 0
+        AND leasehold.expiry(own) > t;
     IF NOT FOUND THEN
         r.answer := json_build_object('done', false);
         RETURN;
@@ -897,10 +913,15 @@ BEGIN
     r.messages := r.messages || (leasehold.advance(k, t, quarantine)).messages;
 END $$;
 
+-- A lease that has expired during its minimum hold is shown as released.
 CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
 LANGUAGE sql STABLE AS $$
-    SELECT json_build_object('state', c.state, 'holder', c.holder, 'lim', c.lim,
-        'permits', c.permits, 'token', c.token, 'remaining', c.ends - t,
+    SELECT json_build_object(
+        'state', CASE WHEN c.state = 'held' AND leasehold.expiry(c) <= t
+            THEN 'released' ELSE c.state END,
+        'remaining', CASE WHEN c.state = 'held' AND leasehold.expiry(c) > t
+            THEN leasehold.expiry(c) ELSE c.ends END - t,
+        'holder', c.holder, 'lim', c.lim, 'permits', c.permits, 'token', c.token,
         'age', greatest(t - c.since, 0))
 $$;
 
@@ -1385,7 +1406,8 @@ BEGIN
     IF lone ->> 'op' = 'acquire' THEN
         INSERT INTO leasehold.claims
         SELECT (lone ->> 'id')::uuid, greatest(now, closed.token + 1, latest.floor + 1),
-            greatest(now, closed.token + 1), now + (lone -> 'ttl')::bigint, now,
+            greatest(now, closed.token + 1),
+            now + greatest((lone -> 'ttl')::bigint, (lone ->> 'hold')::bigint), now,
             (lone -> 'ttl')::bigint, (lone ->> 'hold')::bigint, (lone -> 'permits')::bigint,
             (lone ->> 'lim')::bigint, 'held', true, lone_key, lone ->> 'holder', lone ->> 'client'
         FROM (SELECT meta.floor FROM leasehold.meta AS meta ORDER BY swept DESC LIMIT 1) AS latest
@@ -1419,7 +1441,8 @@ BEGIN
                 greatest(now, closed.token + 1,
                     (SELECT meta.floor + 1 FROM leasehold.meta AS meta
                         ORDER BY swept DESC LIMIT 1)),
-                greatest(now, closed.token + 1), now + (op -> 'ttl')::bigint, now,
+                greatest(now, closed.token + 1),
+                now + greatest((op -> 'ttl')::bigint, (op ->> 'hold')::bigint), now,
                 (op -> 'ttl')::bigint, (op ->> 'hold')::bigint, (op -> 'permits')::bigint,
                 (op ->> 'lim')::bigint, 'held', true, each_key, op ->> 'holder', op ->> 'client'
             FROM (SELECT op, op #>> '{keys,0}' AS each_key, (op ->> 'id')::uuid AS id
