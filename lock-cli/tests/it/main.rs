@@ -15,6 +15,8 @@ mod late_grants;
 mod lease_loss;
 #[cfg(feature = "__slow_tests")]
 mod library;
+#[cfg(feature = "__slow_tests")]
+mod manual;
 mod nested;
 mod postgres;
 #[cfg(feature = "__slow_tests")]

@@ -15,6 +15,7 @@ use std::{
 
 use leasehold::{Clock as _, Timestamp, runtime::SystemClock};
 use process_wrap::std::{ChildWrapper, CommandWrap, ProcessSession};
+use rustix::process::{Pid, Signal, kill_process_group};
 use signal_hook::{
     consts::{SIGHUP, SIGINT, SIGQUIT},
     flag::register_conditional_default,
@@ -71,7 +72,8 @@ impl TestEnv {
         }
     }
 
-    fn spawn_program(
+    /// Like [`Self::spawn_with`], for any program.
+    pub(crate) fn spawn_program(
         &self,
         name: &str,
         args: &[&str],
@@ -168,6 +170,12 @@ impl CliProcess {
     /// Sends the named signal, such as `TERM`, to the process.
     pub(crate) fn signal(&self, name: &str) {
         signal(&self.process.id().to_string(), name);
+    }
+
+    /// Sends a signal to the process's group, which excludes the command and the watchdog.
+    pub(crate) fn signal_group(&self, signal: Signal) {
+        let group = Pid::from_raw(self.process.id().cast_signed()).unwrap();
+        kill_process_group(group, signal).unwrap();
     }
 
     /// Types `keys` on the script's terminal.
