@@ -20,9 +20,11 @@ use crate::{
 fn assert_job_runs_once(start: impl Fn(&[&str]) -> CliProcess) {
     let args = ["run", "-n", "--min-hold", "5m", "report", "echo", "ran"];
     let hosts = [start(&args), start(&args)];
-    let others = [&["run", "-n", "plain", "true"][..], &["run", "-n", "-s", "shared", "true"]];
+    let others = [&["run", "-n", "plain", "echo"][..], &["run", "-n", "-s", "shared", "echo"]];
     let others = others.map(&start);
 
+    until("keys are granted", || others.iter().any(|host| !host.stdout().is_empty()));
+    // Its mark takes three more round trips.
     until("the job runs", || hosts.iter().any(|host| !host.stdout().is_empty()));
     for host in others {
         let output = host.wait();
