@@ -3,8 +3,8 @@
 use std::{fmt::Display, io, time::Duration};
 
 use leasehold::{
-    Error, Guard, LockBackend, Runtime,
-    backend::{AcquireRequest, ResumeRequest},
+    Effect, Error, ErrorKind, Guard, LockBackend, Runtime,
+    backend::{AcquireRequest, Resume, ResumeRequest},
     timeout_at,
 };
 
@@ -85,7 +85,12 @@ async fn hand_over_and_release(
         let resumed = handover?.resume(&request).await;
         // Also after an error, since the new lease may have been granted.
         backend.release(key, request.to().id()).await?;
-        resumed.map(drop)
+        match resumed? {
+            Resume::Granted(_) => Ok(()),
+            Resume::Lost => {
+                Err(Error::new(ErrorKind::LeaseLost, Effect::None, "its lease has ended"))
+            }
+        }
     };
     let result = timeout_at(runtime.clock(), runtime.now() + timeout, releasing).await;
     result.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
