@@ -6,7 +6,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{
-    __internal::Mutex, Effect, LeaseId, Result, Runtime, Timestamp, backend::AcquireRequest,
+    __internal::{Mutex, blocks_for},
+    Effect, LeaseId, Result, Runtime, Timestamp,
+    backend::AcquireRequest,
 };
 
 /// Longer than a request without a response can still be on its way.
@@ -96,9 +98,12 @@ impl OpenCall<'_> {
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
         let Self { holds, request, delivery } = *self;
-        let Some(hold) = request.min_hold() else { return };
+        if request.min_hold().is_none() {
+            return;
+        }
+
         let id = request.id();
-        let lifetime = hold.max(request.ttl().get());
+        let lifetime = blocks_for(request);
 
         match delivery {
             Some(Delivery::Missing) => {

@@ -3,6 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold::{
+    __internal::reject_expired,
     Backoff, Contention, Effect, ErrorKind, Result, Timestamp,
     backend::{Acquire, AcquireRequest, Standing},
     observe, timeout_at,
@@ -31,7 +32,12 @@ pub(crate) async fn acquire(
     let mut entry = LeaveQueueOnDrop { pipeline, request, may_exist: true };
     let call = pipeline.holds().begin_call(request);
 
-    let outcome = wait(pipeline, request, deadline).await;
+    let outcome = wait(pipeline, request, deadline).await.and_then(|acquired| {
+        if let Acquire::Granted(grant) = &acquired {
+            reject_expired(request, grant, deadline, pipeline.runtime())?;
+        }
+        Ok(acquired)
+    });
 
     call.end(&outcome, |value| matches!(value, Acquire::Granted(_)));
     entry.may_exist = outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown);

@@ -10,6 +10,7 @@ use std::{
 };
 
 use leasehold::{
+    __internal::hold_outlasts_ttl,
     FencingToken, LeaseId, LockKey, Mode, Timestamp,
     backend::{AcquireRequest, ResumeRequest},
 };
@@ -140,7 +141,7 @@ impl AcquireArgs {
         request.mode().is_exclusive()
             && request.keys().len() == 1
             && request.ttl().get() <= MAX_FAST_TTL
-            && request.min_hold().is_none_or(|hold| hold <= request.ttl().get())
+            && !hold_outlasts_ttl(request)
             && self.resumes.is_none()
     }
 }

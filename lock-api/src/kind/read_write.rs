@@ -5,10 +5,10 @@ use crate::{IntoLockKey, LockRequest, Locker, Mode};
 impl Locker {
     /// Creates a request for a read lock, which is shared with other readers and excludes writers.
     ///
-    /// Each reader has its own lease, so a crashed reader blocks writers for at most its TTL. To
-    /// prevent writer starvation, new readers queue behind a waiting writer. A task that requests a
-    /// second read lock on the same key can therefore block on itself, unless it uses a
-    /// [`ReentrantScope`](crate::ReentrantScope).
+    /// Each reader has its own lease, so a crashed reader blocks writers only for its TTL or
+    /// minimum hold. To prevent writer starvation, new readers queue behind a waiting writer. A
+    /// task that requests a second read lock on the same key can therefore block on itself, unless
+    /// it uses a [`ReentrantScope`](crate::ReentrantScope).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {

@@ -39,6 +39,13 @@ impl<T> Retries<T> {
         if self.releases.is_empty() || now() < self.at { None } else { self.releases.pop_front() }
     }
 
+    /// Takes the releases that must not wait for the end of the pause.
+    pub(super) fn take_if(&mut self, is_urgent: impl Fn(&T) -> bool) -> VecDeque<T> {
+        let (urgent, others) = std::mem::take(&mut self.releases).into_iter().partition(is_urgent);
+        self.releases = others;
+        urgent
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         self.releases.iter()
     }

@@ -142,20 +142,45 @@ async fn min_hold_recovers_a_grant_that_has_expired_unread() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn min_hold_of_a_failed_request_ends_after_a_long_outage() {
+/// Lets a request fail in a long outage, in which the server has granted it. Returns just after
+/// that outage, while the release of the request is waiting for its next retry.
+async fn after_a_failed_request() -> (Locker, MemoryBackend) {
     let backend = MemoryBackend::paused();
     let locker = Locker::new(backend.clone());
-    let first = locker.lock("job").ttl(secs(1)).await.unwrap();
+    let _first = locker.lock("job").ttl(secs(1)).await.unwrap();
     let job = spawn(locker.lock("job").min_hold(MIN_HOLD).wait(secs(5)));
     locker.runtime().sleep(ms(500)).await;
 
     backend.set_unreachable(true);
     assert_eq!(job.await.unwrap().unwrap_err().effect(), Effect::Unknown);
-    locker.runtime().sleep(secs(120)).await;
-    assert!(!first.is_valid());
-
+    backend.set_down(true);
     backend.set_unreachable(false);
+    locker.runtime().sleep(secs(120)).await;
+
+    backend.set_down(false);
+    assert!(Locker::new(backend.clone()).is_locked("job").await.unwrap());
+    (locker, backend)
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_hold_of_a_failed_request_does_not_block_its_retry() {
+    let (locker, _backend) = after_a_failed_request().await;
+
+    locker.lock("job").min_hold(MIN_HOLD).await.unwrap().finish().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_hold_of_a_failed_request_ends_in_a_shutdown() {
+    let (locker, backend) = after_a_failed_request().await;
+
+    assert!(locker.shutdown(ms(100)).await.is_clean());
+    assert!(!Locker::new(backend).is_locked("job").await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_hold_of_a_failed_request_ends_after_a_long_outage() {
+    let (locker, _backend) = after_a_failed_request().await;
+
     locker.runtime().sleep(secs(5)).await;
     assert!(!locker.is_locked("job").await.unwrap());
 }

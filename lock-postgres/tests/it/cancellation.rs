@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use futures::future::join_all;
-use leasehold::{Backoff, Config, LockBackend, Locker, Timestamp};
+use leasehold::{Backoff, Config, ErrorKind, LockBackend, Locker, Timestamp};
 use leasehold_memory::MemoryBackend;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{RedisServer, Relay};
@@ -123,6 +123,43 @@ async fn abandoned_min_hold_ends_after_a_partition_on_redis() {
     let observer = locker(connect(server.url()).await);
 
     assert_abandonment_outlasts_partition(&relay, connect(relay.url()).await, &observer).await;
+}
+
+/// The caller is not polled from its request until its grant has expired.
+async fn assert_expired_grant_leaves_no_hold(locker: &Locker) {
+    let requests = [("try", Duration::ZERO), ("wait", SECOND / 2)];
+    for (key, wait) in requests {
+        let request = locker.read(key).ttl(SECOND).min_hold(HOLD).wait(wait);
+        let leases = || async { locker.inspect(key).await.unwrap().leases };
+        let mut request = Box::pin(request);
+        assert!(futures::poll!(&mut request).is_pending());
+        let has_expired = || async { leases().await.first().is_some_and(|lease| lease.released) };
+        wait_until("the grant expires", has_expired).await;
+
+        assert_eq!(request.await.unwrap_err().kind(), ErrorKind::Unavailable, "{key}");
+        wait_until("the hold has ended", || async { leases().await.is_empty() }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_grant_leaves_no_min_hold_on_postgres() {
+    let relay = Database::new().relay();
+    let locker = locker(connect(relay.url()).await);
+
+    relay.delay(SECOND / 20);
+    assert_expired_grant_leaves_no_hold(&locker).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_grant_leaves_no_min_hold_on_redis() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let config = RedisBackend::builder(relay.url()).without_quarantine().response_timeout(LONG);
+    let locker = locker(config.connect().await.unwrap());
+    locker.read("warm").await.unwrap().finish().await.unwrap();
+
+    relay.delay(SECOND / 20);
+    assert_expired_grant_leaves_no_hold(&locker).await;
 }
 
 #[tokio::test]

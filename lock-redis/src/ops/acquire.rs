@@ -3,6 +3,7 @@
 use std::{pin::pin, sync::Arc};
 
 use leasehold::{
+    __internal::reject_expired,
     ContentionReason, Effect, Error, ErrorKind, Result, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
 };
@@ -35,8 +36,11 @@ impl Core {
 
         match response.acquired {
             AcquireReply::Granted { token, ttl, .. } => {
+                let grant = Grant { token, ttl, since: response.sent };
+                reject_expired(request, &grant, Timestamp::ORIGIN, &self.runtime)
+                    .inspect_err(|_| self.sent_ids.give_up(&args))?;
                 self.sent_ids.remember_delivery(request);
-                Ok(TryAcquire::Granted(Grant { token, ttl, since: response.sent }))
+                Ok(TryAcquire::Granted(grant))
             }
             AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(*held)),
             AcquireReply::Waiting { .. } => {

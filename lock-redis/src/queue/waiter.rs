@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
+    __internal::blocks_for,
     Contention, ContentionReason, DriftAllowance, Effect, Error, ErrorKind, Result, Timestamp,
     backend::{Acquire, AcquireRequest, Grant, Standing},
     observe,
@@ -265,8 +266,7 @@ impl Drop for Waiter {
             // The caller's own release must also end a minimum hold, since nobody has received the
             // lease. If the request was never sent, this withdraws it, and neither release is sent.
             core.sent_ids.give_up(&self.args);
-            let lifetime = request.ttl().get().max(request.min_hold().unwrap_or_default());
-            ops::leave(core, request.key().clone(), request.id(), lifetime);
+            ops::leave(core, request.key().clone(), request.id(), blocks_for(request));
         }
     }
 }

@@ -121,12 +121,8 @@ local function store_missing_lease(record, request, token)
   end
 
   -- Any grant in this epoch shows in the record or in the floor. A late lease is still stored,
-  -- since its holder is still working. The tombstone informs a holder that misses this reply. It
-  -- lasts as long as the lease, or for the tombstone TTL if the lease is being released.
+  -- since its holder is still working.
   local late = request.usage and is_late(math.max(record.last, read_floor()), token, request.usage)
-  if late then
-    add_tombstones(record, { 'late ' .. request.id }, request.ttl > 1 and now_us + request.ttl)
-  end
 
   -- Older leases that conflict with this one must have ended before it was granted.
   if not coexists and record.used > 0 then
@@ -141,6 +137,13 @@ local function store_missing_lease(record, request, token)
   if request.granted == token then request.granted = token - 1 end
   grant(record, request, token)
   record.last = last_token
+
+  -- The tombstone informs a holder that misses this reply. It lasts as long as the lease blocks the
+  -- key, or for the tombstone TTL if the lease is being released.
+  if late then
+    add_tombstones(record, { 'late ' .. request.id },
+      request.ttl > 1 and find_lease(record, request.id).expiry)
+  end
   return late and {{RECLAIM_LATE}} or {{RECLAIM_DONE}}
 end
 

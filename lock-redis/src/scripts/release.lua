@@ -49,11 +49,9 @@ for _, key in ipairs(KEYS) do
   elseif not is_held(lease) then
     -- The lease has expired during its minimum hold. It is not marked as released, so that a retry
     -- of this call reports the loss too.
-    add_tombstones(record, { id }, lease.expiry + {{tombstone_ttl}})
-    if kind == '{{KIND_ABANDON}}' then
-      end_lease(record, id, lease)
-      may_unblock_waiters = true
-    end
+    may_unblock_waiters = kind == '{{KIND_ABANDON}}'
+    if may_unblock_waiters then end_lease(record, id, lease) end
+    add_tombstones(record, { id }, not may_unblock_waiters and lease.expiry + {{tombstone_ttl}})
   else
     -- After a flush, another process may have reclaimed the lease late without its holder knowing.
     outcome, may_unblock_waiters =

@@ -92,6 +92,12 @@ impl Reaper {
         });
     }
 
+    /// Retries the failed releases that end a minimum hold, without their pause. Call this when the
+    /// server has responded, and before an exit: no expiry would free their keys soon.
+    pub(crate) fn retry_holds(&self) {
+        self.releases.retry_holds();
+    }
+
     /// Whether the backend has every release that was handed over.
     pub(crate) fn has_sent_all(&self) -> bool {
         self.releases.all_sent()
@@ -136,6 +142,7 @@ impl Reaper {
     /// Waits until every release has completed or been abandoned. If nobody held the lease, or it
     /// has expired, one attempt is enough, and that is awaited only until `first_try_deadline`.
     pub(crate) async fn drained(&self, runtime: &Runtime, first_try_deadline: Option<Timestamp>) {
+        self.retry_holds();
         loop {
             let one_ended = self.releases.count.next_end();
             let now = runtime.now();

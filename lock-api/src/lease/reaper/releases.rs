@@ -83,6 +83,8 @@ pub(crate) struct PendingRelease {
     pub(crate) valid_until: Timestamp,
     /// Whether an earlier try may have released the lease.
     pub(crate) tried: bool,
+    /// Whether it ends a minimum hold that would block the keys beyond the lease's TTL.
+    pub(crate) ends_hold: bool,
     /// Lets later requests for its keys wait for it, if they could pass it.
     pub(crate) _index_entry: Option<Entry>,
     /// Its first try, if that was sent when it was handed over.
@@ -177,6 +179,17 @@ impl Releases {
         }
         drop(queue);
         self.count.one_ended();
+    }
+
+    /// Makes the failed releases that end a minimum hold ready.
+    pub(super) fn retry_holds(&self) {
+        let mut queue = self.queue.lock();
+        let urgent = queue.retries.take_if(|release| release.ends_hold);
+        if !urgent.is_empty() {
+            queue.ready.extend(urgent);
+            drop(queue);
+            self.wake_signal.notify();
+        }
     }
 
     /// When the failed releases are tried again; `None` if there are none.

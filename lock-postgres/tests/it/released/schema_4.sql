@@ -685,6 +685,12 @@ BEGIN
                 r.answer := '"id_reused"';
                 RETURN;
             ELSIF claim.state IN ('held', 'offered') THEN
+                -- A failover may have lost the revocation of an expired lease, and the next grant.
+                IF quarantine > 0 AND leasehold.expiry(claim) <= t THEN
+                    r.answer := json_build_object('held', json_build_object(
+                        'reason', 'quarantine', 'kept', true, 'retry_after', quarantine));
+                    RETURN;
+                END IF;
                 own_tokens := own_tokens || claim.token;
                 CONTINUE;
             END IF;

@@ -46,12 +46,14 @@ pub(crate) fn record_response(
     for (id, ends) in read.revoked {
         let lease = LeaseId::from_hex(&id);
         let until = cx.server.last.local(ends);
-        // If this process still holds a newly revoked lease, it has missed the message.
+        // If this process still has a newly revoked lease or hold, it has missed the message.
         if cx.server.revoked.add(id, until)
-            && let Some(lease) = lease.filter(|id| cx.leases.held(*id).is_some())
+            && let Some(lease) = lease
         {
+            if cx.leases.held(lease).is_some() {
+                cx.notify(Notice::Lost(lease));
+            }
             cx.leases.lost(lease);
-            cx.notify(Notice::Lost(lease));
         }
     }
 

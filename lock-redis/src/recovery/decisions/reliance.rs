@@ -122,7 +122,7 @@ pub(crate) fn renewed(
     if !missing.is_empty() {
         cx.ensure_current()?;
     }
-    missing.iter().for_each(|id| cx.leases.not_extended(*id));
+    missing.iter().for_each(|id| cx.leases.not_extended(*id, cx.now));
 
     if kept.is_empty() {
         return cx.ensure_current().map(|()| (Verdict::Lost(lost), None));
