@@ -6,7 +6,7 @@ use super::custom::CustomCalendar;
 use crate::Result;
 
 /// The time within which one run may begin.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Period {
     pub(super) start: Duration,
     pub(super) end: Duration,

@@ -101,14 +101,6 @@ impl Settings {
         invalid_time("offset", offset, "unset for a job with a calendar").with_key(&self.name)
     }
 
-    /// `None` for a job with a calendar.
-    pub(super) const fn offset(&self) -> Option<Duration> {
-        match self.calendar {
-            Calendar::Regular { offset } => Some(offset),
-            Calendar::Custom(_) => None,
-        }
-    }
-
     /// The period that contains this time since 1970, or else the first one after it.
     pub(super) fn period_from(&self, instant: Duration) -> Result<Period> {
         self.calendar
