@@ -12,8 +12,8 @@ mod semaphore;
 mod several;
 
 pub use election::{Election, Leader, LeaderChanges, Leadership};
-pub(crate) use job::JobNames;
 pub use job::{Job, JobOutcome, is_for_job_mark};
+pub(crate) use job::{JobNames, is_job_mark};
 pub use reentrant::{InScope, ReentrantGuard, ReentrantScope};
 pub use semaphore::Semaphore;
 pub use several::{FirstLost, GuardSet, LeaseSet};

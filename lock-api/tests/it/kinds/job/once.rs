@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Config, ErrorKind, Job, JobOutcome, Locker, Mode, Result};
 use leasehold_memory::MemoryBackend;
+use leasehold_test_servers::Log;
 
 use super::{MODES, PERIOD};
 use crate::support::{ms, secs, spawn};
@@ -27,6 +28,39 @@ async fn outcome_distinguishes_ran_done_elsewhere_and_blocked() {
     let _hanging = locker.lock("bill").label("stuck").keep_alive().await.unwrap();
     let JobOutcome::Blocked(held) = once(&job, "02").await.unwrap() else { panic!("not blocked") };
     assert_eq!(held.holders[0].label(), Some("stuck"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_that_a_mark_blocks_says_so() {
+    let locker = Locker::new(MemoryBackend::new());
+    assert_eq!(once(&locker.job("order", PERIOD), "42").await.unwrap(), RAN);
+
+    let errors = [
+        locker.lock("order:42").await.unwrap_err(),
+        locker.lock("order:42").fail_fast().await.unwrap_err(),
+        locker.lock_all(["a", "order:42"]).await.unwrap_err(),
+    ];
+    for error in errors.map(|error| error.to_string()) {
+        assert!(error.contains("the mark of a job") && !error.contains("reentrant"), "{error}");
+    }
+
+    let _lookalike = locker.lock("shop").label("job-marketing").await.unwrap();
+    let error = locker.lock("shop").fail_fast().await.unwrap_err().to_string();
+    assert!(!error.contains("the mark of a job"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_on_the_key_of_a_mark_blocks_the_run_and_is_named() {
+    let log = Log::start();
+    let locker = Locker::new(MemoryBackend::new());
+    let job = locker.job("order", PERIOD);
+
+    let handler = locker.lock("order:42").await.unwrap();
+    assert!(matches!(once(&job, "42").await.unwrap(), JobOutcome::Blocked(_)));
+    assert_eq!(log.count("blocked by an ordinary lock on its key `order:42`"), 1);
+
+    handler.finish().await.unwrap();
+    assert_eq!(once(&job, "42").await.unwrap(), RAN);
 }
 
 #[tokio::test]
