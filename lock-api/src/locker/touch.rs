@@ -1,10 +1,10 @@
-//! Acquires a lease and releases it immediately, leaving only its minimum hold.
+//! Stores data in minimum holds, by acquiring a lease and releasing it at once, and reads it back.
 
 use std::time::Duration;
 
 use super::{Locker, contention::quarantine_error, core::Core};
 use crate::{
-    Contention, ContentionReason, Effect, Result,
+    Contention, ContentionReason, Effect, KeyState, LockKey, Result, Ttl,
     backend::{AcquireRequest, TryAcquire},
     lease::{Terms, record::Record},
     observe,
@@ -19,7 +19,7 @@ impl Locker {
     pub(crate) async fn touch(&self, request: AcquireRequest) -> Result<Option<Contention>> {
         let core = &*self.core;
         let key = request.key();
-        let timeout = core.config().op_timeout_for(request.ttl()).max(request.ttl().get() / 3);
+        let timeout = patient_timeout(core, request.ttl());
         let mut cleanup = Cleanup { core, request: Some(&request) };
 
         let response = core.within(timeout, "acquire", core.try_in_order(&request)).await;
@@ -47,6 +47,20 @@ impl Locker {
             observe::failed_attempt(error);
         })
     }
+
+    /// Inspects a key, and waits as long for the response as a [`touch`](Self::touch) with `ttl`.
+    pub(crate) async fn inspect_patiently(&self, key: &LockKey, ttl: Ttl) -> Result<KeyState> {
+        let core = &*self.core;
+        let state = core.within(patient_timeout(core, ttl), "inspect", core.backend().inspect(key));
+        state.await.map_err(|error| {
+            observe::log_failure("inspect", Some(key), &error);
+            error.with_key_if_missing(key).with_effect(Effect::None)
+        })
+    }
+}
+
+fn patient_timeout(core: &Core, ttl: Ttl) -> Duration {
+    core.config().op_timeout_for(ttl).max(ttl.get() / 3)
 }
 
 /// Releases in the background what the request may hold, unless it is dismissed.

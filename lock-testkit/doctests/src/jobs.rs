@@ -103,11 +103,17 @@ mod cron {
 }
 
 mod schedule_change {
+    use std::{
+        sync::OnceLock,
+        time::{Duration, SystemTime},
+    };
+
+    use croner::Cron;
+    use jiff::{Timestamp, tz::TimeZone};
+    use leasehold::{Job, Locker};
     use tokio::task::JoinSet;
 
     use super::{COMPLETED, HOUR, MemoryBackend, settle, sleep, time};
-
-    include!(concat!(env!("OUT_DIR"), "/settle_from.rs"));
 
     const TODAY: &str = "2027-01-02";
     const TOMORROW: &str = "2027-01-03";
@@ -117,73 +123,80 @@ mod schedule_change {
     struct Change {
         old_hour: u32,
         new_hour: u32,
-        first_start: SystemTime,
+        next_run: String,
     }
 
     impl Change {
+        fn all() -> Vec<Self> {
+            let page = include_str!("../../../docs/jobs.md");
+            let changes: Vec<_> = page.lines().filter_map(Self::parse).collect();
+            assert_eq!(changes.len(), 4);
+            changes
+        }
+
         fn parse(row: &str) -> Option<Self> {
-            let words: Vec<_> =
-                row.split(['|', ' ', ',']).filter(|word| !word.is_empty()).collect();
-            let (old, new, date, first) = match words[..] {
-                [old, new, "today", "at", first, ..] => (old, new, TODAY, first),
-                [old, new, "tomorrow", "at", first, ..] => (old, new, TOMORROW, first),
+            let words: Vec<_> = row.split(['|', ' ']).filter(|word| !word.is_empty()).collect();
+            let (old, new, date, next) = match words[..] {
+                [old, new, "today", "at", next] => (old, new, TODAY, next),
+                [old, new, "tomorrow", "at", next] => (old, new, TOMORROW, next),
                 _ => return None,
             };
             Some(Self {
                 old_hour: old.strip_suffix(":00")?.parse().ok()?,
                 new_hour: new.strip_suffix(":00")?.parse().ok()?,
-                first_start: time(&format!("{date}T{first}:00Z")),
+                next_run: format!("{date}T{next}:00Z"),
             })
         }
-    }
 
-    /// Deploys each change from 10:00 to 11:00 today, with old and new hosts running meanwhile.
-    async fn assert_one_run_per_day(new_server: impl Fn(&MemoryBackend) -> MemoryBackend) {
-        let page = include_str!("../../../docs/jobs.md");
-        let changes: Vec<_> = page.lines().filter_map(Change::parse).collect();
-        assert_eq!(changes.len(), 4);
-
-        for change in changes {
+        /// Deploys `new_job` from 10:00 to 11:00 today, with old and new hosts running meanwhile.
+        async fn assert_next_run(&self, new_job: impl Fn(&MemoryBackend) -> Job) {
             let server = MemoryBackend::paused_at(time(&format!("{TODAY}T00:00:00Z")));
-            let old_job = Locker::new(server.clone()).job("settlement", HOUR * 24);
-            let old_job = old_job.offset(HOUR * change.old_hour);
+            let old_job = daily_job(&server).offset(HOUR * self.old_hour);
             let old_host = tokio::spawn(old_job.run(|_, start| settle(start)));
+            sleep(HOUR * 10).await;
+            COMPLETED.take();
 
-            // The old host begins with yesterday's period.
-            sleep(HOUR).await;
-            assert_eq!(COMPLETED.take().len(), 1);
-            sleep(HOUR * 9).await;
-
-            let server = new_server(&server);
-            let cron: Cron = format!("0 {} * * *", change.new_hour).parse().unwrap();
             let mut new_hosts = JoinSet::new();
             for _ in 0..2 {
-                let locker = Locker::new(server.clone());
-                new_hosts.spawn(settle_from(locker, cron.clone(), change.first_start));
+                new_hosts.spawn(new_job(&server).run(|_, start| settle(start)));
                 sleep(HOUR / 2).await;
             }
             old_host.abort();
 
-            for (date, until_midnight) in [(TODAY, HOUR * 13), (TOMORROW, HOUR * 24)] {
-                sleep(until_midnight).await;
-                let runs = COMPLETED.take();
-                assert!(
-                    matches!(&runs[..], [run] if run.starts_with(date)),
-                    "{change:?}: {runs:?}"
-                );
-            }
+            // Each row's next run is within 29 hours, and the one after it is later.
+            sleep(HOUR * 29).await;
+            assert_eq!(COMPLETED.take(), [&*self.next_run], "{self:?}");
+        }
+    }
+
+    fn daily_job(server: &MemoryBackend) -> Job {
+        Locker::new(server.clone()).job("settlement", HOUR * 24)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_change_has_the_next_run_of_the_table() {
+        for change in Change::all() {
+            change.assert_next_run(|server| daily_job(server).offset(HOUR * change.new_hour)).await;
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_change_runs_the_job_once_a_day() {
-        assert_one_run_per_day(MemoryBackend::clone).await;
-    }
+    async fn job_on_another_server_begins_after_the_switch() {
+        for change in Change::all() {
+            let server = OnceLock::new();
+            let switch = time(&change.next_run) - Duration::from_secs(1);
+            let cron: Cron = format!("0 {} * * *", change.new_hour).parse().unwrap();
+            let next_start = move |after: SystemTime| {
+                let after = after.max(switch);
+                let after = Timestamp::try_from(after).ok()?.to_zoned_datetime(TimeZone::UTC);
+                SystemTime::try_from(cron.find_next_occurrence(&after, false).ok()?).ok()
+            };
 
-    #[tokio::test(start_paused = true)]
-    async fn a_move_to_another_server_runs_the_job_once_a_day() {
-        let deployment = time(&format!("{TODAY}T10:00:00Z"));
-        assert_one_run_per_day(|_| MemoryBackend::paused_at(deployment)).await;
+            let new_server = || MemoryBackend::paused_at(time(&format!("{TODAY}T10:00:00Z")));
+            let new_job =
+                |_: &_| daily_job(server.get_or_init(new_server)).calendar(next_start.clone());
+            change.assert_next_run(new_job).await;
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A mark outlasts its period, and a minimum hold is 30 days at most.
-const MAX_PERIOD: Duration = Duration::from_secs(29 * 86_400);
+pub(super) const MAX_PERIOD: Duration = Duration::from_secs(29 * 86_400);
 
 /// No wait is longer, so that a step of the wall clock or a lost request is noticed.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(60);

@@ -77,6 +77,25 @@ async fn done_until_is_set_by_later_hosts_only_with_until_done() {
     }
 }
 
+/// The job moves 50 s later. Without a new `done_until`, the alert would fire at the old start.
+#[tokio::test]
+async fn skipped_period_is_done_only_if_the_other_run_has_succeeded() {
+    for (output, done_until) in [(Ok(()), 450.0), (Err(0), 0.0)] {
+        with_recorder(async |mut recorded| {
+            let (server, clock) = MemoryBackend::manual(1);
+            start_host(&Locker::new(server.clone()), |job| job, 20, output);
+            clock.advance(secs(130)).await;
+            take_job_gauges(&mut recorded);
+
+            start_host(&Locker::new(server), |job| job.offset(secs(150)), 20, Ok(()));
+            clock.advance(secs(100)).await;
+            assert_eq!(recorded.count("job_runs_total elsewhere"), 1);
+            assert_eq!(take_job_gauges(&mut recorded), [450.0, 0.0, done_until]);
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn failed_or_hung_job_sets_pending_gauge_but_not_working_gauge() {
     let assert_pending = async |mode, work_seconds, at_second| {

@@ -1,12 +1,20 @@
 //! Tests periodic jobs on real servers.
 
-use std::time::Duration;
+use std::{
+    sync::mpsc,
+    time::{Duration, UNIX_EPOCH},
+};
 
-use futures::future::join_all;
-use leasehold::{JobOutcome, Locker};
+use futures::{
+    executor::block_on,
+    future::{join_all, ready},
+};
+use leasehold::{JobOutcome, Locker, Runtime};
 use leasehold_postgres::PostgresBackend;
 use leasehold_redis::{PlainRedis, RedisBackend};
-use leasehold_test_servers::{PostgresServer, RedisServer, Relay};
+use leasehold_test_servers::{PostgresServer, RedisServer, Relay, until};
+
+use super::connect;
 
 const PERIOD: Duration = Duration::from_secs(120);
 
@@ -60,4 +68,34 @@ async fn job_runs_once_despite_restart_and_slow_responses() {
         on_redis(|url| Locker::new(RedisBackend::builder(url).connect_lazy().unwrap())),
         on_redis(|url| Locker::new(PlainRedis::connect_lazy(url).unwrap())),
     );
+}
+
+/// Runs a daily job whose latest start was at this Unix time, until the period has a mark. Returns
+/// whether the work was called.
+async fn runs_daily_job(url: &str, start: u64) -> bool {
+    let locker = connect(url).await.unwrap();
+    let job = locker.job("report", Duration::from_hours(24));
+    let (report_run, runs) = mpsc::channel();
+    let job = job.offset(Duration::from_secs(start % 86_400));
+    let running = tokio::spawn(job.run(move |_, _| ready(report_run.send(()))));
+
+    until("the period is marked", || {
+        let mark = block_on(locker.inspect(format!("report:{start}"))).unwrap();
+        mark.leases.iter().any(|lease| lease.released)
+    });
+    assert!(locker.shutdown(PERIOD).await.is_clean());
+    running.await.unwrap().unwrap();
+    runs.try_recv().is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn moved_start_does_not_repeat_the_run() {
+    let redis = RedisServer::start();
+    let postgres = PostgresServer::start();
+    let now = Runtime::tokio().clock().system_time().duration_since(UNIX_EPOCH).unwrap().as_secs();
+
+    for url in [redis.url(), postgres.url()] {
+        assert!(runs_daily_job(&url, now - 7 * 3_600).await);
+        assert!(!runs_daily_job(&url, now - 6 * 3_600).await);
+    }
 }

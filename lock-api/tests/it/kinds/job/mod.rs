@@ -1,10 +1,14 @@
 //! Tests periodic jobs. The manual clock starts at the beginning of a period.
 
 mod calendar;
+mod clocks;
 mod faults;
 mod names;
 mod once;
+mod record;
+mod schedule_change;
 mod termination;
+mod timeline;
 
 use std::{
     sync::{Arc, Mutex},
