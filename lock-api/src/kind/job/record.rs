@@ -113,7 +113,7 @@ impl fmt::Display for Cover {
 pub(super) struct Record {
     job: Settings,
     period: Period,
-    leases: Mark,
+    storage: Mark,
     /// The entries as they were last read.
     entries: Vec<Entry>,
 }
@@ -121,18 +121,19 @@ pub(super) struct Record {
 impl Record {
     /// `None` if the backend can't store a record.
     pub(super) fn new(job: &Settings, period: Period) -> Result<Option<Self>> {
-        let leases = Mark::new(&job.locker, &job.name, RECORD_LABEL)?;
-        Ok(leases.is_shared().then(|| Self { job: job.clone(), period, leases, entries: vec![] }))
+        let storage = Mark::new(&job.locker, &job.name, RECORD_LABEL)?;
+        Ok(storage.is_shared().then(|| Self { job: job.clone(), period, storage, entries: vec![] }))
     }
 
     pub(super) const fn key(&self) -> &LockKey {
-        self.leases.key()
+        self.storage.key()
     }
 
     /// Reads the record, and returns a run that can stand for this period.
     pub(super) async fn find_cover(&mut self) -> Result<Option<Cover>> {
-        let holders = self.leases.holders().await?;
-        self.entries = holders.iter().filter_map(|holder| Entry::parse(holder.label()?)).collect();
+        let leases = self.storage.leases().await?;
+        self.entries =
+            leases.iter().filter_map(|lease| Entry::parse(lease.holder.label()?)).collect();
 
         let runs = self.entries.iter().filter(|entry| entry.event.is_run());
         let covers =
@@ -178,7 +179,7 @@ impl Record {
 
         // The entry stays through the next period, so that a late run can continue its series.
         let hold = entry.next_start.saturating_sub(self.job.wall_time()) + entry.interval();
-        self.leases.store(&entry.label(), hold.min(MAX_PERIOD)).await
+        self.storage.store(&entry.label(), hold.min(MAX_PERIOD)).await
     }
 
     /// The entry for this period, which continues the series of the period before it.

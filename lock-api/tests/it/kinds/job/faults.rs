@@ -3,11 +3,11 @@
 use leasehold::{Effect, Error, ErrorKind, Job};
 use leasehold_test_servers::Log;
 
-use super::{Fleet, MODES, PERIOD, at_most_once};
-use crate::support::{ms, secs};
+use super::{Fleet, Host, MODES, PERIOD, at_most_once};
+use crate::support::{key, ms, secs};
 
 /// Each request takes 100 ms, so faults at these times hit each request of the first run.
-const FAULT_TIMES_MS: [u64; 7] = [0, 50, 150, 250, 350, 450, 550];
+const FAULT_TIMES_MS: [u64; 12] = [0, 50, 150, 250, 350, 450, 550, 650, 750, 850, 950, 1_050];
 
 #[tokio::test]
 async fn lost_responses_neither_skip_nor_repeat_a_period() {
@@ -50,17 +50,61 @@ async fn outage_at_any_step_only_delays_the_run() {
 }
 
 #[tokio::test]
-async fn another_host_runs_after_a_crash_before_the_mark_is_released() {
+async fn crash_before_the_mark_is_released_skips_no_period_silently() {
+    let mut outcomes = Vec::new();
+    for crash_at in (50..800).step_by(100) {
+        let log = Log::start();
+        let fleet = Fleet::with_work_of(secs(0));
+        fleet.server.set_latency(ms(100));
+        let first = fleet.start(at_most_once).await;
+        fleet.start(at_most_once).await;
+
+        fleet.clock.advance(ms(crash_at)).await;
+        first.faults.drop_requests(true);
+        first.task.abort();
+
+        fleet.clock.advance(secs(70)).await;
+        outcomes.push((fleet.completed().len(), log.count("WARN job may be skipped")));
+    }
+
+    // Only the last crash follows the grant of the mark, which then stays.
+    assert_eq!(outcomes.pop(), Some((0, 1)));
+    assert_eq!(outcomes, [(1, 0); 7]);
+}
+
+/// The other host must neither copy nor trust a mark that its author can still abandon.
+#[tokio::test]
+async fn host_runs_if_an_unconfirmed_mark_disappears() {
+    let log = Log::start();
     let fleet = Fleet::with_work_of(secs(0));
-    fleet.server.set_latency(ms(100));
-    let first = fleet.start(at_most_once).await;
+    let other = leasehold::Locker::new(fleet.server.clone());
+    let _mark = other.read("report:0").label("job-mark 5").min_hold(secs(900)).await.unwrap();
     fleet.start(at_most_once).await;
 
-    fleet.clock.advance(ms(450)).await;
-    first.faults.drop_requests(true);
-    first.task.abort();
+    fleet.clock.advance(secs(10)).await;
+    assert_eq!(other.inspect("report:0").await.unwrap().leases.len(), 1);
 
-    fleet.clock.advance(secs(40)).await;
+    other.revoke("report:0").await.unwrap();
+    fleet.clock.advance(secs(2)).await;
+    assert_eq!(fleet.completed(), [0]);
+    assert_eq!(log.count("job may be skipped"), 0);
+}
+
+/// The first mark has outlived its TTL, but a late release could still abandon it.
+#[tokio::test]
+async fn author_runs_only_once_a_release_of_its_mark_is_confirmed() {
+    let fleet = Fleet::with_work_of(secs(0));
+    fleet.server.set_latency(ms(100));
+    let Host { faults, .. } = fleet.start(at_most_once).await;
+
+    // The request for the mark is on its way.
+    fleet.clock.advance(ms(650)).await;
+    *faults.partitioned_key.lock().unwrap() = Some(key("report:0"));
+    fleet.clock.advance(secs(100)).await;
+    assert_eq!(fleet.started(), []);
+
+    *faults.partitioned_key.lock().unwrap() = None;
+    fleet.clock.advance(secs(70)).await;
     assert_eq!(fleet.completed(), [0]);
 }
 

@@ -99,14 +99,27 @@ async fn repeated_id_returns_immediately_until_its_mark_expires() {
     }
 }
 
+/// A process of an earlier release or an older PostgreSQL schema ends such a mark with its TTL.
 #[tokio::test(start_paused = true)]
-async fn unreleased_mark_expires_and_allows_the_run() {
+async fn unreleased_mark_that_expires_allows_the_run() {
     let locker = Locker::new(MemoryBackend::new());
-    let mark = locker.read("bill:01").label("job-mark 5").min_hold(secs(900));
+    let mark = locker.read("bill:01").label("job-mark 5");
     let left_by_a_crash = mark.without_keep_alive().await.unwrap();
 
     assert_eq!(once(&locker.job("bill", PERIOD), "01").await.unwrap(), RAN);
     assert!(!left_by_a_crash.is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreleased_mark_that_stays_prevents_the_run_with_a_warning() {
+    let log = Log::start();
+    let locker = Locker::new(MemoryBackend::new());
+    let mark = locker.read("bill:01").label("job-mark 5").min_hold(secs(900));
+    let left_by_a_crash = mark.without_keep_alive().await.unwrap();
+
+    assert_eq!(once(&locker.job("bill", PERIOD), "01").await.unwrap(), JobOutcome::DoneElsewhere);
+    assert!(!left_by_a_crash.is_valid());
+    assert_eq!(log.count("WARN job may be skipped"), 1);
 }
 
 /// Processes of different releases must read each other's marks.
