@@ -196,6 +196,16 @@ async fn a_minimum_hold_goes_on() {
 }
 
 #[tokio::test]
+async fn a_minimum_hold_outlasts_its_expired_lease() {
+    let opened = opened("96f8b08-holds").await;
+    for name in ["expired", "expired-reader"] {
+        let state = opened.backend.inspect(&key(name)).await.unwrap();
+        assert!(state.leases[0].released && state.leases[0].remaining > 55 * MINUTE, "{state:?}");
+        assert_eq!(opened.held(&ask(name, 1)).await, ContentionReason::Lease);
+    }
+}
+
+#[tokio::test]
 async fn shared_leases_count() {
     for release in RELEASES {
         let opened = opened(release).await;
