@@ -166,9 +166,10 @@ impl Record {
                 let own_length = own.start.saturating_sub(own.since);
                 own_length <= cover.run.next_start.saturating_sub(cover.run.since) + own.interval()
             }
+            // The time that has passed does not count, since the other schedule may be long gone.
             Reason::OtherSchedule => {
                 let since = self.entry(Event::Overlapped).since;
-                self.job.wall_time().saturating_sub(since) <= MAX_TRANSITION
+                cover.run.start.saturating_sub(since) <= MAX_TRANSITION
             }
         }
     }

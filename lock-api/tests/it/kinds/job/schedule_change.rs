@@ -182,3 +182,17 @@ async fn two_schedules_both_run_after_a_week_side_by_side() {
         assert_eq!(log.count("WARN job runs despite another run"), 3);
     }
 }
+
+/// The second skip comes more than a week after the first, but the old hosts are gone by then.
+#[tokio::test(start_paused = true)]
+async fn long_period_yields_to_a_run_from_before_the_deployment() {
+    // Periods are counted from the Unix epoch, and this offset makes one begin at minute 0.
+    let period = 29 * DAY;
+    let offset = i64::try_from(unix_time(0) / 60).unwrap() % period;
+    let change =
+        [offset, (offset + 10 * DAY) % period].map(|offset| Schedule::Every { period, offset });
+
+    for mode in MODES {
+        assert_eq!(starts_after_change(mode, change, [DAY, DAY, 40 * DAY]).await, [39 * DAY]);
+    }
+}
