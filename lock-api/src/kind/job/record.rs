@@ -144,16 +144,26 @@ impl Record {
     fn reason_to_skip(&self, run: &Entry) -> Option<Reason> {
         let Period { start, next_start, .. } = self.period;
 
-        // A later start alone proves nothing, because its host's clock may be ahead. The run's own
-        // period is left to its mark, which an operator may have revoked.
+        // A later start alone proves nothing, because its host's clock may be ahead.
         if next_start <= run.start {
             return (run.since <= start).then_some(Reason::OtherClock);
         }
 
         let is_close = start <= run.start + run.interval().min(next_start - start) / 2;
         let counts = run.event == Event::Succeeded || !self.job.until_done;
-        let is_own_start = || self.job.period_from(run.start).is_ok_and(|at| at.start == run.start);
-        (is_close && counts && !is_own_start()).then_some(Reason::OtherSchedule)
+        (is_close && counts && !self.is_left_to_mark(run)).then_some(Reason::OtherSchedule)
+    }
+
+    /// Whether the run's start is one of this schedule, so that only its mark counts. An operator
+    /// may have revoked that mark.
+    fn is_left_to_mark(&self, run: &Entry) -> bool {
+        let Period { start, next_start, .. } = self.period;
+
+        // The mark of a schedule with a shorter period expires before this period is over.
+        if run.start == start {
+            return !(run.next_start..next_start).contains(&self.job.wall_time());
+        }
+        self.job.period_from(run.start).is_ok_and(|period| period.start == run.start)
     }
 
     /// Whether to skip the period. Neither a clock nor a schedule may keep the other hosts from

@@ -196,3 +196,19 @@ async fn long_period_yields_to_a_run_from_before_the_deployment() {
         assert_eq!(starts_after_change(mode, change, [DAY, DAY, 40 * DAY]).await, [39 * DAY]);
     }
 }
+
+/// The old hosts stop before their next start, and the new ones arrive after the mark has expired.
+#[tokio::test(start_paused = true)]
+async fn longer_period_does_not_repeat_a_start_that_both_share() {
+    for mode in MODES {
+        let timeline = Timeline::new(mode);
+        let old_host = timeline.start(every(HOUR));
+        timeline.wait_until(HOUR - 1).await;
+        drop(old_host);
+
+        timeline.wait_until(HOUR + 15).await;
+        let _new_host = timeline.start(every(DAY));
+        timeline.wait_until(DAY).await;
+        assert_eq!(timeline.take_starts(), [0, DAY]);
+    }
+}
