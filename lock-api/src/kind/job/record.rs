@@ -166,16 +166,11 @@ impl Record {
         self.job.period_from(run.start).is_ok_and(|period| period.start == run.start)
     }
 
-    /// Whether to skip the period. Neither a clock nor a schedule may keep the other hosts from
-    /// their runs for good.
+    /// Whether to skip the period. Another schedule may not keep this one from its runs for good.
     pub(super) fn yields_to(&self, cover: &Cover) -> bool {
         match cover.reason {
-            // No host can tell whose clock is right, so the one with the longer series counts.
-            Reason::OtherClock => {
-                let own = self.entry(Event::Begun);
-                let own_length = own.start.saturating_sub(own.since);
-                own_length <= cover.run.next_start.saturating_sub(cover.run.since) + own.interval()
-            }
+            // Whichever clock is right, this very period has had its run.
+            Reason::OtherClock => true,
             // The time that has passed does not count, since the other schedule may be long gone.
             Reason::OtherSchedule => {
                 let since = self.entry(Event::Overlapped).since;

@@ -26,6 +26,21 @@ async fn slow_host_repeats_no_period_and_warns_of_each_skip() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_host_that_was_alone_repeats_no_period_after_another_joins() {
+    for mode in MODES {
+        let timeline = Timeline::new(mode);
+        let _slow = timeline.start_with_skew(every(1), -15);
+        timeline.wait_until(30).await;
+        let _correct = timeline.start(every(1));
+
+        timeline.wait_until(2 * HOUR).await;
+        let mut starts = timeline.take_starts();
+        starts.sort_unstable();
+        assert_eq!(starts, Vec::from_iter(-15..=2 * HOUR));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_host_repeats_no_period_between_a_calendars_starts() {
     for mode in MODES {
         let nightly = Schedule::Calendar { starts: &[0], cycle: DAY, window: HOUR };
@@ -73,7 +88,7 @@ async fn clock_that_was_far_ahead_costs_no_later_run() {
 
 /// The others reach the starts that the fast host has run after 15 minutes.
 #[tokio::test(start_paused = true)]
-async fn fast_host_that_joins_takes_no_run_and_causes_warnings() {
+async fn fast_host_that_joins_repeats_no_start_and_causes_warnings() {
     for mode in MODES {
         let log = Log::start();
         let timeline = Timeline::new(mode);
@@ -82,10 +97,10 @@ async fn fast_host_that_joins_takes_no_run_and_causes_warnings() {
         let _fast = timeline.start_with_skew(every(1), 15);
 
         timeline.wait_until(59).await;
-        let mut runs = timeline.take_runs();
-        runs.retain(|(start, at)| start == at);
-        assert_eq!(runs.len(), 60);
-        assert_eq!([log.count("WARN job runs despite another run"), log.count("WARN")], [40; 2]);
+        let mut starts = timeline.take_starts();
+        starts.sort_unstable();
+        assert_eq!(starts, Vec::from_iter(0..60 + 15));
+        assert_eq!([log.count(SKIP_WARNING), log.count("WARN")], [40; 2]);
     }
 }
 
