@@ -1,10 +1,10 @@
 //! Keeps a late grant from repeating a `--min-hold` job.
 //!
 //! A host that starts during another host's hold can be slow enough to get the key after it. So
-//! before a host starts the command, it leaves a *mark* that outlasts its hold: a released read
-//! lease on `KEY:job-hold`, whose label says when the hold ends. The next holder of the key reads
-//! the marks, and gives the key back if a hold has ended between its own start and its grant. A
-//! hold that would still be in effect was revoked, and does not count.
+//! before a host starts the command, it leaves a *mark* that outlasts its hold: the minimum hold of
+//! a read lease on `KEY:job-hold`, whose label says when the key's hold ends. The next holder of
+//! the key reads the marks, and gives the key back if a hold has ended between its own start and
+//! its grant. A hold that would still be in effect was revoked, and does not count.
 //!
 //! Only durations cross the network, so the hosts' clocks need not agree. Each time on the server
 //! is known to within a round trip, and a doubt counts against running the command.
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use leasehold::{
     ContentionReason, Error, ErrorKind, FencingToken, Guard, LeaseInfo, LockBackend, LockKey, Mode,
-    Release, Runtime, Timestamp, Ttl,
+    Runtime, Timestamp, Ttl,
     backend::{AcquireRequest, TryAcquire},
 };
 
@@ -28,7 +28,7 @@ const KEY_SUFFIX: &str = ":job-hold";
 /// The first word of a mark's label, as in the marks of the library's jobs.
 const LABEL: &str = "job-mark";
 
-/// How much longer than twice the last round trip the request for a mark is expected to take.
+/// How much longer than twice the slowest earlier call the request for a mark may take.
 const LATENCY_MARGIN: Duration = Duration::from_millis(250);
 
 /// Measures the time since the start of this process.
@@ -82,7 +82,9 @@ impl Grant<'_> {
                 match self.try_admit().await {
                     Ok(()) => return Ok(()),
                     Err(Refusal::Final(failure)) => return Err(failure),
-                    Err(Refusal::Outage) => self.reject_excess_lateness()?,
+                    Err(Refusal::Outage) => {
+                        reject_excess_lateness(self.options, self.stopwatch.elapsed())?;
+                    }
                 }
                 self.backend.runtime().sleep(RETRY_INTERVAL).await;
             }
@@ -97,7 +99,7 @@ impl Grant<'_> {
 
     async fn try_admit(&self) -> Result<(), Refusal> {
         let key = &self.options.key;
-        let (mark_key, tail) = mark_key(key)?;
+        let mark_key = mark_key(key)?;
 
         let sent = self.stopwatch.elapsed();
         let (state, marks) =
@@ -106,18 +108,19 @@ impl Grant<'_> {
 
         let token = self.guard.token();
         let own = state.leases.iter().find(|lease| lease.token == token);
-        let granted = read.minus(own.ok_or_else(|| Refusal::Final(self.lost()))?.age);
+        let age = own.ok_or_else(|| Refusal::Final(self.lost()))?.age;
+        let granted = read.minus(age);
 
-        let mut hold_ends =
-            marks.leases.iter().filter_map(|mark| hold_end(mark, token, tail, read));
+        let mut hold_ends = marks.leases.iter().filter_map(|mark| hold_end(mark, token, read));
         if hold_ends.any(|end| end.to > Duration::ZERO && end.from <= granted.to) {
             let reason = format_args!("`{key}` was held when this command started");
             return Err(Refusal::Final(self.options.conflict(reason)));
         }
-        self.reject_excess_lateness().map_err(Refusal::Final)?;
+        reject_excess_lateness(self.options, self.stopwatch.elapsed()).map_err(Refusal::Final)?;
 
-        let latency = read.length() * 2 + LATENCY_MARGIN;
-        self.leave_mark(&mark_key, tail, granted.plus(self.options.min_hold), latency).await
+        // Unlike a read, the lease's age includes a commit. The mark may wait for a renewal too.
+        let latency = age.max(read.length()) * 2 + LATENCY_MARGIN;
+        self.leave_mark(&mark_key, granted.plus(self.options.min_hold), latency).await
     }
 
     /// Leaves a mark for a hold that ends at `end`. Its label assumes that the request takes at
@@ -125,7 +128,6 @@ impl Grant<'_> {
     async fn leave_mark(
         &self,
         key: &LockKey,
-        tail: &str,
         end: Interval,
         mut latency: Duration,
     ) -> Result<(), Refusal> {
@@ -140,10 +142,11 @@ impl Grant<'_> {
             let most = least + end.length() + latency;
 
             let token = self.guard.token();
-            let label =
-                format!("{LABEL} {token} {}-{}ms{tail}", least.as_millis(), most.as_millis());
+            let label = format!("{LABEL} {token} {}-{}ms", least.as_millis(), most.as_millis());
             let id = self.backend.runtime().lease_id();
-            let request = AcquireRequest::new(key.clone(), id, config.ttl())
+            // The lease expires at once. Releasing it would take another commit, and renewals of
+            // the key wait behind each one.
+            let request = AcquireRequest::new(key.clone(), id, Ttl::MIN)
                 .with_mode(Mode::READ, 1)?
                 .with_min_hold(hold)?
                 .with_holder(config.holder().clone().with_label(label)?);
@@ -151,11 +154,10 @@ impl Grant<'_> {
             match self.backend.try_acquire(&request).await? {
                 TryAcquire::Granted(_) => {
                     let took = self.stopwatch.elapsed().saturating_sub(sent);
-                    let released = self.backend.release(key, id).await?;
-                    if released == Release::Released && took < latency {
+                    if took < latency {
                         return Ok(());
                     }
-                    latency = latency.max(took * 2);
+                    latency = took * 2;
                 }
                 TryAcquire::Held(held) if held.reason == ContentionReason::Quarantine => {
                     return Err(Refusal::Outage);
@@ -171,26 +173,26 @@ impl Grant<'_> {
         }
     }
 
-    /// Fails once the mark of a hold that was in effect at the start may be gone.
-    fn reject_excess_lateness(&self) -> Result<(), Failure> {
-        let LockOptions { key, max_lateness, .. } = self.options;
-        if self.stopwatch.elapsed() < *max_lateness {
-            return Ok(());
-        }
-
-        let line = format!(
-            "the lock on `{key}` took over {max_lateness:?}, so another host may have run the \
-             command: it was not run"
-        );
-        Err(Failure::new(UNAVAILABLE, line))
-    }
-
     fn lost(&self) -> Failure {
         let key = &self.options.key;
         let line =
             format!("the lock on `{key}` was lost before the start: the command was not run");
         Failure::new(UNAVAILABLE, line)
     }
+}
+
+/// Fails once the mark of a hold that was in effect at the start may be gone.
+fn reject_excess_lateness(options: &LockOptions, elapsed: Duration) -> Result<(), Failure> {
+    let LockOptions { key, max_lateness, .. } = options;
+    if elapsed < *max_lateness {
+        return Ok(());
+    }
+
+    let line = format!(
+        "the lock on `{key}` took over {max_lateness:?}, so another host may have run the \
+         command: it was not run"
+    );
+    Err(Failure::new(UNAVAILABLE, line))
 }
 
 /// The bounds of an instant, counted from the start of this process. Earlier instants are zero.
@@ -214,20 +216,30 @@ impl Interval {
     }
 }
 
-/// The key of the marks, and the tail of `key` that did not fit. The labels end with that tail,
-/// which tells the marks of similar long keys apart.
-fn mark_key(key: &str) -> Result<(LockKey, &str), Error> {
-    let (head, tail) = key.split_at(key.floor_char_boundary(LockKey::MAX_LEN - KEY_SUFFIX.len()));
-    Ok((LockKey::new(format!("{head}{KEY_SUFFIX}"))?, tail))
+/// The key of the marks. If `key` is too long for the suffix, a hash replaces its end.
+fn mark_key(key: &str) -> Result<LockKey, Error> {
+    let room = LockKey::MAX_LEN - KEY_SUFFIX.len();
+    if key.len() <= room {
+        return LockKey::new(format!("{key}{KEY_SUFFIX}"));
+    }
+
+    let hash = format!("{:016x}", fnv1a(key));
+    let head = &key[..key.floor_char_boundary(room - hash.len())];
+    LockKey::new(format!("{head}{hash}{KEY_SUFFIX}"))
+}
+
+/// The 64-bit FNV-1a hash. The standard library's hash may differ between the hosts' builds.
+fn fnv1a(text: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
 /// When the hold ends that `mark` records, unless it is this host's own.
 ///
 /// The label is `job-mark TOKEN LEAST-MOSTms`: the mark outlasts the hold of the lease with that
-/// token by at least and at most these times. No command was started under an unreleased mark.
-fn hold_end(mark: &LeaseInfo, own: FencingToken, tail: &str, read: Interval) -> Option<Interval> {
-    let label = mark.holder.label().filter(|_| mark.released)?;
-    let fields = label.strip_prefix(LABEL)?.strip_suffix(tail)?.strip_suffix("ms")?;
+/// token by at least and at most these times.
+fn hold_end(mark: &LeaseInfo, own: FencingToken, read: Interval) -> Option<Interval> {
+    let fields = mark.holder.label()?.strip_prefix(LABEL)?.strip_suffix("ms")?;
     let numbers = fields.trim_start().split([' ', '-']).map(|number| number.parse().ok());
     let [token, least, most] = *numbers.collect::<Option<Vec<u64>>>()? else { return None };
 
@@ -235,4 +247,40 @@ fn hold_end(mark: &LeaseInfo, own: FencingToken, tail: &str, read: Interval) -> 
     let from = mark_end.minus(Duration::from_millis(most)).from;
     let to = mark_end.minus(Duration::from_millis(least)).to;
     (token != own.get()).then_some(Interval { from, to })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    #[test]
+    fn grant_is_rejected_once_a_mark_may_be_gone() {
+        for (flags, seconds) in [("", 150), ("--server-wait 5", 150), ("--server-wait 5m", 360)] {
+            let line = format!("leasehold run --min-hold 1h {flags} k true");
+            let Command::Run(args) = Cli::parse_from(line.split_whitespace()).command else {
+                panic!("{line}");
+            };
+            let options = LockOptions::for_run(&args, None).ok().unwrap();
+            let bound = Duration::from_secs(seconds);
+
+            assert!(reject_excess_lateness(&options, bound - Duration::from_millis(1)).is_ok());
+            assert!(reject_excess_lateness(&options, bound).is_err(), "{flags}");
+        }
+    }
+
+    /// Hosts with different releases must agree on this key.
+    #[test]
+    fn mark_key_has_a_stable_hash_only_if_the_key_is_too_long() {
+        assert_eq!(fnv1a("foobar"), 0x8594_4171_f739_67e8);
+
+        let fitting = "k".repeat(503);
+        assert_eq!(mark_key(&fitting).unwrap().as_str(), format!("{fitting}:job-hold"));
+
+        let long = "k".repeat(504);
+        let expected = format!("{}{:016x}:job-hold", &long[..487], fnv1a(&long));
+        assert_eq!(mark_key(&long).unwrap().as_str(), expected);
+    }
 }

@@ -4,9 +4,12 @@
 
 use std::time::Duration;
 
-use leasehold_test_servers::Relay;
+use leasehold_test_servers::{PostgresServer, Relay};
 
-use crate::support::{CliProcess, TestEnv, until};
+use crate::{
+    postgres::use_postgres,
+    support::{CliProcess, TestEnv, until},
+};
 
 fn job<'a>(hold: &'a str, key: &'a str) -> [&'a str; 6] {
     ["run", "--min-hold", hold, key, "-c", "echo ran >> runs"]
@@ -107,20 +110,35 @@ fn late_host_ignores_the_mark_of_a_similar_long_key() {
     assert_eq!((late.wait().status, runs(&env)), (0, 2));
 }
 
+/// The grant and the mark take one commit each. A third one would delay the first renewal until the
+/// lease is about to expire.
 #[test]
-#[ignore = "it waits for 150 s"]
-fn grant_that_no_mark_covers_fails_and_leaves_no_hold() {
+fn job_runs_with_one_mark_if_commits_take_8_s() {
     let env = TestEnv::new();
-    let (late, relay) = start_cut_off(&env, "1h", "k");
+    let server = PostgresServer::start();
+    let start = |args: &[&str]| env.spawn_with(args, use_postgres(&server.url()));
+    assert_eq!(start(&["run", "first", "true"]).wait().status, 0);
+    server.sql(
+        "CREATE TABLE delay AS SELECT 8 AS seconds;
+        CREATE FUNCTION delay_commit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            IF current_setting('test.has_slept', true) IS DISTINCT FROM 'yes' THEN
+                PERFORM set_config('test.has_slept', 'yes', true);
+                PERFORM pg_sleep(seconds) FROM public.delay;
+            END IF;
+            RETURN NULL;
+        END $$;
+        CREATE CONSTRAINT TRIGGER slow AFTER INSERT OR UPDATE ON leasehold.claims
+            INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION delay_commit()",
+    );
 
-    late.signal("STOP");
-    (0..10).for_each(|_| env.sleep(Duration::from_secs(15)));
-    relay.heal();
-    late.signal("CONT");
+    let host = start(&job("2h", "k"));
+    until("the key is granted", || start(&["inspect", "-q", "k"]).wait().status == 0);
+    until("the job runs", || runs(&env) == 1);
 
-    let output = late.wait();
-    assert!(output.status == 69 && output.stderr.contains("took over 150s"), "{output:?}");
-    assert_eq!((env.holders_and_waiters("k"), runs(&env)), ((0, 0), 0));
+    server.sql("UPDATE delay SET seconds = 0");
+    assert_eq!(host.wait().status, 0);
+    let marks = start(&["inspect", "k:job-hold"]).wait().stdout;
+    assert_eq!(marks.matches("job-mark").count(), 1, "{marks}");
 }
 
 /// The other hosts have skipped the job by then, so this one must not give up.

@@ -24,7 +24,7 @@ fn assert_job_runs_once(start: impl Fn(&[&str]) -> CliProcess) {
     let others = others.map(&start);
 
     until("keys are granted", || others.iter().any(|host| !host.stdout().is_empty()));
-    // Its mark takes three more round trips.
+    // Its mark takes two more round trips.
     until("the job runs", || hosts.iter().any(|host| !host.stdout().is_empty()));
     for host in others {
         let output = host.wait();
