@@ -41,6 +41,11 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
     u8::try_from(128_i32.saturating_add(signal)).unwrap_or(u8::MAX)
 }
 
+/// Whether a shell reports this status for a process that a signal has ended.
+pub(crate) const fn is_of_signal(status: u8) -> bool {
+    matches!(status, 129..=159)
+}
+
 /// Ends this process by `signal`, or returns if it must exit instead.
 #[cfg(unix)]
 fn exit_by_signal(signal: i32) {

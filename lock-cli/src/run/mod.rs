@@ -231,7 +231,8 @@ async fn run_under_lease(
             let rest = if completely { "" } else { ", but perhaps not all that it has started" };
             let line =
                 format!("the lock on `{key}` was lost, and the command was stopped{rest}: {why}");
-            Ok(RunOutcome::Lost { line, signalled: exit_signal.is_some() })
+            let signalled = exit_signal.is_some_and(|signal| !signal.may_be_reload());
+            Ok(RunOutcome::Lost { line, signalled })
         }
     }
 }

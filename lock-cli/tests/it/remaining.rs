@@ -7,7 +7,7 @@ use std::fs;
 use crate::support::{TestEnv, is_running, until};
 
 /// A worker that logs SIGTERM, and runs until `go` exists.
-const WORKER: &str = "trap 'echo TERM >> seen' TERM; trap '' HUP; echo $$ > worker
+const WORKER: &str = "trap 'echo TERM >> seen' TERM; trap '' HUP INT QUIT; echo $$ > worker
     while [ -e work -a ! -e go ]; do sleep 0.05; done; echo rest";
 
 /// Returns a command that starts the worker behind `prefix`, and then continues with `end`.
@@ -56,20 +56,26 @@ fn step_that_outlives_an_inner_timeout_keeps_the_lock() {
     assert_eq!(cli.wait().status, 124);
 }
 
+/// Cron would mail the line after every successful run.
 #[test]
-fn run_names_the_process_that_keeps_the_lock() {
-    let env = TestEnv::new();
-    let cli = env.spawn(&["run", "k", "-c", &leave_worker(&env, "nohup", "true")]);
+fn run_names_a_background_step_only_if_verbose_or_on_a_terminal() {
+    for (terminal, flag) in [(false, "--verbose"), (true, "")] {
+        let env = TestEnv::new();
+        fs::write(env.file("job"), leave_worker(&env, "", "true")).unwrap();
+        let cli = env.spawn_script(terminal, &format!("$L run {flag} k sh job 2>&1"));
 
-    until("the worker is reported", || cli.stderr().contains("`k` stays locked"));
-    let line = cli.stderr();
-    assert!(line.contains(&env.wait_for_line("worker")) && line.contains("--close"), "{line}");
+        until("the worker is reported", || cli.stdout().contains("`k` stays locked"));
+        assert!(cli.stdout().contains(&env.wait_for_line("worker")), "{}", cli.stdout());
+    }
+
+    let output = TestEnv::new().run(&["run", "k", "-c", "sleep 3 &"]);
+    assert_eq!((output.status, &*output.stderr), (0, ""));
 }
 
 #[test]
-fn daemon_does_not_keep_the_lock_however_the_job_ends() {
+fn daemon_does_not_keep_the_lock_after_a_normal_exit() {
     for (flags, prefix) in [(&["run"][..], "setsid"), (&["run", "-o"], "nohup")] {
-        for (end, status) in [("true", 0), ("kill -9 $$", 137), ("kill -HUP $PPID; wait", 129)] {
+        for (end, status) in [("true", 0), ("exit 3", 3)] {
             let env = TestEnv::new();
             let job = leave_worker(&env, prefix, end);
 
@@ -78,6 +84,27 @@ fn daemon_does_not_keep_the_lock_however_the_job_ends() {
             assert_eq!(output.stderr.contains("without the lock"), prefix == "setsid");
             assert!(is_running(&env.wait_for_line("worker")));
             assert_eq!(env.holders_and_waiters("k"), (0, 0));
+        }
+    }
+}
+
+/// The job's own work can be in another session, as it is behind `su -c`.
+#[test]
+fn all_processes_keep_the_lock_after_a_signal() {
+    for (flags, prefix) in [(&["run"][..], "setsid"), (&["run", "-o"], "")] {
+        for (end, status) in [
+            ("kill -9 $$", 137),
+            ("sh -c 'kill -9 $$'; exit", 137),
+            ("kill -HUP $PPID; wait", 129),
+            ("trap 'exit 0' INT; kill -INT $PPID; wait", 0),
+            ("trap 'exit 1' QUIT; kill -QUIT $PPID; wait", 1),
+        ] {
+            let env = TestEnv::new();
+            let cli = env.spawn(&[flags, &["k", "-c", &leave_worker(&env, prefix, end)]].concat());
+
+            assert_worker_keeps_key(&env);
+            let output = cli.wait();
+            assert_eq!((output.status, &*output.stdout), (status, "rest\n"), "{flags:?} {end}");
         }
     }
 }
@@ -100,13 +127,32 @@ fn forwarded_sigterm_keeps_the_lock_during_the_cleanup() {
 }
 
 #[test]
-fn elect_terminates_the_workers_of_a_failed_service() {
-    let failed_reload = "trap 'exit 2' HUP; kill -HUP $PPID; wait";
+fn elect_keeps_the_lock_for_workers_if_a_forwarded_signal_kills_the_service() {
+    let env = TestEnv::new();
+    let job = leave_worker(&env, "", "kill $PPID; wait");
+    let cli = env.spawn(&["elect", "--signal-first", "-k", "0", "k", "-c", &job]);
 
-    for (end, status) in [("exit 1", 1), ("kill -9 $$", 137), (failed_reload, 2)] {
+    assert_worker_keeps_key(&env);
+    assert_eq!((cli.wait().status, &*env.read("seen")), (143, ""));
+}
+
+#[test]
+fn elect_terminates_the_workers_of_a_failed_service() {
+    let survived_sigquit = "trap 'quit=1' QUIT; kill -QUIT $PPID
+        until [ $quit ]; do sleep 0.05; done; exit 1";
+
+    for (flags, end, status) in [
+        (&[][..], "exit 1", 1),
+        (&[], "kill -9 $$", 137),
+        (&[], "trap 'exit 2' HUP; kill -HUP $PPID; wait", 2),
+        (&["--signal-first"], "kill -HUP $PPID; wait", 129),
+        (&["--signal-first"], survived_sigquit, 1),
+        (&["--signal-first"], "trap 'kill -9 $$' TERM; kill $PPID; wait", 137),
+    ] {
         let env = TestEnv::new();
         let end = format!("until [ -e fail ]; do sleep 0.05; done; {end}");
-        let leader = env.spawn(&["elect", "-k", "1", "k", "-c", &leave_worker(&env, "", &end)]);
+        let job = leave_worker(&env, "", &end);
+        let leader = env.spawn(&[&["elect", "-k", "1"], flags, &["k", "-c", &job]].concat());
         env.wait_for_line("main");
         let standby = env.spawn(&["elect", "k", "-c", "[ -e /proc/$(cat worker) ] || echo alone"]);
         until("the standby is queued", || env.holders_and_waiters("k") == (1, 1));

@@ -57,6 +57,7 @@ fn each_sigterm_arrives_once_through_nested_runs_and_timeout() {
         ("$L run a timeout 1h", 1),
         ("$L run a timeout --foreground 1h", 1),
         ("$L run a timeout 1h $L run b", 1),
+        ("$L run a timeout -s 9 1h sh -c 'shift; exec \"$@\"' sh -k", 1),
     ] {
         let env = TestEnv::new();
         let cli = start(&env, line);
@@ -84,6 +85,53 @@ fn lease_loss_sends_one_more_sigterm_to_all_processes() {
 
         fs::write(env.file("go"), "").unwrap();
         assert_eq!(cli.wait().status, 79, "{inner}");
+    }
+}
+
+/// After a signal from its `leasehold`, a daemon keeps the nested run's lock during its cleanup.
+#[test]
+fn nested_run_relays_sigterm_despite_a_job_argument_signal_first() {
+    let env = TestEnv::new();
+    fs::write(env.file("work"), WORK).unwrap();
+    let job = "trap 'exit 0' TERM; setsid sh work worker & wait";
+    let line = format!("exec $L run --ttl 4m -k 1m a $L run b sh -c \"{job}\" --signal-first");
+    let cli = env.spawn_script(false, &line);
+    env.wait_for_line("worker");
+
+    assert_eq!(env.run(&["revoke", "a"]).status, 0);
+    expect_signals(&env, [0, 1], job);
+    assert_eq!(env.holders_and_waiters("b"), (1, 0));
+
+    fs::write(env.file("go"), "").unwrap();
+    assert_eq!(cli.wait().status, 79);
+}
+
+#[test]
+fn sigterm_starts_the_kill_timer_of_an_inner_timeout() {
+    for flags in ["-k 0.2", "-s TERM -vk0.2", "--signal TERM --kill-after=0.2"] {
+        let env = TestEnv::new();
+        let cli = start(&env, &format!("$L run k timeout {flags} 1h"));
+
+        cli.signal("TERM");
+        assert_eq!(cli.wait().status, 137, "{flags}");
+    }
+}
+
+#[test]
+fn kill_remaining_sends_no_second_sigterm() {
+    for inner in ["", "$L run --signal-first b"] {
+        let env = TestEnv::new();
+        // The wrapper outlasts the time in which equal signals are merged.
+        let wrapper = r#"sh -c 'trap "sleep 0.2; exit 3" TERM; "$@" & wait' sh"#;
+        let line = format!("$L run --kill-remaining --ttl 4m -k 1m a {wrapper} {inner}");
+        let cli = start(&env, &line);
+
+        cli.signal("TERM");
+        // A worker that the first signal has missed still needs one, which reaches all processes.
+        expect_signals(&env, [if inner.is_empty() { 1 } else { 2 }, 1], &line);
+
+        fs::write(env.file("go"), "").unwrap();
+        assert_eq!(cli.wait().status, 3, "{line}");
     }
 }
 

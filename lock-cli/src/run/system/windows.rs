@@ -140,6 +140,9 @@ impl ProcessTree {
         self.kill();
     }
 
+    /// Does nothing, since no signal can pause the command.
+    pub(in crate::run) const fn resume(&self) {}
+
     /// Ends all processes of the command.
     pub(in crate::run) fn kill(&mut self) {
         let _nobody_is_left = self.job.start_kill();

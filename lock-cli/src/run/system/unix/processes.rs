@@ -43,19 +43,18 @@ impl Process {
 
     /// Whether it was started with all these `NAME=value` in its environment.
     pub(super) fn has_variables(&self, variables: &[String]) -> bool {
-        self.has_entries("environ", variables)
+        let environment = self.entries("environ");
+        variables.iter().all(|variable| environment.contains(variable))
     }
 
-    /// Whether it was started with this argument, or under this name.
-    pub(super) fn has_argument(&self, argument: &str) -> bool {
-        self.has_entries("cmdline", &[argument])
+    /// Its command line, beginning with the name under which it was started.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        self.entries("cmdline")
     }
 
-    fn has_entries(&self, file: &str, wanted: &[impl AsRef<[u8]>]) -> bool {
+    fn entries(&self, file: &str) -> Vec<String> {
         let all = fs::read(format!("/proc/{}/{file}", self.pid.as_raw_nonzero()));
-        let all = all.unwrap_or_default();
-        let entries = || all.split(|byte| *byte == 0);
-        wanted.iter().all(|wanted| entries().any(|entry| entry == wanted.as_ref()))
+        String::from_utf8_lossy(&all.unwrap_or_default()).split('\0').map(str::to_owned).collect()
     }
 }
 

@@ -77,11 +77,13 @@ impl Watchdog {
     pub(super) fn spawn(
         command: &Command,
         grouped: bool,
+        signal_first: bool,
         kill_after: Duration,
     ) -> io::Result<Self> {
         let mut watchdog = Command::new(own_program()?);
         watchdog.arg0(args::Watchdog::NAME).arg(format!("{}ms", kill_after.as_millis()));
         watchdog.args(grouped.then_some("--grouped"));
+        watchdog.args(signal_first.then_some("--signal-first"));
 
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let (socket, child_socket) = UnixStream::pair()?;
