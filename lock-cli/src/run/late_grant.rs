@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use leasehold::{
+    __internal::MARK_LABEL,
     ContentionReason, Error, ErrorKind, FencingToken, Guard, LeaseInfo, LockBackend, LockKey, Mode,
     Runtime, Timestamp, Ttl,
     backend::{AcquireRequest, TryAcquire},
@@ -24,9 +25,6 @@ use crate::{
 };
 
 const KEY_SUFFIX: &str = ":job-hold";
-
-/// The first word of a mark's label, as in the marks of the library's jobs.
-const LABEL: &str = "job-mark";
 
 /// How much longer than twice the slowest earlier call the request for a mark may take.
 const LATENCY_MARGIN: Duration = Duration::from_millis(250);
@@ -142,7 +140,8 @@ impl Grant<'_> {
             let most = least + end.length() + latency;
 
             let token = self.guard.token();
-            let label = format!("{LABEL} {token} {}-{}ms", least.as_millis(), most.as_millis());
+            let label =
+                format!("{MARK_LABEL} {token} {}-{}ms", least.as_millis(), most.as_millis());
             let id = self.backend.runtime().lease_id();
             // The lease expires at once. Releasing it would take another commit, and renewals of
             // the key wait behind each one.
@@ -239,7 +238,7 @@ fn fnv1a(text: &str) -> u64 {
 /// The label is `job-mark TOKEN LEAST-MOSTms`: the mark outlasts the hold of the lease with that
 /// token by at least and at most these times.
 fn hold_end(mark: &LeaseInfo, own: FencingToken, read: Interval) -> Option<Interval> {
-    let fields = mark.holder.label()?.strip_prefix(LABEL)?.strip_suffix("ms")?;
+    let fields = mark.holder.label()?.strip_prefix(MARK_LABEL)?.strip_suffix("ms")?;
     let numbers = fields.trim_start().split([' ', '-']).map(|number| number.parse().ok());
     let [token, least, most] = *numbers.collect::<Option<Vec<u64>>>()? else { return None };
 
