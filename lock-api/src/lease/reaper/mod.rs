@@ -2,6 +2,7 @@
 
 mod count;
 mod pending_index;
+mod ready;
 mod releases;
 mod wake_signal;
 

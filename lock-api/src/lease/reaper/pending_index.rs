@@ -85,7 +85,7 @@ impl PendingIndex {
 
 impl Earlier<'_> {
     fn are_among(&self, Releases { by_key, .. }: &Releases) -> bool {
-        let is_earlier = |numbers: &[u64]| numbers.iter().any(|number| *number < self.below);
+        let is_earlier = |numbers: &[u64]| numbers.first().is_some_and(|first| *first < self.below);
         match self.keys {
             Keys::These(keys) => {
                 keys.iter().filter_map(|key| by_key.get(key)).any(|numbers| is_earlier(numbers))
@@ -113,7 +113,9 @@ impl Drop for Entry {
         let mut releases = self.index.releases.lock();
         for key in &self.keys {
             if let Some((key, mut numbers)) = releases.by_key.remove_entry(key) {
-                numbers.retain(|number| *number != self.number);
+                if let Ok(at) = numbers.binary_search(&self.number) {
+                    numbers.remove(at);
+                }
                 if !numbers.is_empty() {
                     releases.by_key.insert(key, numbers);
                 }

@@ -30,6 +30,7 @@ use futures::future::BoxFuture;
 use super::{
     count::Count,
     pending_index::{Entry, Keys},
+    ready::Ready,
     wake_signal::WakeSignal,
 };
 use crate::{
@@ -53,8 +54,7 @@ pub(super) struct Releases {
 
 #[derive(Debug)]
 struct Queue {
-    /// Releases that the task takes as soon as it has room.
-    ready: VecDeque<PendingRelease>,
+    ready: Ready,
     /// Releases that failed, and are tried again later.
     retries: Retries<PendingRelease>,
     /// How many releases were taken from the queue and have no response yet.
@@ -101,7 +101,7 @@ impl Releases {
         if let (Some(exit_guards), Some(exit_guard)) = (&mut queue.exit_guards, exit_guard) {
             exit_guards.insert(release.id, exit_guard);
         }
-        queue.ready.push_back(release);
+        queue.ready.push(release);
     }
 
     /// Drops the exit guards of all current and future releases. The releases themselves continue.
@@ -123,27 +123,24 @@ impl Releases {
     pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_>> {
         let mut queue = self.queue.lock();
         let Queue { ready, retries, .. } = &mut *queue;
-        let release = ready.pop_front().or_else(|| retries.next(|| runtime.now()))?;
+        let release = ready.pop().or_else(|| retries.next(|| runtime.now()))?;
         Some(self.begin_flight(&mut queue, release))
     }
 
     /// Takes the releases for these keys that were not sent yet.
     pub(super) fn take_ready(&self, keys: Keys<'_>) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
-        let new = std::mem::take(&mut queue.ready).into_iter();
-        let (theirs, others): (Vec<_>, _) = new.partition(|release| {
-            release.first_try.is_none() && release.keys.iter().any(|key| keys.include(key))
-        });
-        queue.ready = others.into();
-
+        let theirs = queue.ready.take_unsent(keys);
         theirs.into_iter().map(|release| self.begin_flight(&mut queue, release)).collect()
     }
 
     /// Takes all releases that were not sent yet.
     pub(super) fn take_all_ready(&self) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
-        let new = std::mem::take(&mut queue.ready);
-        new.into_iter().map(|release| self.begin_flight(&mut queue, release)).collect()
+        let mut new = std::mem::take(&mut queue.ready);
+        std::iter::from_fn(|| new.pop())
+            .map(|release| self.begin_flight(&mut queue, release))
+            .collect()
     }
 
     fn begin_flight(&self, queue: &mut Queue, release: PendingRelease) -> Sending<'_> {
@@ -162,7 +159,7 @@ impl Releases {
     /// Whether every release was sent to the backend.
     pub(super) fn all_sent(&self) -> bool {
         let queue = self.queue.lock();
-        queue.ready.iter().all(|release| release.first_try.is_some()) && queue.unsent.is_empty()
+        queue.ready.all_sent() && queue.unsent.is_empty()
     }
 
     /// Whether another thread is about to send a release for one of these keys.
@@ -186,7 +183,7 @@ impl Releases {
         let mut queue = self.queue.lock();
         let urgent = queue.retries.take_if(|release| release.ends_hold);
         if !urgent.is_empty() {
-            queue.ready.extend(urgent);
+            urgent.into_iter().for_each(|release| queue.ready.push(release));
             drop(queue);
             self.wake_signal.notify();
         }
@@ -243,7 +240,7 @@ impl Default for Releases {
     fn default() -> Self {
         Self {
             queue: Mutex::new(Queue {
-                ready: VecDeque::new(),
+                ready: Ready::default(),
                 retries: Retries::default(),
                 in_flight: 0,
                 in_flight_until: Timestamp::ORIGIN,
@@ -330,7 +327,7 @@ impl Drop for Sending<'_> {
         let mut queue = self.releases.queue.lock();
         queue.in_flight -= 1;
         if let Some(release) = interrupted {
-            queue.ready.push_back(release);
+            queue.ready.push(release);
         } else if let Some(exit_guards) = &mut queue.exit_guards {
             exit_guards.remove(&self.id);
         }
