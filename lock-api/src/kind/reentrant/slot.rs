@@ -60,9 +60,7 @@ impl Slots {
 
     /// Whether a guard on this key is left.
     pub(super) fn holds(&self, key: &str) -> bool {
-        let slots = self.slots();
-        let slot = slots.iter().find(|(held, _)| held.as_str() == key);
-        slot.is_some_and(|(_, in_use)| in_use.slot.occupant.lock().is_alive())
+        self.slots().get(key).is_some_and(|in_use| in_use.slot.occupant.lock().is_alive())
     }
 
     pub(super) fn keys(&self) -> Vec<LockKey> {
