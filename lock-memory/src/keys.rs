@@ -2,9 +2,10 @@
 
 use std::{
     cmp::Reverse,
-    collections::BinaryHeap,
+    collections::{BTreeSet, BinaryHeap},
+    ops::Bound,
     sync::{
-        Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard,
+        Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -34,8 +35,12 @@ pub(crate) struct Keys {
     /// The entries are boxed, so that the map's table is small and cheap to grow.
     map: DashMap<LockKey, Box<Entry>, RandomState>,
     /// Read-locked by whatever uses the map. Write-locked by [`with_all`](Self::with_all) while it
-    /// has keys out of the map.
+    /// has keys out of the map, and while `sorted` is built.
     multi_key: RwLock<()>,
+    /// The keys of the map in order. Most backends never list their keys, so this is built for the
+    /// first listing. A key is added and removed while its shard is locked, so no held key is
+    /// missing.
+    sorted: OnceLock<Mutex<BTreeSet<LockKey>>>,
     /// Each key of the map once, with the instant at which to check whether it can be forgotten.
     /// The earliest comes first.
     eviction_checks: Mutex<BinaryHeap<Reverse<(Timestamp, LockKey)>>>,
@@ -52,6 +57,7 @@ impl Keys {
         Self {
             map: DashMap::default(),
             multi_key: RwLock::default(),
+            sorted: OnceLock::new(),
             eviction_checks: Mutex::default(),
             retention,
             next_waiter: AtomicU64::new(0),
@@ -68,6 +74,7 @@ impl Keys {
         Self {
             map: keys.collect(),
             multi_key: RwLock::default(),
+            sorted: OnceLock::new(),
             eviction_checks: Mutex::new(locked(&self.eviction_checks).clone()),
             retention: self.retention,
             next_waiter: AtomicU64::new(0),
@@ -84,11 +91,14 @@ impl Keys {
         self.map.len()
     }
 
-    /// The keys for whose name `wanted` returns true, in no order.
-    pub(crate) fn names(&self, wanted: impl Fn(&str) -> bool) -> Vec<LockKey> {
-        let _reading = self.read_lock();
-        let all = self.map.iter();
-        all.map(|entry| entry.key().clone()).filter(|key| wanted(key.as_str())).collect()
+    /// The first key in sorted order from this bound on.
+    pub(crate) fn first_from(&self, start: Bound<&str>) -> Option<LockKey> {
+        let sorted = self.sorted.get().unwrap_or_else(|| {
+            let _writing = self.write_lock();
+            let keys = self.map.iter().map(|entry| entry.key().clone());
+            self.sorted.get_or_init(|| Mutex::new(keys.collect()))
+        });
+        locked(sorted).range::<str, _>((start, Bound::Unbounded)).next().cloned()
     }
 
     /// Calls `act` with the key's entry, which is made if it is missing. The clock is read while
@@ -107,7 +117,7 @@ impl Keys {
         } else {
             self.map.entry(key.clone()).or_insert_with(|| {
                 is_new = true;
-                self.new_entry()
+                self.new_entry(key)
             })
         };
 
@@ -148,7 +158,7 @@ impl Keys {
         keys: &[LockKey],
         act: impl FnOnce(&mut [&mut State], Timestamp) -> T,
     ) -> T {
-        let writing = self.multi_key.write().unwrap_or_else(PoisonError::into_inner);
+        let writing = self.write_lock();
 
         // The map can't lend two entries of one shard at once, so all are taken out. No other
         // operation uses the map until they are back.
@@ -156,7 +166,7 @@ impl Keys {
         let taken = keys.iter().map(|key| {
             self.map.remove(key).unwrap_or_else(|| {
                 new.push(key);
-                (key.clone(), self.new_entry())
+                (key.clone(), self.new_entry(key))
             })
         });
         let mut entries: Vec<_> = taken.collect();
@@ -181,7 +191,16 @@ impl Keys {
         self.multi_key.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn new_entry(&self) -> Box<Entry> {
+    /// Keeps all other operations from using the map.
+    fn write_lock(&self) -> RwLockWriteGuard<'_, ()> {
+        self.multi_key.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the entry for a key that is being added to the map.
+    fn new_entry(&self, key: &LockKey) -> Box<Entry> {
+        if let Some(sorted) = self.sorted.get() {
+            locked(sorted).insert(key.clone());
+        }
         Box::new(Entry { state: State::new(self.retention), waiters: Waiters::default() })
     }
 
@@ -217,6 +236,8 @@ impl Keys {
         let forgotten = self.map.remove_if(key, |_, entry| {
             if !entry.state.is_forgettable(now) {
                 again = Some(entry.state.forgettable_at().max(now + self.retention.time));
+            } else if let Some(sorted) = self.sorted.get() {
+                locked(sorted).remove(key);
             }
             again.is_none()
         });
@@ -229,7 +250,7 @@ impl Keys {
     }
 }
 
-/// Locks the mutex even if it is poisoned: a panic leaves the heap usable.
+/// Locks the mutex even if it is poisoned: a panic leaves the collection usable.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,20 +1,20 @@
 //! Listing the keys in use.
 
+use std::{iter, ops::Bound};
+
 use leasehold::{Clock, Cursor, KeyPage, ListRequest, ListedKey};
 
 use crate::{keys::Keys, waiters::Wakers};
 
 /// One page, sorted by key. Its cursor is the last key on it.
-///
-/// Each page walks over the names of all keys, since the map does not sort them.
 pub(crate) fn list(keys: &Keys, clock: &dyn Clock, request: &ListRequest) -> KeyPage {
-    let after = request.cursor().map(Cursor::as_str);
-    let mut names = keys
-        .names(|name| name.starts_with(request.prefix()) && after.is_none_or(|after| name > after));
-    names.sort_unstable();
+    let prefix = request.prefix();
+    let after = request.cursor().map(Cursor::as_str).filter(|after| *after >= prefix);
+    let first = keys.first_from(after.map_or(Bound::Included(prefix), Bound::Excluded));
+    let mut names = iter::successors(first, |key| keys.first_from(Bound::Excluded(key.as_str())))
+        .take_while(|key| key.as_str().starts_with(prefix));
 
     let mut page = KeyPage::default();
-    let mut names = names.into_iter();
     while page.keys.len() < request.page() {
         let Some(key) = names.next() else {
             return page;

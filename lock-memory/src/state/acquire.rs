@@ -1,7 +1,7 @@
 //! Acquiring a lease of one key.
 
 use leasehold::{
-    Contention, ContentionReason, Holder, Limit, Timestamp,
+    Contention, ContentionReason, Limit, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
 };
 
@@ -172,10 +172,12 @@ impl State {
     /// Extends the lease of the request's id, which keeps its token. `None` if the id has no lease,
     /// or has released it.
     pub(super) fn refresh(&mut self, now: Timestamp, request: &AcquireRequest) -> Option<Grant> {
-        let lease = self.leases.find_unreleased(now, request.id())?;
-        lease.extend(now, request.ttl());
-        lease.is_undelivered = false;
-        Some(Grant { token: lease.token, ttl: request.ttl(), since: now })
+        let token = self.leases.find_unreleased(now, request.id())?.token;
+        self.leases.update(request.id(), |lease| {
+            lease.extend(now, request.ttl());
+            lease.is_undelivered = false;
+        });
+        Some(Grant { token, ttl: request.ttl(), since: now })
     }
 
     /// What is in the way of the request: others in the queue, or leases.
@@ -185,13 +187,10 @@ impl State {
         let reason =
             if others_are_ahead { ContentionReason::Queue } else { ContentionReason::Lease };
 
-        let earliest_end = self.leases.live(now).map(|lease| lease.ends_at).min();
-        let named =
-            || self.leases.live(now).filter(|lease| lease.claim.holder != Holder::anonymous());
-
+        let named = || self.leases.named(now);
         Contention {
             reason,
-            retry_after: earliest_end.map(|end| end.since(now)),
+            retry_after: self.leases.next_end(now).map(|end| end.since(now)),
             holders: named()
                 .take(MAX_REPORTED_HOLDERS)
                 .map(|lease| lease.claim.holder.clone())
@@ -211,15 +210,12 @@ impl State {
     /// and readers have no limit, so they never differ.
     fn limit_differs(&self, now: Timestamp, request: &AcquireRequest) -> bool {
         let wanted = finite_limit(request.mode());
-        wanted.is_some() && self.limit_in_use(now).is_some_and(|limit| limit.get() != wanted)
+        wanted.is_some() && self.limit_in_use(now).is_some_and(|limit| Some(limit) != wanted)
     }
 
     /// The limit of permits of the key's leases and waiters; `None` if none of them has a limit.
     /// There is only one, since `look_up_id` refuses any other.
     pub(super) fn limit_in_use(&self, now: Timestamp) -> Option<Limit> {
-        let of_leases = self.leases.live(now).map(|lease| &lease.claim);
-        let of_waiters = self.queue.waiting(now).map(|waiter| &waiter.claim);
-        let in_use = of_leases.chain(of_waiters).find_map(Claim::finite_limit);
-        in_use.and_then(|limit| Limit::new(limit).ok())
+        self.leases.limit(now).or_else(|| self.queue.limit(now))
     }
 }

@@ -4,16 +4,16 @@ use leasehold::{
     Downgrade, Extension, FencingToken, LeaseId, Mode, Release, Timestamp, Ttl, backend::Raise,
 };
 
-use super::{Refusal, State, WakeUp};
+use super::{Refusal, State, WakeUp, leases::Leases};
 
 impl State {
     /// Extends the lease of `id` to at least `ttl` from now, unless it has expired or been
     /// released.
     pub fn extend(&mut self, now: Timestamp, id: LeaseId, ttl: Ttl) -> (Extension, Vec<WakeUp>) {
-        let Some(lease) = self.leases.find_held(now, id) else {
+        if self.leases.find_held(now, id).is_none() {
             return (Extension::Lost, Vec::new());
-        };
-        lease.extend(now, ttl);
+        }
+        self.leases.update(id, |lease| lease.extend(now, ttl));
         (Extension::Extended, self.tick(now))
     }
 
@@ -33,10 +33,10 @@ impl State {
         match (lease.claim.mode, lease.claim.permits) {
             (Mode::READ, 1) => {}
             (Mode::Shared { .. }, _) => return (Err(Refusal::IdReused), Vec::new()),
-            (Mode::Exclusive, _) => {
+            (Mode::Exclusive, _) => self.leases.update(id, |lease| {
                 lease.claim.mode = Mode::READ;
                 lease.claim.permits = 1;
-            }
+            }),
         }
         (Ok(Downgrade::Downgraded), self.tick(now))
     }
@@ -58,7 +58,7 @@ impl State {
             return (Err(Refusal::IdReused), Vec::new());
         }
 
-        lease.claim.permits = permits;
+        self.leases.update(id, |lease| lease.claim.permits = permits);
         (Ok(Downgrade::Downgraded), self.tick(now))
     }
 
@@ -70,8 +70,9 @@ impl State {
             return Raise::Lost;
         };
 
-        lease.token = lease.token.max(token);
-        self.last_token = self.last_token.max(Some(lease.token));
+        let token = lease.token.max(token);
+        self.leases.update(id, |lease| lease.token = token);
+        self.last_token = self.last_token.max(Some(token));
         Raise::Raised
     }
 
@@ -89,16 +90,18 @@ impl State {
 
         let release = if lease.is_held(now) { Release::Released } else { Release::NotHeld };
         let min_hold = lease.claim.min_hold.filter(|_| !lease.is_undelivered);
-        lease.ends_at = now.max(lease.granted_at + min_hold.unwrap_or_default());
-        lease.released = true;
+        self.leases.update(id, |lease| {
+            lease.ends_at = now.max(lease.granted_at + min_hold.unwrap_or_default());
+            lease.released = true;
+        });
         self.tombstones.bury(now, id);
         (release, self.tick(now))
     }
 
     /// Records that no caller has received the lease of `id`, so that its release leaves no hold.
     pub(crate) fn mark_undelivered(&mut self, now: Timestamp, id: LeaseId) {
-        if let Some(lease) = self.leases.find_unreleased(now, id) {
-            lease.is_undelivered = true;
+        if self.leases.find_unreleased(now, id).is_some() {
+            self.leases.update(id, |lease| lease.is_undelivered = true);
         }
     }
 
@@ -109,7 +112,7 @@ impl State {
     pub fn leave(&mut self, now: Timestamp, id: LeaseId) -> Vec<WakeUp> {
         let held = self.leases.find_unreleased(now, id).is_some();
         if held {
-            self.leases.remove(id);
+            self.leases.remove(now, id);
         }
 
         let waited = self.queue.remove(id);
@@ -122,7 +125,7 @@ impl State {
     /// Returns the ids of the revoked leases. Later tokens are still greater than theirs.
     pub fn revoke(&mut self, now: Timestamp) -> (Vec<LeaseId>, Vec<WakeUp>) {
         let revoked = self.leases.live(now).map(|lease| lease.claim.id).collect();
-        self.leases.clear();
+        self.leases = Leases::Empty;
         (revoked, self.tick(now))
     }
 }

@@ -33,7 +33,7 @@ impl State {
                     return Ok(Resume::Lost);
                 }
 
-                self.leases.remove(from);
+                self.leases.remove(now, from);
                 self.tombstones.bury(now, from);
                 Ok(Resume::Granted(self.grant(now, Claim::of(to))))
             }

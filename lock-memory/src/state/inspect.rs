@@ -21,14 +21,8 @@ impl State {
     #[must_use]
     pub fn summary(&self, now: Timestamp) -> KeySummary {
         let mut summary = KeySummary::default();
-        for lease in self.leases.live(now) {
-            if lease.claim.mode.is_exclusive() {
-                summary.exclusive = Some(lease_info(lease, now));
-            } else {
-                summary.permits += u64::from(lease.claim.permits);
-            }
-        }
-
+        summary.exclusive = self.leases.exclusive(now).map(|lease| lease_info(lease, now));
+        summary.permits = self.leases.permits(now);
         summary.limit = self.limit_in_use(now);
         summary
     }

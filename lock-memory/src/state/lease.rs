@@ -1,12 +1,11 @@
-//! The live leases of a key.
+//! A lease, and the claim that it was granted for.
 
 use std::time::Duration;
 
 use leasehold::{
-    FencingToken, Holder, LeaseId, Mode, Timestamp, Ttl,
+    FencingToken, Holder, LeaseId, Limit, Mode, Timestamp, Ttl,
     backend::{AcquireRequest, Grant},
 };
-use smallvec::SmallVec;
 
 /// What a request asks of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,16 +36,20 @@ impl Claim {
         self.mode == request.mode() && self.permits == request.permits()
     }
 
-    pub(super) fn finite_limit(&self) -> Option<u32> {
+    pub(super) fn is_named(&self) -> bool {
+        self.holder != Holder::anonymous()
+    }
+
+    pub(super) fn finite_limit(&self) -> Option<Limit> {
         finite_limit(self.mode)
     }
 }
 
 /// The limit of a mode that has one.
-pub(super) fn finite_limit(mode: Mode) -> Option<u32> {
+pub(super) fn finite_limit(mode: Mode) -> Option<Limit> {
     match mode {
         Mode::Exclusive => None,
-        Mode::Shared { limit } => limit.get(),
+        Mode::Shared { limit } => limit.get().and(Some(limit)),
     }
 }
 
@@ -86,6 +89,8 @@ impl Lease {
     }
 
     pub(super) fn is_live(&self, now: Timestamp) -> bool {
+        #[cfg(test)]
+        super::steps::count();
         now < self.ends_at
     }
 
@@ -98,79 +103,5 @@ impl Lease {
     /// What its holder was granted.
     pub(super) fn grant(&self) -> Grant {
         Grant { token: self.token, ttl: self.claim.ttl, since: self.granted_at }
-    }
-}
-
-/// The leases of a key in grant order, which is token order.
-///
-/// Most keys have one lease at a time, which needs no allocation. Expired leases may still be
-/// there: reading methods take `now` and skip them, and operations that change the key
-/// [`purge`](Self::purge) them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Leases(SmallVec<Lease, 1>);
-
-impl Leases {
-    pub(super) fn live(&self, now: Timestamp) -> impl Iterator<Item = &Lease> {
-        self.0.iter().filter(move |lease| lease.is_live(now))
-    }
-
-    pub(super) fn find(&self, now: Timestamp, id: LeaseId) -> Option<&Lease> {
-        self.live(now).find(|lease| lease.claim.id == id)
-    }
-
-    /// The lease of this id, to be changed, if it has a holder.
-    pub(super) fn find_held(&mut self, now: Timestamp, id: LeaseId) -> Option<&mut Lease> {
-        self.0.iter_mut().find(|lease| lease.claim.id == id && lease.is_held(now))
-    }
-
-    /// Like [`find_held`](Self::find_held), but includes a lease that has expired during its
-    /// minimum hold.
-    pub(super) fn find_unreleased(&mut self, now: Timestamp, id: LeaseId) -> Option<&mut Lease> {
-        self.0
-            .iter_mut()
-            .find(|lease| lease.claim.id == id && lease.is_live(now) && !lease.released)
-    }
-
-    /// Whether a new lease with this mode and so many permits fits beside the live ones.
-    pub(super) fn admits(&self, now: Timestamp, mode: Mode, permits: u32) -> bool {
-        let mut total = u64::from(permits);
-        for lease in self.live(now) {
-            if mode.is_exclusive() || lease.claim.mode.is_exclusive() {
-                return false;
-            }
-            total += u64::from(lease.claim.permits);
-        }
-
-        let allowed = |mode: Mode| match mode {
-            Mode::Exclusive => true,
-            Mode::Shared { limit } => limit.allows(total),
-        };
-        allowed(mode) && self.live(now).all(|lease| allowed(lease.claim.mode))
-    }
-
-    pub(super) fn purge(&mut self, now: Timestamp) {
-        if !self.0.iter().all(|lease| lease.is_live(now)) {
-            self.0.retain(|lease| lease.is_live(now));
-        }
-    }
-
-    pub(super) fn push(&mut self, lease: Lease) {
-        self.0.push(lease);
-    }
-
-    pub(super) fn remove(&mut self, id: LeaseId) {
-        self.0.retain(|lease| lease.claim.id != id);
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
-    }
-
-    pub(super) fn earliest_end(&self) -> Option<Timestamp> {
-        self.0.iter().map(|lease| lease.ends_at).min()
-    }
-
-    pub(super) fn latest_end(&self) -> Option<Timestamp> {
-        self.0.iter().map(|lease| lease.ends_at).max()
     }
 }

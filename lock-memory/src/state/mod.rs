@@ -42,20 +42,26 @@ mod grant;
 mod handover;
 mod inspect;
 mod lease;
+mod leases;
 mod multi_key;
 mod operation;
 mod queue;
+mod shared_leases;
+#[cfg(test)]
+mod steps;
 mod tombstones;
 
 use std::time::Duration;
 
-use leasehold::{Contention, Error, ErrorKind, FencingToken, LeaseId, Timestamp, backend::Grant};
+use leasehold::{
+    Contention, Error, ErrorKind, FencingToken, LeaseId, Mode, Timestamp, backend::Grant,
+};
 
 pub use multi_key::try_acquire_all;
 pub use operation::{Operation, Outcome};
 pub use tombstones::Retention;
 
-use self::{lease::Leases, queue::Queue, tombstones::Tombstones};
+use self::{leases::Leases, queue::Queue, tombstones::Tombstones};
 
 /// The state of one key: its live leases, wait queue, released ids and last fencing token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,10 +141,17 @@ impl State {
     #[must_use]
     pub fn next_wake(&self) -> Option<Timestamp> {
         let first = self.queue.first()?;
+        // At the origin, the leases that have expired since the last tick still count.
+        let origin = Timestamp::ORIGIN;
+        let lease_end = self.leases.next_end(origin).unwrap_or(origin);
+
         // A first waiter that never leaves the queue blocks the others until its deadline has
-        // passed, and no longer.
-        let given_up = first.deadline + Duration::from_nanos(1);
-        Some(self.leases.earliest_end().unwrap_or(Timestamp::ORIGIN).min(given_up))
+        // passed, and no longer. That matters only if one of them fits beside the leases.
+        let fits = |permits| self.leases.admits(origin, Mode::READ, permits);
+        if self.queue.fewest_permits().is_some_and(fits) {
+            return Some(lease_end.min(first.deadline + Duration::from_nanos(1)));
+        }
+        Some(lease_end)
     }
 
     /// The greatest token granted so far.

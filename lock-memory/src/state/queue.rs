@@ -1,8 +1,8 @@
 //! The FIFO wait queue of a key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold::{LeaseId, Timestamp};
+use leasehold::{LeaseId, Limit, Timestamp};
 
 use super::lease::Claim;
 
@@ -17,6 +17,8 @@ pub(super) struct Waiter {
 
 impl Waiter {
     pub(super) fn is_waiting(&self, now: Timestamp) -> bool {
+        #[cfg(test)]
+        super::steps::count();
         now <= self.deadline
     }
 }
@@ -25,11 +27,15 @@ impl Waiter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Queue(Option<Box<Line>>);
 
-/// Waiters by their place, and the place of each id.
+/// Waiters by their position, and indexes of the positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Line {
     waiters: BTreeMap<u64, Waiter>,
     positions: BTreeMap<LeaseId, u64>,
+    /// The waiters for a shared lease, by the permits that they ask for.
+    by_permits: BTreeSet<(u32, u64)>,
+    /// The waiters for a semaphore.
+    limited: BTreeSet<u64>,
     next_position: u64,
 }
 
@@ -49,11 +55,21 @@ impl Queue {
         self.line()?.waiters.values().next()
     }
 
+    /// The fewest permits that a waiter for a shared lease asks for, even after its deadline.
+    pub(super) fn fewest_permits(&self) -> Option<u32> {
+        self.line()?.by_permits.first().map(|&(permits, _)| permits)
+    }
+
+    /// The limit of the waiters that have one, and whose deadline has not passed.
+    pub(super) fn limit(&self, now: Timestamp) -> Option<Limit> {
+        let line = self.line()?;
+        let mut limited = line.limited.iter().map(|position| &line.waiters[position]);
+        limited.find(|waiter| waiter.is_waiting(now))?.claim.finite_limit()
+    }
+
     pub(super) fn pop(&mut self) -> Option<Waiter> {
         let line = self.0.as_mut()?;
-        let (_position, waiter) = line.waiters.pop_first()?;
-        line.positions.remove(&waiter.claim.id);
-        Some(waiter)
+        line.take(*line.waiters.first_key_value()?.0)
     }
 
     pub(super) fn find(&self, id: LeaseId) -> Option<&Waiter> {
@@ -63,9 +79,17 @@ impl Queue {
 
     pub(super) fn push(&mut self, waiter: Waiter) {
         let line = self.0.get_or_insert_default();
-        line.positions.insert(waiter.claim.id, line.next_position);
-        line.waiters.insert(line.next_position, waiter);
+        let position = line.next_position;
         line.next_position += 1;
+
+        line.positions.insert(waiter.claim.id, position);
+        if !waiter.claim.mode.is_exclusive() {
+            line.by_permits.insert((waiter.claim.permits, position));
+        }
+        if waiter.claim.finite_limit().is_some() {
+            line.limited.insert(position);
+        }
+        line.waiters.insert(position, waiter);
     }
 
     /// Removes the id from the queue. Returns whether it was there.
@@ -73,10 +97,20 @@ impl Queue {
         let Some(line) = self.0.as_mut() else {
             return false;
         };
-        line.positions.remove(&id).and_then(|position| line.waiters.remove(&position)).is_some()
+        line.positions.get(&id).copied().and_then(|position| line.take(position)).is_some()
     }
 
     fn line(&self) -> Option<&Line> {
         self.0.as_deref()
+    }
+}
+
+impl Line {
+    fn take(&mut self, position: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&position)?;
+        self.positions.remove(&waiter.claim.id);
+        self.by_permits.remove(&(waiter.claim.permits, position));
+        self.limited.remove(&position);
+        Some(waiter)
     }
 }

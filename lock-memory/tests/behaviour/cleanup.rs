@@ -1,6 +1,9 @@
 //! Tests that idle keys are removed without any visible effect.
 
-use leasehold::{ErrorKind, LockBackend, Runtime, VirtualClock, backend::AcquireRequest};
+use leasehold::{
+    Cursor, ErrorKind, ListRequest, LockBackend, Runtime, VirtualClock,
+    backend::{AcquireRequest, AdminBackend as _},
+};
 use leasehold_memory::{MemoryBackend, state::Retention};
 
 use crate::support::*;
@@ -92,4 +95,25 @@ async fn tokens_increase_across_cleanup_with_a_paused_clock() {
     use_keys(&backend, "last", 200).await;
     assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
     assert!(backend.keys() <= 200, "{} keys", backend.keys());
+}
+
+#[tokio::test]
+async fn list_follows_the_keys_that_come_and_go_after_its_first_call() {
+    let (backend, clock) = backend_with_retention(5);
+    let list = async |request: ListRequest| {
+        let page = backend.list(&request.page_size(3).unwrap()).await.unwrap();
+        let names: Vec<_> = page.keys.iter().map(|listed| listed.key.as_str()).collect();
+        (names.join(" "), page.next.is_some())
+    };
+    let prefix = |prefix| ListRequest::new(prefix).unwrap();
+
+    use_keys(&backend, "old", 2).await;
+    assert_eq!(list(prefix("")).await, ("old-1".to_owned(), false));
+
+    clock.advance(secs(6)).await;
+    use_keys(&backend, "new", 2).await;
+    let set = AcquireRequest::for_keys([key("a"), key("b")], id(1), ttl_secs(1)).unwrap();
+    expect_granted(&backend.try_acquire(&set).await.unwrap());
+    assert_eq!(list(prefix("")).await, ("a b new-1".to_owned(), false), "no old key may follow");
+    assert_eq!(list(prefix("new").after(Cursor::new("a"))).await, ("new-1".to_owned(), false));
 }

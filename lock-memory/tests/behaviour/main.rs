@@ -5,6 +5,7 @@ mod cancel;
 mod cleanup;
 mod determinism;
 mod fenced;
+mod growth;
 mod hosts;
 mod multi_key;
 mod oracle;
