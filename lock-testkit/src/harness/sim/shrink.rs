@@ -1,8 +1,8 @@
 //! Shrinks a failing run to a minimal one that fails the same check.
 //!
-//! Proptest's value tree simplifies the input first. Two greedy passes then alternate until neither
-//! makes progress: one removes single parts, and the other zeroes ranges of choices, as in delta
-//! debugging.
+//! A large input is first cut to its earliest requests, and proptest's value tree simplifies what
+//! is left. Two greedy passes then alternate until neither makes progress: one removes single
+//! parts, and the other zeroes ranges of choices, as in delta debugging.
 
 use proptest::strategy::ValueTree;
 
@@ -17,10 +17,18 @@ pub(crate) const NO_DB_RESPONSE: &str = "the simulation can't get the database's
 /// How often a run is replayed to tell whether its failure is reproducible.
 const REPLAYS: usize = 4;
 
+/// An input with at most this many requests is cheap enough to shrink without cutting it first.
+const FEW_REQUESTS: usize = 32;
+
 /// The input of a run, apart from its seed and choices, as a list of removable parts.
 pub(crate) trait Parts: Clone {
     /// Returns a copy without the part at `index`, or `None` if there is no such part.
     fn without(&self, index: usize) -> Option<Self>;
+
+    /// Returns a copy with only the earliest `requests`, or `None` if there are no others.
+    fn cut_to(&self, _requests: usize) -> Option<Self> {
+        None
+    }
 }
 
 impl Parts for FaultPlan {
@@ -134,12 +142,28 @@ impl<T: Parts, X> Smallest<'_, T, X> {
     fn simplify(&mut self, tree: impl ValueTree<Value = T>) {
         // First with every choice 0: if the run still fails, its parts alone explain the failure.
         self.try_candidate(self.parts.clone(), Some(Choices::default()));
+
+        // The tree removes one request per run, which takes quadratic time on the whole input.
+        let requests = self.cut();
         seeded::simplify(tree, |parts| {
+            let parts = parts.cut_to(requests).unwrap_or(parts);
             (self.tried < self.max_runs).then(|| self.try_parts(&parts))
         });
 
         // Each removal can make another one possible.
         while self.remove_parts() || self.zero_choices() {}
+    }
+
+    /// Doubles a number of requests until the earliest that many fail in the same way, or there are
+    /// no others. Returns that number.
+    fn cut(&mut self) -> usize {
+        let mut requests = FEW_REQUESTS;
+        while let Some(shorter) = self.parts.cut_to(requests)
+            && !self.try_parts(&shorter)
+        {
+            requests *= 2;
+        }
+        requests
     }
 
     /// Runs a candidate, and keeps it if it fails in the same way. Returns whether it did.
