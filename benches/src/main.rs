@@ -15,6 +15,7 @@ mod bare;
 mod delay;
 mod design;
 mod effort;
+mod growth;
 mod handoff;
 mod instructions;
 mod keepalive;
@@ -53,6 +54,7 @@ fn main() -> ExitCode {
         Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(success),
         Some(service::WORKER) => service::work(&arguments[1..]).map(success),
         Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(success),
+        Some(growth::WORKER) => growth::work(&arguments[1..]).map(success),
         Some(instructions::WORKER) => instructions::work(&arguments[1..]).map(success),
         _ => run(&Arguments::parse()),
     };
@@ -65,6 +67,9 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments) -> Outcome<ExitCode> {
     if arguments.what == What::Instructions {
         return instructions::check(arguments.update);
+    }
+    if arguments.what == What::Growth {
+        return growth::print_table(arguments).map(|()| ExitCode::SUCCESS);
     }
 
     let (report, mut failures) = match &arguments.from {
