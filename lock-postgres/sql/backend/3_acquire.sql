@@ -135,7 +135,7 @@ BEGIN
             WHERE key = each_key AND open AND token > 0
                 AND token >= head.last AND token < claim.token AND state = 'waiting'
             LIMIT max_ahead) AS waiters;
-    ELSIF o.wait = 0 AND in_the_way.used > 0 THEN -- for the error of a waiter that gives up
+    ELSIF in_the_way.used > 0 THEN -- for a try, and for the error of a waiter that gives up
         SELECT greatest(t - since, 0) INTO held_for
         FROM leasehold.open_claims(each_key, in_the_way.low, in_the_way.older)
         WHERE state <> 'waiting' AND ends > t LIMIT 1;
