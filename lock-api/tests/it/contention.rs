@@ -77,15 +77,41 @@ async fn lock_all_error_ignores_compatible_readers() {
 #[tokio::test]
 async fn lock_all_error_names_a_key_blocked_by_a_waiter() {
     let (locker, backend, clock) = locker_and_backend();
+    acquire_as_bob(&backend, "a", Mode::READ).await;
     acquire_as_bob(&backend, "b", Mode::READ).await;
+    acquire_as_bob(&backend, "c", Mode::READ).await;
     let request = request_from_bob("b", Mode::Exclusive);
     let deadline = clock.now() + secs(9);
     let waiting = spawn(async move { backend.acquire(&request, deadline).await });
     clock.settle().await;
 
-    let error = locker.lock_all(["a", "b"]).mode(Mode::READ).fail_fast().await.unwrap_err();
+    let error = locker.lock_all(["a", "b", "c"]).mode(Mode::READ).fail_fast().await.unwrap_err();
     assert_eq!(error.key().unwrap().as_str(), "b");
     waiting.abort();
+}
+
+#[tokio::test]
+async fn lock_all_error_names_the_key_without_reading_its_queue() {
+    let permit = Mode::Shared { limit: Limit::new(1).unwrap() };
+    for (held, requested) in [
+        (Mode::Exclusive, Mode::Exclusive),
+        (Mode::READ, Mode::Exclusive),
+        (Mode::READ, Mode::READ),
+        (permit, permit),
+    ] {
+        let (locker, faults, clock) = manual_locker();
+        let _holder = locker.lock("b").mode(held).label("bob").await.unwrap();
+        let _waiter = spawn(locker.lock("b"));
+        clock.settle().await;
+
+        let request = || locker.lock_all(["a", "b", "c"]).mode(requested);
+        let waits = async |waits| request().wait(if waits { secs(1) } else { ms(0) }).await;
+        for error in expect_errors(waits, &clock).await {
+            assert_eq!(error.key().unwrap().as_str(), "b");
+            assert_eq!(error.held().unwrap().holders[0].label(), Some("bob"));
+        }
+        assert_eq!(faults.inspections.load(Ordering::SeqCst), 0, "{held:?}, {requested:?}");
+    }
 }
 
 #[tokio::test]

@@ -44,7 +44,6 @@ async fn lock_all_is_renewed_after_a_wait_but_not_while_unpolled() {
     for is_polled in [true, false] {
         let (locker, other, clock) = two_lockers();
         let first = other.acquire("a").await.unwrap();
-        let second = other.acquire("b").await.unwrap();
         let mut request = Box::pin(locker.lock_all(["a", "b"]).wait_forever());
         let mut advance_polling = async |steps| {
             for _ in 0..steps {
@@ -55,6 +54,7 @@ async fn lock_all_is_renewed_after_a_wait_but_not_while_unpolled() {
 
         // The request queues for `a`, gets it, and waits for `b`.
         advance_polling(60).await;
+        let second = other.acquire("b").await.unwrap();
         first.finish().await.unwrap();
         advance_polling(4).await;
         assert!(other.is_locked("a").await.unwrap());

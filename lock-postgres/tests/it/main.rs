@@ -39,6 +39,8 @@ mod listen;
 #[cfg(feature = "__slow_tests")]
 mod load;
 #[cfg(feature = "__slow_tests")]
+mod lock_all;
+#[cfg(feature = "__slow_tests")]
 mod lock_conflicts;
 #[cfg(feature = "__slow_tests")]
 mod long_ttls;

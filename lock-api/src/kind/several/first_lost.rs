@@ -18,8 +18,8 @@ use crate::{Lease, LockKey, Loss, Lost};
 pub struct FirstLost(Vec<Lost>);
 
 impl FirstLost {
-    pub(super) fn of(leases: &[Lease]) -> Self {
-        Self(leases.iter().map(Lease::lost).collect())
+    pub(super) fn of<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Self {
+        Self(leases.into_iter().map(Lease::lost).collect())
     }
 }
 

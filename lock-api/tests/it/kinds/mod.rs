@@ -3,6 +3,8 @@
 mod election;
 mod job;
 mod lock_all;
+#[cfg(feature = "__slow_tests")]
+mod lock_all_load;
 mod read_write;
 mod reentrant;
 mod semaphore;

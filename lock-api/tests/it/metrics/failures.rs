@@ -120,19 +120,18 @@ async fn lock_all_counts_a_refused_try_and_a_cancellation_once() {
 }
 
 #[tokio::test]
-async fn lock_all_that_loses_its_first_key_counts_as_failed() {
+async fn lock_all_that_regains_a_lost_key_counts_no_failure() {
     with_recorder(async |mut recorded| {
-        let (locker, faults, clock) = manual_locker();
-        faults.single_key_only.store(true, SeqCst);
-        let _busy = locker.acquire("b").await.unwrap();
+        let (locker, _, clock) = manual_locker();
+        let busy = locker.acquire("b").await.unwrap();
 
         let all = spawn(locker.lock_all(["a", "b"]).acquire());
         clock.settle().await;
-        locker.revoke("a").await.unwrap();
+        assert_eq!(locker.revoke("a").await.unwrap().leases, 1);
+        busy.release().await.unwrap();
 
-        all.await.unwrap().unwrap_err();
-        let failed = ["acquisitions_total failed 1", "failures_total acquire unavailable 1"];
-        assert_eq!(failures(&mut recorded), failed);
+        assert!(all.await.unwrap().unwrap().is_valid());
+        assert_eq!(failures(&mut recorded), NONE);
     })
     .await;
 }
@@ -173,13 +172,13 @@ async fn extension_that_a_successful_call_does_without_counts_no_failure() {
         let _inner = scope.lock("k").ttl(secs(60)).await.unwrap();
         server.set_down(false);
 
-        // The first key is renewed after 10 s.
+        // The first key is renewed after 500 ms.
         let busy = locker.lock("b").without_keep_alive().await.unwrap();
-        let all = spawn(locker.lock_all(["a", "b"]).wait(secs(60)).acquire());
-        clock.advance(secs(9)).await;
-        server.set_unreachable(true);
-        clock.advance(secs(2)).await;
-        server.set_unreachable(false);
+        let all = spawn(locker.lock_all(["a", "b"]).ttl(ms(1_500)).acquire());
+        clock.advance(ms(400)).await;
+        server.set_down(true);
+        clock.advance(ms(200)).await;
+        server.set_down(false);
         busy.release().await.unwrap();
         clock.advance(secs(2)).await;
 

@@ -9,6 +9,7 @@ mod failed_waits;
 mod handoff;
 mod last_call;
 mod limits;
+mod lock_all;
 mod many_waiters;
 mod snapshots;
 
