@@ -72,7 +72,13 @@ impl<'a> Wait<'a> {
             let outcome = match turn {
                 Ok(Turn::Waiting) => {
                     waiters_ahead = is_first_poll.then_some(entry.waiters.len());
-                    let alarm = entry.state.next_wake().unwrap_or(deadline).min(deadline);
+                    let is_next = entry.state.next_in_line().is_some_and(|(next, _)| next == id.0);
+                    let alarm = if is_next {
+                        entry.state.next_wake()
+                    } else {
+                        entry.state.next_lease_end()
+                    };
+                    let alarm = alarm.unwrap_or(deadline).min(deadline);
                     let old_waker = entry.waiters.insert(id, waker, alarm);
                     return ((Progress::Until(alarm), old_waker), wakers);
                 }

@@ -51,6 +51,14 @@ pub(crate) struct Waiter {
     pub(crate) superseded: bool,
 }
 
+impl Waiter {
+    /// Returns the waker with which the task sets its timer to this earlier alarm.
+    fn advance_alarm(&mut self, alarm: Timestamp) -> Waker {
+        self.alarm = alarm;
+        self.waker.clone()
+    }
+}
+
 impl Waiters {
     fn is_empty(&self) -> bool {
         self.len() == 0
@@ -128,10 +136,8 @@ impl Waiters {
         };
 
         table.latest_alarm = next;
-        for waiter in table.waiters.values_mut().filter(|waiter| next < waiter.alarm) {
-            waiter.alarm = next;
-            wakers.push(waiter.waker.clone());
-        }
+        let sleeping = table.waiters.values_mut().filter(|waiter| next < waiter.alarm);
+        wakers.extend(sleeping.map(|waiter| waiter.advance_alarm(next)));
     }
 
     /// The tasks to wake after an operation: those that it granted the key, and those that must set
@@ -147,8 +153,14 @@ impl Waiters {
             self.of_mut(wake_up.id).for_each(|waiter| waiter.granted = Some(wake_up.grant));
         }
 
-        if let Some(next) = state.next_wake() {
+        if let Some(next) = state.next_lease_end() {
             self.advance_alarms(next, &mut wakers.0);
+        }
+
+        // If all waiters watched the deadline of the first, each timeout would wake all of them.
+        if let Some((id, unblocked)) = state.next_in_line() {
+            let sleeping = self.of_mut(id).filter(|waiter| unblocked < waiter.alarm);
+            wakers.0.extend(sleeping.map(|waiter| waiter.advance_alarm(unblocked)));
         }
         wakers
     }

@@ -140,18 +140,23 @@ impl State {
     /// operation.
     #[must_use]
     pub fn next_wake(&self) -> Option<Timestamp> {
-        let first = self.queue.first()?;
+        let lease_end = self.next_lease_end()?;
+        Some(self.next_in_line().map_or(lease_end, |(_, unblocked)| lease_end.min(unblocked)))
+    }
+
+    /// When the next lease ends, or `None` if there are no waiters.
+    pub(crate) fn next_lease_end(&self) -> Option<Timestamp> {
         // At the origin, the leases that have expired since the last tick still count.
         let origin = Timestamp::ORIGIN;
-        let lease_end = self.leases.next_end(origin).unwrap_or(origin);
+        (!self.queue.is_empty()).then(|| self.leases.next_end(origin).unwrap_or(origin))
+    }
 
-        // A first waiter that never leaves the queue blocks the others until its deadline has
-        // passed, and no longer. That matters only if one of them fits beside the leases.
-        let fits = |permits| self.leases.admits(origin, Mode::READ, permits);
-        if self.queue.fewest_permits().is_some_and(fits) {
-            return Some(lease_end.min(first.deadline + Duration::from_nanos(1)));
-        }
-        Some(lease_end)
+    /// The first waiter that fits beside the leases, and when the head of the queue stops blocking
+    /// it: that waiter's deadline passes even if its task never runs again.
+    pub(crate) fn next_in_line(&self) -> Option<(LeaseId, Timestamp)> {
+        let fits = |permits| self.leases.admits(Timestamp::ORIGIN, Mode::READ, permits);
+        let fitting = self.queue.first_fitting(fits)?;
+        Some((fitting.claim.id, self.queue.first()?.deadline + Duration::from_nanos(1)))
     }
 
     /// The greatest token granted so far.

@@ -1,6 +1,9 @@
 //! The FIFO wait queue of a key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::successors,
+};
 
 use leasehold::{LeaseId, Limit, Timestamp};
 
@@ -55,9 +58,14 @@ impl Queue {
         self.line()?.waiters.values().next()
     }
 
-    /// The fewest permits that a waiter for a shared lease asks for, even after its deadline.
-    pub(super) fn fewest_permits(&self) -> Option<u32> {
-        self.line()?.by_permits.first().map(|&(permits, _)| permits)
+    /// The first waiter for a shared lease whose permits fit, even if its deadline has passed.
+    pub(super) fn first_fitting(&self, fits: impl Fn(u32) -> bool) -> Option<&Waiter> {
+        let line = self.line()?;
+        let next_size =
+            |&&(permits, _): &&(u32, u64)| line.by_permits.range((permits, u64::MAX)..).next();
+        let first_of_each_size = successors(line.by_permits.first(), next_size);
+        let fitting = first_of_each_size.take_while(|&&(permits, _)| fits(permits));
+        line.waiters.get(fitting.map(|(_, position)| position).min()?)
     }
 
     /// The limit of the waiters that have one, and whose deadline has not passed.

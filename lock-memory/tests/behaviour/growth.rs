@@ -74,6 +74,49 @@ async fn timeout_wakes_no_other_waiter() {
     }
 }
 
+/// Each writer's timeout lets the reader behind it in.
+#[tokio::test]
+async fn timeout_in_a_mixed_queue_wakes_few_other_waiters() {
+    let (backend, clock) = MemoryBackend::manual(1);
+    expect_granted(&backend.try_acquire(&request("k", 0, READ)).await.unwrap());
+    let mut writers = Vec::new();
+    let mut readers = Vec::new();
+    for number in 1..=WAITERS {
+        let deadline = at(1) + Duration::from_millis(number);
+        writers.push(spawn_waiter(&backend, request("k", number, WRITE), deadline));
+        readers.push(spawn_acquire(&backend, request("k", WAITERS + number, READ), at(30)));
+    }
+
+    clock.advance(secs(2)).await;
+    for (number, (writer, reader)) in (1..).zip(writers.into_iter().zip(readers)) {
+        assert_eq!(writer.await.unwrap(), 2);
+        let grant = expect_acquired(&reader.await.unwrap().unwrap());
+        assert_eq!(grant.since, at(1) + Duration::from_millis(number));
+    }
+}
+
+#[tokio::test]
+async fn reader_passes_several_unpolled_writers_at_their_deadlines() {
+    let (backend, clock) = MemoryBackend::manual(1);
+    expect_granted(&backend.try_acquire(&request("k", 0, READ)).await.unwrap());
+    let writers = [1, 2].map(|number| request("k", number, WRITE));
+    let mut unpolled = Vec::new();
+    let mut readers = Vec::new();
+    for (number, writer) in (1..).zip(&writers) {
+        let mut waiting = backend.acquire(writer, at(number));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        unpolled.push(waiting);
+        readers.push(spawn_acquire(&backend, request("k", 10 + number, READ), at(30)));
+        clock.settle().await;
+    }
+
+    clock.advance(secs(3)).await;
+    for (number, reader) in (1..).zip(readers) {
+        let grant = expect_acquired(&expect_finished(&clock, reader).await.unwrap());
+        assert_eq!(grant.since, at(number) + Duration::from_nanos(1));
+    }
+}
+
 /// Each cancellation puts a waiter with an earlier deadline at the head of the queue.
 #[tokio::test]
 async fn cancellation_wakes_no_other_waiter() {

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use leasehold::{
-    Holder, LeaseId, Limit, LockKey, Mode, Timestamp, Ttl,
+    Clock as _, Holder, LeaseId, Limit, LockBackend as _, LockKey, Mode, Result, Timestamp, Ttl,
+    VirtualClock,
     backend::{Acquire, AcquireRequest, Grant, TryAcquire},
 };
+use leasehold_memory::MemoryBackend;
+use tokio::task::JoinHandle;
 
 pub(crate) fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -62,4 +65,23 @@ pub(crate) fn expect_acquired(outcome: &Acquire) -> Grant {
         Acquire::Granted(grant) => *grant,
         Acquire::TimedOut(held) => panic!("timed out: {held}"),
     }
+}
+
+pub(crate) fn spawn_acquire(
+    backend: &MemoryBackend,
+    request: AcquireRequest,
+    deadline: Timestamp,
+) -> JoinHandle<Result<Acquire>> {
+    let backend = backend.clone();
+    tokio::spawn(async move { backend.acquire(&request, deadline).await })
+}
+
+/// Asserts that the task finishes without time advancing, and returns its outcome.
+pub(crate) async fn expect_finished(
+    clock: &VirtualClock,
+    task: JoinHandle<Result<Acquire>>,
+) -> Result<Acquire> {
+    clock.settle().await;
+    assert!(task.is_finished(), "the task is still waiting at {}", clock.now());
+    task.await.unwrap()
 }

@@ -2,31 +2,10 @@
 
 use crate::support::*;
 use leasehold::{
-    Clock, ContentionReason, ErrorKind, Extension, Limit, LockBackend, Mode, Result, Timestamp,
-    VirtualClock,
+    Clock, ContentionReason, ErrorKind, Extension, Limit, LockBackend, Mode, VirtualClock,
     backend::{Acquire, AcquireRequest, TryAcquire},
 };
 use leasehold_memory::MemoryBackend;
-use tokio::task::JoinHandle;
-
-fn spawn_acquire(
-    backend: &MemoryBackend,
-    request: AcquireRequest,
-    deadline: Timestamp,
-) -> JoinHandle<Result<Acquire>> {
-    let backend = backend.clone();
-    tokio::spawn(async move { backend.acquire(&request, deadline).await })
-}
-
-/// Asserts that the task finishes without time advancing, and returns its outcome.
-async fn expect_finished(
-    clock: &VirtualClock,
-    task: JoinHandle<Result<Acquire>>,
-) -> Result<Acquire> {
-    clock.settle().await;
-    assert!(task.is_finished(), "the task is still waiting at {}", clock.now());
-    task.await.unwrap()
-}
 
 /// A backend on which id 1 holds `k` for 10 s.
 async fn backend_with_holder() -> (MemoryBackend, VirtualClock) {
