@@ -16,6 +16,8 @@ mod checker_extremes;
 #[cfg(feature = "__slow_tests")]
 mod checker_scale;
 #[cfg(feature = "__slow_tests")]
+mod checker_width;
+#[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;
 #[cfg(feature = "__slow_tests")]

@@ -5,13 +5,15 @@ use std::fmt;
 /// Limits on the work that a check may do.
 ///
 /// They count *configurations*, the candidate states of the search, rather than seconds. This makes
-/// the verdict deterministic.
+/// the verdict deterministic. In the lock checker, a configuration with many leases or open
+/// operations counts as several, so that the limits bound time and memory whatever the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of configurations to explore. The default is 50 million. The lock checker
     /// lowers it for short histories, see [`for_events`](Self::for_events).
     pub explored: u64,
-    /// The maximum number of configurations to keep at once. The default is 100,000.
+    /// The maximum number of configurations to keep at once. The default is 100,000, which takes
+    /// about 100 MB.
     pub alive: usize,
 }
 
@@ -25,13 +27,24 @@ impl Limits {
     ///
     /// The budget is 2 million or a 25th of [`explored`](Limits::explored), whichever is more, plus
     /// 100 per event. It never exceeds `explored`. This ends a hopeless search of a short history
-    /// early.
+    /// early. It applies to each group of keys. Once a check has spent twice the budget for its
+    /// whole history, the remaining groups get only the 100 per event.
     #[must_use]
     pub fn for_events(&self, events: usize) -> u64 {
-        let allowed =
-            BASE_BUDGET.max(self.explored / 25).saturating_add(BUDGET_PER_EVENT * events as u64);
+        let allowed = BASE_BUDGET.max(self.explored / 25).saturating_add(per_event(events));
         self.explored.min(allowed)
     }
+
+    /// Returns the budget for one search of `events`, in a check of `all_events` that has already
+    /// explored `spent` configurations.
+    pub(super) fn for_search(&self, events: usize, all_events: usize, spent: u64) -> u64 {
+        let left = self.for_events(all_events).saturating_mul(2).saturating_sub(spent);
+        self.for_events(events).min(left.max(per_event(events)))
+    }
+}
+
+fn per_event(events: usize) -> u64 {
+    BUDGET_PER_EVENT.saturating_mul(events as u64)
 }
 
 impl Default for Limits {

@@ -182,7 +182,7 @@ fn broken_invariant(
     core: &Core,
     culprit: OpId,
 ) -> Option<Broken> {
-    let in_core = |op: &OpId| core.operations.contains(op);
+    let in_core = |op: &OpId| core.operations.binary_search(op).is_ok();
     let mut candidates = broken(history, options, Bounds::default());
     candidates.retain(|found| found.operations.iter().any(in_core));
 

@@ -9,6 +9,9 @@ use crate::history::{Call, History, OpId, Operation, Options, Outcome};
 /// The nominal width of the timeline, in columns.
 const WIDTH: usize = 64;
 
+/// The most operations that are drawn. Each adds a line, and makes all the other lines longer.
+const MAX_OPERATIONS: usize = 400;
+
 const LEGEND: &str = "| call, > response, [==~~) granted TTL and its uncertain end, x violation";
 
 /// Maps times to columns. It is roughly linear, but gives each time of interest its own column.
@@ -46,10 +49,12 @@ struct Bar {
     latest_expiry: u64,
 }
 
-/// Draws the operations of the core, with the symbols in [`LEGEND`], and marks `culprit` as the
-/// violation.
+/// Draws the last operations of the core, with the symbols in [`LEGEND`], and marks `culprit` as
+/// the violation.
 pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: OpId) -> String {
-    let ops: Vec<&Operation> = core.operations.iter().filter_map(|id| history.get(*id)).collect();
+    let (omitted, drawn) =
+        core.operations.split_at(core.operations.len().saturating_sub(MAX_OPERATIONS));
+    let ops: Vec<&Operation> = drawn.iter().filter_map(|id| history.get(*id)).collect();
 
     let mut instants: BTreeSet<u64> = BTreeSet::new();
     for op in &ops {
@@ -68,6 +73,9 @@ pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: O
 
     let margin = clients.keys().map(|name| name.chars().count()).max().unwrap_or(0);
     let mut text = String::new();
+    if !omitted.is_empty() {
+        let _ = writeln!(text, "{:margin$} the first {} are not drawn", "", omitted.len());
+    }
     for (client, ops) in clients {
         for op in ops {
             let is_violation = op.id == culprit;

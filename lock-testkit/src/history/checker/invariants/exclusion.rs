@@ -1,5 +1,7 @@
 //! G1, exclusion: conflicting leases are never live on a key at the same time.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::Mode;
@@ -10,6 +12,9 @@ pub(super) const INVARIANT: Invariant = Invariant {
     promise: "an exclusive lease overlaps no other lease, and permits stay within their limit",
     find,
 };
+
+/// How many violations are reported for one key. Each of them may name all of its holders.
+const MAX_VIOLATIONS: usize = 100;
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
     facts.granted_leases.values().flat_map(|granted_leases| on_key(granted_leases)).collect()
@@ -24,38 +29,76 @@ fn on_key(granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
         granted_leases.iter().filter(has_certain_interval).collect();
     by_start.sort_by_key(|granted| granted.confirmed);
 
-    let mut live: Vec<&GrantedLease<'_>> = Vec::new();
+    let mut live = Live::default();
     let mut broken = Vec::new();
-    for granted in by_start {
-        live.retain(|other| {
-            other.blocks_until > granted.confirmed.at_ns && other.lease != granted.lease
-        });
-
-        let conflicts = |other: &&&GrantedLease<'_>| {
-            granted.request.mode == Mode::Exclusive || other.request.mode == Mode::Exclusive
+    for (index, granted) in by_start.iter().enumerate() {
+        live.remove_replaced_by(granted);
+        let conflicting = match granted.request.mode {
+            Mode::Exclusive => live.leases.keys().next(),
+            Mode::Shared { .. } => live.exclusive.first(),
         };
-        if let Some(other) = live.iter().find(conflicts) {
-            broken.push(violation("mutual exclusion", granted, &[other]));
-        } else if total_permits(&live, granted) > smallest_limit(&live, granted) {
-            broken.push(violation("permit limit", granted, &live));
-        }
+        let conflicting = conflicting.map(|other| by_start[*other]);
+        live.insert(index, granted);
 
-        live.push(granted);
+        if let Some(other) = conflicting {
+            broken.push(violation("mutual exclusion", granted, &[other]));
+        } else if live.limits.first().is_some_and(|(limit, _)| live.permits > u64::from(*limit)) {
+            let others: Vec<_> = live.leases.range(..index).map(|(_, other)| *other).collect();
+            broken.push(violation("permit limit", granted, &others));
+        }
+        if broken.len() == MAX_VIOLATIONS {
+            break;
+        }
     }
 
     broken
 }
 
-fn total_permits(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
-    live.iter().chain([&granted]).map(|granted| u64::from(granted.request.permits)).sum()
+/// The leases that certainly block a key, each with its index in the order of their starts.
+#[derive(Default)]
+struct Live<'a> {
+    leases: BTreeMap<usize, &'a GrantedLease<'a>>,
+    by_alias: BTreeMap<&'a str, usize>,
+    by_end: BTreeSet<(u64, usize)>,
+    exclusive: BTreeSet<usize>,
+    limits: BTreeSet<(u32, usize)>,
+    permits: u64,
 }
 
-fn smallest_limit(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
-    let limits = live.iter().chain([&granted]).filter_map(|lease| match lease.request.mode {
-        Mode::Exclusive => None,
-        Mode::Shared { limit } => limit,
-    });
-    limits.min().map_or(u64::MAX, u64::from)
+impl<'a> Live<'a> {
+    fn insert(&mut self, index: usize, granted: &'a GrantedLease<'a>) {
+        self.leases.insert(index, granted);
+        self.by_alias.insert(granted.lease, index);
+        self.by_end.insert((granted.blocks_until, index));
+        self.permits += u64::from(granted.request.permits);
+        match granted.request.mode {
+            Mode::Exclusive => self.exclusive.extend([index]),
+            Mode::Shared { limit } => self.limits.extend(limit.map(|limit| (limit, index))),
+        }
+    }
+
+    /// Removes the leases that may have ended before `next` began, or that have the same alias.
+    fn remove_replaced_by(&mut self, next: &GrantedLease<'_>) {
+        if let Some(&index) = self.by_alias.get(&**next.lease) {
+            self.remove(index);
+        }
+        while let Some(&(end, index)) = self.by_end.first()
+            && end <= next.confirmed.at_ns
+        {
+            self.remove(index);
+        }
+    }
+
+    fn remove(&mut self, index: usize) {
+        let Some(granted) = self.leases.remove(&index) else { return };
+        self.by_alias.remove(&**granted.lease);
+        self.by_end.remove(&(granted.blocks_until, index));
+        self.permits -= u64::from(granted.request.permits);
+        self.exclusive.remove(&index);
+        if let Mode::Shared { limit: Some(limit) } = granted.request.mode {
+            self.limits.remove(&(limit, index));
+        }
+    }
 }
 
 fn violation(label: &str, granted: &GrantedLease<'_>, others: &[&GrantedLease<'_>]) -> Broken {

@@ -2,7 +2,7 @@
 //!
 //! Each invariant looks for a direct contradiction between a few operations. The invariants find
 //! fewer violations than the [lock checker](super::lock), but can name the violated guarantee. They
-//! take `O(n log n)` time, even on histories that are too hard for a full search.
+//! don't search, so they also finish on histories that are too hard for the lock checker.
 //!
 //! The lock checker rejects every history that violates an invariant, with three exceptions that
 //! are still linearizable: a waiter keeps waiting for a free key (G7), is skipped until it times
@@ -96,7 +96,8 @@ pub struct Bounds {
     pub wake_within_ns: Option<u64>,
 }
 
-/// Returns all violations of the invariants, in the order of the guarantees.
+/// Returns the violations of the invariants, in the order of the guarantees. Those of exclusion are
+/// limited to the first 100 on each key.
 #[must_use]
 pub fn broken(history: &History, options: &Options, bounds: Bounds) -> Vec<Broken> {
     let facts = Facts::new(history, options, bounds);

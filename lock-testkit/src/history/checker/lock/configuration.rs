@@ -7,6 +7,7 @@ use std::hash::{BuildHasher as _, Hasher};
 use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
+use super::budget::{Budget, WORDS_PER_KEPT};
 use super::partition::{LeaseTerms, Op};
 use super::zone::{FIRST_LEASE_VAR, Zone};
 use crate::history::Span;
@@ -84,7 +85,7 @@ pub(super) const NO_SLOT: u32 = u32::MAX;
 /// A fencing token that appears in no response. Real tokens start at 1.
 pub(super) const UNSEEN_TOKEN: u64 = 0;
 
-/// A live lease on one key. Its expiry and the end of its minimum hold are variables of the
+/// A lease on one key. Its expiry and the end of its minimum hold are variables of the
 /// [`Zone`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeaseEntry {
@@ -123,7 +124,8 @@ pub(super) type SortedOps = SmallVec<u32, 2>;
 /// A possible state of a partition's keys, and the effects that the open operations have had.
 #[derive(Clone, Debug)]
 pub(super) struct Configuration<const W: usize> {
-    /// The live leases, sorted by key and then by lease.
+    /// The leases, sorted by key and then by lease. One that no open operation
+    /// [observes](super::open::OpenOps::observes) may have expired. All others are live.
     pub(super) entries: SmallVec<LeaseEntry, 1>,
     /// The state of the tokens, by key.
     pub(super) tokens: SmallVec<Tokens, 1>,
@@ -153,6 +155,15 @@ pub(super) fn remove_sorted(list: &mut SortedOps, value: u32) {
     }
 }
 
+#[inline]
+fn expiries(entries: &[LeaseEntry]) -> impl Iterator<Item = (&LeaseEntry, usize)> {
+    entries.iter().scan(FIRST_LEASE_VAR, |next_var, entry| {
+        let var = *next_var;
+        *next_var += 1 + usize::from(entry.has_min_hold);
+        Some((entry, var))
+    })
+}
+
 impl<const W: usize> Configuration<W> {
     /// Creates the configuration in which all keys are free.
     pub(super) fn initial(keys: usize, now: i64) -> Self {
@@ -174,10 +185,22 @@ impl<const W: usize> Configuration<W> {
         FIRST_LEASE_VAR + index + min_holds
     }
 
+    /// Returns each entry with the zone's variable for its expiry.
+    #[inline]
+    pub(super) fn expiries(&self) -> impl Iterator<Item = (&LeaseEntry, usize)> {
+        expiries(&self.entries)
+    }
+
+    /// Returns the index that a lease's entry on a key has, or else would get.
+    #[inline]
+    fn position(&self, key: u32, lease: u32) -> Result<usize, usize> {
+        self.entries.binary_search_by_key(&(key, lease), |entry| (entry.key, entry.lease))
+    }
+
     /// Returns the index of a lease's entry on a key.
     #[inline]
     pub(super) fn find(&self, key: u32, lease: u32) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.key == key && entry.lease == lease)
+        self.position(key, lease).ok()
     }
 
     /// Like [`find`](Self::find), but ignores a lease that was released.
@@ -217,11 +240,7 @@ impl<const W: usize> Configuration<W> {
 
     /// Adds a lease that expires `lifetime` from now.
     pub(super) fn add_lease(&mut self, entry: LeaseEntry, lifetime: Span) {
-        let position = self
-            .entries
-            .iter()
-            .position(|other| (other.key, other.lease) > (entry.key, entry.lease))
-            .unwrap_or(self.entries.len());
+        let (Ok(position) | Err(position)) = self.position(entry.key, entry.lease);
         self.entries.insert(position, entry);
 
         let var = self.expiry_var(position);
@@ -274,11 +293,56 @@ impl<const W: usize> Configuration<W> {
         has_ended
     }
 
-    /// Restricts `zone` to the timings in which every lease is live. Returns `false` if there are
-    /// none.
+    /// Removes the leases that have ended by `now` in every timing.
+    #[inline]
+    pub(super) fn remove_ended(&mut self, now: i64, budget: &Budget) {
+        let has_ended = |(entry, var): (&LeaseEntry, usize)| {
+            self.zone.latest(var) <= now
+                && (!entry.has_min_hold || self.zone.latest(var + 1) <= now)
+        };
+        if !self.expiries().any(has_ended) {
+            return;
+        }
+
+        let ended: SmallVec<bool, 8> = self.expiries().map(has_ended).collect();
+        for index in (0..ended.len()).rev().filter(|index| ended[*index]) {
+            budget.spend(self.entries.len());
+            self.remove_lease(index);
+        }
+    }
+
+    /// Restricts the zone to the timings in which the leases that `is_observed` selects are live.
+    /// Returns `false` if there are none. The current time must be at most `until`.
     #[must_use]
-    pub(super) fn constrain_all_live(&self, zone: &mut Zone) -> bool {
-        (0..self.entries.len()).all(|entry| zone.constrain_live(self.expiry_var(entry)))
+    #[inline]
+    pub(super) fn constrain_live(
+        &mut self,
+        until: i64,
+        budget: &Budget,
+        is_observed: impl Fn(&LeaseEntry) -> bool,
+    ) -> bool {
+        expiries(&self.entries).all(|(entry, var)| {
+            if self.zone.earliest(var) > until || !is_observed(entry) {
+                return true;
+            }
+
+            budget.spend(self.zone.words());
+            !budget.is_spent() && self.zone.constrain_live(var)
+        })
+    }
+
+    /// Returns about how many machine words it has on the heap.
+    #[inline]
+    pub(super) fn words(&self) -> usize {
+        let bytes = size_of_val(&self.entries[..]) + size_of_val(&self.tokens[..]);
+        let lists = self.used.len() + self.requeued.len() + self.tombstones.len();
+        bytes / size_of::<u64>() + lists + self.zone.words()
+    }
+
+    /// Returns how many small configurations take as much memory.
+    #[inline]
+    pub(super) fn weight(&self) -> usize {
+        1 + self.words() / WORDS_PER_KEPT
     }
 
     /// Hashes the fields that [`has_same_state`](Self::has_same_state) compares. `pure` has the

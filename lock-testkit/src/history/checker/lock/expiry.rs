@@ -1,11 +1,12 @@
-//! How renewals and releases change the expiry of a lease.
+//! How leases expire, and how renewals and releases change their expiry.
 //!
 //! The result depends on timing that may be uncertain, so each function generates one successor per
 //! possible case.
 
 use smallvec::SmallVec;
 
-use super::configuration::Configuration;
+use super::budget::Budget;
+use super::configuration::{Configuration, LeaseEntry};
 use crate::history::Span;
 
 /// Renews a lease on one key: it expires `lifetime` from now, unless it already expires later.
@@ -14,7 +15,7 @@ pub(super) fn renew_on_key<const W: usize>(
     key: u32,
     lease: u32,
     lifetime: Span,
-    successors: &mut SmallVec<Configuration<W>, 2>,
+    successors: &mut Vec<Configuration<W>>,
 ) {
     let Some(entry) = config.find_renewable(key, lease) else {
         return;
@@ -59,5 +60,50 @@ pub(super) fn release_on_key<const W: usize>(
     successors.extend(config.with_only_min_hold(entry));
     if config.remove_after_min_hold(entry) {
         successors.push(config);
+    }
+}
+
+/// Generates a successor for each non-empty subset of the leases that `is_observed` selects and
+/// that can have expired by `until`, while the rest of them are live.
+pub(super) fn expire<const W: usize>(
+    config: Configuration<W>,
+    until: i64,
+    budget: &Budget,
+    is_observed: impl Fn(&LeaseEntry) -> bool,
+    successors: &mut Vec<Configuration<W>>,
+) {
+    // Each branch has the first entry that is undecided, and whether one before it has expired.
+    let mut branches: SmallVec<_, 2> = SmallVec::inline([(config, 0, false)]);
+    while let Some((mut config, first, any_expired)) = branches.pop() {
+        let mut undecided = config.expiries().enumerate().skip(first);
+        let due = undecided.find_map(|(index, (entry, var))| {
+            (config.zone.earliest(var) <= until && is_observed(entry)).then_some((index, var))
+        });
+        drop(undecided);
+        let Some((index, var)) = due else {
+            if any_expired {
+                budget.explore(1);
+                successors.push(config);
+            }
+            continue;
+        };
+
+        budget.copy(&config, branches.len() + successors.len());
+        if budget.is_spent() {
+            return;
+        }
+
+        // Prune here, so that no subset is explored that is impossible at every instant.
+        let mut expired = config.clone();
+        if config.zone.constrain_live(var) {
+            branches.push((config, index + 1, any_expired));
+        }
+        if expired.zone.constrain_expired(var) {
+            let held = expired.with_only_min_hold(index);
+            if expired.remove_after_min_hold(index) {
+                branches.push((expired, index, true));
+            }
+            branches.extend(held.map(|held| (held, index + 1, true)));
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::history::{ContentionReason, OpId, Span};
 /// A state that the backend may have been in just before the violation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CandidateState {
-    /// The live leases.
+    /// The live leases. One that has no bearing on the open operations may have expired already.
     pub leases: Vec<PossibleLease>,
     /// Why the operation cannot have its outcome in this state.
     pub failed: String,
@@ -74,18 +74,15 @@ pub(super) fn impasse<const W: usize>(
 }
 
 fn leases<const W: usize>(partition: &Partition, config: &Configuration<W>) -> Vec<PossibleLease> {
-    let describe = |(index, entry): (usize, &LeaseEntry)| {
-        let var = config.expiry_var(index);
-        PossibleLease {
-            key: partition.keys[entry.key as usize].to_string(),
-            lease: lease_name(partition, entry.lease).to_owned(),
-            token: (entry.token != UNSEEN_TOKEN).then_some(entry.token),
-            ends: Span { lo: config.zone.earliest(var), hi: config.zone.latest(var) },
-            released: entry.released,
-        }
+    let describe = |(entry, var): (&LeaseEntry, usize)| PossibleLease {
+        key: partition.keys[entry.key as usize].to_string(),
+        lease: lease_name(partition, entry.lease).to_owned(),
+        token: (entry.token != UNSEEN_TOKEN).then_some(entry.token),
+        ends: Span { lo: config.zone.earliest(var), hi: config.zone.latest(var) },
+        released: entry.released,
     };
 
-    config.entries.iter().enumerate().map(describe).collect()
+    config.expiries().map(describe).collect()
 }
 
 fn lease_name(partition: &Partition, lease: u32) -> &str {

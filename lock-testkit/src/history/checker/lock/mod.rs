@@ -1,5 +1,6 @@
 //! The lock checker: a linearizability checker for leases. [`check`] describes the algorithm.
 
+mod budget;
 mod configuration;
 mod expiry;
 mod explain;
@@ -77,7 +78,7 @@ impl Verdict {
 pub struct Checked {
     /// The verdict. A violation on one key takes precedence over a limit reached on another.
     pub verdict: Verdict,
-    /// The number of configurations explored.
+    /// The number of configurations explored. A large one counts as several, as in [`Limits`].
     pub explored: u64,
     /// The largest number of configurations kept at once.
     pub widest: usize,
@@ -112,17 +113,20 @@ pub struct Checked {
 /// The checker reads the events in order, and maintains a set of *configurations*. Each is a state
 /// that the backend may be in, together with the in-flight operations that have taken effect in it.
 /// If an operation returns and no configuration explains its outcome, the history is not
-/// linearizable. The cost per event depends on the number of concurrent operations, not on the
-/// length of the history.
+/// linearizable. An event takes time for each configuration, in proportion to its live leases. The
+/// number of configurations can be exponential in the operations that overlap, and in the leases
+/// that may expire while an operation depends on them. [`Limits`] ends such a search.
 ///
 /// The current time and the lease expiries are stored as a *zone*, or difference-bound matrix, as
 /// in model checkers for timed automata. One algorithm therefore handles both exact and uncertain
-/// time. Keys are checked independently, unless a multi-key request connects them.
+/// time. An expiry that is independent of the others is stored as a mere range. Keys are checked
+/// independently, unless a multi-key request connects them.
 ///
-/// Five reductions keep the set small without changing any verdict:
+/// Six reductions keep the set small without changing any verdict:
 ///
 /// - A *pure* operation, whose outcome changes no state (such as `held` or `lost`), is linearized
 ///   as soon as its outcome fits.
+/// - Whether a lease has expired is left undecided until an operation depends on it.
 /// - Tokens only increase, so those in responses must be granted in ascending order.
 /// - Among equivalent operations with an unknown outcome, the earliest is used first. If two
 ///   configurations differ only in how many of them they have used, the one that used more is
@@ -139,7 +143,7 @@ pub fn check(history: &History, options: &Options) -> Checked {
         Checked { verdict: Verdict::Ok, explored: 0, widest: 0, parts: partitions.len() };
 
     for partition in &mut partitions {
-        let verdict = check_partition(partition, options, &mut checked);
+        let verdict = check_partition(partition, options, history.events(), &mut checked);
         match verdict {
             Verdict::Violation(_) => {
                 checked.verdict = verdict;
@@ -157,10 +161,17 @@ pub fn check(history: &History, options: &Options) -> Checked {
 ///
 /// With slack, a violation may only mean that a waiter lost a grant and queued again. The search is
 /// therefore repeated with more and more waiters allowed to do so, until all of them are.
-fn check_partition(partition: &mut Partition, options: &Options, checked: &mut Checked) -> Verdict {
+fn check_partition(
+    partition: &mut Partition,
+    options: &Options,
+    all_events: usize,
+    checked: &mut Checked,
+) -> Verdict {
     let mut look_back = partition.longest_lease();
     loop {
-        let verdict = search_with_enough_slots(partition, options, checked);
+        let max_explored =
+            options.limits.for_search(partition.events.len(), all_events, checked.explored);
+        let verdict = search_with_enough_slots(partition, options, max_explored, checked);
         let Verdict::Violation(impasse) = &verdict else { return verdict };
 
         let failed_at = i64::try_from(impasse.at_ns).unwrap_or(i64::MAX);
@@ -174,17 +185,18 @@ fn check_partition(partition: &mut Partition, options: &Options, checked: &mut C
 fn search_with_enough_slots(
     partition: &Partition,
     options: &Options,
+    max_explored: u64,
     checked: &mut Checked,
 ) -> Verdict {
     match partition.max_concurrency {
         max_concurrency if max_concurrency <= Slots::<1>::CAPACITY => {
-            search::<1>(partition, options, checked)
+            search::<1>(partition, options, max_explored, checked)
         }
         max_concurrency if max_concurrency <= Slots::<4>::CAPACITY => {
-            search::<4>(partition, options, checked)
+            search::<4>(partition, options, max_explored, checked)
         }
         max_concurrency if max_concurrency <= Slots::<64>::CAPACITY => {
-            search::<64>(partition, options, checked)
+            search::<64>(partition, options, max_explored, checked)
         }
         max_concurrency => Verdict::Unknown(LimitReached::Open(max_concurrency)),
     }
@@ -194,12 +206,13 @@ fn search_with_enough_slots(
 fn search<const W: usize>(
     partition: &Partition,
     options: &Options,
+    max_explored: u64,
     checked: &mut Checked,
 ) -> Verdict {
-    let mut search = Search::<W>::new(partition, options);
+    let mut search = Search::<W>::new(partition, options, max_explored);
     let outcome = search.run();
 
-    checked.explored += search.explored;
+    checked.explored += search.budget.explored();
     checked.widest = checked.widest.max(search.widest);
 
     match outcome {

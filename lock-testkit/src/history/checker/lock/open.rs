@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::configuration::{Configuration, NO_OPERATION, NO_SLOT, Slots};
+use super::configuration::{Configuration, LeaseEntry, NO_OPERATION, NO_SLOT, Slots};
 use super::partition::{Op, OpKind, Partition};
+use crate::history::Mode;
 
 /// The open operations of a partition.
 #[derive(Debug)]
@@ -39,6 +40,8 @@ pub(super) struct OpenOps<const W: usize> {
     unknown_by_lease: BTreeMap<(u32, u32), BTreeSet<u32>>,
     /// Revocations with an unknown outcome.
     pub(super) unknown_revokes: BTreeSet<u32>,
+    /// The total [size](Op::size) of the open operations that have a slot.
+    slots_size: usize,
 }
 
 impl<const W: usize> OpenOps<W> {
@@ -58,6 +61,7 @@ impl<const W: usize> OpenOps<W> {
             unknown_acquires: BTreeMap::new(),
             unknown_by_lease: BTreeMap::new(),
             unknown_revokes: BTreeSet::new(),
+            slots_size: 0,
         }
     }
 
@@ -104,6 +108,7 @@ impl<const W: usize> OpenOps<W> {
 
         if !op.is_optional() {
             self.assign_slot(op_index, op.is_pure());
+            self.slots_size += op.size();
         }
         if op.terms.is_some() && !op.shares_position {
             self.record_waiters_ahead(op_index, partition);
@@ -173,6 +178,7 @@ impl<const W: usize> OpenOps<W> {
         self.slot_of[op_index as usize] = NO_SLOT;
         self.slots[slot as usize] = NO_OPERATION;
         self.free_slots.push(slot);
+        self.slots_size -= op.size();
         self.pure.remove(slot);
         self.mutating.remove(slot);
         for ahead in self.ahead.values_mut() {
@@ -203,6 +209,38 @@ impl<const W: usize> OpenOps<W> {
         closed
     }
 
+    /// Returns about how many words it takes to try the open operations on `config`.
+    #[inline]
+    pub(super) fn words_to_try(&self, config: &Configuration<W>) -> usize {
+        let unknown = self.unknown_acquires.len() + self.unknown_revokes.len();
+        config.words() + (self.slots_size + unknown) * (1 + config.entries.len())
+    }
+
+    /// Whether it can make a difference to an open operation that a lease has expired.
+    ///
+    /// Until it does, the search need not tell the two cases apart. Many readers, or the keys of a
+    /// large request, could otherwise expire in exponentially many orders.
+    pub(super) fn observes(&self, entry: &LeaseEntry, partition: &Partition) -> bool {
+        let is_observer = |op_index: &u32| {
+            let op = &partition.ops[*op_index as usize];
+            let observes_others = match op.kind {
+                OpKind::Extended { .. }
+                | OpKind::Downgraded
+                | OpKind::Lost
+                | OpKind::Released
+                | OpKind::NotHeld => false,
+                _ => !op.is_uncounted_reader || entry.terms.mode == Mode::Exclusive,
+            };
+            (observes_others || op.lease == entry.lease) && op.has_key(entry.key)
+        };
+
+        let with_slot = self.slots.iter().filter(|op_index| **op_index != NO_OPERATION);
+        entry.is_undelivered
+            || self.has_unknown_acquire_or_revoke()
+            || with_slot.chain(&self.may_requeue).any(is_observer)
+            || self.may_change_unseen(entry)
+    }
+
     /// Returns the first unused acquire with an unknown outcome from each class.
     pub(super) fn unknown_acquires<'a>(
         &'a self,
@@ -219,8 +257,18 @@ impl<const W: usize> OpenOps<W> {
     }
 
     /// Whether any renewal, downgrade or release of `lease` with an unknown outcome is open.
-    pub(super) fn has_unknown_calls_on(&self, lease: u32) -> bool {
-        self.unknown_by_lease.range((lease, 0)..=(lease, u32::MAX)).next().is_some()
+    #[inline]
+    fn has_unknown_calls_on(&self, lease: u32) -> bool {
+        !self.unknown_by_lease.is_empty()
+            && self.unknown_by_lease.range((lease, 0)..=(lease, u32::MAX)).next().is_some()
+    }
+
+    /// Whether a lease can change although no response shows it.
+    #[inline]
+    pub(super) fn may_change_unseen(&self, entry: &LeaseEntry) -> bool {
+        entry.unseen_owner != NO_OPERATION
+            || (entry.released && entry.is_undelivered)
+            || self.has_unknown_calls_on(entry.lease)
     }
 
     /// Returns the first unused renewal, downgrade or release of `lease` with an unknown outcome
@@ -300,5 +348,5 @@ fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u32>>, key: &K, op_index:
 }
 
 fn shares_key(one: &Op, other: &Op) -> bool {
-    one.keys.iter().any(|key| other.keys.contains(key))
+    one.keys.iter().any(|key| other.has_key(*key))
 }

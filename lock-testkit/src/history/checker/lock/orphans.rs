@@ -3,47 +3,33 @@
 //! An orphan just blocks its key until it expires, so orphans are interchangeable. They share one
 //! lease index, and only the one that expires last is kept for each key.
 
-use smallvec::SmallVec;
-
 use super::configuration::{Configuration, LeaseEntry, NO_OPERATION, UNSEEN_TOKEN};
-use super::partition::{LeaseTerms, Op};
+use super::partition::LeaseTerms;
 use crate::history::Span;
 
 /// The lease index of all orphans. It sorts after every real lease.
 pub(super) const ORPHAN: u32 = u32::MAX - 1;
 
-/// Turns the lease of a closed acquire into an orphan, if it got one. No other operation may refer
-/// to that lease.
-pub(super) fn orphan_lease<const W: usize>(
-    config: Configuration<W>,
-    op: &Op,
-) -> SmallVec<Configuration<W>, 2> {
-    let mut configs = SmallVec::inline([config]);
-    for &key in &op.keys {
-        configs =
-            configs.into_iter().flat_map(|config| orphan_on_key(config, key, op.lease)).collect();
-    }
-    configs
-}
-
-fn orphan_on_key<const W: usize>(
+/// Turns the lease of a closed acquire into an orphan on one key, if it got one. No other operation
+/// may refer to that lease.
+pub(super) fn orphan_on_key<const W: usize>(
     mut config: Configuration<W>,
     key: u32,
     lease: u32,
-) -> SmallVec<Configuration<W>, 2> {
+    successors: &mut Vec<Configuration<W>>,
+) {
     let Some(entry) =
         config.find_held(key, lease).filter(|entry| config.entries[*entry].token == UNSEEN_TOKEN)
     else {
-        return SmallVec::inline([config]);
+        return successors.push(config);
     };
     let Some(existing) = config.find(key, ORPHAN) else {
         mark_as_orphan(&mut config, entry);
-        return SmallVec::inline([config]);
+        return successors.push(config);
     };
 
     let new_expiry = config.expiry_var(entry);
     let existing_expiry = config.expiry_var(existing);
-    let mut successors = SmallVec::new();
 
     // Either the existing orphan lasts at least as long,
     let mut outlived = config.clone();
@@ -58,8 +44,6 @@ fn orphan_on_key<const W: usize>(
         mark_as_orphan(&mut config, entry);
         successors.push(config);
     }
-
-    successors
 }
 
 /// Replaces an entry with an orphan that has the same expiry.

@@ -83,7 +83,7 @@ pub(super) struct Op {
     pub(super) id: OpId,
     pub(super) kind: OpKind,
     pub(super) lease: u32,
-    /// Indices into [`Partition::keys`].
+    /// Indices into [`Partition::keys`], in ascending order.
     pub(super) keys: SmallVec<u32, 2>,
     /// The requested terms, if this is an acquire.
     pub(super) terms: Option<LeaseTerms>,
@@ -96,6 +96,9 @@ pub(super) struct Op {
     /// Whether this waiter may lose a grant and queue again before it returns, see
     /// [`Partition::allow_more_requeues`].
     pub(super) may_requeue: bool,
+    /// Whether this is a waiter to which [`may_requeue`](Self::may_requeue) would add nothing: its
+    /// only grant outlasts its call, and no other call overlaps that.
+    pub(super) is_undisturbed: bool,
     /// Whether another acquire with this lease id can still take effect after this call began. Only
     /// then can a tombstone be observed.
     pub(super) needs_tombstone: bool,
@@ -107,6 +110,8 @@ pub(super) struct Op {
     /// Whether it is an acquire with an unknown outcome, whose lease is indistinguishable from
     /// other [orphans](super::orphans).
     pub(super) is_anonymous: bool,
+    /// Whether it requests a read lock on keys whose number of leases makes no difference.
+    pub(super) is_uncounted_reader: bool,
     /// The event index of its invocation.
     pub(super) invoked: usize,
 }
@@ -120,6 +125,18 @@ impl Op {
             OpKind::NotHeld => !self.needs_tombstone,
             OpKind::State { leases, .. } => leases.iter().all(|view| view.remaining_ns.is_none()),
             _ => false,
+        }
+    }
+
+    pub(super) fn has_key(&self, key: u32) -> bool {
+        self.keys.binary_search(&key).is_ok()
+    }
+
+    /// Returns the number of keys and leases that the operation names.
+    pub(super) fn size(&self) -> usize {
+        match &self.kind {
+            OpKind::State { leases, .. } => 1 + leases.len(),
+            _ => self.keys.len(),
         }
     }
 
@@ -207,7 +224,7 @@ impl Partition {
         for event in self.events.iter().take_while(|event| event.at <= at) {
             let op = &self.ops[event.op as usize];
             match event.kind {
-                EventKind::Invoked if op.waits && !op.may_requeue => {
+                EventKind::Invoked if op.waits && !op.may_requeue && !op.is_undisturbed => {
                     open.insert(event.op, event.at);
                 }
                 EventKind::Closed if open.remove(&event.op).is_some() => {

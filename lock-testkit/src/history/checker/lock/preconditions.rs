@@ -1,6 +1,6 @@
 //! The conditions under which a configuration allows an outcome, apart from timing.
 
-use super::configuration::{Configuration, UNSEEN_TOKEN};
+use super::configuration::{Configuration, LeaseEntry, UNSEEN_TOKEN};
 use super::open::OpenOps;
 use super::partition::{Op, OpKind, Partition};
 use crate::history::{ContentionReason, LeaseView, Mode, Policy};
@@ -14,8 +14,8 @@ pub(super) struct Preconditions<'a, const W: usize> {
 }
 
 impl<const W: usize> Preconditions<'_, W> {
-    /// Whether `config` explains the outcome of an operation that changes no lease. All leases in
-    /// `config` must be live.
+    /// Whether `config` explains the outcome of an operation that changes no lease. The leases
+    /// that the operation observes must be live.
     pub(super) fn fits(&self, config: &Configuration<W>, op_index: u32) -> bool {
         let op = &self.partition.ops[op_index as usize];
         match &op.kind {
@@ -33,6 +33,19 @@ impl<const W: usize> Preconditions<'_, W> {
             }
             _ => false,
         }
+    }
+
+    /// Whether an open operation [observes](OpenOps::observes) the expiry of a lease.
+    pub(super) fn observes(&self, entry: &LeaseEntry) -> bool {
+        self.open.observes(entry, self.partition)
+    }
+
+    /// Whether a lease that an open operation observes can have expired by `until`.
+    #[inline]
+    pub(super) fn has_due_lease(&self, config: &Configuration<W>, until: i64) -> bool {
+        config
+            .expiries()
+            .any(|(entry, var)| config.zone.earliest(var) <= until && self.observes(entry))
     }
 
     /// Whether the backend may reject a request, for `reason` if the response has one.

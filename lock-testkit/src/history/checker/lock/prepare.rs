@@ -280,9 +280,10 @@ impl<'a> PartitionBuilder<'a> {
         &mut self,
         op: &Operation,
         kind: OpKind,
-        keys: SmallVec<u32, 2>,
+        mut keys: SmallVec<u32, 2>,
         shares_position: bool,
     ) -> u32 {
+        keys.sort_unstable();
         let index = to_u32(self.partition.ops.len());
         let lease = op.call.lease().map_or(NO_LEASE, |lease| self.intern_lease(lease));
         let closed = op.closed().map_or(usize::MAX, |stamp| stamp.index);
@@ -307,10 +308,12 @@ impl<'a> PartitionBuilder<'a> {
             shares_position,
             queued: op.enqueued.is_some(),
             may_requeue: false,
+            is_undisturbed: false,
             needs_tombstone: false,
             class: u32::MAX,
             is_referenced: false,
             is_anonymous: false,
+            is_uncounted_reader: false,
             invoked: op.invoked.index,
         });
         index
@@ -380,6 +383,10 @@ impl<'a> PartitionBuilder<'a> {
                 .iter()
                 .any(|&other| other != to_u32(index) && self.closed[other as usize] > op.invoked);
 
+            let is_counted = op.keys.iter().any(|key| counted.contains(key));
+            op.is_uncounted_reader =
+                !is_counted && op.terms.is_some_and(|terms| terms.mode != Mode::Exclusive);
+
             // The rest only applies to operations with an unknown outcome.
             let Some(intent) = Intent::of(op) else { continue };
             op.is_referenced = self.reference_counts[op.lease as usize] > 1;
@@ -396,13 +403,41 @@ impl<'a> PartitionBuilder<'a> {
             let next_class = to_u32(classes.len());
             op.class = *classes.entry(class).or_insert(next_class);
 
-            let is_counted = op.keys.iter().any(|key| counted.contains(key));
             let may_leave_hold = op.terms.is_some_and(|terms| terms.may_leave_hold());
             op.is_anonymous = is_acquire && !op.is_referenced && !is_counted && !may_leave_hold;
         }
 
+        self.mark_undisturbed_waiters();
         self.partition.max_concurrency = max_concurrency(&self.partition);
         self.partition
+    }
+
+    fn mark_undisturbed_waiters(&mut self) {
+        let mut open = 0_usize;
+        // The invocation of the open operation, as long as no other one has overlapped it.
+        let mut lone: Option<Event> = None;
+
+        for event in &self.partition.events {
+            match event.kind {
+                EventKind::Invoked => {
+                    lone = (open == 0).then_some(*event);
+                    open += 1;
+                }
+                EventKind::Closed => {
+                    open -= 1;
+                    let op = &mut self.partition.ops[event.op as usize];
+                    if let Some(invoked) = lone.take().filter(|_| op.waits)
+                        && let (OpKind::Granted { .. }, Some(terms)) = (&op.kind, op.terms)
+                    {
+                        // A renewal would separate the expiry from the end of a minimum hold.
+                        op.is_undisturbed = terms.min_hold.is_none()
+                            && self.acquires[op.lease as usize].len() == 1
+                            && event.at - invoked.at < terms.offer.unwrap_or(terms.lifetime).lo;
+                    }
+                }
+                EventKind::Enqueued | EventKind::Overdue => {}
+            }
+        }
     }
 }
 

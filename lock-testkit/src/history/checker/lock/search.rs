@@ -5,10 +5,12 @@
 //! an operation returns, it drops the configurations that do not explain the outcome.
 
 use super::Options;
+use super::budget::Budget;
 use super::configuration::{Configuration, NO_OPERATION, NO_SLOT, Slots, remove_sorted};
+use super::expiry::expire;
 use super::explain::{Impasse, impasse};
 use super::open::OpenOps;
-use super::orphans::orphan_lease;
+use super::orphans::orphan_on_key;
 use super::partition::{Event, EventKind, OpKind, Partition};
 use super::preconditions::Preconditions;
 use super::table::Table;
@@ -18,6 +20,9 @@ use crate::history::LimitReached;
 /// The budget for subsumption checks. Where many configurations are similar, comparing them takes
 /// most of the time.
 const COMPARISONS_PER_CONFIGURATION: u64 = 20;
+
+/// Carrying this many small configurations past an event takes about as long as exploring one.
+const CARRIED_PER_EXPLORED: usize = 16;
 
 /// Why a search ended early.
 #[derive(Debug)]
@@ -40,18 +45,14 @@ pub(super) struct Search<'a, const W: usize> {
     /// A scratch table for removing subsumed configurations from the frontier.
     dedup: Table<W>,
     now: i64,
-    /// The limit on `explored`.
-    max_explored: u64,
-    /// The number of configurations generated so far.
-    pub(super) explored: u64,
+    pub(super) budget: Budget,
     /// The largest size of the frontier so far.
     pub(super) widest: usize,
 }
 
 impl<'a, const W: usize> Search<'a, W> {
-    pub(super) fn new(partition: &'a Partition, options: &'a Options) -> Self {
+    pub(super) fn new(partition: &'a Partition, options: &'a Options, max_explored: u64) -> Self {
         let now = partition.events.first().map_or(0, |event| event.at);
-        let max_explored = options.limits.for_events(partition.events.len());
         let comparisons = max_explored.saturating_mul(COMPARISONS_PER_CONFIGURATION);
 
         Self {
@@ -61,9 +62,8 @@ impl<'a, const W: usize> Search<'a, W> {
             frontier: vec![Configuration::initial(partition.keys.len(), now)],
             reachable: Table::new(comparisons),
             dedup: Table::new(comparisons),
-            max_explored,
             now,
-            explored: 0,
+            budget: Budget::new(max_explored, options.limits.alive),
             widest: 1,
         }
     }
@@ -71,6 +71,12 @@ impl<'a, const W: usize> Search<'a, W> {
     pub(super) fn run(&mut self) -> Result<(), Stop> {
         for event in &self.partition.events {
             self.process(*event)?;
+
+            self.budget.explore(self.frontier.len() / CARRIED_PER_EXPLORED);
+            for config in &self.frontier {
+                self.budget.spend(self.open.words_to_try(config));
+            }
+            self.check_limits()?;
         }
         Ok(())
     }
@@ -89,6 +95,8 @@ impl<'a, const W: usize> Search<'a, W> {
         match event.kind {
             EventKind::Invoked => {
                 self.open.invoke(event.op, self.partition);
+                self.decide_observed_expiries()?;
+
                 // A new waiter can explain the outcomes of other pure operations.
                 if op.waits {
                     self.linearize_all_pure();
@@ -109,6 +117,15 @@ impl<'a, const W: usize> Search<'a, W> {
             }
         }
 
+        Ok(())
+    }
+
+    /// Tells apart whether the leases that a new operation observes have expired by now.
+    fn decide_observed_expiries(&mut self) -> Result<(), Stop> {
+        let preconditions = self.preconditions();
+        if self.frontier.iter().any(|config| preconditions.has_due_lease(config, self.now)) {
+            self.advance_to(self.now)?;
+        }
         Ok(())
     }
 
@@ -145,6 +162,7 @@ impl<'a, const W: usize> Search<'a, W> {
         for mut config in std::mem::take(&mut self.frontier) {
             if self.is_quiescent(&config, to) {
                 if config.zone.advance_to(to) {
+                    config.remove_ended(to, &self.budget);
                     self.frontier.push(config);
                 }
             } else {
@@ -178,9 +196,10 @@ impl<'a, const W: usize> Search<'a, W> {
         }
 
         for mut config in self.reachable.drain() {
-            let mut zone = config.zone.clone();
-            if zone.constrain_now(to) && config.constrain_all_live(&mut zone) {
-                config.zone = zone;
+            let is_observed = |entry: &_| self.open.observes(entry, self.partition);
+            if config.zone.constrain_now(to) && config.constrain_live(to, &self.budget, is_observed)
+            {
+                config.remove_ended(to, &self.budget);
                 self.dedup.insert(config, &pure);
             }
         }
@@ -189,7 +208,7 @@ impl<'a, const W: usize> Search<'a, W> {
         self.widest = self.widest.max(self.frontier.len());
     }
 
-    /// Whether nothing can happen to a configuration until `to`.
+    /// Whether nothing that an open operation observes can happen to a configuration until `to`.
     fn is_quiescent(&self, config: &Configuration<W>, to: i64) -> bool {
         if !self.open.mutating.is_subset(&config.linearized)
             || self.open.has_unknown_acquire_or_revoke()
@@ -199,12 +218,8 @@ impl<'a, const W: usize> Search<'a, W> {
             return false;
         }
 
-        config.entries.iter().enumerate().all(|(index, entry)| {
-            entry.unseen_owner == NO_OPERATION
-                && !(entry.released && entry.is_undelivered)
-                && !self.open.has_unknown_calls_on(entry.lease)
-                && config.zone.earliest(config.expiry_var(index)) > to
-        })
+        !config.entries.iter().any(|entry| self.open.may_change_unseen(entry))
+            && !self.preconditions().has_due_lease(config, to)
     }
 
     /// Generates the successors of the configuration at `index` in the work list.
@@ -213,32 +228,38 @@ impl<'a, const W: usize> Search<'a, W> {
             return Ok(());
         };
 
+        let preconditions = self.preconditions();
+        let budget = &self.budget;
+        let is_observed = |entry: &_| preconditions.observes(entry);
+        budget.spend(self.open.words_to_try(config));
+
         // Either some leases expire,
         let mut successors = Vec::new();
-        let max_successors = self.options.limits.alive;
-        if (0..config.entries.len())
-            .any(|entry| config.zone.earliest(config.expiry_var(entry)) <= to)
-        {
-            expire(config.clone(), 0, false, to, max_successors, &mut successors);
-        }
-        if successors.len() > max_successors {
-            return Err(Stop::Limit(LimitReached::Alive(successors.len())));
+        let mut restricted = None;
+        let mut from = Some(config);
+        if preconditions.has_due_lease(config, to) {
+            expire(config.clone(), to, budget, is_observed, &mut successors);
+
+            let live = restricted.insert(config.clone());
+            from = live.constrain_live(to, budget, is_observed).then_some(live);
         }
 
         // or an operation takes effect while all of them are live.
-        let mut from = config.clone();
-        let mut zone = from.zone.clone();
-        if from.constrain_all_live(&mut zone) {
-            from.zone = zone;
+        if let Some(from) = from {
             let slack = self.options.slack;
-            let mut transitions =
-                Transitions { preconditions: self.preconditions(), slack, from: &from, successors };
+            let expired = successors.len();
+            let mut transitions = Transitions { preconditions, slack, budget, from, successors };
             transitions.generate();
             successors = transitions.successors;
+            budget.explore(successors.len() - expired);
         }
 
-        self.explored += successors.len() as u64;
         for mut config in successors {
+            self.budget.spend(self.open.words_to_try(&config));
+            if self.budget.is_spent() {
+                break;
+            }
+
             let preconditions = Preconditions {
                 partition: self.partition,
                 open: &self.open,
@@ -253,13 +274,8 @@ impl<'a, const W: usize> Search<'a, W> {
     }
 
     fn check_limits(&self) -> Result<(), Stop> {
-        let limits = self.options.limits;
-        if self.explored > self.max_explored {
-            return Err(Stop::Limit(LimitReached::Explored(self.explored)));
-        }
-        if self.reachable.len() > limits.alive {
-            return Err(Stop::Limit(LimitReached::Alive(self.reachable.len())));
-        }
+        self.budget.keep(self.reachable.weight());
+        self.budget.check().map_err(Stop::Limit)?;
         if let Some(count) = self.reachable.excess_comparisons().or(self.dedup.excess_comparisons())
         {
             return Err(Stop::Limit(LimitReached::Compared(count)));
@@ -296,8 +312,16 @@ impl<'a, const W: usize> Search<'a, W> {
         }
 
         if op.is_anonymous {
-            let with_orphans = self.frontier.drain(..).flat_map(|config| orphan_lease(config, op));
-            self.frontier = with_orphans.collect();
+            for config in std::mem::take(&mut self.frontier) {
+                self.budget.on_each_key(
+                    config,
+                    &op.keys,
+                    &mut self.frontier,
+                    |config, key, all| {
+                        orphan_on_key(config, key, op.lease, all);
+                    },
+                );
+            }
         }
 
         self.open.close(op_index, self.partition);
@@ -358,45 +382,5 @@ fn linearize_pure<const W: usize>(
         if preconditions.fits(config, preconditions.open.op_in(slot)) {
             config.linearized.insert(slot);
         }
-    }
-}
-
-/// Generates a successor for each subset of the leases from index `first` on that can have expired
-/// by `to`, while the rest are live.
-///
-/// `any_expired` says whether a lease before `first` has expired, since at least one must. The
-/// recursion stops once it exceeds `max_successors`.
-fn expire<const W: usize>(
-    mut config: Configuration<W>,
-    first: usize,
-    any_expired: bool,
-    to: i64,
-    max_successors: usize,
-    successors: &mut Vec<Configuration<W>>,
-) {
-    for entry in first..config.entries.len() {
-        let var = config.expiry_var(entry);
-        if config.zone.earliest(var) > to {
-            continue;
-        }
-
-        let mut next = config.clone();
-        if next.zone.constrain_expired(var) {
-            if let Some(held) = next.with_only_min_hold(entry) {
-                expire(held, entry + 1, true, to, max_successors, successors);
-            }
-            if next.remove_after_min_hold(entry) {
-                expire(next, entry, true, to, max_successors, successors);
-            }
-        }
-
-        // Prune here, so that no subset is explored that is impossible at every instant.
-        if !config.zone.constrain_live(var) || successors.len() > max_successors {
-            return;
-        }
-    }
-
-    if any_expired {
-        successors.push(config);
     }
 }

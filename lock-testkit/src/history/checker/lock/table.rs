@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
+use super::budget::WORDS_PER_KEPT;
 use super::configuration::{Configuration, Slots};
 
 /// The size at which lookups switch from a linear scan to the hash index.
@@ -20,8 +21,9 @@ pub(super) struct Table<const W: usize> {
     configs: Vec<Option<Configuration<W>>>,
     hashes: Vec<u64>,
     by_hash: HashMap<u64, SmallVec<u32, 2>, FixedState>,
-    len: usize,
-    /// The number of comparisons so far.
+    /// The total [weight](Configuration::weight) of the configurations.
+    weight: usize,
+    /// The number of comparisons so far. One of large configurations counts as several.
     comparisons: u64,
     /// Beyond this limit, configurations are inserted without comparison, because the search is
     /// about to stop.
@@ -34,7 +36,7 @@ impl<const W: usize> Table<W> {
             configs: Vec::new(),
             hashes: Vec::new(),
             by_hash: HashMap::default(),
-            len: 0,
+            weight: 0,
             comparisons: 0,
             max_comparisons,
         }
@@ -45,8 +47,8 @@ impl<const W: usize> Table<W> {
         (self.comparisons > self.max_comparisons).then_some(self.comparisons)
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.len
+    pub(super) fn weight(&self) -> usize {
+        self.weight
     }
 
     /// Returns the index that the next configuration will get.
@@ -72,27 +74,17 @@ impl<const W: usize> Table<W> {
             let Some(other) = &self.configs[index as usize] else {
                 continue;
             };
-            if !other.has_same_state(&config, pure) {
-                continue;
+
+            let mut work = other.words();
+            let subsumed = compare(other, &mut config, pure, &mut work);
+            self.comparisons += (work / WORDS_PER_KEPT) as u64;
+            match subsumed {
+                Subsumed::New => return,
+                Subsumed::Old => self.remove(index),
+                Subsumed::Neither => {}
             }
-
-            if other.dominates(&config) {
-                if other.zone.includes(&config.zone) {
-                    return;
-                }
-
-                // If they differ only in timing, try to merge their zones.
-                if config.dominates(other)
-                    && let Some(union) = other.zone.union(&config.zone)
-                {
-                    config.zone = union;
-                    self.remove(index);
-                    continue;
-                }
-            }
-
-            if config.dominates(other) && config.zone.includes(&other.zone) {
-                self.remove(index);
+            if self.comparisons > self.max_comparisons {
+                break;
             }
         }
 
@@ -110,14 +102,13 @@ impl<const W: usize> Table<W> {
     }
 
     fn remove(&mut self, index: u32) {
-        self.configs[index as usize] = None;
-        self.len -= 1;
+        self.weight -= self.configs[index as usize].take().map_or(0, |config| config.weight());
     }
 
     fn push(&mut self, hash: u64, config: Configuration<W>) {
+        self.weight += config.weight();
         self.configs.push(Some(config));
         self.hashes.push(hash);
-        self.len += 1;
 
         if self.configs.len() < INDEX_THRESHOLD {
             return;
@@ -135,7 +126,46 @@ impl<const W: usize> Table<W> {
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Configuration<W>> + use<'_, W> {
         self.hashes.clear();
         self.by_hash.clear();
-        self.len = 0;
+        self.weight = 0;
         self.configs.drain(..).flatten()
     }
+}
+
+/// Which of two configurations is not needed.
+enum Subsumed {
+    Old,
+    New,
+    Neither,
+}
+
+/// Compares two configurations, and merges the zone of `old` into that of `new` if it can.
+#[inline]
+fn compare<const W: usize>(
+    old: &Configuration<W>,
+    new: &mut Configuration<W>,
+    pure: &Slots<W>,
+    work: &mut usize,
+) -> Subsumed {
+    if !old.has_same_state(new, pure) {
+        return Subsumed::Neither;
+    }
+
+    if old.dominates(new) {
+        if old.zone.includes(&new.zone, work) {
+            return Subsumed::New;
+        }
+
+        // If they differ only in timing, try to merge their zones.
+        if new.dominates(old)
+            && let Some(union) = old.zone.union(&new.zone, work)
+        {
+            new.zone = union;
+            return Subsumed::Old;
+        }
+    }
+
+    if new.dominates(old) && new.zone.includes(&old.zone, work) {
+        return Subsumed::Old;
+    }
+    Subsumed::Neither
 }

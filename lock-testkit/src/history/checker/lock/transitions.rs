@@ -3,9 +3,8 @@
 //! This file has the effects that responses show. The others are in
 //! [`unknown_outcomes`](super::unknown_outcomes).
 
-use smallvec::SmallVec;
-
-use super::configuration::{Configuration, LeaseEntry, NO_OPERATION, UNSEEN_TOKEN, insert_sorted};
+use super::budget::Budget;
+use super::configuration::{Configuration, LeaseEntry, NO_OPERATION, UNSEEN_TOKEN};
 use super::expiry::{release_on_key, renew_on_key};
 use super::partition::{LeaseTerms, Op, OpKind};
 use super::preconditions::Preconditions;
@@ -16,7 +15,8 @@ use crate::history::{LeaseView, Mode, Slack, Span};
 pub(super) struct Transitions<'a, const W: usize> {
     pub(super) preconditions: Preconditions<'a, W>,
     pub(super) slack: Slack,
-    /// The source configuration, restricted to the timings in which all its leases are live.
+    pub(super) budget: &'a Budget,
+    /// The source configuration, restricted to the timings in which its observed leases are live.
     pub(super) from: &'a Configuration<W>,
     /// The successors so far. The zone of each has the times at which its step can happen.
     pub(super) successors: Vec<Configuration<W>>,
@@ -29,38 +29,48 @@ impl<'a, const W: usize> Transitions<'a, W> {
 
         // Operations whose response says what they did.
         for slot in open.mutating.without(&self.from.linearized).iter() {
-            self.apply_outcome(open.op_in(slot), slot);
+            self.within_budget(|this| this.apply_outcome(open.op_in(slot), slot));
         }
 
         // What acquires may have done without their response showing it.
         for &op_index in &open.timed_out {
-            self.unseen_grant(op_index);
+            self.within_budget(|this| this.unseen_grant(op_index));
         }
         for &op_index in &open.may_requeue {
-            self.act_before_return(op_index);
+            self.within_budget(|this| this.act_before_return(op_index));
         }
         for &op_index in &open.may_give_up {
-            self.give_up(op_index);
+            self.within_budget(|this| this.give_up(op_index));
         }
 
         // Operations with an unknown outcome.
         if open.has_unknown_acquire_or_revoke() {
             for op_index in open.unknown_acquires(self.from) {
-                self.unseen_grant(op_index);
-                self.unseen_renewal(op_index);
+                self.within_budget(|this| this.unseen_grant(op_index));
+                self.within_budget(|this| this.unseen_renewal(op_index));
             }
             for &op_index in &open.unknown_revokes {
-                let op = self.op(op_index);
-                let is_locked = self.from.entries.iter().any(|entry| entry.key == op.keys[0]);
-                if is_locked && !self.is_used(op_index) {
-                    let mut next = self.from.clone();
-                    insert_sorted(&mut next.used, op_index);
-                    self.revoke(next, op.keys[0]);
-                }
+                self.within_budget(|this| this.unseen_revocation(op_index));
             }
         }
-        for entry in 0..self.from.entries.len() {
-            self.unseen_changes(entry);
+        for (index, entry) in self.from.entries.iter().enumerate() {
+            if open.may_change_unseen(entry) {
+                self.within_budget(|this| this.unseen_changes(index));
+            }
+        }
+    }
+
+    /// Tries a step unless the budget is spent, and accounts for the memory of its successors.
+    #[inline]
+    pub(super) fn within_budget(&mut self, step: impl FnOnce(&mut Self)) {
+        if self.budget.is_spent() {
+            return;
+        }
+
+        let before = self.successors.len();
+        step(self);
+        if let Some(added) = self.successors.get(before) {
+            self.budget.keep(added.weight().saturating_mul(self.successors.len()));
         }
     }
 
@@ -121,7 +131,7 @@ impl<'a, const W: usize> Transitions<'a, W> {
 
             let mut next = next();
             for own in next.entries.iter_mut().filter(|entry| entry.lease == op.lease) {
-                own.is_undelivered &= !op.keys.contains(&own.key);
+                own.is_undelivered &= !op.has_key(own.key);
             }
 
             // A waiter may return its lease unchanged, but must renew an offer to accept it.
@@ -212,6 +222,11 @@ impl<'a, const W: usize> Transitions<'a, W> {
                 unseen_owner,
             };
             next.add_lease(entry, terms.lifetime);
+
+            self.budget.copy(&next, self.successors.len());
+            if self.budget.is_spent() {
+                return;
+            }
         }
 
         self.successors.push(next);
@@ -227,16 +242,9 @@ impl<'a, const W: usize> Transitions<'a, W> {
     ) {
         let Some(lifetime) = lifetime else { return };
 
-        let mut successors: SmallVec<Configuration<W>, 2> = SmallVec::from_iter([next]);
-        for &key in keys {
-            let mut renewed = SmallVec::new();
-            for config in successors {
-                renew_on_key(config, key, lease, lifetime, &mut renewed);
-            }
-            successors = renewed;
-        }
-
-        self.successors.extend(successors);
+        self.budget.on_each_key(next, keys, &mut self.successors, |config, key, renewed| {
+            renew_on_key(config, key, lease, lifetime, renewed);
+        });
     }
 
     /// Downgrades a lease: an exclusive one becomes a read lock, and a read lock stays one. Other
@@ -260,8 +268,8 @@ impl<'a, const W: usize> Transitions<'a, W> {
         release_on_key(next, op.keys[0], op.lease, &mut self.successors);
     }
 
-    fn revoke(&mut self, mut next: Configuration<W>, key: u32) {
-        while let Some(entry) = next.entries.iter().position(|entry| entry.key == key) {
+    pub(super) fn revoke(&mut self, mut next: Configuration<W>, key: u32) {
+        while let Some(entry) = next.entries.iter().rposition(|entry| entry.key == key) {
             next.remove_lease(entry);
         }
         self.successors.push(next);
@@ -269,15 +277,17 @@ impl<'a, const W: usize> Transitions<'a, W> {
 
     /// Linearizes an `inspect` that returned remaining TTLs, which narrow down the expiries.
     fn apply_inspect(&mut self, mut next: Configuration<W>, key: u32, views: &[LeaseView]) {
-        for index in 0..next.entries.len() {
-            let entry = next.entries[index];
-            let view = views.iter().find(|view| view.token == entry.token && entry.key == key);
+        for (entry, var) in self.from.expiries().filter(|(entry, _)| entry.key == key) {
+            let view = views.iter().find(|view| view.token == entry.token);
             let Some(remaining) = view.and_then(|view| view.remaining_ns) else {
                 continue;
             };
 
-            let var = next.expiry_var(index);
-            if !next.zone.constrain_remaining(var, self.slack.remaining(remaining)) {
+            // Each of the two constraints can add a row to the zone, and then rewrite all of it.
+            self.budget.spend(4 * next.zone.words());
+            self.budget.copy(&next, self.successors.len());
+            let span = self.slack.remaining(remaining);
+            if self.budget.is_spent() || !next.zone.constrain_remaining(var, span) {
                 return;
             }
         }

@@ -107,6 +107,16 @@ impl<const W: usize> Transitions<'_, W> {
         self.renew(next, &op.keys, op.lease, op.terms.map(|terms| terms.lifetime));
     }
 
+    /// Lets a revocation with an unknown outcome take effect, if its key is locked.
+    pub(super) fn unseen_revocation(&mut self, op_index: u32) {
+        let key = self.op(op_index).keys[0];
+        if !self.is_used(op_index) && self.from.entries.iter().any(|entry| entry.key == key) {
+            let mut next = self.from.clone();
+            insert_sorted(&mut next.used, op_index);
+            self.revoke(next, key);
+        }
+    }
+
     /// Returns the tokens from responses that an unseen grant may have had: the next one on each of
     /// its keys, unless it belongs to another lease.
     fn possible_tokens(&self, op: &Op) -> SmallVec<u64, 2> {
@@ -158,15 +168,17 @@ impl<const W: usize> Transitions<'_, W> {
                 continue;
             }
 
-            let mut next = self.from.clone();
-            insert_sorted(&mut next.used, op_index);
-            match &op.kind {
-                OpKind::MayExtend { lifetime } => {
-                    self.renew(next, &op.keys, op.lease, Some(*lifetime));
+            self.within_budget(|this| {
+                let mut next = this.from.clone();
+                insert_sorted(&mut next.used, op_index);
+                match &op.kind {
+                    OpKind::MayExtend { lifetime } => {
+                        this.renew(next, &op.keys, op.lease, Some(*lifetime));
+                    }
+                    OpKind::MayDowngrade => this.downgrade(next, op),
+                    _ => this.release(next, op),
                 }
-                OpKind::MayDowngrade => self.downgrade(next, op),
-                _ => self.release(next, op),
-            }
+            });
         }
     }
 
@@ -208,22 +220,18 @@ impl<const W: usize> Transitions<'_, W> {
         let ends_at_once = |entry: &LeaseEntry| {
             op.waits && (entry.unseen_owner != NO_OPERATION || !self.slack.is_exact())
         };
-        let mut successors = vec![next];
-        for &key in &op.keys {
-            let mut released = Vec::new();
-            for mut config in successors {
-                match config.find_held(key, op.lease) {
-                    Some(entry) if ends_at_once(&config.entries[entry]) => {
-                        config.remove_lease(entry);
-                        released.push(config);
-                    }
-                    Some(_) => release_on_key(config, key, op.lease, &mut released),
-                    None => released.push(config),
+        self.budget.on_each_key(
+            next,
+            &op.keys,
+            &mut self.successors,
+            |mut config, key, released| match config.find_held(key, op.lease) {
+                Some(entry) if ends_at_once(&config.entries[entry]) => {
+                    config.remove_lease(entry);
+                    released.push(config);
                 }
-            }
-            successors = released;
-        }
-
-        self.successors.append(&mut successors);
+                Some(_) => release_on_key(config, key, op.lease, released),
+                None => released.push(config),
+            },
+        );
     }
 }

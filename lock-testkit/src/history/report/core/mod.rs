@@ -9,13 +9,16 @@
 
 mod relax;
 
+use std::collections::BTreeSet;
+
 use self::relax::{Reduced, Unit};
 use crate::history::{
     History, Impasse, Limits, OpId, Operation, Options, Outcome, Verdict, checker::lock::check,
 };
 
-/// The number of configurations that all checks of one reduction may explore together.
-const BASE_BUDGET: u64 = 16_000_000;
+/// The number of configurations that all checks of one reduction may explore together, and
+/// also the number of operations that it may copy.
+const BASE_BUDGET: u64 = 4_000_000;
 /// The additional budget for each operation of the history.
 const BUDGET_PER_OPERATION: u64 = 200;
 
@@ -23,6 +26,8 @@ const BUDGET_PER_OPERATION: u64 = 200;
 const INITIAL_SUFFIX: usize = 64;
 
 /// A small set of operations that is enough to show a violation.
+///
+/// The work to find it is limited, so a large one may include operations that are not needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Core {
     /// The operations in order of invocation, by their ids in the whole history.
@@ -55,16 +60,20 @@ struct Shrinker {
     impasse: Impasse,
     /// The number of configurations that may still be explored.
     budget: u64,
+    /// The number of operations that may still be copied.
+    copies: u64,
 }
 
 impl Shrinker {
     fn new(history: &History, options: &Options, impasse: &Impasse) -> Self {
+        let budget = BASE_BUDGET + BUDGET_PER_OPERATION * history.len() as u64;
         Self {
             reduced: Reduced::all(history, options.slack),
             options: *options,
             culprit: impasse.op,
             impasse: impasse.clone(),
-            budget: BASE_BUDGET + BUDGET_PER_OPERATION * history.len() as u64,
+            budget,
+            copies: budget,
         }
     }
 
@@ -72,12 +81,9 @@ impl Shrinker {
     /// possible. Returns the units that are left.
     fn trim_to_recent(&mut self) -> Vec<Unit> {
         let end = self.reduced.history().get(self.impasse.op).and_then(Operation::returned_at);
+        let failed_keys: BTreeSet<&str> = self.impasse.keys.iter().map(String::as_str).collect();
         let is_relevant = |op: &Operation| {
-            let shares_key = op
-                .call
-                .keys()
-                .iter()
-                .any(|key| self.impasse.keys.iter().any(|failed_key| **failed_key == **key));
+            let shares_key = op.call.keys().iter().any(|key| failed_keys.contains(&**key));
             shares_key && end.is_none_or(|end| op.invoked.index <= end.index)
         };
         let relevant = self.reduced.filter(is_relevant);
@@ -96,13 +102,18 @@ impl Shrinker {
         self.reduced.units()
     }
 
-    /// Tries to relax ever smaller chunks of units, until no single unit can be relaxed.
+    /// Tries to relax ever smaller chunks of units, until no single unit can be relaxed or the
+    /// budget is spent.
     fn relax_chunks(&mut self, mut units: Vec<Unit>) {
         let mut size = units.len();
         while size > 0 {
             let mut needed = Vec::new();
             let mut shrunk = false;
             for chunk in units.chunks(size) {
+                if self.budget == 0 || self.copies == 0 {
+                    return;
+                }
+
                 if self.try_reduction(self.reduced.without(chunk)) {
                     shrunk = true;
                 } else {
@@ -124,6 +135,7 @@ impl Shrinker {
         };
         let checked = check(reduced.history(), &Options { limits, ..self.options });
         self.budget = self.budget.saturating_sub(checked.explored);
+        self.copies = self.copies.saturating_sub(self.reduced.history().len() as u64);
 
         let Verdict::Violation(mut impasse) = checked.verdict else { return false };
         if !self.is_same_violation(&reduced, impasse.op) {
