@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{Error, Result};
+use crate::{Error, Result, error::Excerpt};
 
 /// From this number on, a duration without a unit may be meant as milliseconds.
 const MAYBE_MILLISECONDS: f64 = 10_000.0;
@@ -169,6 +169,7 @@ impl Setting for Duration {
     fn warning(&self, text: &str) -> Option<String> {
         text.parse().is_ok_and(|number: f64| number >= MAYBE_MILLISECONDS).then(|| {
             let read = humantime::format_duration(*self);
+            let text = Excerpt(text);
             format!("`{text}` has no unit, and is read as seconds ({read}): write `{text}ms` or `{text}s`")
         })
     }

@@ -2,6 +2,8 @@
 
 use std::{cmp::Reverse, env};
 
+use leasehold::__internal::CUT_MARK;
+
 use crate::address::{LOCKER_PREFIX, has_password};
 
 /// Hides each connection string with a password, and each private key, that `message` quotes from
@@ -23,8 +25,22 @@ pub(crate) fn redact(message: &str) -> String {
         // Some errors show a value in its `Debug` form.
         let quoted = format!("{secret:?}");
         let escaped = &quoted[1..quoted.len() - 1];
-        message.replace(escaped, "***").replace(secret, "***")
+        hide(&hide(&message, escaped), secret)
     })
+}
+
+/// Hides `secret`, and any start of it at which an error has cut off a long value.
+fn hide(message: &str, secret: &str) -> String {
+    let hide_start = |part: &str| {
+        let quoted = part.strip_suffix(CUT_MARK)?;
+        let mut starts = (1..=quoted.len()).rev().filter_map(|len| secret.get(..len));
+        let before = starts.find_map(|start| quoted.strip_suffix(start))?;
+        Some(format!("{before}***{CUT_MARK}"))
+    };
+
+    let message = message.replace(secret, "***");
+    let parts = message.split_inclusive(CUT_MARK);
+    parts.map(|part| hide_start(part).unwrap_or_else(|| part.to_owned())).collect()
 }
 
 /// The encoded lines of a private key in PEM form. A message may quote only some of them.

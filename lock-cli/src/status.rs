@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, fmt::Display, io::Write as _, process::ExitStatus};
 
-use leasehold::{Error, ErrorKind};
+use leasehold::{__internal::Excerpt, Error, ErrorKind};
 
 use crate::redact::redact;
 
@@ -123,7 +123,10 @@ impl Failure {
             return Ok(0);
         }
 
-        let text = redact(&error.to_string());
+        let text = error.context().fold(redact(&error.to_string()), |text, (_, value)| {
+            let value = redact(&value.to_string());
+            text.replace(&value, &Excerpt(&value).to_string())
+        });
         let text = text.strip_prefix("error: ").unwrap_or(&text);
         print_stderr_lines(text.trim_end().lines());
         Err(Self::silent(USAGE))

@@ -267,3 +267,20 @@ fn password_in_a_misplaced_url_is_redacted() {
         assert!(env.run(&["check", harmless]).stderr.contains(harmless));
     }
 }
+
+#[test]
+fn errors_quote_only_the_start_of_a_long_value() {
+    let env = TestEnv::new();
+    let long = "x".repeat(10_000);
+    let error = env.run(&["run", "--ttl", &long, "k", "true"]).stderr;
+    assert!(error.len() < 1_000 && error.contains("x… (10000 bytes)' for '--ttl"), "{error}");
+
+    for value in [long.clone(), format!("redis://:hunter2{long}@127.0.0.1:1")] {
+        let as_prefix = env.spawn_with(&["check"], |command| {
+            command.env("LEASEHOLD_REDIS_PREFIX", &value);
+        });
+        let error = as_prefix.wait().stderr;
+        assert!(error.len() < 1_000 && error.contains("invalid prefix"), "{error}");
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
