@@ -1,11 +1,18 @@
 //! Builds a history event by event, and rejects inconsistent events.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use leasehold::__internal::Excerpt;
+
 use super::{Call, History, HistoryError, OpId, Operation, Outcome, Stamp};
+use crate::bounds::at_most;
 
 /// The largest time in a history, about 73 years. Adding a TTL to it cannot overflow.
 const MAX_TIME_NS: u64 = u64::MAX / 8;
+
+/// The most keys that one call may name.
+const MAX_KEYS: usize = 100_000;
 
 /// Builds a [`History`] from events, in the order in which they happen.
 ///
@@ -48,8 +55,8 @@ impl HistoryBuilder {
     /// Records that a call is about to be made at `at_ns` (nanoseconds of the recorder's clock).
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time goes backwards, or if the call has no key, a
-    /// duplicate key, zero permits or a zero TTL.
+    /// [`HistoryError::Contradiction`] if time goes backwards, or if the call has no key, more
+    /// than 100,000 keys, a duplicate key, zero permits or a zero TTL.
     pub fn invoke(
         &mut self,
         at_ns: u64,
@@ -97,7 +104,8 @@ impl HistoryBuilder {
         let operation = self.in_flight(op)?;
         if !outcome.answers(&operation.call) {
             let name = operation.call.name();
-            return Err(contradiction(format!("{outcome:?} cannot answer {name}")));
+            let outcome = Excerpt(format_args!("{outcome:?}"));
+            return Err(contradiction(format!("{outcome} cannot answer {name}")));
         }
         if outcome.contains_token(0) {
             return Err(contradiction("token 0: fencing tokens begin at 1".to_owned()));
@@ -168,9 +176,13 @@ fn validate(call: &Call) -> Result<(), HistoryError> {
         return Err(contradiction(format!("{} names no key", call.name())));
     }
 
-    let duplicate = keys.iter().enumerate().find(|(index, key)| keys[..*index].contains(key));
-    if let Some((_, key)) = duplicate {
-        return Err(contradiction(format!("{} names key {key:?} twice", call.name())));
+    at_most("number of keys", keys.len(), MAX_KEYS)
+        .map_err(|error| contradiction(error.to_string()))?;
+
+    let mut others = BTreeSet::new();
+    if let Some(key) = keys[1..].iter().find(|key| **key == keys[0] || !others.insert(*key)) {
+        let key = Excerpt(format_args!("{key:?}"));
+        return Err(contradiction(format!("{} names key {key} twice", call.name())));
     }
 
     let ttl_ns = match call {

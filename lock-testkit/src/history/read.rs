@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, Read as _};
 use std::sync::Arc;
 
+use leasehold::__internal::Excerpt;
+
 use super::line::{Event, Header, Line};
 use super::{Call, FORMAT_VERSION, History, HistoryBuilder, HistoryError, OpId};
 use crate::bom::strip_bom;
@@ -176,7 +178,11 @@ fn parse<'a, T: serde::Deserialize<'a>>(
     serde_json::from_str(text).map_err(|error| {
         // serde_json sees one line at a time, so the position in its message would be wrong.
         let message = error.to_string();
-        let message = message.split(" at line ").next().unwrap_or(&message).to_owned();
+        let message = message.rsplit_once(" at line ").map_or(&*message, |(message, _)| message);
+
+        // The message quotes what was found, and then says what was expected.
+        let (found, expected) = message.split_at(message.rfind(", expected ").unwrap_or(0));
+        let message = format!("{}{}", Excerpt(found), Excerpt(expected));
         syntax_error(line_number, error.column().max(1), message)
     })
 }

@@ -9,7 +9,8 @@ use std::{
 };
 
 use leasehold::{
-    Capabilities, Capability, Clock as _, LockBackend, runtime::SystemClock, timeout_at,
+    __internal::Excerpt, Capabilities, Capability, Clock as _, LockBackend, runtime::SystemClock,
+    timeout_at,
 };
 use tokio::runtime::Builder;
 
@@ -115,7 +116,7 @@ impl Suite {
 /// Panics if the case fails, or if there is no case with this name.
 pub fn run_case(fixture: &impl Fixture, name: &str) {
     let Some(case) = Case::named(name) else {
-        panic!("no case is named {name}");
+        panic!("no case is named {}", Excerpt(name));
     };
 
     if let Some(missing) = run(fixture, case) {

@@ -53,6 +53,8 @@ mod searches;
 mod server_outages;
 #[cfg(feature = "__slow_tests")]
 mod simulation;
+#[cfg(all(feature = "__slow_tests", target_os = "linux"))]
+mod size_limits;
 #[cfg(feature = "__slow_tests")]
 mod slow_backends;
 mod strict_mocks;

@@ -36,6 +36,6 @@ pub use shrink::shrink_plan;
 pub(crate) use shrink::{NO_DB_RESPONSE, Parts, Smallest, shrink};
 pub use simulation::choices::{Choices, ParseChoicesError};
 pub(crate) use simulation::jobs::{JobAttempts, JobNote, Jobs};
-pub(crate) use simulation::settings::Phases;
 pub use simulation::settings::Storm;
+pub(crate) use simulation::settings::{MAX_CLIENTS, Phases};
 pub use simulation::{Sim, attempt::Attempt};

@@ -2,7 +2,16 @@
 
 use std::time::Duration;
 
+use leasehold::{Result, Ttl};
 use serde::{Deserialize, Serialize};
+
+use crate::bounds::at_most;
+
+const MAX_CLIENTS: usize = 1_000;
+/// The most steps of all clients together.
+const MAX_STEPS: usize = 10_000;
+/// The longest delay or timeout. Those of all steps together must fit into the times of a history.
+const MAX_DELAY: Duration = Duration::from_hours(1);
 
 /// A concurrent test program: the lock operations that each client performs, and their timing.
 ///
@@ -43,6 +52,11 @@ use serde::{Deserialize, Serialize};
 /// - `link SEED DELAY LOSS /` before the clients delays each message by up to `DELAY`, and loses
 ///   `LOSS` in 1,000.
 /// - `order SEED /` before the clients sets the [scheduling order](Self::order).
+///
+/// # Limits
+///
+/// A program has at most 1,000 clients, and 10,000 steps in all. A TTL or minimum hold is at most
+/// 30 days, and any other time at most an hour.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Program {
@@ -146,7 +160,7 @@ impl Program {
         self.steps().fold(0, |keys, step| {
             keys | match &step.action {
                 Action::Try(spec) | Action::Wait(spec, _) => spec.keys,
-                Action::Look(key) | Action::Revoke(key) => 1 << key,
+                Action::Look(key) | Action::Revoke(key) => 1 << (key % 8),
                 Action::Again { .. }
                 | Action::Extend(..)
                 | Action::Downgrade(_)
@@ -169,5 +183,43 @@ impl Program {
     /// Iterates over the steps of all clients.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.clients.iter().flatten()
+    }
+
+    /// Fails if the program exceeds one of its limits.
+    pub(super) fn check_limits(&self) -> Result<()> {
+        check_counts(self.clients.len(), self.steps().count())?;
+        if let Some(link) = self.link {
+            at_most("delay", link.delay, MAX_DELAY)?;
+            at_most("loss", link.loss, 1_000)?;
+        }
+        at_most("ttl or minimum hold", self.longest(), Ttl::MAX.get())?;
+        self.steps().try_for_each(Step::check_limits)
+    }
+}
+
+/// Fails if a program can't have this many clients or steps.
+pub(super) fn check_counts(clients: usize, steps: usize) -> Result<()> {
+    at_most("number of clients", clients, MAX_CLIENTS)?;
+    at_most("number of steps", steps, MAX_STEPS)
+}
+
+impl Step {
+    fn check_limits(&self) -> Result<()> {
+        let (lease, timeout) = match self.action {
+            Action::Wait(_, timeout) => (None, Some(timeout)),
+            Action::Again { lease, wait, .. } => (Some(lease), wait),
+            Action::Extend(lease, _) | Action::Downgrade(lease) | Action::Release(lease) => {
+                (Some(lease), None)
+            }
+            Action::Try(_) | Action::Look(_) | Action::Revoke(_) => (None, None),
+        };
+
+        if let Some(LeaseRef { client, back }) = lease {
+            at_most("client of a lease", client.saturating_add(1), MAX_CLIENTS)?;
+            at_most("number of leases to go back", back, MAX_STEPS)?;
+        }
+        at_most("delay", self.think, MAX_DELAY)?;
+        at_most("timeout", timeout.unwrap_or_default(), MAX_DELAY)?;
+        at_most("cut", self.cut.unwrap_or_default(), MAX_DELAY)
     }
 }

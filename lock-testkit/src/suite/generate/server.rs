@@ -18,6 +18,7 @@ use super::{
     sessions::{TTL, scaled, sessions},
 };
 use crate::{
+    bounds::require,
     history::{Evidence, History, Options, Policy, Replay, Slack},
     seeded,
     suite::{self, Stuck, progress::Progress},
@@ -237,7 +238,12 @@ impl ServerCheck {
 
     /// Runs `program` 12 times, since a failure may depend on timing. Returns the first run that
     /// failed, or otherwise the last.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `program` exceeds the [limits](Program#limits).
     pub async fn run(&self, program: &Program) -> CheckedRun {
+        require(program.check_limits());
         let recorded = join_all((0..RERUNS).map(|_| self.record(program))).await;
 
         let mut last = CheckedRun { history: History::default(), finding: None };

@@ -53,12 +53,12 @@ const SHRINK_ATTEMPTS: usize = 6;
 pub(super) async fn search(trial: &Trial, mix: Mix, seeds: u64) -> Result<(), String> {
     // A sequence advances the virtual clock, so it must run alone on one.
     let concurrency = if trial.is_virtual() { 1 } else { mix.concurrency() };
-    let sequences: Vec<_> =
-        (0..seeds).map(|seed| Sequence { seed, steps: step::sequence(seed, mix) }).collect();
     let progress = Progress::new(seeds, mix.name());
 
-    for batch in sequences.chunks(concurrency) {
-        match progress.show_during(play_batch(trial, batch)).await {
+    for first in (0..seeds).step_by(concurrency) {
+        let sequence = |seed| Sequence { seed, steps: step::sequence(seed, mix) };
+        let batch: Vec<_> = (first..seeds).take(concurrency).map(sequence).collect();
+        match progress.show_during(play_batch(trial, &batch)).await {
             Ok(()) => progress.add(batch.len()),
             Err(Stop::Failed(failure)) => return Err(shrink(trial, failure).await.report),
             Err(Stop::TooSlow) => {

@@ -2,7 +2,13 @@
 
 use std::{fmt, time::Duration};
 
+use leasehold::__internal::Excerpt;
+
 use super::{Operation, ParsePlanError, Point, Span, Who, name};
+use crate::harness::sim::MAX_CLIENTS;
+
+/// The most tokens in one fault, which is enough to list every client.
+const MAX_TOKENS: usize = 10_000;
 
 /// The targets that an action accepts.
 #[derive(Clone, Copy, PartialEq)]
@@ -22,7 +28,8 @@ impl Token<'_> {
     /// Returns the error for finding this token instead of `expected`.
     pub(super) fn unexpected(self, expected: impl fmt::Display) -> ParsePlanError {
         let Self { text, line, column } = self;
-        let found = if text.is_empty() { "the end".to_owned() } else { format!("`{text}`") };
+        let found =
+            if text.is_empty() { "the end".to_owned() } else { format!("`{}`", Excerpt(text)) };
         ParsePlanError { line, column, expected: expected.to_string(), found }
     }
 }
@@ -37,25 +44,33 @@ pub(super) struct Tokens<'a> {
 }
 
 impl<'a> Tokens<'a> {
-    pub(super) fn new(text: &'a str, line: usize, first_column: usize) -> Self {
-        let column = |offset: usize| first_column + text[..offset].chars().count();
-
+    pub(super) fn new(
+        text: &'a str,
+        line: usize,
+        first_column: usize,
+    ) -> Result<Self, ParsePlanError> {
         let mut tokens = Vec::new();
-        let mut chunk_start = 0;
+        let mut chunk_column = first_column;
         for chunk in text.split_inclusive(char::is_whitespace) {
             let mut rest = chunk.trim_end();
-            let mut offset = chunk_start;
+            let mut column = chunk_column;
             while !rest.is_empty() {
-                let (token, after) = rest.split_at(token_length(rest));
-                tokens.push(Token { text: token, line, column: column(offset) });
-                offset += token.len();
+                let (text, after) = rest.split_at(token_length(rest));
+                let token = Token { text, line, column };
+                if tokens.len() == MAX_TOKENS {
+                    let expected = format!("the end of the fault after {MAX_TOKENS} words");
+                    return Err(token.unexpected(expected));
+                }
+
+                tokens.push(token);
+                column += text.chars().count();
                 rest = after;
             }
-            chunk_start += chunk.len();
+            chunk_column += chunk.chars().count();
         }
 
-        let end = Token { text: "", line, column: column(text.trim_end().len()) };
-        Self { tokens, position: 0, end }
+        let end = Token { text: "", line, column: first_column + text.trim_end().chars().count() };
+        Ok(Self { tokens, position: 0, end })
     }
 
     pub(super) fn peek(&self) -> Option<Token<'a>> {
@@ -126,7 +141,7 @@ impl<'a> Tokens<'a> {
             return Ok(None);
         }
         self.require("client")?;
-        self.number("the number of a client", 1, 1_000).map(Some)
+        self.number("the number of a client", 1, MAX_CLIENTS).map(Some)
     }
 
     pub(super) fn who(&mut self, targets: Targets) -> Result<Who, ParsePlanError> {
@@ -138,7 +153,7 @@ impl<'a> Tokens<'a> {
         let token = self.next(expected)?;
         match token.text {
             "holder" => Ok(Who::Holder),
-            "client" => self.number("the number of a client", 1, 1_000).map(Who::Client),
+            "client" => self.number("the number of a client", 1, MAX_CLIENTS).map(Who::Client),
             "all" => self.require("clients").map(|()| Who::Clients),
             "server" if targets == Targets::ClientsOrServer => Ok(Who::Server),
             _ => Err(token.unexpected(expected)),

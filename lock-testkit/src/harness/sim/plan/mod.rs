@@ -17,10 +17,14 @@ pub(crate) use span::Span;
 pub(crate) use strategy::lines;
 pub use strategy::{Kinds, plans};
 
+/// The most faults in a plan. This leaves room for all that a harness generates.
+pub(crate) const MAX_PLAN_LEN: usize = 10_000;
+
 /// An ordered list of faults to inject into a run, each at most once.
 ///
 /// The harness generates and shrinks plans. You can also parse one from text, with one fault per
-/// line or between semicolons, and comments after `#`:
+/// line or between semicolons, and comments after `#`. A plan has at most 10,000 faults, and a
+/// fault at most 10,000 words:
 ///
 /// ```
 /// use leasehold_testkit::harness::FaultPlan;

@@ -3,10 +3,10 @@
 use std::str::FromStr;
 
 use super::{
-    Action, Change, EVENTS, Fault, FaultPlan, Leg, Point, RedisFault, Span, Trigger,
+    Action, Change, EVENTS, Fault, FaultPlan, Leg, MAX_PLAN_LEN, Point, RedisFault, Span, Trigger,
     lexer::{Targets, Token, Tokens},
 };
-use crate::bom::strip_bom;
+use crate::{bom::strip_bom, harness::sim::MAX_CLIENTS};
 
 /// An error from parsing a [`FaultPlan`], with the position of the first invalid token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +18,7 @@ pub struct ParsePlanError {
     pub column: usize,
     /// What the parser expected.
     pub expected: String,
-    /// What it found instead.
+    /// What it found instead, or the start of that if it is long.
     pub found: String,
 }
 
@@ -32,9 +32,15 @@ impl FromStr for FaultPlan {
             let text = text.split('#').next().unwrap_or_default();
             let mut column = 1;
             for part in text.split(';') {
-                let mut tokens = Tokens::new(part, line + 1, column);
+                let mut tokens = Tokens::new(part, line + 1, column)?;
                 column += part.chars().count() + 1;
-                if tokens.peek().is_some() && !tokens.accept("nothing") {
+                if let Some(first) = tokens.peek()
+                    && !tokens.accept("nothing")
+                {
+                    if lines.len() == MAX_PLAN_LEN {
+                        let expected = format!("the end of the plan after {MAX_PLAN_LEN} faults");
+                        return Err(first.unexpected(expected));
+                    }
                     lines.push(parse_line(&mut tokens)?);
                 }
                 tokens.require_end()?;
@@ -49,7 +55,7 @@ impl FromStr for Fault {
     type Err = ParsePlanError;
 
     fn from_str(text: &str) -> Result<Self, ParsePlanError> {
-        let mut tokens = Tokens::new(text, 1, 1);
+        let mut tokens = Tokens::new(text, 1, 1)?;
         let line = parse_line(&mut tokens)?;
         tokens.require_end().map(|()| line)
     }
@@ -121,7 +127,7 @@ fn parse_fault(tokens: &mut Tokens<'_>) -> Result<Fault, ParsePlanError> {
         }
         "unconfirm" => tokens.require("holder").map(|()| Action::Unconfirm)?,
         "only" => {
-            let clients = tokens.number("how many clients", 1, 1_000)?;
+            let clients = tokens.number("how many clients", 1, MAX_CLIENTS)?;
             if !tokens.accept("client") {
                 tokens.require("clients")?;
             }

@@ -3,7 +3,9 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::suite::generate::split_mix;
+use leasehold::__internal::Excerpt;
+
+use crate::{bounds::at_most, suite::generate::split_mix};
 
 /// The random decisions of a run, such as task order and latencies, as a sequence of numbers.
 ///
@@ -12,7 +14,7 @@ use crate::suite::generate::split_mix;
 /// sequence are 0.
 ///
 /// The text form separates the numbers with commas, and writes five zeros as `0x5`. A leading `w`
-/// or `q`, which stored lines may have, is ignored.
+/// or `q`, which stored lines may have, is ignored. It stands for at most 10 million choices.
 ///
 /// ```
 /// use leasehold_testkit::harness::Choices;
@@ -87,7 +89,7 @@ impl fmt::Display for Choices {
 
 /// An error from parsing [`Choices`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid choices: a number or `0x` with a count up to 10000000 is expected, at `{0}`")]
+#[error("invalid choices: {0}")]
 pub struct ParseChoicesError(String);
 
 /// More choices than any run makes.
@@ -102,17 +104,19 @@ impl FromStr for Choices {
         parts.next_if(|part| matches!(*part, "w" | "q"));
 
         for part in parts {
-            let invalid = || ParseChoicesError(part.to_owned());
-            match part.strip_prefix("0x") {
-                Some(count) => {
-                    let count: usize = count.parse().map_err(|_| invalid())?;
-                    if numbers.len().saturating_add(count) > MAX_CHOICES {
-                        return Err(invalid());
-                    }
-                    numbers.resize(numbers.len() + count, 0);
-                }
-                None => numbers.push(part.parse().map_err(|_| invalid())?),
-            }
+            let parsed = match part.strip_prefix("0x") {
+                Some(count) => count.parse().map(|count| (0, count)),
+                None => part.parse().map(|choice| (choice, 1)),
+            };
+            let (choice, count) = parsed.map_err(|_| {
+                let part = Excerpt(part);
+                ParseChoicesError(format!("a number or `0x` with a count is expected, at `{part}`"))
+            })?;
+
+            let len = numbers.len().saturating_add(count);
+            at_most("number of choices", len, MAX_CHOICES)
+                .map_err(|error| ParseChoicesError(error.to_string()))?;
+            numbers.resize(len, choice);
         }
 
         Ok(Self::from(numbers))

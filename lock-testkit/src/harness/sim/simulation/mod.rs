@@ -11,19 +11,20 @@ mod setup;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use leasehold::{LockBackend, Runtime};
+use leasehold::{LockBackend, Runtime, Ttl};
 
 use self::{
     choices::Choices,
     jobs::Jobs,
-    settings::{Phases, Settings, Storm},
+    settings::{MAX_CLIENTS, MAX_DELAY, MAX_PHASE, Phases, Settings, Storm},
 };
 use super::{
     node::Node,
     outcome::{Run, SimReplay},
-    plan::FaultPlan,
+    plan::{FaultPlan, Span},
     server::{BackendFactory, Instance, memory},
 };
+use crate::bounds::{at_most, require};
 
 /// A deterministic simulation of clients, a network and a lock server.
 ///
@@ -92,7 +93,7 @@ impl Sim {
     /// Sets the number of clients, clamped to `1..=1000`. The default is 2.
     #[must_use]
     pub fn clients(mut self, clients: u32) -> Self {
-        self.clients = clients.clamp(1, 1_000);
+        self.clients = clients.clamp(1, MAX_CLIENTS);
         self
     }
 
@@ -131,9 +132,13 @@ impl Sim {
     ///
     /// Use the TTL of your service's leases, since a much longer lease outlasts every pause. This
     /// is also the default TTL of [`Node::locker`], whose operations time out after a fifth of it.
+    ///
+    /// # Panics
+    /// If `ttl` is not a valid [`Ttl`]: 1 ms to 30 days.
     #[must_use]
-    pub const fn ttl(mut self, ttl: Duration) -> Self {
-        self.settings.ttl = ttl;
+    #[track_caller]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.settings.ttl = require(Ttl::new(ttl)).get();
         self
     }
 
@@ -164,8 +169,13 @@ impl Sim {
     }
 
     /// Sets the maximum one-way latency of a message without faults. The default is 5 ms.
+    ///
+    /// # Panics
+    /// If `max` is longer than an hour.
     #[must_use]
-    pub const fn latency(mut self, max: Duration) -> Self {
+    #[track_caller]
+    pub fn latency(mut self, max: Duration) -> Self {
+        require(at_most("latency", max, Span::LONGEST));
         self.settings.latency = max;
         self
     }
@@ -183,8 +193,13 @@ impl Sim {
     /// Sets the maximum initial lead of a client's clock over the server's.
     ///
     /// The default is three TTLs. It affects code that compares [wall clocks](Node::wall_clock).
+    ///
+    /// # Panics
+    /// If `max` is longer than a year.
     #[must_use]
-    pub const fn clock_offset(mut self, max: Duration) -> Self {
+    #[track_caller]
+    pub fn clock_offset(mut self, max: Duration) -> Self {
+        require(at_most("clock_offset", max, MAX_DELAY));
         self.settings.clock_offset = Some(max);
         self
     }
@@ -196,8 +211,13 @@ impl Sim {
     /// Sets how long the server grants nothing after it has lost data.
     ///
     /// The default is two TTLs. Zero disables the quarantine.
+    ///
+    /// # Panics
+    /// If `quarantine` is longer than a year.
     #[must_use]
-    pub const fn quarantine(mut self, quarantine: Duration) -> Self {
+    #[track_caller]
+    pub fn quarantine(mut self, quarantine: Duration) -> Self {
+        require(at_most("quarantine", quarantine, MAX_DELAY));
         self.settings.quarantine = Some(quarantine);
         self
     }
@@ -205,7 +225,7 @@ impl Sim {
     /// Sets how long faults may be injected, and how long the clients then have to finish.
     ///
     /// The defaults are 30 and 60 TTLs, and on Redis at least 30 s and 60 s. Unless this is set, a
-    /// harness adds time for the periods of jobs.
+    /// harness adds time for the periods of jobs. Each phase is clamped to ten years.
     ///
     /// The phases count from the start of the run, or from `start all clients`. To set them in a
     /// harness, call `harness.simulation(Sim::new(0).ttl(ttl).phases(stormy, calm))`.
@@ -213,8 +233,9 @@ impl Sim {
     /// With jobs, a request may last for five periods of the longest one. Periods longer than a day
     /// add no time, and neither do your own scheduling loops.
     #[must_use]
-    pub const fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
-        self.settings.phases = Some(Phases { stormy, calm });
+    pub fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
+        self.settings.phases =
+            Some(Phases { stormy: stormy.min(MAX_PHASE), calm: calm.min(MAX_PHASE) });
         self
     }
 
@@ -282,7 +303,8 @@ impl Sim {
     /// of its own, whose tasks and timers follow the client's clock, pauses and crashes.
     ///
     /// # Panics
-    /// If the plan contains a Redis fault that the configured servers don't support.
+    /// If the plan has more than 10,000 faults, or a Redis fault that the configured servers don't
+    /// support.
     pub fn run<F, Fut>(&self, body: F) -> Run
     where
         F: Fn(Node) -> Fut + Send + Sync,

@@ -8,6 +8,13 @@ use crate::harness::sim::{
     server::deployment::Deploy,
 };
 
+/// The most clients that a run can have.
+pub(crate) const MAX_CLIENTS: u32 = 1_000;
+/// The longest clock offset or quarantine.
+pub(super) const MAX_DELAY: Duration = Duration::from_hours(365 * 24);
+/// The longest phase. Both together must fit into the times of a history.
+pub(super) const MAX_PHASE: Duration = MAX_DELAY.saturating_mul(10);
+
 /// The settings of a run.
 #[derive(Clone, Debug)]
 pub(in crate::harness::sim) struct Settings {
@@ -83,8 +90,10 @@ impl Default for Settings {
 /// Rates of random faults, which are injected in addition to the [fault
 /// plan](crate::harness::FaultPlan).
 ///
-/// All rates are per thousand, and default to zero. Plans find more bugs than storms, because a
-/// random pause rarely hits the critical moment. A storm covers the moments that plans leave out.
+/// All rates are per thousand, and default to zero. A rate above 1,000 counts as 1,000.
+///
+/// Plans find more bugs than storms, because a random pause rarely hits the critical moment. A
+/// storm covers the moments that plans leave out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storm {
     /// The rate of lost messages.

@@ -6,16 +6,17 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Runtime, Timestamp, VirtualClock};
+use leasehold::{__internal::Excerpt, Runtime, Timestamp, VirtualClock};
 
 use super::{Sim, choices::Chooser};
 use crate::{
+    bounds::{at_most, require},
     harness::sim::{
         faults::triggers::Triggers,
         leases::ledger::{Claims, ServerLeases, Waits},
         machine::clock::LocalClock,
         outcome::{coverage::Coverage, trace::Trace},
-        plan::{Action, Fault},
+        plan::{Action, Fault, MAX_PLAN_LEN},
         server::Server,
         world::{ClientHost, Event, EventQueue, SERVER, ServerHost, Spawner, State, World},
     },
@@ -36,12 +37,13 @@ pub(super) struct Components {
 const CLOCKS_START: Timestamp = Timestamp::from_nanos(86_400_000_000_000);
 
 impl Sim {
-    /// Panics if a fault of the plan can never take effect on these servers, since the run would
-    /// pass without testing it.
+    /// Panics if the plan is too long, or if one of its faults can never take effect on these
+    /// servers, since the run would pass without testing it.
     pub(super) fn check_plan(&self) {
+        require(at_most("number of faults", self.plan.faults.len(), MAX_PLAN_LEN));
         for line in &self.plan.faults {
             if let Some(error) = self.validation_error(line) {
-                panic!("invalid fault plan: {error}, fault=`{line}`");
+                panic!("invalid fault plan: {error}, fault=`{}`", Excerpt(line));
             }
         }
     }

@@ -4,19 +4,18 @@ mod write;
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
+use leasehold::__internal::Excerpt;
+
+use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step, check_counts};
 use crate::bom::strip_bom;
 
 /// The error returned when a text is not a valid [`Program`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid program: {message}, at `{at}`")]
-pub struct ParseProgramError {
-    message: &'static str,
-    at: String,
-}
+#[error("invalid program: {0}")]
+pub struct ParseProgramError(String);
 
 fn parse_error(message: &'static str, at: impl fmt::Display) -> ParseProgramError {
-    ParseProgramError { message, at: at.to_string() }
+    ParseProgramError(format!("{message}, at `{}`", Excerpt(at)))
 }
 
 impl From<Program> for String {
@@ -38,8 +37,12 @@ impl FromStr for Program {
 
     fn from_str(text: &str) -> Result<Self, ParseProgramError> {
         let mut program = Self::default();
-        let mut settings: Vec<&str> = strip_bom(text).split('/').collect();
-        let clients = settings.pop().unwrap_or_default();
+        let mut settings = strip_bom(text).split('/');
+        let clients = settings.next_back().unwrap_or_default().split('|');
+
+        let too_large = |error: leasehold::Error| ParseProgramError(error.to_string());
+        check_counts(clients.clone().count(), clients.clone().flat_map(steps_of).count())
+            .map_err(too_large)?;
 
         for setting in settings {
             let mut words = Words::new(setting);
@@ -56,12 +59,17 @@ impl FromStr for Program {
             words.expect_end()?;
         }
 
-        for client in clients.split('|') {
-            let steps = client.split(';').map(str::trim).filter(|step| !matches!(*step, "" | "-"));
-            program.clients.push(steps.map(str::parse).collect::<Result<_, _>>()?);
+        for client in clients {
+            program.clients.push(steps_of(client).map(str::parse).collect::<Result<_, _>>()?);
         }
+
+        program.check_limits().map_err(too_large)?;
         Ok(program)
     }
+}
+
+fn steps_of(client: &str) -> impl Iterator<Item = &str> {
+    client.split(';').map(str::trim).filter(|step| !matches!(*step, "" | "-"))
 }
 
 impl FromStr for Step {
