@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
     __internal::{
-        Credentials, CredentialsProvider, FailureDetector, Listing, Mutex, Opaque, Severity,
+        Credentials, CredentialsProvider, Excerpt, FailureDetector, Listing, Mutex, Opaque,
+        Severity,
         tls::{Certificates, Pem},
     },
     Backoff, BackoffDelays, Capabilities, Capability, Config, ConfigBuilder, Contention,
@@ -106,6 +107,7 @@ fn every_public_type_is_send_and_sync() {
         Mutex<u8>,
         Opaque<u8>,
         OsEntropy,
+        Excerpt<u8>,
         FailureDetector,
         Prefix<MemoryBackend>,
         QuorumBackend,
