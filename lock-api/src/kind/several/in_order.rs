@@ -5,13 +5,13 @@
 //! do. Behind a long holder it releases them, but keeps its place in the queue. When its turn
 //! comes, it takes them back without waiting, or starts again from the first key.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, slice, time::Duration};
 
 use futures::future::{Either, select};
 
 use super::partial_set::PartialSet;
 use crate::{
-    Error, Guard, LockKey, LockRequest, Result, Runtime, Timestamp,
+    Error, Guard, LockKey, LockRequest, Mode, Result, Runtime, Timestamp,
     backend::AcquireRequest,
     locker::{Attempt, MultiKeyRequest},
     time::timeout_at,
@@ -27,9 +27,12 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits for each key in turn until `deadline`, and renews the leases that it already has. If this
 /// future is dropped, so are their guards. If it fails, it has released them before.
+///
+/// If the backend `is_atomic` for these keys, those that it won't wait for take one request.
 pub(super) async fn acquire_in_order(
     mut request: MultiKeyRequest,
     deadline: Timestamp,
+    is_atomic: bool,
 ) -> Result<Vec<Guard>> {
     let keys = sorted_keys(&request)?;
     let mut wait = OrderedWait {
@@ -38,6 +41,7 @@ pub(super) async fn acquire_in_order(
         template: request.map_target(|_| Ok(())),
         deadline,
         long_hold: LONG_HOLD,
+        keys_per_try: if is_atomic { keys.len() } else { 1 },
     };
 
     loop {
@@ -93,16 +97,23 @@ struct OrderedWait {
     template: LockRequest<()>,
     deadline: Timestamp,
     long_hold: Duration,
+    /// The most keys in a request that does not wait.
+    keys_per_try: usize,
 }
 
 impl OrderedWait {
     async fn acquire_each(&mut self, keys: &[LockKey]) -> Result<Pass> {
         for (position, key) in keys.iter().enumerate() {
+            if !self.has_time_left() {
+                self.acquire_without_waiting(&keys[position..]).await?;
+                break;
+            }
+
             let guard = self.acquire(key).await?;
             let released = if self.kept.is_empty() { &keys[..position] } else { &[] };
             self.kept.push(guard);
 
-            for earlier in released {
+            for earlier in released.chunks(self.keys_per_try) {
                 match self.attempt(earlier).await? {
                     Attempt::Granted(guard) => self.kept.push(guard),
                     Attempt::Refused { .. } => return Ok(Pass::Incomplete),
@@ -117,10 +128,19 @@ impl OrderedWait {
         }
     }
 
+    async fn acquire_without_waiting(&mut self, keys: &[LockKey]) -> Result<()> {
+        for keys in keys.chunks(self.keys_per_try) {
+            let guard = self.kept.renewing(self.wait(keys)).await?;
+            self.kept.push(guard);
+        }
+        Ok(())
+    }
+
     /// Waits for `key`. Afterwards, either all earlier keys are still kept, or none is.
     async fn acquire(&mut self, key: &LockKey) -> Result<Guard> {
-        if self.kept.is_empty() || !self.has_time_left() {
-            return self.kept.renewing(self.wait(key)).await;
+        let key = slice::from_ref(key);
+        if self.kept.is_empty() {
+            return self.wait(key).await;
         }
 
         // A wait would not reveal the holder's age until its end.
@@ -134,7 +154,7 @@ impl OrderedWait {
     /// them is lost, or if a holder of `key` takes long: that holder may be waiting for them.
     async fn wait_behind_holder(
         &mut self,
-        key: &LockKey,
+        key: &[LockKey],
         mut held_for: Option<Duration>,
     ) -> Result<Guard> {
         let began = self.runtime.now();
@@ -150,7 +170,7 @@ impl OrderedWait {
             }
 
             // `waiting` is not polled meanwhile, so this attempt does not wait for the server.
-            match self.kept.renewing(self.request(key).fail_fast().attempt()).await {
+            match self.kept.renewing(self.request(key).fail_fast().attempt_together()).await {
                 Ok(Attempt::Granted(guard)) => {
                     self.kept.record_unknown_effect();
                     return Ok(guard);
@@ -170,6 +190,11 @@ impl OrderedWait {
     /// When to check the holder again, or `None` if it is a long holder. One whose age is unknown
     /// is assumed to have had the key since the wait `began`.
     fn next_check(&self, began: Timestamp, held_for: Option<Duration>) -> Option<Timestamp> {
+        // The age of a semaphore's oldest permit does not tell whether the others change hands.
+        let (mode, _) = self.template.mode_and_permits();
+        let is_semaphore = matches!(mode, Mode::Shared { limit } if limit.get().is_some());
+        let held_for = held_for.filter(|_| !is_semaphore);
+
         let now = self.runtime.now();
         let waited = now.since(began);
         let until_long = self.long_hold.saturating_sub(held_for.unwrap_or(waited));
@@ -181,20 +206,20 @@ impl OrderedWait {
         Some(if check_at < self.deadline { check_at } else { Timestamp::MAX })
     }
 
-    async fn attempt(&mut self, key: &LockKey) -> Result<Attempt> {
-        let request = self.request(key);
+    async fn attempt(&mut self, keys: &[LockKey]) -> Result<Attempt> {
+        let request = self.request(keys);
         let deadline = self.deadline;
-        self.kept.renewing(async { until(request, deadline).attempt().await }).await
+        self.kept.renewing(async { until(request, deadline).attempt_together().await }).await
     }
 
-    fn wait(&self, key: &LockKey) -> impl Future<Output = Result<Guard>> + use<> {
-        let request = self.request(key);
+    fn wait(&self, keys: &[LockKey]) -> impl Future<Output = Result<Guard>> + use<> {
+        let request = self.request(keys);
         let deadline = self.deadline;
-        async move { until(request, deadline).acquire().await }
+        async move { until(request, deadline).acquire_together().await }
     }
 
-    fn request(&self, key: &LockKey) -> LockRequest {
-        self.template.clone().map_target(|_| Ok(key.clone()))
+    fn request(&self, keys: &[LockKey]) -> MultiKeyRequest {
+        self.template.clone().map_target(|_| Ok(keys.to_vec()))
     }
 
     fn has_time_left(&self) -> bool {
@@ -203,7 +228,7 @@ impl OrderedWait {
 }
 
 /// Limits the wait to `deadline`. Call this at the first poll, which a renewal can delay.
-fn until(request: LockRequest, deadline: Timestamp) -> LockRequest {
+fn until(request: MultiKeyRequest, deadline: Timestamp) -> MultiKeyRequest {
     let remaining = deadline.since(request.runtime().now());
     request.wait(remaining)
 }
