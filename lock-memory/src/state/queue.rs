@@ -58,12 +58,14 @@ impl Queue {
         self.line()?.waiters.values().next()
     }
 
-    /// The first waiter for a shared lease whose permits fit, even if its deadline has passed.
+    /// The first waiter behind the head that asks for a shared lease and whose permits fit, even if
+    /// its deadline has passed.
     pub(super) fn first_fitting(&self, fits: impl Fn(u32) -> bool) -> Option<&Waiter> {
         let line = self.line()?;
-        let next_size =
-            |&&(permits, _): &&(u32, u64)| line.by_permits.range((permits, u64::MAX)..).next();
-        let first_of_each_size = successors(line.by_permits.first(), next_size);
+        let head = line.waiters.keys().next()?;
+        let first_from = |start| line.by_permits.range(start..).find(|(_, at)| at != head);
+        let first_of_each_size =
+            successors(first_from((0, 0)), |&&(permits, _)| first_from((permits, u64::MAX)));
         let fitting = first_of_each_size.take_while(|&&(permits, _)| fits(permits));
         line.waiters.get(fitting.map(|(_, position)| position).min()?)
     }

@@ -117,6 +117,21 @@ async fn reader_passes_several_unpolled_writers_at_their_deadlines() {
     }
 }
 
+/// The head's own limit blocks it, although a reader would fit.
+#[tokio::test]
+async fn reader_passes_an_unpolled_permit_request_at_its_deadline() {
+    let (backend, clock) = MemoryBackend::manual(1);
+    expect_granted(&backend.try_acquire(&request("k", 0, READ)).await.unwrap());
+    let permit = request("k", 1, (shared(1), 1));
+    let mut unpolled = backend.acquire(&permit, at(1));
+    assert!(futures::poll!(&mut unpolled).is_pending());
+    let reader = spawn_acquire(&backend, request("k", 2, READ), at(30));
+
+    clock.advance(secs(2)).await;
+    let grant = expect_acquired(&expect_finished(&clock, reader).await.unwrap());
+    assert_eq!(grant.since, at(1) + Duration::from_nanos(1));
+}
+
 /// Each cancellation puts a waiter with an earlier deadline at the head of the queue.
 #[tokio::test]
 async fn cancellation_wakes_no_other_waiter() {
