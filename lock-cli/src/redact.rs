@@ -21,26 +21,27 @@ pub(crate) fn redact(message: &str) -> String {
     secrets.extend(inputs.iter().flat_map(|input| key_lines(input)));
     secrets.sort_by_key(|secret| Reverse(secret.len()));
 
-    secrets.into_iter().fold(message.to_owned(), |message, secret| {
-        // Some errors show a value in its `Debug` form.
-        let quoted = format!("{secret:?}");
-        let escaped = &quoted[1..quoted.len() - 1];
-        hide(&hide(&message, escaped), secret)
-    })
+    // Some errors show a value in its `Debug` form.
+    let forms: Vec<_> =
+        secrets.into_iter().flat_map(|secret| [escaped(secret), secret.to_owned()]).collect();
+    let parts = message.split_inclusive(CUT_MARK).map(|part| hide_cut_secret(part, &forms));
+    forms.iter().fold(parts.collect(), |message: String, form| message.replace(form, "***"))
 }
 
-/// Hides `secret`, and any start of it at which an error has cut off a long value.
-fn hide(message: &str, secret: &str) -> String {
-    let hide_start = |part: &str| {
-        let quoted = part.strip_suffix(CUT_MARK)?;
-        let mut starts = (1..=quoted.len()).rev().filter_map(|len| secret.get(..len));
-        let before = starts.find_map(|start| quoted.strip_suffix(start))?;
-        Some(format!("{before}***{CUT_MARK}"))
-    };
+fn escaped(secret: &str) -> String {
+    let quoted = format!("{secret:?}");
+    quoted[1..quoted.len() - 1].to_owned()
+}
 
-    let message = message.replace(secret, "***");
-    let parts = message.split_inclusive(CUT_MARK);
-    parts.map(|part| hide_start(part).unwrap_or_else(|| part.to_owned())).collect()
+/// If `part` ends where an error has cut off a long value, hides the longest start of a secret
+/// before that.
+fn hide_cut_secret(part: &str, secrets: &[String]) -> String {
+    let before = part.strip_suffix(CUT_MARK).and_then(|quoted| {
+        (1..=quoted.len()).rev().find_map(|len| {
+            secrets.iter().find_map(|secret| quoted.strip_suffix(secret.get(..len)?))
+        })
+    });
+    before.map_or_else(|| part.to_owned(), |before| format!("{before}***{CUT_MARK}"))
 }
 
 /// The encoded lines of a private key in PEM form. A message may quote only some of them.

@@ -3,6 +3,7 @@
 use std::{fmt::Display, io, time::Duration};
 
 use leasehold::{
+    __internal::Excerpt,
     Effect, Error, ErrorKind, Guard, LockBackend, Runtime,
     backend::{AcquireRequest, Resume, ResumeRequest},
     timeout_at,
@@ -49,7 +50,7 @@ fn not_started(name: impl Display, error: &io::Error) -> Failure {
         io::ErrorKind::NotFound => status::NOT_FOUND,
         _ => status::NOT_RUN,
     };
-    Failure::new(status, format!("can't run {name}: {error}"))
+    Failure::new(status, format!("can't run {}: {error}", Excerpt(name)))
 }
 
 /// Frees the key of a command that has not started, without its minimum hold.

@@ -278,6 +278,8 @@ fn errors_quote_only_the_start_of_a_long_value() {
     for value in [long.clone(), format!("redis://:hunter2{long}@127.0.0.1:1")] {
         let as_prefix = env.spawn_with(&["check"], |command| {
             command.env("LEASEHOLD_REDIS_PREFIX", &value);
+            // A longer secret that begins as the excerpt ends.
+            command.env("LEASEHOLD_REDIS_URL", format!("redis://x:{long}{long}@127.0.0.1:1"));
         });
         let error = as_prefix.wait().stderr;
         assert!(error.len() < 1_000 && error.contains("invalid prefix"), "{error}");
