@@ -16,7 +16,8 @@ use leasehold_testkit::{
     history::{Call, History, HistoryBuilder, LeaseRequest, LeaseView, Outcome},
     proptest::strategy::Just,
     suite::{
-        Action, Fixture, LeaseRef, Program, Running, ServerCheck, check_linearizable, run_case,
+        Action, Fixture, LeaseRef, Program, Running, ServerCheck, check_linearizable,
+        on_virtual_time, run_case,
     },
 };
 
@@ -162,12 +163,14 @@ fn programs_have_limits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn server_check_refuses_an_oversized_program() {
+async fn oversized_program_is_not_run() {
     let check = ServerCheck::new(&[MemoryBackend::new()]).await.unwrap();
     let mut program: Program = "look a".parse().unwrap();
     program.clients[0][0].action = Action::Release(LeaseRef { client: 0, back: usize::MAX });
 
     assert_panics(|| check.run(&program).now_or_never(), "go back: must be at most 10000");
+    let run = || on_virtual_time(&program, MemoryBackend::with_runtime);
+    assert_panics(run, "go back: must be at most 10000");
 }
 
 #[test]

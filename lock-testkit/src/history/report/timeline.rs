@@ -52,9 +52,11 @@ struct Bar {
 /// Draws the last operations of the core, with the symbols in [`LEGEND`], and marks `culprit` as
 /// the violation.
 pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: OpId) -> String {
-    let (omitted, drawn) =
+    let (earlier, last) =
         core.operations.split_at(core.operations.len().saturating_sub(MAX_OPERATIONS));
-    let ops: Vec<&Operation> = drawn.iter().filter_map(|id| history.get(*id)).collect();
+    let drawn = earlier.iter().filter(|id| **id == culprit).chain(last);
+    let ops: Vec<&Operation> = drawn.filter_map(|id| history.get(*id)).collect();
+    let omitted = earlier.iter().filter(|id| **id != culprit).count();
 
     let mut instants: BTreeSet<u64> = BTreeSet::new();
     for op in &ops {
@@ -73,8 +75,8 @@ pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: O
 
     let margin = clients.keys().map(|name| name.chars().count()).max().unwrap_or(0);
     let mut text = String::new();
-    if !omitted.is_empty() {
-        let _ = writeln!(text, "{:margin$} the first {} are not drawn", "", omitted.len());
+    if omitted > 0 {
+        let _ = writeln!(text, "{:margin$} the first {omitted} are not drawn", "");
     }
     for (client, ops) in clients {
         for op in ops {

@@ -24,13 +24,15 @@ use crate::history::{History, Recorder, Recording};
 ///
 /// # Errors
 ///
-/// Returns an error if `prefix` is not valid in a key.
+/// Returns an error if `prefix` is not valid in a key, or `program` exceeds the
+/// [limits](Program#limits).
 pub async fn in_real_time(
     program: &Program,
     runtime: &Runtime,
     connections: &[Arc<dyn LockBackend>],
     prefix: &str,
 ) -> leasehold::Result<History> {
+    program.check_limits()?;
     let keys = Keys::with_prefix(prefix)?;
     let interpreter = Interpreter::new(program, &keys, Ids::random(runtime));
     let recording = Recording::new(runtime);

@@ -12,6 +12,7 @@ use super::{
     verdict::{CheckedRun, Criteria, Finding},
 };
 use crate::{
+    bounds::require,
     history::{History, Limits, QueueProbe, Recorder, Recording, checker::invariants::Bounds},
     suite::execute::{Stuck, run_until_done},
 };
@@ -36,10 +37,11 @@ pub fn virtual_criteria(program: &Program) -> Criteria {
 /// [queue](Capability::Queue), waiters poll and may take 2 s longer.
 #[must_use]
 fn virtual_criteria_for(program: &Program, capabilities: &Capabilities) -> Criteria {
-    let round_trip = program.link.map_or(Duration::ZERO, |link| 2 * link.delay);
+    let round_trip = program.link.map_or(Duration::ZERO, |link| link.delay.saturating_mul(2));
     let polling =
         if capabilities.has(Capability::Queue) { Duration::ZERO } else { MAX_POLL_INTERVAL };
-    let wake_within_ns = Some(u64::try_from((round_trip + polling).as_nanos()).unwrap_or(u64::MAX));
+    let wake_within_ns =
+        Some(u64::try_from(round_trip.saturating_add(polling).as_nanos()).unwrap_or(u64::MAX));
     Criteria { bounds: Bounds { wake_within_ns }, ..Criteria::default() }
 }
 
@@ -47,6 +49,10 @@ fn virtual_criteria_for(program: &Program, capabilities: &Capabilities) -> Crite
 ///
 /// The backend must do all its work within its calls, because spawned tasks are not run. A program
 /// can retry an acquire for up to 5 s, so the backend must remember released ids for longer.
+///
+/// # Panics
+///
+/// Panics if `program` exceeds the [limits](Program#limits).
 pub fn on_virtual_time<B: LockBackend>(
     program: &Program,
     start: impl FnOnce(Runtime) -> B,
@@ -58,11 +64,16 @@ pub fn on_virtual_time<B: LockBackend>(
 ///
 /// Each dropped call adds possibilities that the checker must explore. If it reaches a limit, the
 /// finding is [`Undecided`](Finding::Undecided).
+///
+/// # Panics
+///
+/// Panics if `program` exceeds the [limits](Program#limits).
 pub fn on_virtual_time_within<B: LockBackend>(
     program: &Program,
     limits: Limits,
     start: impl FnOnce(Runtime) -> B,
 ) -> CheckedRun {
+    require(program.check_limits());
     let RecordedRun { stuck, history, capabilities } = record(program, start);
 
     let mut criteria = virtual_criteria_for(program, &capabilities);
