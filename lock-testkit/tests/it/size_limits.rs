@@ -12,12 +12,12 @@ use futures::FutureExt as _;
 use leasehold::{LockBackend as _, timeout_at};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
+    __internal::on_virtual_time,
     harness::{Case, Choices, FaultPlan, Harness, Node, Scenario, Sim, SimReplay, Subject},
     history::{Call, History, HistoryBuilder, LeaseRequest, LeaseView, Outcome},
     proptest::strategy::Just,
     suite::{
-        Action, Fixture, LeaseRef, Program, Running, ServerCheck, check_linearizable,
-        on_virtual_time, run_case,
+        Action, Fixture, LeaseRef, Program, Running, ServerCheck, check_linearizable, run_case,
     },
 };
 
