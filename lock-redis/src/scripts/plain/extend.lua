@@ -14,6 +14,10 @@ local values = redis.call('MGET', unpack(KEYS))
 
 for i, key in ipairs(KEYS) do
   local lease = find_lease(key, values[i], ARGV[2 * i - 1])
+  -- Such a lease has its expiry in the value, which an earlier entry of this batch may have changed.
+  if lease and hold_outlasts_lease(lease.hold) then
+    lease = find_lease(key, redis.call('GET', key), lease.id)
+  end
 
   reply[i + 1] = {{EXTEND_LOST}}
   if is_held(lease) then
