@@ -5,6 +5,7 @@ mod job;
 mod lock_all;
 #[cfg(feature = "__slow_tests")]
 mod lock_all_load;
+mod lock_all_waiting;
 mod read_write;
 mod reentrant;
 mod semaphore;
