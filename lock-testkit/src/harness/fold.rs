@@ -77,6 +77,7 @@ fn shape(step: &Step, text: String) -> String {
         | Step::Responds { .. }
         | Step::Lost { .. }
         | Step::Ended { .. }
+        | Step::Parts { .. }
         | Step::Storm { .. } => text.replace(char::is_numeric, ""),
         _ => text,
     }

@@ -258,7 +258,7 @@ fn report_blames_the_unlocked_statement_not_the_driver() {
     let blame = r#"without a lease. The statement was "SELECT '<b>\u{1b}[2J' AS early"."#;
     assert!(report.contains(&format!("{blame}\n")), "{report}");
     assert!(report.contains(&format!("\"SELECT '{}…\"", "é".repeat(72))), "{report}");
-    assert_eq!(report.matches("which holds no lease").count(), 1, "{report}");
+    assert_eq!(report.matches(" without a lease (").count(), 1, "{report}");
 
     let page = failure.html();
     assert_eq!(page.matches("<td class=\"wrong\">").count(), 1);

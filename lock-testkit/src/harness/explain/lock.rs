@@ -50,14 +50,14 @@ impl<'a> Exchanges<'a> {
         for (place, (at_ns, step)) in run.trace.steps().enumerate() {
             let at = Duration::from_nanos(at_ns);
             let (call, outcome) = match step {
-                Step::Sends { client, call, operation, about, in_task }
+                Step::Sends { client, call, operation, about, caller }
                     if !marks.contains(&about.keys) =>
                 {
                     let exchange = Exchange {
                         client: *client,
                         operation: *operation,
                         about,
-                        in_task: *in_task,
+                        in_task: caller.is_task(),
                         sent: at,
                         end: None,
                         place,

@@ -5,7 +5,7 @@
 //! failover.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, MutexGuard, OnceLock},
     time::Duration,
 };
@@ -18,11 +18,15 @@ use leasehold::{
 
 use super::{
     faults::triggers::Triggers,
-    leases::ledger::{Claims, ServerLeases, Waits},
+    leases::{
+        ledger::{Claims, ServerLeases, Waits},
+        reliance::Callers,
+    },
     machine::{self, clock::LocalClock},
     network::message::Reply,
     outcome::{
         FaultNote, Finding,
+        accesses::Caller,
         coverage::Coverage,
         summary::RequestSummary,
         trace::{Step, Trace},
@@ -79,14 +83,13 @@ pub(super) struct State {
     pub(super) late_releases: BTreeMap<LeaseId, Timestamp>,
     pub(super) claims: Claims,
     pub(super) leases: ServerLeases,
+    pub(super) callers: Callers,
     pub(super) waits: Waits,
 
     /// When the latest request to a service began.
     pub(super) last_request: Timestamp,
     /// The maximum latency of a store's responses, before any fault on an individual message.
     pub(super) store_latency: Duration,
-    /// The number of each tokio task that has made an access. Its id differs from run to run.
-    pub(super) task_numbers: HashMap<tokio::task::Id, usize>,
 
     pub(super) coverage: Coverage,
     pub(super) trace: Trace,
@@ -161,8 +164,8 @@ pub(super) struct Envelope {
     pub(super) epoch: u32,
     /// Whether this is the second copy of a duplicated request.
     pub(super) is_duplicate: bool,
-    /// Whether a spawned tokio task sent it.
-    pub(super) in_task: bool,
+    /// The code that sent it.
+    pub(super) caller: Caller,
 }
 
 /// A fault in progress, with what is needed to heal it.

@@ -222,10 +222,11 @@ fn failure_summary_matches_the_trace_of_any_run() {
 
         // The summary mentions late accesses, and those without a lease, exactly if the trace has
         // them.
-        let late = text.contains(" has ended");
-        let without_lease = text.contains("which holds no lease");
+        let late = text.contains(", whose lease ");
+        let (summary, trace) = text.split_once("what happened:").unwrap();
+        let without_lease = trace.contains(" without a lease");
         assert_eq!(text.contains("` reached the store "), late, "{text}");
-        assert_eq!(text.contains(" without a lease"), without_lease, "{text}");
+        assert_eq!(summary.contains(" without a lease"), without_lease, "{text}");
         assert!(failure.html().contains("id=\"story\""));
     }
 }

@@ -13,6 +13,7 @@ mod fault_coverage;
 mod fault_free_bugs;
 mod fault_sentences;
 mod gaps;
+mod lease_owners;
 mod log_service;
 mod report_text;
 mod reports;

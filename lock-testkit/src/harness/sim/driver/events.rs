@@ -13,7 +13,10 @@ use super::{Driver, Handler};
 use crate::{
     harness::sim::{
         network::message::Reply,
-        outcome::{Finding, trace::Step},
+        outcome::{
+            Finding,
+            trace::{Parting, Step},
+        },
         world::{ActiveFault, DelayedAccess, Envelope, Event, SERVER},
     },
     suite::execute::panic_words,
@@ -46,15 +49,15 @@ impl Driver<'_> {
                 let mut state = self.world.state();
                 let host =
                     state.client_host(client).filter(|host| host.is_up && host.partitions == 0);
-                let listeners = host.map(|host| Arc::clone(&host.listeners));
+                let Some(listeners) = host.map(|host| Arc::clone(&host.listeners)) else { return };
+                state.record_parting(client, id, Parting::Lost, self.world.now());
                 drop(state);
 
-                if let Some(listeners) = listeners {
-                    listeners.notify_revoked(id);
-                }
+                listeners.notify_revoked(id);
             }
             Event::Unconfirmed { client, id, lease } => {
                 self.world.trace(Step::Unconfirmed { client, lease });
+                self.world.state().record_doubt(id, self.world.now());
                 let listeners =
                     self.world.state().client_host(client).map(|host| Arc::clone(&host.listeners));
                 listeners.inspect(|listeners| listeners.notify_unconfirmed(id));
@@ -180,8 +183,7 @@ impl Driver<'_> {
 
         let world = Arc::clone(&self.world);
         let respond = move |response| {
-            let reply = Reply { response, received_at, holders: Vec::new() };
-            world.send_reply(&envelope, requested_at, reply);
+            world.send_reply(&envelope, requested_at, Reply::new(response, received_at));
         };
         match poll {
             Poll::Ready(response) => respond(response),

@@ -88,12 +88,12 @@ impl Driver<'_> {
             // A task whose destructor panics is still removed, so this loop ends.
             while let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.executor.drop_all_of(id)))
             {
-                self.report(Finding::Panicked { client: owner, message: panic_words(&*panic) });
+                self.report_panic(owner, panic_words(&*panic));
             }
         }
 
         for message in machine.iter().flat_map(|machine| machine.take_panics()) {
-            self.report(Finding::Panicked { client: owner, message });
+            self.report_panic(owner, message);
         }
         drop(machine);
     }
@@ -108,7 +108,7 @@ impl Driver<'_> {
                 self.world.state().findings.insert(0, Finding::Thread);
             }
             for message in machine.take_panics() {
-                self.report(Finding::Panicked { client: *client, message });
+                self.report_panic(*client, message);
             }
             if let Some(turn) = machine.queue_turn() {
                 self.executor.spawn(*client, turn);

@@ -147,6 +147,12 @@ impl Driver<'_> {
         self.world.state().findings.push(finding);
     }
 
+    /// Reports that code of a client, or of the server, has just panicked.
+    fn report_panic(&self, client: u32, message: String) {
+        self.world.trace(Step::Panics { client });
+        self.report(Finding::Panicked { client, message });
+    }
+
     /// Ends every fault, and lets no new one begin.
     fn heal_all(&mut self) {
         self.world.trace(Step::FaultPhaseEnded);
@@ -202,10 +208,9 @@ impl Driver<'_> {
                 Polled::Ran => {}
                 Polled::Ended(task) => self.forget_task(task),
                 Polled::Panicked(task, owner) => {
-                    let client = client_of(owner);
-                    self.forget_task(task);
                     let message = panic_words(&*self.executor.take_panic());
-                    self.report(Finding::Panicked { client, message });
+                    self.report_panic(client_of(owner), message);
+                    self.forget_task(task);
                 }
             }
         }
@@ -292,6 +297,7 @@ impl Driver<'_> {
                 Command::Pause(owner) => self.executor.pause(owner),
                 Command::Resume(owner) => self.resume(owner),
                 Command::Kill(client) => {
+                    self.world.trace(Step::Stops { client });
                     self.kill(client);
                     self.main_tasks.remove(&client);
                 }

@@ -57,11 +57,12 @@ impl Node {
         request: F,
     ) -> Option<F::Output> {
         self.world.state().last_request = self.world.now();
+        self.world.state().callers.open_requests.insert(number);
 
         let mut request = pin!(request);
         let mut suspensions = 0;
         let mut timeout = faults.cancel_after.map(|after| Box::pin(self.runtime.sleep(after)));
-        poll_fn(|context| {
+        let response = poll_fn(|context| {
             // Attribute the lock calls made during this poll to the request.
             self.world.state().waits.request = Some(number);
             let poll = request.as_mut().poll(context);
@@ -77,6 +78,9 @@ impl Node {
             suspensions = suspensions.saturating_add(1);
             poll.map(Some)
         })
-        .await
+        .await;
+
+        self.world.state().callers.open_requests.remove(&number);
+        response
     }
 }

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use leasehold::{FencingToken, LeaseId, LockKey, Mode, Timestamp, backend::AcquireRequest};
 
+use crate::harness::sim::outcome::accesses::Caller;
+
 /// Everything that clients claim to hold.
 #[derive(Debug, Default)]
 pub(in crate::harness::sim) struct Claims {
@@ -59,16 +61,29 @@ pub(in crate::harness::sim) struct ServerLease {
     pub(in crate::harness::sim) number: u32,
     pub(in crate::harness::sim) client: u32,
     pub(in crate::harness::sim) life: u32,
+    /// The code that acquired it.
+    pub(in crate::harness::sim) caller: Caller,
+    /// Whether it sets or checks the mark of a job, and so protects no access.
+    pub(in crate::harness::sim) is_mark: bool,
     pub(in crate::harness::sim) keys: Vec<LockKey>,
     pub(in crate::harness::sim) mode: Mode,
     /// When it expires in true time, unless the server's clock is changed.
     pub(in crate::harness::sim) until: Timestamp,
     /// A lower bound on the expiry, if `until` was estimated when the response reached the client.
     pub(in crate::harness::sim) earliest_end: Option<Timestamp>,
+    /// The true instant until which its client considers it valid, once the grant has arrived.
+    pub(in crate::harness::sim) valid_until: Option<Timestamp>,
     /// Whether the client has sent a release.
     pub(in crate::harness::sim) is_release_sent: bool,
     /// Whether the server has ended the lease.
     pub(in crate::harness::sim) has_ended: bool,
+}
+
+impl ServerLease {
+    /// Whether its client has received the grant, and has not sent a release.
+    pub(in crate::harness::sim) const fn is_kept(&self) -> bool {
+        self.valid_until.is_some() && !self.is_release_sent
+    }
 }
 
 /// The leases of a run.
@@ -86,17 +101,6 @@ impl ServerLeases {
             lease.client == client && !lease.is_release_sent && !lease.has_ended
         };
         self.open.iter().filter(held).map(|(id, lease)| (*id, lease.number)).collect()
-    }
-
-    /// The numbers of the leases that a process has not released. Ended leases come last, because
-    /// reports focus on the last one.
-    pub(in crate::harness::sim) fn unreleased(&self, client: u32, life: u32) -> Vec<u32> {
-        let is_own = |lease: &&ServerLease| {
-            lease.client == client && lease.life == life && !lease.is_release_sent
-        };
-        let mut own: Vec<_> = self.open.values().filter(is_own).collect();
-        own.sort_by_key(|lease| (lease.has_ended, lease.number));
-        own.into_iter().map(|lease| lease.number).collect()
     }
 
     /// The mode of the first of these leases, if each of them admits other holders beside it.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use leasehold::{
+    __internal::is_for_job_mark,
     Downgrade, LeaseId, LockKey, Mode, Release, Timestamp, Ttl,
     backend::{AcquireRequest, Grant},
 };
@@ -14,7 +15,7 @@ use crate::{
     harness::sim::{
         network::message::Reply,
         outcome::trace::{Ended, KeyList, Step},
-        world::{Envelope, State, World},
+        world::{Envelope, State},
     },
 };
 
@@ -94,14 +95,16 @@ impl State {
         self.coverage.granted += 1;
         self.leases.count += 1;
         let number = self.leases.count;
-        let Envelope { client, life, in_task, .. } = *envelope;
+        let Envelope { client, life, caller, .. } = *envelope;
+        let is_mark = is_for_job_mark(acquire);
         let step = Step::Granted {
             lease: number,
             client,
             keys: KeyList(keys.clone()),
             token: grant.token.get(),
             ttl: grant.ttl.get(),
-            in_task,
+            caller,
+            is_mark,
         };
         self.trace.add(now.as_nanos(), step);
 
@@ -109,10 +112,13 @@ impl State {
             number,
             client,
             life,
+            caller,
+            is_mark,
             keys,
             mode,
             until,
             earliest_end: None,
+            valid_until: None,
             is_release_sent: false,
             has_ended: false,
         };
@@ -160,7 +166,7 @@ impl State {
     }
 
     /// Records the end of the leases that have expired by now.
-    fn expire_leases(&mut self, now: Timestamp) {
+    pub(in crate::harness::sim) fn expire_leases(&mut self, now: Timestamp) {
         self.end_leases(now, Ended::Expired, |_, lease| lease.until <= now);
     }
 
@@ -196,17 +202,6 @@ impl State {
         }
     }
 
-    /// Records the expiries until now, and returns the leases that a process has not released.
-    pub(in crate::harness::sim) fn leases_of(
-        &mut self,
-        client: u32,
-        life: u32,
-        now: Timestamp,
-    ) -> Vec<u32> {
-        self.expire_leases(now);
-        self.leases.unreleased(client, life)
-    }
-
     /// The clients that have a live lease on one of these keys.
     pub(in crate::harness::sim) fn holders_of(&self, keys: &[LockKey], now: Timestamp) -> Vec<u32> {
         let live = self.leases.open.values().filter(|lease| !lease.has_ended && lease.until > now);
@@ -218,24 +213,5 @@ impl State {
     pub(in crate::harness::sim) fn is_live(&mut self, number: u32, now: Timestamp) -> bool {
         self.expire_leases(now);
         self.leases.open.values().any(|lease| lease.number == number && !lease.has_ended)
-    }
-}
-
-impl World {
-    /// Records that a client received a grant or an extension, and considers the lease valid until
-    /// the true instant `until`.
-    pub(in crate::harness::sim) fn record_validity(
-        &self,
-        client: u32,
-        id: LeaseId,
-        until: Timestamp,
-    ) {
-        let now = self.now().as_nanos();
-        let mut state = self.state();
-        if let Some(lease) = state.leases.open.get(&id).map(|lease| lease.number) {
-            state
-                .trace
-                .add(now, Step::LeaseConfirmed { client, lease, until_ns: until.as_nanos() });
-        }
     }
 }

@@ -57,9 +57,18 @@ pub(in crate::harness::sim) struct Reply {
     pub(in crate::harness::sim) received_at: Timestamp,
     /// If an acquire was denied, the clients that held its keys. Used in reports.
     pub(in crate::harness::sim) holders: Vec<u32>,
+    /// Whether it answers the release of an id that never had a lease. Used in reports.
+    pub(in crate::harness::sim) was_never_granted: bool,
 }
 
 impl Reply {
+    pub(in crate::harness::sim) const fn new(
+        response: Result<Response>,
+        received_at: Timestamp,
+    ) -> Self {
+        Self { response, received_at, holders: Vec::new(), was_never_granted: false }
+    }
+
     pub(in crate::harness::sim) const fn grant(&self) -> Option<&Grant> {
         match &self.response {
             Ok(response) => response.grant(),

@@ -7,20 +7,20 @@ pub(super) mod message;
 use std::{sync::Arc, time::Duration};
 
 use futures::channel::oneshot;
-use leasehold::{LeaseId, Timestamp, backend::RevocationListener};
+use leasehold::{LeaseId, Release, Timestamp, backend::RevocationListener};
 
 use self::{call::Call, message::Reply};
 use super::{
     faults::{messages::Delivery, triggers::TriggerEvent},
     outcome::{
         summary::{CallOutcome, RequestSummary},
-        trace::Step,
+        trace::{Parting, Step},
     },
     plan::{Action, Change, Leg, RedisFault},
     server::deployment::Injection,
     world::{Command, Envelope, Event, GrantRecord, PendingCall, State, World},
 };
-use crate::call::Request;
+use crate::call::{Request, Response};
 
 /// The faults on the two messages of a call.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl World {
             return call;
         }
 
-        let about = self.record_request(&mut state, client, number, &request, max_wait);
+        let about = self.record_request(&mut state, (client, life), number, &request, max_wait);
         let released_lease = request.released_lease();
         // If no deadline ends the wait within the run, the client must notice by itself that a
         // message was lost.
@@ -71,7 +71,7 @@ impl World {
             reply_faults: faults.reply,
             epoch: state.server.epoch,
             is_duplicate: false,
-            in_task: tokio::task::try_id().is_some(),
+            caller: state.current_caller(),
         };
         self.transmit(&mut state, envelope, &faults.request);
         call
@@ -81,7 +81,7 @@ impl World {
     pub(super) fn record_request(
         &self,
         state: &mut State,
-        client: u32,
+        (client, life): (u32, u32),
         call: u64,
         request: &Request,
         max_wait: Duration,
@@ -89,8 +89,8 @@ impl World {
         let operation = request.operation();
         let now = self.now();
         let about = Arc::new(RequestSummary::of(request, max_wait));
-        let in_task = tokio::task::try_id().is_some();
-        let step = Step::Sends { client, call, operation, about: Arc::clone(&about), in_task };
+        let caller = state.current_caller();
+        let step = Step::Sends { client, call, operation, about: Arc::clone(&about), caller };
         state.trace.add(now.as_nanos(), step);
 
         if let Some(acquire) = request.acquire_request() {
@@ -98,9 +98,15 @@ impl World {
             state.server.shortest_ttl = ttls.min();
             state.server.longest_ttl = state.server.longest_ttl.max(acquire.ttl().get());
             state.waits.record_request(client, acquire, now);
+            if !about.is_for_mark {
+                state.record_locker((client, life, caller));
+            }
         }
         if let Some(id) = request.released_lease() {
+            let is_detach = matches!(request, Request::Detach(_));
+            let how = if is_detach { Parting::Detaches } else { Parting::Releases };
             state.forget_wait(id, now);
+            state.record_parting(client, id, how, now);
             state.record_release(id, now);
         }
         about
@@ -292,8 +298,8 @@ impl World {
 }
 
 impl State {
-    /// Records the grants and lease changes in a response. For a denied acquire, fills in
-    /// `reply.holders`.
+    /// Records the grants and lease changes in a response. Adds to `reply` what reports say about
+    /// a rejection.
     pub(super) fn record_response(
         &mut self,
         envelope: &Envelope,
@@ -302,7 +308,8 @@ impl State {
         now: Timestamp,
     ) {
         if let (Some(token), Some(acquire)) = (reply.token(), envelope.request.acquire_request()) {
-            let Envelope { client, life, is_duplicate, in_task, .. } = *envelope;
+            let Envelope { client, life, is_duplicate, caller, .. } = *envelope;
+            let in_task = caller.is_task();
             let grant =
                 GrantRecord { requested_at, client, life, id: acquire.id(), is_duplicate, in_task };
             for key in acquire.keys() {
@@ -316,6 +323,11 @@ impl State {
             && let Some(request) = envelope.request.acquire_request()
         {
             reply.holders = self.holders_of(request.keys(), now);
+        }
+        if let (Request::Release { id, .. }, Ok(Response::Release(Release::NotHeld))) =
+            (&envelope.request, &reply.response)
+        {
+            reply.was_never_granted = self.grants.values().all(|grant| grant.id != *id);
         }
     }
 

@@ -150,7 +150,7 @@ impl Node {
         let [request, mut reply] =
             [Leg::Request, Leg::Reply].map(|leg| delivery_of(leg, &changes, ttl));
         reply.delay += latency;
-        let held = self.world.state().leases.unreleased(self.client, self.life);
+        let held = progress.leases();
         progress.update(|record, now| {
             record.held = held;
             record.sent = Some(now);
@@ -172,8 +172,8 @@ impl Node {
         state.fault_notes.len() > notes_before
     }
 
-    /// Has the store run `work` after `delay`, and traces it with the leases that the client held
-    /// when it sent the request.
+    /// Has the store run `work` after `delay`, and traces it with the leases on which it relied
+    /// when it was sent.
     async fn deliver<R: Send + 'static>(
         &self,
         progress: &Progress<'_>,
@@ -186,7 +186,7 @@ impl Node {
         let name = Arc::clone(&progress.name);
         let origin = progress.origin.clone();
         let index = progress.index;
-        let held = world.state().leases_of(client, self.life, world.now());
+        let held = progress.leases();
         let shared = world.state().leases.shared_mode(&held);
 
         let traced_work = move || {
@@ -198,8 +198,9 @@ impl Node {
 
             let now = world.now();
             let mut state = world.state();
-            let lease = held.last().copied();
-            let live = lease.is_some_and(|lease| state.is_live(lease, now));
+            let ended = held.iter().copied().rfind(|lease| !state.is_live(*lease, now));
+            let lease = ended.or_else(|| held.last().copied());
+            let live = lease.is_some() && ended.is_none();
             let executed = state.trace.tick(now.as_nanos());
             if let Some(record) = index.and_then(|index| state.trace.access_mut(index)) {
                 record.executed = Some(executed);

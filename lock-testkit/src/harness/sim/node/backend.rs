@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    Capabilities, Capability, Clock as _, Effect, Error, ErrorKind, Extension, LeaseId, Result,
-    Runtime, Timestamp,
+    Capabilities, Capability, Clock as _, Effect, Error, ErrorKind, Result, Runtime, Timestamp,
     backend::{Grant, RevocationListeners},
     timeout_at,
 };
@@ -91,21 +90,16 @@ impl SimBackend {
             }
         })?;
 
+        let now = self.world.now();
+        let mut state = self.world.state();
         if let (Some(acquire), Some(grant)) = (request.acquire_request(), response.grant_mut()) {
             *grant = to_client_clock(*grant, sent_at, received_at);
-            self.record_validity(acquire.id(), grant.since + grant.ttl.get());
+            let until = self.clock.true_time_of(grant.since + grant.ttl.get());
+            state.record_validity(acquire.id(), until, now);
         }
-        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) =
-            (request, &response)
-        {
-            self.record_validity(lease.id, sent_at + lease.ttl.get());
-        }
+        let expiry = |ttl| self.clock.true_time_of(sent_at + ttl);
+        state.record_renewals(self.client, (request, &response), expiry, now);
         Ok(response)
-    }
-
-    /// Records that the client considers this lease valid until its own clock shows `until`.
-    fn record_validity(&self, id: LeaseId, until: Timestamp) {
-        self.world.record_validity(self.client, id, self.clock.true_time_of(until));
     }
 }
 

@@ -3,17 +3,15 @@
 use std::{sync::Arc, thread};
 
 use super::Node;
-use crate::harness::sim::{
-    outcome::{
-        accesses::{AccessRecord, Caller, Ending, Tick},
-        trace::{Origin, Step},
-    },
-    world::State,
+use crate::harness::sim::outcome::{
+    accesses::{AccessRecord, Caller, Ending, Tick},
+    trace::{Origin, Step},
 };
 
 /// An access in progress. Dropping this records how it ended for its caller.
 pub(super) struct Progress<'a> {
     node: &'a Node,
+    caller: Caller,
     pub(super) name: Arc<str>,
     pub(super) origin: Origin,
     /// The index of its record. It has none if its process had already ended.
@@ -30,14 +28,15 @@ impl<'a> Progress<'a> {
         let name = Arc::from(name);
         let mut state = node.world.state();
         let now = state.trace.tick(node.world.now().as_nanos());
+        let caller = state.current_caller();
 
         let record = AccessRecord {
             client: node.client,
             life: node.life,
-            caller: state.current_caller(),
+            caller,
             name: Arc::clone(&name),
             origin: origin.clone(),
-            held: state.leases.unreleased(node.client, node.life),
+            held: state.relied_on((node.client, node.life, caller)),
             reached: now,
             prepared: now,
             is_request_lost: false,
@@ -47,7 +46,15 @@ impl<'a> Progress<'a> {
             end: None,
         };
         let index = state.is_alive(node.client, node.life).then(|| state.trace.add_access(record));
-        Self { node, name, origin, index, is_awaiting_response: false, ending: None }
+        Self { node, caller, name, origin, index, is_awaiting_response: false, ending: None }
+    }
+
+    /// The leases on which the access relies if it is sent now.
+    pub(super) fn leases(&self) -> Vec<u32> {
+        let Node { world, client, life, .. } = self.node;
+        let mut state = world.state();
+        state.expire_leases(world.now());
+        state.relied_on((*client, *life, self.caller))
     }
 
     /// Changes the record. `change` also gets the present moment.
@@ -82,19 +89,6 @@ impl Drop for Progress<'_> {
         if ending == Ending::Dropped && self.is_awaiting_response {
             let name = Arc::clone(&self.name);
             self.node.world.trace(Step::AccessDropped { client: self.node.client, name });
-        }
-    }
-}
-
-impl State {
-    /// The code that is being polled.
-    fn current_caller(&mut self) -> Caller {
-        match tokio::task::try_id() {
-            Some(task) => {
-                let next = self.task_numbers.len() + 1;
-                Caller::Task(*self.task_numbers.entry(task).or_insert(next))
-            }
-            None => self.waits.request.map_or(Caller::Other, Caller::Request),
         }
     }
 }

@@ -56,9 +56,10 @@ impl TracedBackend {
         let response = call.envelope.request.send_to(&*self.inner).await;
 
         // The real arrival time is unknown, so use the send time as a lower bound.
-        let mut reply = Reply { response, received_at: sent_at, holders: Vec::new() };
+        let mut reply = Reply::new(response, sent_at);
+        let request = call.envelope.request.clone();
         let has_pending_faults = self.finish(&mut call, &mut reply, requested_at, leases_before);
-        self.record_validity(&call.envelope.request, &reply);
+        self.record_validity(&request, &reply);
 
         // Let the driver apply a pause or crash before the caller sees the response.
         if has_pending_faults {
@@ -76,7 +77,7 @@ impl TracedBackend {
         let call = state.last_call;
 
         let about = state.is_alive(client, life).then(|| {
-            let about = world.record_request(&mut state, client, call, &request, max_wait);
+            let about = world.record_request(&mut state, (client, life), call, &request, max_wait);
             state.lost_releases.extend(request.released_lease());
             world.inject_into_connection(&mut state, client, &request);
             about
@@ -91,7 +92,7 @@ impl TracedBackend {
             reply_faults: Vec::new(),
             epoch: 0,
             is_duplicate: false,
-            in_task: tokio::task::try_id().is_some(),
+            caller: state.current_caller(),
         };
         InFlight { world, envelope, about }
     }
@@ -139,26 +140,21 @@ impl TracedBackend {
 
     /// Records until when the client considers the leases of this reply valid.
     fn record_validity(&self, request: &Request, reply: &Reply) {
-        let remaining = |until: Timestamp| until.since(self.runtime().now());
-        let record = |id, until| {
-            let until = self.world.now() + remaining(until);
-            let mut state = self.world.state();
-            let Some(lease) = state.leases.open.get_mut(&id) else { return };
-            // Verifying a lease is a renewal with a tiny TTL, which must not shorten it.
-            if lease.earliest_end < Some(until) {
-                lease.earliest_end = Some(until);
-                drop(state);
-                self.world.record_validity(self.client, id, until);
-            }
-        };
+        let Ok(response) = &reply.response else { return };
+        let now = self.world.now();
+        let local_now = self.runtime().now();
+        let in_true_time = |until: Timestamp| now + until.since(local_now);
 
+        let mut state = self.world.state();
         if let Some((acquire, grant)) = request.acquire_request().zip(reply.grant()) {
-            record(acquire.id(), grant.since + grant.ttl.get());
+            state.record_validity(acquire.id(), in_true_time(grant.since + grant.ttl.get()), now);
         }
-        if let (Request::ExtendMany { leases, .. }, Ok(_)) = (request, &reply.response) {
-            for lease in leases {
-                record(lease.id, reply.received_at + lease.ttl.get());
-            }
+        let expiry = |ttl| in_true_time(reply.received_at + ttl);
+        state.record_renewals(self.client, (request, response), expiry, now);
+
+        // The server's expiry is only an estimate here, but it can't precede the client's.
+        for lease in state.leases.open.values_mut() {
+            lease.earliest_end = lease.earliest_end.max(lease.valid_until);
         }
     }
 }

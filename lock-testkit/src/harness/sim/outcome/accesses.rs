@@ -24,18 +24,23 @@ impl Tick {
     }
 }
 
-/// The part of a client's process that makes an access.
+/// The part of a client's process that makes an access, or a call to the lock server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Caller {
     /// The request to the service with this index among the calls of the run.
     Request(usize),
-    /// A spawned tokio task. Tasks are numbered from 1, in the order of their first accesses.
+    /// A spawned tokio task. Tasks are numbered from 1, in the order in which they first call the
+    /// lock server or the store.
     Task(usize),
     /// Other code, such as that which starts the service.
     Other,
 }
 
 impl Caller {
+    pub(crate) const fn is_task(self) -> bool {
+        matches!(self, Self::Task(_))
+    }
+
     /// What reports call it.
     pub(crate) const fn noun(self) -> &'static str {
         match self {
@@ -68,8 +73,8 @@ pub(crate) struct AccessRecord {
     pub(crate) caller: Caller,
     pub(crate) name: Arc<str>,
     pub(crate) origin: Origin,
-    /// The leases that its process had not released when it sent the request, or else when it
-    /// reached the point.
+    /// The leases on which its caller relied when it sent the request, or else when it reached the
+    /// point: its own, or else those of its process that it may have been given.
     pub(crate) held: Vec<u32>,
     pub(crate) reached: Tick,
     /// The faults between `reached` and this moment were triggered by this access.

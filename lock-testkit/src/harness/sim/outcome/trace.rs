@@ -5,7 +5,7 @@ use std::{fmt, panic::Location, sync::Arc, time::Duration};
 use leasehold::{LockKey, Mode};
 
 use super::{
-    accesses::{AccessRecord, Tick},
+    accesses::{AccessRecord, Caller, Tick},
     summary::{CallOutcome, RequestSummary},
 };
 use crate::harness::sim::plan::{Change, Leg, Operation};
@@ -49,6 +49,26 @@ impl fmt::Display for Ended {
     }
 }
 
+/// Why a client stops considering a lease valid before it runs out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Parting {
+    Releases,
+    Detaches,
+    /// The server has rejected a renewal, or announced a revocation.
+    Lost,
+}
+
+impl Parting {
+    /// What the client does, as in `releases lease 2`.
+    pub(crate) fn describe(self, lease: u32) -> String {
+        match self {
+            Self::Releases => format!("releases lease {lease}"),
+            Self::Detaches => format!("detaches lease {lease}"),
+            Self::Lost => format!("learns that lease {lease} has ended"),
+        }
+    }
+}
+
 /// One step of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
@@ -61,14 +81,17 @@ pub(crate) enum Step {
     },
     /// A client's main task finishes.
     Finishes { client: u32 },
+    /// Code of a client panics. Client 0 is the server.
+    Panics { client: u32 },
+    /// A crash or a shutdown ends a client's process.
+    Stops { client: u32 },
     /// A client sends a request to the lock server.
     Sends {
         client: u32,
         call: u64,
         operation: Operation,
         about: Arc<RequestSummary>,
-        /// Whether a spawned tokio task sends it.
-        in_task: bool,
+        caller: Caller,
     },
     /// The server receives a request.
     Arrives { call: u64 },
@@ -100,8 +123,10 @@ pub(crate) enum Step {
         keys: KeyList,
         token: u64,
         ttl: Duration,
-        /// Whether a spawned tokio task requested it.
-        in_task: bool,
+        /// The code that requested it.
+        caller: Caller,
+        /// Whether it sets or checks the mark of a job, and so protects no access.
+        is_mark: bool,
     },
     /// The server ends a lease.
     Ended { lease: u32, how: Ended },
@@ -109,12 +134,14 @@ pub(crate) enum Step {
     LeaseConfirmed { client: u32, lease: u32, until_ns: u64 },
     /// A client is told that it can't rely on a lease, which the server still has.
     Unconfirmed { client: u32, lease: u32 },
+    /// A client stops considering a lease valid.
+    Parts { client: u32, lease: u32, how: Parting },
     /// A store executes an access.
     Access {
         client: u32,
         name: Arc<str>,
         origin: Origin,
-        /// The leases that the client had not released when it sent the access.
+        /// The leases on which it relied when it was sent. See [`AccessRecord::held`].
         held: Vec<u32>,
         /// Their mode, if all of them are read locks or permits.
         shared: Option<Mode>,
@@ -316,6 +343,9 @@ impl fmt::Display for Step {
                 }
             }
             Self::Finishes { client } => write!(f, "client {client} finishes"),
+            Self::Panics { client: 0 } => f.write_str("server panics"),
+            Self::Panics { client } => write!(f, "client {client} panics"),
+            Self::Stops { client } => write!(f, "the process of client {client} ends"),
             Self::Sends { client, call, operation, about, .. } => {
                 write!(f, "client {client} sends {} #{call}: {about}", operation.word())
             }
@@ -352,12 +382,19 @@ impl fmt::Display for Step {
             Self::Unconfirmed { client, lease } => {
                 write!(f, "client {client} is told that lease {lease} is unconfirmed")
             }
-            Self::Access { client, name, lease, live, shows, panicked, .. } => {
-                write!(f, "store executes {} for client {client}, ", quote_name(name))?;
-                match lease {
-                    Some(lease) if *live => write!(f, "which holds lease {lease}")?,
-                    Some(lease) => write!(f, "whose lease {lease} has ended")?,
-                    None => f.write_str("which holds no lease")?,
+            Self::Parts { client, lease, how } => {
+                write!(f, "client {client} {}", how.describe(*lease))
+            }
+            Self::Access { client, name, held, lease, live, shows, panicked, .. } => {
+                write!(f, "store executes {} for client {client}", quote_name(name))?;
+                match (lease, &held[..]) {
+                    (None, _) => f.write_str(" without a lease")?,
+                    (Some(lease), _) if !live => write!(f, ", whose lease {lease} has ended")?,
+                    (Some(lease), [_]) => write!(f, ", which holds lease {lease}")?,
+                    (Some(_), _) => {
+                        let numbers: Vec<_> = held.iter().map(u32::to_string).collect();
+                        write!(f, ", which holds leases {}", numbers.join(", "))?;
+                    }
                 }
                 if *panicked {
                     f.write_str(": the access panics")?;

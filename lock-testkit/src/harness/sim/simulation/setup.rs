@@ -1,7 +1,7 @@
 //! Validates the plan, and builds the initial state of a run.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -13,7 +13,10 @@ use crate::{
     bounds::{at_most, require},
     harness::sim::{
         faults::triggers::Triggers,
-        leases::ledger::{Claims, ServerLeases, Waits},
+        leases::{
+            ledger::{Claims, ServerLeases, Waits},
+            reliance::Callers,
+        },
         machine::clock::LocalClock,
         outcome::{coverage::Coverage, trace::Trace},
         plan::{Action, Fault, MAX_PLAN_LEN},
@@ -88,10 +91,10 @@ impl Sim {
             late_releases: BTreeMap::new(),
             claims: Claims::default(),
             leases: ServerLeases::default(),
+            callers: Callers::default(),
             waits: Waits::new(self.deadlocks.then(|| self.settings.ttl / 6), self.follows_queues),
             last_request: Timestamp::ORIGIN,
             store_latency: Duration::ZERO,
-            task_numbers: HashMap::new(),
             coverage: Coverage::default(),
             trace: Trace::default(),
             fault_notes: Vec::new(),

@@ -1,0 +1,140 @@
+//! Tests on which leases a report says that an access relies, and what a trace says about them.
+#![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::log_service::{
+    LogHarness, Service, TTL, failure_of, failure_of_programs, harness, harness_with_startup,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[track_caller]
+fn assert_reports(harness: &LogHarness, plan: &str, clients: usize, parts: &[&str]) {
+    let report = failure_of(harness, plan, clients).to_string();
+    for part in parts {
+        assert!(report.contains(part), "{part:?} is missing from\n{report}");
+    }
+}
+
+/// Spawns a task that takes a lease on "other", and keeps its guard beyond the expiry.
+fn hold_other_key(service: Service) {
+    tokio::spawn(async move {
+        let _guard = service.locker.lock("other").ttl(TTL).await;
+        sleep(TTL * 3).await;
+    });
+}
+
+#[test]
+fn access_is_not_late_if_another_tasks_lease_expired() {
+    let harness = harness_with_startup(hold_other_key, |service| async move {
+        sleep(TTL * 2).await;
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await
+    });
+
+    let listed = "request 1 (`()`), lease 2 on \"log\": `write`";
+    assert_reports(&harness, "nothing", 1, &[listed, "`write` for client 1, which holds lease 2:"]);
+}
+
+#[test]
+fn access_after_its_own_release_borrows_no_lease() {
+    let harness = harness_with_startup(hold_other_key, |service| async move {
+        service.locker.acquire("log").await.ok()?.finish().await.ok()?;
+        service.try_append("write").await
+    });
+
+    assert_reports(&harness, "nothing", 1, &["`write` for client 1 without a lease"]);
+}
+
+#[test]
+fn access_that_never_locks_borrows_a_tasks_lease() {
+    let harness = harness_with_startup(hold_other_key, |service| async move {
+        sleep(SECOND).await;
+        service.try_append("write").await
+    });
+
+    assert_reports(&harness, "nothing", 1, &["`write` for client 1, which holds lease 1:"]);
+}
+
+#[test]
+fn request_borrows_no_lease_of_an_overlapping_request() {
+    let harness = harness(|service| async move {
+        service.try_append("early").await?;
+        let _guard = service.locker.acquire("log").await.ok()?;
+        sleep(SECOND * 5).await;
+        Some(())
+    });
+
+    let failure = failure_of_programs(&harness, "overlap ask 1 after 1s", vec![vec![(), ()]]);
+    let report = failure.to_string();
+    assert_eq!(report.matches("`early` for client 1 without a lease").count(), 2, "{report}");
+}
+
+#[test]
+fn task_keeps_a_moved_guard_after_a_nested_lock() {
+    let harness = harness(|service| async move {
+        let guard = service.locker.acquire("log").await.ok()?;
+        let task = tokio::spawn(async move {
+            let _guard = guard;
+            service.locker.acquire("nested").await.ok()?.finish().await.ok()?;
+            service.try_append("write").await
+        });
+        task.await.ok()?
+    });
+
+    assert_reports(&harness, "nothing", 1, &["`write` for client 1, which holds lease 1:"]);
+}
+
+#[test]
+fn access_does_not_rely_on_a_lease_that_it_replaced() {
+    let harness = harness(|service| async move {
+        let _expired = service.locker.lock("log").ttl(TTL).await.ok()?;
+        sleep(TTL * 2).await;
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.try_append("write").await
+    });
+
+    assert_reports(&harness, "nothing", 1, &["`write` for client 1, which holds lease 2:"]);
+}
+
+#[test]
+fn trace_shows_each_renewal_of_keep_alive() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.lock("log").keep_alive().await.ok()?;
+        sleep(TTL + SECOND * 5).await;
+        service.try_append("write").await
+    });
+
+    let trace = failure_of(&harness, "nothing", 1).ran.run.trace.to_string();
+    assert_eq!(trace.matches("client 1 considers lease 1 valid until ").count(), 4, "{trace}");
+}
+
+#[test]
+fn release_of_a_cancelled_wait_names_no_ended_lease() {
+    let harness = harness(|service| async move {
+        let _guard = timeout(SECOND, service.locker.acquire("log")).await.ok()?.ok()?;
+        sleep(SECOND * 5).await;
+        Some(())
+    });
+
+    let trace = failure_of(&harness, "nothing", 2).ran.run.trace.to_string();
+    assert!(trace.contains("release of \"log\": no lease had been granted\n"), "{trace}");
+    assert!(!trace.contains("had ended"), "{trace}");
+}
+
+#[test]
+fn trace_shows_a_panic_outside_an_access() {
+    async fn fail() -> Option<()> {
+        sleep(SECOND).await;
+        panic!("wrong");
+    }
+
+    for harness in [harness(|_| fail()), harness(|_| async { tokio::spawn(fail()).await.ok()? })] {
+        let trace = failure_of(&harness, "nothing", 1).ran.run.trace.to_string();
+        let panic = trace.lines().find(|line| line.ends_with(" client 1 panics"));
+        assert!(panic.is_some_and(|line| line.starts_with('1')), "{trace}");
+    }
+}
