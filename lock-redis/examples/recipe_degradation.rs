@@ -121,7 +121,7 @@ impl Prices {
 
 async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let is_down = Arc::new(AtomicBool::new(false));
-    let backend = Outage { inner: env.backend().await?, is_down: Arc::clone(&is_down) };
+    let backend = Outage::new(env.backend().await?, Arc::clone(&is_down));
     let prices = Prices {
         locker: env.locker_on(Arc::new(backend), "shop")?,
         is_down: Arc::clone(&is_down),

@@ -33,8 +33,8 @@ fn main() -> ExitCode {
     common::run(recipe)
 }
 
-/// All users of the pool must pass the same limit, since a different one is rejected. To change it,
-/// use a new name or wait until the pool is idle.
+/// All users of the pool must pass the same limit, since a different one is rejected. For a limit
+/// that changes, see `recipe_dynamic_limit`.
 fn pool(locker: &Locker) -> Semaphore {
     locker.semaphore("pool:gpu", PERMITS)
 }

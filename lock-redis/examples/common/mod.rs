@@ -21,6 +21,9 @@ pub(crate) use self::database::Database;
 
 /// How long a recipe may take; each ends within seconds.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// How long [`wait_until`] waits.
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -143,6 +146,20 @@ fn print_result(status: u8, line: impl Display) -> ExitCode {
 /// Sleeps in place of real work.
 pub(crate) async fn simulate_work(locker: &Locker, millis: u64) {
     locker.runtime().sleep(Duration::from_millis(millis)).await;
+}
+
+/// Polls `condition` until it holds, and fails if that takes too long.
+pub(crate) async fn wait_until(
+    what: &str,
+    mut condition: impl AsyncFnMut() -> Result<bool, BoxError>,
+) -> Result<(), BoxError> {
+    let runtime = Runtime::tokio();
+    let deadline = runtime.now() + STEP_TIMEOUT;
+    while !condition().await? {
+        ensure(runtime.now() < deadline, format_args!("timed out waiting until {what}"))?;
+        runtime.sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Fails with `message` unless an invariant of the recipe holds.

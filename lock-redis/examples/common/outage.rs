@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
 use leasehold::{
@@ -18,13 +18,20 @@ use leasehold::{
 /// While `is_down`, every operation fails as if the server could not be reached.
 #[derive(Debug)]
 pub(crate) struct Outage {
-    pub(crate) inner: Arc<dyn LockBackend>,
+    inner: Arc<dyn LockBackend>,
     pub(crate) is_down: Arc<AtomicBool>,
+    /// How many operations have failed for that reason.
+    pub(crate) failures: AtomicU32,
 }
 
 impl Outage {
+    pub(crate) fn new(inner: Arc<dyn LockBackend>, is_down: Arc<AtomicBool>) -> Self {
+        Self { inner, is_down, failures: AtomicU32::new(0) }
+    }
+
     fn reachable(&self) -> Result<&dyn LockBackend> {
         if self.is_down.load(Ordering::SeqCst) {
+            self.failures.fetch_add(1, Ordering::SeqCst);
             let message = "the server could not be reached";
             return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
         }
