@@ -81,7 +81,9 @@ impl Election {
     /// backend.
     ///
     /// An election is the owner after a successful [`claim`](Self::claim), and while it or a clone
-    /// leads in [`run`](Self::run), [`run_until`](Self::run_until) or [`lead`](Self::lead).
+    /// leads in [`run`](Self::run), [`run_until`](Self::run_until) or [`lead`](Self::lead). Each
+    /// call of [`Locker::election`](crate::Locker::election) creates another candidate, for which
+    /// this is `false` even in the leader's process, so clone the election that campaigns.
     ///
     /// Your process can pause right after this check. Only fencing with the
     /// [term](Self::owner_term) protects the resource in that case.
