@@ -20,7 +20,7 @@ use super::{
     sequence::{Mix, search},
     trial::{LONG_TTL, Trial, is_simulated},
 };
-use crate::suite::execute::panic_message;
+use crate::panics::panic_message;
 
 /// The extra time that a case may sleep on tokio's paused clock before it counts as hung.
 const MAX_IDLE: Duration = Duration::from_hours(6);

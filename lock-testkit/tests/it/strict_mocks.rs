@@ -8,7 +8,7 @@ use std::{
 
 use leasehold::{
     Effect, Error, ErrorKind, Extension, FencingToken, Locker, Release, Runtime, VirtualClock,
-    backend::{Acquire, Grant, TryAcquire},
+    backend::{Grant, TryAcquire},
 };
 use leasehold_testkit::mock::{Answer, MockLockBackend, ScriptedBackend};
 
@@ -33,7 +33,10 @@ fn panic_message<F: Future<Output = ()>>(body: impl Fn() -> F) -> Option<String>
         };
         let executor = executor.enable_all().build().unwrap();
         let result = catch_unwind(AssertUnwindSafe(|| executor.block_on(body())));
-        result.err().map(|panic| panic.downcast_ref::<String>().cloned().unwrap_or_default())
+        result.err().map(|panic| match panic.downcast_ref::<&str>() {
+            Some(literal) => (*literal).to_owned(),
+            None => panic.downcast_ref::<String>().cloned().unwrap_or_default(),
+        })
     });
 
     assert_eq!(messages[0], messages[1], "the two executors disagree");
@@ -170,18 +173,28 @@ fn strict_script_fails_on_missing_or_unused_responses() {
     drop(ScriptedBackend::new(runtime, [Answer::Grant]));
 }
 
-/// A panic in `returning` must not be mistaken for an unexpected call.
 #[test]
-fn deliberate_panic_in_expectation_does_not_fail_the_test() {
-    let message = panic_message(|| async {
-        let (mut mock, clock) = granting_mock(1);
-        mock.expect_acquire().returning(|_, _| -> leasehold::Result<Acquire> { unreachable!() });
-        mock.expect_release().returning(|_, _| panic!("as the test wants it"));
+fn failed_assertion_in_background_release_fails_the_test() {
+    for lets_tasks_run in [false, true] {
+        let run = |check: fn(&str)| {
+            panic_message(move || async move {
+                let (mut mock, clock) = granting_mock(1);
+                mock.expect_release().returning(move |key, _| {
+                    check(key.as_str());
+                    Ok(Release::Released)
+                });
 
-        let locker = Locker::new(mock);
-        drop(locker.try_acquire("job").await.unwrap().unwrap());
-        clock.advance(Duration::from_secs(1)).await;
-    });
+                let locker = Locker::new(mock);
+                drop(locker.try_acquire("job").await.unwrap().unwrap());
+                if lets_tasks_run {
+                    clock.advance(Duration::from_secs(1)).await;
+                }
+            })
+        };
 
-    assert_eq!(message, None);
+        assert_eq!(run(|key| assert_eq!(key, "job")), None);
+        assert_fails_with(run(|key| assert_eq!(key, "report")), r#"left: "job""#);
+        assert_fails_with(run(|key| assert!(key.is_empty(), "a literal")), "a literal");
+        assert!(run(|_| std::panic::panic_any(7)).is_some());
+    }
 }

@@ -1,4 +1,4 @@
-//! A mock made with mockall. It fails its test even if the unexpected call came from a background
+//! A mock made with mockall. A call that panics fails the test, even if it came from a background
 //! task.
 
 mod expectations;
@@ -22,6 +22,8 @@ use leasehold::{
         HandoverBackend, TryAcquire, VotingBackend,
     },
 };
+
+use crate::panics::panic_message;
 
 pub use expectations::MockLockBackend as Expectations;
 
@@ -75,9 +77,10 @@ pub use expectations::MockLockBackend as Expectations;
 ///
 /// # Panics
 ///
-/// Panics on drop if an expected call was not made, or if an unexpected call was made, even by a
-/// background task of a [`Locker`](leasehold::Locker). A locker drops the mock along with its last
-/// clone or guard, so make sure that no task still holds one when the test ends.
+/// Panics on drop if an expected call was not made, or if a call has panicked, even in a background
+/// task of a [`Locker`](leasehold::Locker). That covers an unexpected call, and a failed assertion
+/// in an expectation. A locker drops the mock along with its last clone or guard, so make sure that
+/// no task still holds one when the test ends.
 #[derive(Debug, Default)]
 pub struct MockLockBackend {
     /// The expectations while the test sets them.
@@ -86,8 +89,8 @@ pub struct MockLockBackend {
     expectations: OnceLock<Expectations>,
     /// The runtime from the expectations, adapted for mocks.
     runtime: OnceLock<Runtime>,
-    /// The panic message of the first unexpected call.
-    unexpected: Mutex<Option<String>>,
+    /// The message of the first call that panicked.
+    first_panic: Mutex<Option<String>>,
 }
 
 impl MockLockBackend {
@@ -127,16 +130,12 @@ impl MockLockBackend {
         self.noting(AssertUnwindSafe(answer).catch_unwind().await)
     }
 
-    /// Keeps the panic of an unexpected call until the mock is dropped, because the caller may
-    /// catch it, as background tasks do.
+    /// Keeps the panic of a call until the mock is dropped, because the caller may catch it, as
+    /// background tasks do.
     fn noting<T>(&self, answer: std::result::Result<T, Box<dyn Any + Send>>) -> T {
         answer.unwrap_or_else(|panic| {
-            // Any other panic comes from an expectation that the test made panic.
-            let of_mockall = |said: &&String| said.starts_with("MockLockBackend::");
-            if let Some(said) = panic.downcast_ref::<String>().filter(of_mockall) {
-                let mut first = self.unexpected.lock();
-                first.get_or_insert_with(|| said.clone());
-            }
+            let message = panic_message(&*panic).unwrap_or_else(|| "a call panicked".to_owned());
+            self.first_panic.lock().get_or_insert(message);
             resume_unwind(panic)
         })
     }
@@ -154,11 +153,11 @@ fn expect_accessors(mock: &mut Expectations, runtime: Runtime) {
 }
 
 impl Drop for MockLockBackend {
-    /// Panics if a call was unexpected. Mockall itself checks whether the expected calls came.
+    /// Repeats the first panic of a call. Mockall itself checks whether the expected calls came.
     fn drop(&mut self) {
-        let first = self.unexpected.get_mut();
-        if let Some(said) = first.take().filter(|_| !std::thread::panicking()) {
-            panic!("{said}");
+        let first = self.first_panic.get_mut();
+        if let Some(message) = first.take().filter(|_| !std::thread::panicking()) {
+            panic!("{message}");
         }
     }
 }

@@ -8,6 +8,8 @@ use std::any::Any;
 use futures::future::BoxFuture;
 use leasehold::VirtualClock;
 
+use crate::panics::panic_message;
+
 pub(crate) use executor::{Executor, Incoming, Polled, TaskId};
 
 /// Tasks that never end: none is ready and no timer is set, or they loop without letting time pass.
@@ -51,12 +53,6 @@ pub(crate) fn run_until_done(
         }
     }
     Err(Stuck { tasks: executor.len() })
-}
-
-/// The message of a panic, if it has one.
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> Option<String> {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
 }
 
 /// The message of a panic, for a finding.
