@@ -22,6 +22,7 @@ mod differential;
 mod downgrades;
 #[cfg(feature = "__slow_tests")]
 mod false_positives;
+mod fenced_races;
 mod fenced_stores;
 #[cfg(feature = "__slow_tests")]
 mod fifo_in_real_time;

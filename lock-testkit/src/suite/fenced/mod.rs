@@ -1,5 +1,7 @@
 //! Conformance checks for implementations of `FencedStore`.
 
+mod races;
+
 use leasehold::{
     ErrorKind, FencingToken, LeaseId, Result,
     fenced::{Fence, FencedAccess, FencedStore, StaleFence},
@@ -15,8 +17,10 @@ const REALISTIC_TOKEN: u64 = 1_700_000_000_000_001;
 /// digits, like those of a real server. A store may reject a large token with an error, but must
 /// not return a wrong result for it.
 ///
-/// The check makes no concurrent calls, so it **cannot test atomicity**. A store that checks the
-/// fence and accesses the value in two separate steps passes, although it is unsafe.
+/// To test atomicity, the check suspends a call at each of its first 32 suspension points in turn,
+/// and meanwhile makes a call with another fence. The store may make that call wait, or fail either
+/// one with an error. Two steps with no suspension between them, such as two calls to a blocking
+/// driver, count as one.
 ///
 /// # Examples
 ///
@@ -45,6 +49,7 @@ pub async fn check_fenced_store(store: &(impl FencedStore + ?Sized)) {
     a_write_replaces_the_value(value("replaced")).await;
     a_reader_cannot_remove(value("kept")).await;
     tokens_are_compared_as_64_bit_numbers(value).await;
+    races::accesses_are_atomic(value).await;
 }
 
 /// One named value in the store. Its methods panic if the store returns an error.
