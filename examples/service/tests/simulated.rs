@@ -104,7 +104,7 @@ mod harness {
         let scenario = Scenario::new(Tables::default, start, 1..=2_i64, customer)
             .holds(|end| check_unique("paid", &end.store.payments))
             .holds(|end| check_unique("reported", &end.store.reports));
-        Harness::new(scenario).strict().ttl(Duration::from_secs(30)).clients(2).operations(2)
+        Harness::new(scenario).ttl(Duration::from_secs(30)).clients(2).operations(2)
     }
 
     #[test]

@@ -8,7 +8,8 @@ use super::Spawn;
 use crate::{Error, LeaseId, LockKey, mutex::Mutex};
 
 /// Observes what a backend does not see. A simulator fits the length of a run to the periods of its
-/// jobs, reports a job that never ran, and tells a parked lease from a leaked one.
+/// jobs, reports a job that never succeeded, and tells an election from a lock, and a parked lease
+/// from a leaked one.
 pub trait SimListener: Send + Sync {
     /// This process has a job whose starts are `interval` apart, which differs from `period` only
     /// with a calendar. It now takes part in the run `id`, or without an id waits for the next one.
@@ -17,8 +18,14 @@ pub trait SimListener: Send + Sync {
     /// This process is about to call the job's work.
     fn note_work(&self, job: &LockKey);
 
+    /// The job's work has returned `Ok`.
+    fn note_success(&self, job: &LockKey);
+
     /// The job could not run because of `error`. `job` is `None` if its name is invalid.
     fn note_error(&self, job: Option<&LockKey>, error: &Error);
+
+    /// This process is a candidate in the election on `key`.
+    fn note_election(&self, key: &LockKey);
 
     /// This lease is left to expire on purpose.
     fn note_parked(&self, id: LeaseId);

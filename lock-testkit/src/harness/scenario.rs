@@ -38,7 +38,7 @@ use crate::harness::sim::Node;
 ///     true => Ok(()),
 ///     false => Err(format!("drawn twice: {:?}", end.store)),
 /// });
-/// Harness::new(tickets).strict().ttl(Config::default().ttl().get()).unfenced().check(100);
+/// Harness::new(tickets).ttl(Config::default().ttl().get()).unfenced().check(100);
 /// ```
 pub struct Scenario<Store, Service, Op, Out>
 where

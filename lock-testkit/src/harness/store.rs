@@ -82,8 +82,8 @@ impl<T: Send + 'static> SimStore<T> {
     ///
     /// # Names
     /// `point` can be any text, such as `write`, `s3.put` or `PUT /object`. Use a few fixed names
-    /// without IDs, or list those that matter in [`points`](super::Harness::points). Faults are
-    /// spread over all distinct names, so a name per item leaves few for each access.
+    /// without IDs. Faults are spread over all distinct names, so a name per item leaves few for
+    /// each access.
     ///
     /// [Fault plans](super::FaultPlan#names) percent-encode a name, and reserve these:
     ///

@@ -7,8 +7,6 @@ use proptest::strategy::Strategy;
 use super::{End, SimStore};
 use crate::harness::sim::Node;
 
-pub(super) const DEFAULT_POINTS: &[&str] = &["read", "write"];
-
 /// The service under test, with its operations and invariants.
 ///
 /// The service is your own unmodified code. It takes locks from a [`Locker`](leasehold::Locker) or
@@ -25,12 +23,11 @@ pub trait Subject: Send + Sync + 'static {
     /// The service's response to a request.
     type Out: Clone + Debug + Send + Sync + 'static;
 
-    /// The points that faults target: the names of store accesses and of [`Node::point`] calls.
+    /// The points that clients must reach: names of store accesses and of [`Node::point`] calls.
     ///
-    /// [`Harness::check`](super::Harness::check) fails if one of them is never reached. With the
-    /// default, `read` and `write`, faults target all other points too. With any other list, even
-    /// an empty one, they target only the listed points.
-    const POINTS: &'static [&'static str] = DEFAULT_POINTS;
+    /// [`Harness::check`](super::Harness::check) fails if one of them is never reached. The default
+    /// is `read` and `write`. Faults target every point, whether or not it is listed.
+    const POINTS: &'static [&'static str] = &["read", "write"];
 
     /// Creates the initial data. Called once per run.
     fn store(&self) -> Self::Store;
@@ -54,8 +51,7 @@ pub trait Subject: Send + Sync + 'static {
 
     /// Returns the strategy that generates requests.
     ///
-    /// Draw lock keys from two or three values. With many keys, requests rarely collide, and a
-    /// buggy service passes without a gap.
+    /// Draw lock keys from two or three values, so that requests compete for them.
     fn operations(&self) -> impl Strategy<Value = Self::Op>;
 
     /// Sends one request to the service.

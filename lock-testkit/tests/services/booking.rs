@@ -74,7 +74,7 @@ pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = usize>> {
         let unpaid = seats.iter().position(|(_, seat)| is_unpaid(*seat));
         unpaid.map_or(Ok(()), |seat| Err(format!("a booked seat is not paid: {seat}")))
     });
-    Harness::new(scenario).strict().ttl(TTL).points(&["seat.get", "seat.put", "charge", "refund"])
+    Harness::new(scenario).ttl(TTL).points(&["seat.get", "seat.put", "charge", "refund"])
 }
 
 #[test]

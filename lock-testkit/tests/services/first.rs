@@ -56,7 +56,7 @@ pub(crate) fn harness() -> Harness<impl Subject<Op = ()>> {
     });
 
     // 30 s is the TTL of `Config::default()`.
-    Harness::new(scenario).strict().ttl(Duration::from_secs(30))
+    Harness::new(scenario).ttl(Duration::from_secs(30))
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn harness(has_timeout: bool) -> Harness<impl Subject<Op = ()>> {
         send(&store).await;
         Some(())
     });
-    Harness::new(scenario).strict().ttl(TTL)
+    Harness::new(scenario).ttl(TTL)
 }
 
 fn hung_write() -> Case<()> {

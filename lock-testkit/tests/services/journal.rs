@@ -81,7 +81,7 @@ pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = i64>> {
         if one + other == 0 { Ok(()) } else { Err(format!("the total changed: {one}, {other}")) }
     });
     let points = &["journal.get", "journal.put", "balance.get", "balance.put"];
-    Harness::new(scenario).strict().ttl(TTL).points(points)
+    Harness::new(scenario).ttl(TTL).points(points)
 }
 
 #[test]

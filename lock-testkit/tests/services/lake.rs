@@ -84,7 +84,7 @@ pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
         missing.map_or(Ok(()), |file| Err(format!("a committed file is gone: {file}")))
     });
     let points = &["head", "upload", "commit", "status", "discard"];
-    Harness::new(scenario).strict().ttl(TTL).points(points)
+    Harness::new(scenario).ttl(TTL).points(points)
 }
 
 const REPORT: [&str; 3] = ["a committed file is gone", "lose reply of commit", "of status"];
@@ -112,8 +112,8 @@ fn second_fault_is_omitted_with_a_limit_of_one() {
 }
 
 #[test]
-fn second_fault_never_targets_an_unlisted_point() {
-    harness(true).points(&["head", "upload", "commit", "discard"]).check(200);
+fn second_fault_targets_an_unlisted_point() {
+    assert_caught(&harness(true).points(&["head"]), &REPORT);
 }
 
 #[test]

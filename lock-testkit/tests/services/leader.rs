@@ -62,7 +62,7 @@ pub(crate) fn harness(keeps_cache: bool) -> Harness<impl Subject<Op = i32>> {
     };
 
     let scenario = Scenario::new(Journal::default, start, 0..1, request);
-    Harness::new(scenario.holds(|end| check_unique(&end.store.numbers))).strict().ttl(TTL)
+    Harness::new(scenario.holds(|end| check_unique(&end.store.numbers))).ttl(TTL)
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
 
     let scenario = Scenario::new(Ledger::default, start, Just(()), request)
         .holds(|end| check_unique(&end.store.positions));
-    Harness::new(scenario).strict().ttl(TTL).points(&["tail", "append"])
+    Harness::new(scenario).ttl(TTL).points(&["tail", "append"])
 }
 
 #[test]

@@ -122,7 +122,6 @@ fn simulator_guide_quotes_only_tested_code() {
         include_str!("shop.rs"),
         include_str!("invoices.rs"),
         include_str!("on_redis.rs"),
-        include_str!("../../../examples/service/tests/simulated.rs"),
         include_str!("../../../examples/sqlx/src/simulated.rs"),
     ];
     let snippets =

@@ -68,7 +68,7 @@ pub(crate) fn harness(attempts: u32, buggy: bool) -> Harness<impl Subject<Op = (
         let has_skipped = *is_migrated && copied.len() < BATCHES;
         if has_skipped { Err(format!("a batch was skipped: {copied:?}")) } else { Ok(()) }
     });
-    Harness::new(scenario).strict().ttl(TTL).points(&["version", "copy", "finish"])
+    Harness::new(scenario).ttl(TTL).points(&["version", "copy", "finish"])
 }
 
 const REPORT: [&str; 2] = ["a batch was skipped", "lose request of copy"];

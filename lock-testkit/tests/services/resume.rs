@@ -75,7 +75,7 @@ pub(crate) fn harness(buggy: bool) -> Harness<impl Subject<Op = ()>> {
 
     let scenario = Scenario::new(Payments::default, start, Just(()), request)
         .holds(|end| check_unique(&end.store.paid));
-    Harness::new(scenario).strict().ttl(TTL).points(&["open", "pay", "close", "status"]).unfenced()
+    Harness::new(scenario).ttl(TTL).points(&["open", "pay", "close", "status"]).unfenced()
 }
 
 #[test]

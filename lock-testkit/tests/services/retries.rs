@@ -64,7 +64,7 @@ pub(crate) fn harness(options: Options) -> Harness<impl Subject<Op = ()>> {
     };
 
     let scenario = Scenario::new(Orders::default, start, Just(()), call);
-    Harness::new(scenario.holds(|end| check_unique(&end.store.published))).strict().ttl(TTL)
+    Harness::new(scenario.holds(|end| check_unique(&end.store.published))).ttl(TTL)
 }
 
 #[track_caller]

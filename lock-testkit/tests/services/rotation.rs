@@ -46,7 +46,7 @@ pub(crate) fn harness(buggy: bool, excuses_crashes: bool) -> Harness<impl Subjec
         let is_excused = excuses_crashes && end.had_crashes();
         if end.store.was_reused && !is_excused { Err("token reused".to_owned()) } else { Ok(()) }
     });
-    Harness::new(scenario).strict().ttl(TTL).unfenced()
+    Harness::new(scenario).ttl(TTL).unfenced()
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Tests the checks of `Harness::strict` on buggy services, and on correct ones that look similar.
+//! Tests the checks that `Harness::lenient` turns off, on buggy services, and on correct ones that
+//! look similar.
 
 use std::{
     collections::BTreeMap,
@@ -69,7 +70,7 @@ async fn reads_twice_or_writes(service: Arc<Service>, request: u8) -> Option<()>
 #[test]
 fn recursive_read_lock_behind_a_writer_is_a_deadlock() {
     let expected = ["deadlock", r#"holds "prices" and waits for "prices""#, "waits to write"];
-    assert_caught(&harness(reads_twice_or_writes).strict(), &expected);
+    assert_caught(&harness(reads_twice_or_writes), &expected);
 
     // Try several seeds, because there is no cycle if the reader gets its response before the
     // writer.
@@ -81,9 +82,9 @@ fn recursive_read_lock_behind_a_writer_is_a_deadlock() {
         })
     };
 
-    assert!(!deadlocks(harness(reads_twice_or_writes)));
+    assert!(!deadlocks(harness(reads_twice_or_writes).lenient()));
     #[cfg(feature = "redis")]
-    assert!(deadlocks(harness(reads_twice_or_writes).strict().on_redis(SimRedis::one_server())));
+    assert!(deadlocks(harness(reads_twice_or_writes).on_redis(SimRedis::one_server())));
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn readers_of_two_keys_in_either_order_deadlock_behind_writers() {
         }
     });
 
-    let failure = harness.strict().clients(4).faults(0).hunt(0, 100).failure.unwrap();
+    let failure = harness.clients(4).faults(0).hunt(0, 100).failure.unwrap();
     let finding = failure.ran.run.finding();
     assert!(
         matches!(finding, Some(Finding::Deadlock { cycle, .. }) if cycle.len() == 4),
@@ -117,7 +118,7 @@ fn waiting_for_a_slow_reader_is_not_a_deadlock() {
         service.work().await
     });
 
-    slow.strict().faults(0).check(20);
+    slow.faults(0).check(20);
 }
 
 async fn keeps_its_guard_in_a_map(service: Arc<Service>, request: u8) -> Option<()> {
@@ -132,16 +133,16 @@ async fn keeps_its_guard_in_a_map(service: Arc<Service>, request: u8) -> Option<
 fn guard_left_by_a_cancelled_request_is_a_leak() {
     let leaky = || harness(keeps_its_guard_in_a_map);
 
-    assert_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was cancelled"]);
+    assert_caught(&leaky(), &["leak: client", r#"holds "export""#, "was cancelled"]);
 
-    leaky().strict().without_cancellations().check(10);
+    leaky().without_cancellations().check(10);
 
     let plan = "start all clients at 3s; delay reply of write by 2s; cancel ask after 1s";
     let cancelled = case(plan, &[&[0]]);
-    assert_eq!(leaky().run(&cancelled).run.findings, []);
+    assert_eq!(leaky().lenient().run(&cancelled).run.findings, []);
     #[cfg(feature = "redis")]
     assert_eq!(
-        leaky().strict().on_redis(SimRedis::one_server()).run(&cancelled).run.findings,
+        leaky().on_redis(SimRedis::one_server()).run(&cancelled).run.findings,
         [Finding::Leak { client: 1, key: "export".to_owned() }]
     );
 }
@@ -155,7 +156,7 @@ fn guard_left_by_an_early_return_is_a_leak() {
         service.guards.lock().unwrap().remove(&request).map(drop)
     });
 
-    assert_caught(&leaky.strict().without_cancellations(), &["leak: client", "lose re"]);
+    assert_caught(&leaky.without_cancellations(), &["leak: client", "lose re"]);
 }
 
 #[test]
@@ -177,8 +178,7 @@ fn leaders_sessions_and_spawned_tasks_are_not_leaks() {
             }
         }
         service.work().await
-    })
-    .strict();
+    });
 
     for request in 0..4 {
         let cancelled = case("delay reply of write by 2s; cancel ask after 1s", &[&[request]]);
@@ -223,16 +223,16 @@ fn hourly_job_extends_the_run() {
     let result = reports(HOUR, HOUR * 2, false).clients(1).run(&case("nothing", &[&[0; 3]]));
     assert_eq!(result.run.findings, []);
 
-    reports(HOUR, HOUR + MINUTE, false).strict().check(1);
+    reports(HOUR, HOUR + MINUTE, false).check(1);
 }
 
 #[test]
-fn strict_extends_the_fault_phase_to_the_second_period() {
+fn a_job_extends_the_fault_phase_to_the_second_period() {
     let case = case("lose reply of write 2", &[&[0]]);
     let hourly = || reports(HOUR, HOUR + MINUTE, false).clients(1);
 
-    assert_eq!(hourly().run(&case).run.missed.len(), 1);
-    assert_eq!(hourly().strict().run(&case).run.missed, []);
+    assert_eq!(hourly().lenient().run(&case).run.missed.len(), 1);
+    assert_eq!(hourly().run(&case).run.missed, []);
 }
 
 #[test]
@@ -248,17 +248,17 @@ fn a_request_that_hangs_beside_a_job_is_still_found() {
 
 #[test]
 fn a_job_that_never_reaches_its_second_period_is_a_gap() {
-    let gaps = reports(HOUR, MINUTE, false).strict().hunt(0, 5).gaps;
+    let gaps = reports(HOUR, MINUTE, false).hunt(0, 5).gaps;
     let gap = r#"the job "report" never reached its second period: shorten its period of 3600s"#;
     assert!(matches!(&gaps[..], [only] if only.starts_with(gap)), "{gaps:?}");
 
-    reports(HOUR, MINUTE, false).check(5);
+    reports(HOUR, MINUTE, false).lenient().check(5);
 
-    assert_caught(&reports(MINUTE, MINUTE * 2, true).strict(), &["done twice"]);
+    assert_caught(&reports(MINUTE, MINUTE * 2, true), &["done twice"]);
 
     #[cfg(feature = "redis")]
     {
-        let brief = reports(HOUR, TTL / 10, false).strict().faults(0);
+        let brief = reports(HOUR, TTL / 10, false).faults(0);
         assert_eq!(brief.on_redis(SimRedis::one_server()).hunt(0, 1).gaps, gaps);
     }
 }
@@ -275,15 +275,20 @@ fn a_job_that_still_waits_for_its_first_period_is_a_gap() {
         service.work().await
     });
 
-    let gaps = waiting.strict().faults(0).hunt(0, 1).gaps;
+    let gaps = waiting.faults(0).hunt(0, 1).gaps;
     assert!(matches!(&gaps[..], [only] if only.contains("its second period")), "{gaps:?}");
 }
 
-/// The gaps of a service that spawns these jobs and ignores their results. Their work always fails.
+/// The gaps of a service that spawns these jobs and ignores their results. Their work fails in
+/// every second period.
 fn gaps_with_jobs(strict: bool, jobs: fn(&Locker) -> Vec<Job>) -> Vec<String> {
     let harness = harness(move |service, _| async move {
         for job in jobs(&service.locker) {
-            tokio::spawn(job.run(async |_, _| Err("out of paper")));
+            tokio::spawn(job.run(async |_, start| {
+                let periods =
+                    start.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() / TTL.as_secs();
+                if periods.is_multiple_of(2) { Ok(()) } else { Err("out of paper") }
+            }));
         }
         sleep(TTL * 2).await;
 
@@ -291,7 +296,7 @@ fn gaps_with_jobs(strict: bool, jobs: fn(&Locker) -> Vec<Job>) -> Vec<String> {
         service.work().await
     });
 
-    let harness = if strict { harness.strict() } else { harness };
+    let harness = if strict { harness } else { harness.lenient() };
     let result = harness.faults(0).hunt(0, 1);
     assert!(result.failure.is_none());
     result.gaps
@@ -313,7 +318,7 @@ fn a_job_that_is_rejected_and_never_runs_is_a_gap() {
     assert_gap(|locker| vec![locker.job("", TTL)], "a job", "key");
 }
 
-/// The job's work always fails, and another job of the same name is rejected.
+/// The job's work sometimes fails, and another job of the same name is rejected.
 #[test]
 fn job_that_runs_is_not_a_gap_despite_errors() {
     let jobs = |locker: &Locker| vec![locker.job("report", TTL / 100), locker.job("report", TTL)];

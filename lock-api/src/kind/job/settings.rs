@@ -122,6 +122,10 @@ impl Settings {
         self.locker.runtime().notify_simulator(|sim| sim.note_work(&self.name));
     }
 
+    pub(super) fn note_success(&self) {
+        self.locker.runtime().notify_simulator(|sim| sim.note_success(&self.name));
+    }
+
     pub(super) fn note_error(&self, error: &Error) {
         self.locker.runtime().notify_simulator(|sim| sim.note_error(Some(&self.name), error));
     }

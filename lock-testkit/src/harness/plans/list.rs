@@ -18,7 +18,7 @@ use crate::harness::{
     Harness, Subject,
     baseline::RunSummary,
     seed::Seed,
-    sim::{Fault, Kinds, Operation},
+    sim::{Fault, Kinds, Operation, Point},
     unfenced::limit_for_unfenced,
 };
 
@@ -61,7 +61,7 @@ pub(in crate::harness) enum Plan {
 /// The random numbers that a plan is drawn with. Changing one changes that plan in every seed.
 #[derive(Clone, Copy)]
 pub(in crate::harness) enum Stream {
-    /// For a plan that needs to know nothing of the service. It strikes early in a run, and also at
+    /// For a plan that needs only the names of the points. It strikes early in a run, and also at
     /// what only a fault leads to. Its operations come from the same stream.
     WithoutBaseline(u32),
     /// For a plan that aims at the moments of the baseline, and so repeats its operations.
@@ -132,16 +132,17 @@ impl Plan {
     /// `None` if the plan needs a baseline, and the seed has none.
     pub(in crate::harness) fn strategy<S: Subject>(self, seed: &Seed<'_, S>) -> Option<Plans> {
         let harness = seed.harness;
-        let Harness { operations, faults, points, unfenced, .. } = *harness;
+        let Harness { operations, faults, unfenced, .. } = *harness;
         let clients = seed.fleet.clients;
+        let points = &seed.targets;
         let baseline = seed.baseline.clone();
 
         Some(match self {
-            Self::Aimed => allowed(harness, aimed(harness, clients)),
+            Self::Aimed => allowed(harness, aimed(harness, clients, points)),
             Self::Slow => allowed(harness, slow_plans(clients, operations, faults, points)),
-            Self::Busy => allowed(harness, busy(harness, clients)),
+            Self::Busy => allowed(harness, busy(harness, clients, points)),
             Self::LateHolder => allowed(harness, baseline?.late_holders(unfenced, faults)),
-            Self::Mixed => mixed(harness, clients, &baseline?),
+            Self::Mixed => mixed(harness, clients, points, &baseline?),
             Self::Unconfirmed => baseline?.unconfirmed_leases().boxed(),
             Self::Shutdown => baseline?.shutdowns().boxed(),
             #[cfg(feature = "redis")]
@@ -155,13 +156,13 @@ impl Plan {
     }
 }
 
-fn aimed<S>(harness: &Harness<S>, clients: u32) -> Plans {
+fn aimed<S>(harness: &Harness<S>, clients: u32, points: &[Point]) -> Plans {
     let kinds = if harness.unfenced { Kinds::Survivable } else { harness.kinds };
-    aimed_plans(kinds, clients, harness.faults, harness.points).boxed()
+    aimed_plans(kinds, clients, harness.faults, points).boxed()
 }
 
 /// Requests overlap: alone, with dropped requests, or with aimed faults.
-fn busy<S: Subject>(harness: &Harness<S>, clients: u32) -> Plans {
+fn busy<S: Subject>(harness: &Harness<S>, clients: u32, points: &[Point]) -> Plans {
     let controls_requests = !harness.has_own_ask();
     let dropped = if controls_requests && harness.cancellations && harness.faults > 0 {
         cancellations(clients, harness.faults).boxed()
@@ -170,19 +171,24 @@ fn busy<S: Subject>(harness: &Harness<S>, clients: u32) -> Plans {
     };
     let traffic = traffic(clients, if controls_requests && harness.overlaps { 3 } else { 0 });
 
-    (traffic, prop_oneof![Just(Vec::new()), dropped, aimed(harness, clients)])
+    (traffic, prop_oneof![Just(Vec::new()), dropped, aimed(harness, clients, points)])
         .prop_map(|(traffic, plan)| [traffic, plan].concat())
         .boxed()
 }
 
-fn mixed<S>(harness: &Harness<S>, clients: u32, baseline: &Arc<Planner>) -> Plans {
+fn mixed<S>(
+    harness: &Harness<S>,
+    clients: u32,
+    points: &[Point],
+    baseline: &Arc<Planner>,
+) -> Plans {
     let planner = || Arc::clone(baseline);
     let moved = |plans| allowed(harness, planner().moved(plans));
 
     let mut each =
-        vec![allowed(harness, planner().failed_acquires()), moved(aimed(harness, clients))];
-    if !harness.points.is_empty() {
-        each.push(moved(slow(harness.points).prop_map(|fault| vec![fault]).boxed()));
+        vec![allowed(harness, planner().failed_acquires()), moved(aimed(harness, clients, points))];
+    if !points.is_empty() {
+        each.push(moved(slow(points).prop_map(|fault| vec![fault]).boxed()));
     }
     if baseline.controls_requests && harness.cancellations {
         each.push(planner().cancellations().boxed());

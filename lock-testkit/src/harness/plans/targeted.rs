@@ -11,8 +11,8 @@ pub(in crate::harness) fn slow_plans(
     clients: u32,
     operations: usize,
     most: usize,
-    points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Fault>> {
+    points: &[Point],
+) -> impl Strategy<Value = Vec<Fault>> + use<> {
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     let thinks = vec(thinks(clients, operations), 0..=3);
     let faults = if points.is_empty() {
@@ -50,25 +50,26 @@ fn slowly(span: u32) -> impl Strategy<Value = Action> {
     ])
 }
 
-fn at(name: &str, nth: u32) -> Trigger {
-    Trigger::Point { point: Point::of(name), nth, client: None }
+const fn at(point: Point, nth: u32) -> Trigger {
+    Trigger::Point { point, nth, client: None }
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
-pub(in crate::harness) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
+pub(in crate::harness) fn slow(points: &[Point]) -> impl Strategy<Value = Fault> + use<> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
     let lost = legs.prop_map(|leg| Action::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);
     let what = prop_oneof![3 => slow, 1 => lost];
-    (what, select(points), 1_u32..5).prop_map(|(what, name, nth)| Fault::new(what, at(name, nth)))
+    (what, select(points.to_vec()), 1_u32..5)
+        .prop_map(|(what, point, nth)| Fault::new(what, at(point, nth)))
 }
 
 /// Two faults: one delays a client by more than its ttl, the other slows down the client after it.
-fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Fault>> {
+fn crossing(points: &[Point]) -> impl Strategy<Value = Vec<Fault>> + use<> {
     let late = slowly(1_250);
     let next = slowly(500);
 
-    (late, next, select(points), select(points), 1_u32..5).prop_map(
+    (late, next, select(points.to_vec()), select(points.to_vec()), 1_u32..5).prop_map(
         |(late, next, one, other, nth)| {
             vec![Fault::new(late, at(one, nth)), Fault::new(next, at(other, nth + 1))]
         },
@@ -81,14 +82,14 @@ pub(in crate::harness) fn aimed_plans(
     kinds: Kinds,
     clients: u32,
     most: usize,
-    points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Fault>> {
+    points: &[Point],
+) -> impl Strategy<Value = Vec<Fault>> + use<> {
     let anything = lines(kinds, clients, 1, points).prop_map(|lines| lines.into_iter().next());
     let faults = prop_oneof![1 => aimed(points).prop_map(Some), 1 => anything];
     vec(faults, 0..=most).prop_map(|faults| faults.into_iter().flatten().collect())
 }
 
-fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
+fn aimed(points: &[Point]) -> impl Strategy<Value = Fault> + use<> {
     let who = Who::Holder;
     let span = || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls);
     let what = prop_oneof![
@@ -106,6 +107,6 @@ fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
     let leg = select(vec![Leg::Request, Leg::Reply]);
     let late =
         (leg, span()).prop_map(|(leg, span)| Action::Message { leg, change: Change::Delay(span) });
-    let fault = |(what, nth, name): (Action, u32, &str)| Fault::new(what, at(name, nth));
-    (prop_oneof![8 => what, 2 => late], nth, select(points)).prop_map(fault).boxed()
+    let fault = |(what, nth, point)| Fault::new(what, at(point, nth));
+    (prop_oneof![8 => what, 2 => late], nth, select(points.to_vec())).prop_map(fault).boxed()
 }

@@ -72,19 +72,24 @@ fn points_accepts_any_name() {
     for name in &NAMES {
         let points = std::slice::from_ref(name);
         expect_failure(&retrying(name, false).points(points), name);
-        retrying(name, true).points(points).strict().with_shutdowns().check(8);
+        retrying(name, true).points(points).with_shutdowns().check(8);
     }
 }
 
 #[test]
-fn unlisted_names_get_no_faults() {
-    assert!(retrying("chargeCard", false).points(&["read"]).hunt(0, 200).failure.is_none());
+fn faults_reach_unlisted_names() {
+    for points in [&[][..], &["read"]] {
+        expect_failure(&retrying("chargeCard", false).points(points), "chargeCard");
+    }
 }
 
 #[test]
 fn reserved_names_are_not_mistaken_for_faults() {
     for name in &["on command", "on reclaim"] {
-        assert!(retrying(name, true).hunt(0, 8).failure.is_none(), "{name}");
+        let result = retrying(name, true).points(&[]).hunt(0, 8);
+        assert!(result.failure.is_none(), "{name}");
+        let gap = format!("no fault can target the point `{name}`");
+        assert!(result.gaps.iter().any(|found| found.starts_with(&gap)), "{:?}", result.gaps);
 
         let listed = catch_unwind(|| retrying(name, true).points(std::slice::from_ref(name)));
         let message = listed.unwrap_err().downcast::<String>().unwrap();

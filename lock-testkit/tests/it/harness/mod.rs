@@ -5,6 +5,7 @@ mod caught_panics;
 mod causes;
 mod common_bugs;
 mod crashes;
+mod defaults;
 mod delayed_writes;
 mod deployments;
 mod explanations;

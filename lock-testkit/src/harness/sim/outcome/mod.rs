@@ -244,8 +244,10 @@ pub enum Finding {
         /// When the first of them ended, in nanoseconds.
         at_ns: u64,
     },
-    /// A request has left a lease behind, which it releases when nothing goes wrong. Only a
-    /// [strict](crate::harness::Harness::strict) harness looks for this.
+    /// A request has left a lease behind, which it releases when nothing goes wrong.
+    ///
+    /// A harness reports this ten TTLs after the client's last request, unless it is
+    /// [lenient](crate::harness::Harness::lenient). The leases of spawned tasks are exempt.
     Leak {
         /// The number of the client, from 1.
         client: u32,

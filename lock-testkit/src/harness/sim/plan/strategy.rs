@@ -29,7 +29,8 @@ pub fn plans(
     max_faults: usize,
     points: &'static [&'static str],
 ) -> impl Strategy<Value = FaultPlan> {
-    lines(kinds, clients, max_faults, points).prop_map(FaultPlan::of)
+    let points: Vec<_> = points.iter().copied().map(Point::of).collect();
+    lines(kinds, clients, max_faults, &points).prop_map(FaultPlan::of)
 }
 
 /// Like [`plans`], but generates the lines.
@@ -37,16 +38,12 @@ pub(crate) fn lines(
     kinds: Kinds,
     clients: u32,
     max_faults: usize,
-    points: &'static [&'static str],
-) -> impl Strategy<Value = Vec<Fault>> {
+    points: &[Point],
+) -> impl Strategy<Value = Vec<Fault>> + use<> {
     prop::collection::vec(faults(kinds, clients.max(1), points), 0..=max_faults)
 }
 
-fn faults(
-    kinds: Kinds,
-    clients: u32,
-    points: &'static [&'static str],
-) -> impl Strategy<Value = Fault> {
+fn faults(kinds: Kinds, clients: u32, points: &[Point]) -> impl Strategy<Value = Fault> + use<> {
     let host_faults = (host_actions(kinds, clients), trigger(clients, points));
     let host_faults = host_faults.prop_map(|(what, when)| Fault::new(what, when));
     prop_oneof![2 => message_faults(clients), 3 => host_faults]
@@ -109,7 +106,7 @@ fn spans() -> impl Strategy<Value = Span> {
     ]
 }
 
-fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<Trigger> {
+fn trigger(clients: u32, points: &[Point]) -> BoxedStrategy<Trigger> {
     let client = move || option::of(1..=clients);
     let general = prop_oneof![
         2 => (1_u32..6, client()).prop_map(|(nth, client)| Trigger::Grant { nth, client }),
@@ -120,9 +117,9 @@ fn trigger(clients: u32, points: &'static [&'static str]) -> BoxedStrategy<Trigg
         return general.boxed();
     }
 
-    let name = prop::sample::select(points);
-    let point = (name, 1_u32..6, client()).prop_map(|(name, nth, client)| Trigger::Point {
-        point: Point::of(name),
+    let point = prop::sample::select(points.to_vec());
+    let point = (point, 1_u32..6, client()).prop_map(|(point, nth, client)| Trigger::Point {
+        point,
         nth,
         client,
     });

@@ -1,5 +1,5 @@
-//! Tracks the periodic jobs of a run. The length of a run is measured in TTLs, but a job's period
-//! can be far longer, so runs with jobs are extended.
+//! Tracks the background work of a run: its jobs and elections. The length of a run is measured in
+//! TTLs, but a job's period can be far longer, so runs with jobs are extended.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,26 +17,34 @@ const PERIODS_WITH_FAULTS: u32 = 2;
 /// A longer period adds no time, because a client that hangs would take minutes to simulate.
 const MAX_PERIOD: Duration = Duration::from_hours(24);
 
-/// The jobs that a run has seen, by name.
+/// The jobs and elections that a run has seen, by name.
 #[derive(Debug)]
 pub(crate) struct Jobs {
     prolongs_faults: bool,
     by_name: Mutex<BTreeMap<LockKey, JobNote>>,
     attempts: Mutex<JobAttempts>,
+    elections: Mutex<BTreeSet<LockKey>>,
 }
 
-/// Which jobs were rejected as `Invalid`, and which have called their work.
+/// Which jobs were rejected as `Invalid`, which have called their work, and which succeeded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobAttempts {
     /// The error of each job. The key is `None` if the name itself is invalid.
     rejected: BTreeMap<Option<LockKey>, String>,
     ran: BTreeSet<LockKey>,
+    succeeded: BTreeSet<LockKey>,
 }
 
 impl JobAttempts {
     pub(crate) fn merge(&mut self, other: Self) {
         self.rejected.extend(other.rejected);
         self.ran.extend(other.ran);
+        self.succeeded.extend(other.succeeded);
+    }
+
+    /// Whether the job's work was called, but never returned `Ok`.
+    pub(crate) fn has_only_failed(&self, job: &LockKey) -> bool {
+        self.ran.contains(job) && !self.succeeded.contains(job)
     }
 
     /// The jobs that were rejected and never ran, with their errors.
@@ -52,13 +60,27 @@ pub(crate) struct JobNote {
     pub(crate) period: Duration,
     /// The time between two starts, which a calendar can make longer than the period.
     pub(crate) interval: Duration,
+    /// Whether it follows its calendar, unlike a job that is only run with `once`.
+    pub(crate) is_scheduled: bool,
     /// Whether one process has taken part in two periods.
     pub(crate) has_repeated: bool,
 }
 
+impl JobNote {
+    pub(crate) const fn merge(&mut self, other: Self) {
+        self.is_scheduled |= other.is_scheduled;
+        self.has_repeated |= other.has_repeated;
+    }
+}
+
 impl Jobs {
     pub(crate) fn new(prolongs_faults: bool) -> Self {
-        Self { prolongs_faults, by_name: Mutex::default(), attempts: Mutex::default() }
+        Self {
+            prolongs_faults,
+            by_name: Mutex::default(),
+            attempts: Mutex::default(),
+            elections: Mutex::default(),
+        }
     }
 
     pub(crate) fn notes(&self) -> BTreeMap<LockKey, JobNote> {
@@ -69,13 +91,25 @@ impl Jobs {
         self.attempts.lock().clone()
     }
 
+    pub(crate) fn is_job_or_election(&self, key: &LockKey) -> bool {
+        self.by_name.lock().contains_key(key) || self.elections.lock().contains(key)
+    }
+
     /// Records a job's schedule, and whether a process has now taken part in its second period.
     pub(super) fn note_period(&self, job: &LockKey, note: JobNote) {
-        self.by_name.lock().entry(job.clone()).or_insert(note).has_repeated |= note.has_repeated;
+        self.by_name.lock().entry(job.clone()).or_insert(note).merge(note);
     }
 
     pub(super) fn note_work(&self, job: &LockKey) {
         self.attempts.lock().ran.insert(job.clone());
+    }
+
+    pub(super) fn note_success(&self, job: &LockKey) {
+        self.attempts.lock().succeeded.insert(job.clone());
+    }
+
+    pub(super) fn note_election(&self, key: &LockKey) {
+        self.elections.lock().insert(key.clone());
     }
 
     pub(super) fn note_error(&self, job: Option<&LockKey>, error: &Error) {

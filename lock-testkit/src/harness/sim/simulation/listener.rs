@@ -28,7 +28,10 @@ impl SimListener for ProcessListener {
         let has_repeated = id.is_some_and(|id| {
             self.first_ids.lock().entry(job.clone()).or_insert_with(|| id.to_owned()) != id
         });
-        jobs.note_period(job, JobNote { period, interval, has_repeated });
+        jobs.note_period(
+            job,
+            JobNote { period, interval, is_scheduled: id.is_none(), has_repeated },
+        );
     }
 
     fn note_work(&self, job: &LockKey) {
@@ -37,9 +40,21 @@ impl SimListener for ProcessListener {
         }
     }
 
+    fn note_success(&self, job: &LockKey) {
+        if let Some(jobs) = &self.world.settings.jobs {
+            jobs.note_success(job);
+        }
+    }
+
     fn note_error(&self, job: Option<&LockKey>, error: &Error) {
         if let Some(jobs) = &self.world.settings.jobs {
             jobs.note_error(job, error);
+        }
+    }
+
+    fn note_election(&self, key: &LockKey) {
+        if let Some(jobs) = &self.world.settings.jobs {
+            jobs.note_election(key);
         }
     }
 
