@@ -97,6 +97,16 @@ fn reserved_names_are_not_mistaken_for_faults() {
     }
 }
 
+/// Plans use this name for a request to the service, unless `points` lists it.
+#[test]
+fn access_named_ask_is_a_gap_unless_it_is_listed() {
+    let gaps = retrying("ask", false).points(&[]).hunt(0, 8).gaps;
+    assert!(gaps.iter().any(|gap| gap.contains("target the point `ask`")), "{gaps:?}");
+
+    expect_failure(&retrying("ask", false).points(&["ask"]), "ask");
+    retrying("ask", true).points(&["ask"]).check(8);
+}
+
 #[cfg(feature = "redis")]
 #[test]
 fn redis_faults_accept_any_name() {
