@@ -115,7 +115,8 @@ fn five_of_eight_plans_per_seed_have_a_redis_fault() {
             if runs.fetch_add(1, Ordering::Relaxed) == nth { Err(String::new()) } else { Ok(()) }
         });
 
-        let harness = Harness::new(scenario).ttl(TTL).clients(1).points(&[]).unfenced();
+        // The service makes no access, and a gap would add plans to the seed.
+        let harness = Harness::new(scenario).ttl(TTL).clients(1).points(&[]).unfenced().lenient();
         on_one_server(harness).hunt(0, 1).failure.map(|failure| failure.first.plan)
     };
 
