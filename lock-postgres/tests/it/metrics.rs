@@ -101,6 +101,8 @@ async fn missing_synchronous_standby_counts_as_failed_attempts() {
     wait_until("the commit waits", || async { server.sql(waiting) != "0" }).await;
     let before = attempts();
     wait_until("the stall is counted twice", || async { attempts() >= before + 2.0 }).await;
+    let faults = || value_of(&exporter, r#"leasehold_server_faults_total{kind="stall"}"#);
+    wait_until("the long stall is a fault", || async { faults() > 0.0 }).await;
 
     server.sql("ALTER SYSTEM RESET synchronous_standby_names");
     server.sql("SELECT pg_reload_conf()");

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::FutureExt as _;
 use leasehold::{LockBackend, Locker, observe, wrap::QuorumBackend};
+use leasehold_redis::RedisBackend;
 use leasehold_test_servers::Log;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
@@ -114,7 +115,7 @@ async fn quarantine_is_counted_and_reports_its_remaining_time() {
     observe::describe();
 
     let server = RedisServer::start();
-    let config = leasehold_redis::RedisBackend::builder(server.url()).lanes(4);
+    let config = RedisBackend::builder(server.url()).lanes(4);
     let config = config.max_ttl(Duration::from_secs(6)).quarantine_margin(Duration::ZERO);
     // `connect` does not wait out a quarantine of this length.
     let _idle = config.full_quarantine().runtime(support::runtime()).connect().await.unwrap();
@@ -137,7 +138,7 @@ async fn oom_and_quarantine_count_as_failures_not_contention() {
     let _recording = metrics::set_default_local_recorder(&recorder);
 
     let server = RedisServer::start();
-    let quarantined = leasehold_redis::RedisBackend::builder(server.url()).full_quarantine();
+    let quarantined = RedisBackend::builder(server.url()).full_quarantine();
     let quarantined = quarantined.runtime(support::runtime()).connect().await.unwrap();
     let full = without_recovery(&server).runtime(support::runtime()).connect().await.unwrap();
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
@@ -224,6 +225,7 @@ async fn waits_count_failed_attempts_while_the_server_grants_nothing() {
         server.command(end);
         let _leadership = campaign.await.unwrap().unwrap();
         assert_eq!(recorded.count("leasehold_acquisitions_total failed"), 0, "{begin:?}");
+        assert!(recorded.count("leasehold_server_faults_total rejection") > 0, "{begin:?}");
     }
 }
 
@@ -235,12 +237,16 @@ async fn paused_writes_count_as_failed_attempts() {
     let mut recorded = Recorded::new(&recorder);
 
     let server = RedisServer::start();
-    let backend = defaults(server.url()).runtime(support::runtime()).connect().await.unwrap();
+    let config = RedisBackend::builder(server.url()).runtime(support::runtime());
+    let backend = config.connect().await.unwrap();
     server.command(&["CLIENT", "PAUSE", "600000", "WRITE"]);
 
     let campaign = tokio::spawn(Locker::new(backend).election("leader").campaign());
     let mut attempts = || recorded.count("leasehold_failed_attempts_total");
     eventually("the stall is counted", async || attempts() > 0).await;
+    let mut faults = || recorded.count("leasehold_server_faults_total stall");
+    assert_eq!(faults(), 0, "a short stall is no outage");
+    eventually("the long stall is counted", async || faults() > 0).await;
 
     server.command(&["CLIENT", "UNPAUSE"]);
     let _leadership = campaign.await.unwrap().unwrap();

@@ -153,6 +153,10 @@ async fn extend_and_downgrade_of_several_keys_count_one_failure() {
             let failed =
                 ["downgrade", "extend"].map(|to| format!("failures_total {to} unavailable 1"));
             assert_eq!(failures(&mut recorded), failed);
+
+            // A release in the background would fail under the next iteration's recorder.
+            server.set_down(false);
+            all.finish().await.unwrap();
         })
         .await;
     }
@@ -274,6 +278,29 @@ async fn wait_counts_attempts_in_an_outage_but_no_failure() {
                 clock.advance(secs(4)).await;
                 assert!(recorded.count("failed_attempts_total") > 2, "{name}");
                 assert_eq!(failures(&mut recorded), NONE, "{name}");
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn rejections_count_as_server_faults_but_timeouts_do_not() {
+    let plain_try: Wait = |locker| locker.lock("k").try_acquire().map(drop).boxed();
+
+    for (name, wait) in WAITS.into_iter().chain([("try", plain_try)]) {
+        for (code, is_fault) in [(Some("OOM"), true), (Some("55P03"), false), (None, false)] {
+            with_recorder(async |mut recorded| {
+                let (locker, faults, clock) = manual_locker();
+                let error =
+                    leasehold::Error::new(ErrorKind::Unavailable, leasehold::Effect::None, "busy");
+                let error = code.into_iter().fold(error, leasehold::Error::with_code);
+                *faults.rejection.lock().unwrap() = Some(error);
+
+                let _waiting = spawn(wait(locker));
+                clock.advance(secs(4)).await;
+                let rejections = recorded.count("server_faults_total rejection");
+                assert_eq!(rejections > 0, is_fault, "{name}, {code:?}");
             })
             .await;
         }
