@@ -49,6 +49,33 @@ async fn lock_all_costs_at_most_twice_as_much_as_nested_locks() {
     assert!(set <= behind_few, "{set} operations, and behind 10 {behind_few}");
 }
 
+/// The set checks the age of the holder from time to time, which nested locks don't.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lock_all_costs_at_most_twice_as_much_in_a_moving_queue() {
+    let _exclusive = CPU_HEAVY.lock().await;
+    let database = Database::new();
+    let backend = connect(database.url()).await;
+    let others = lenient_locker(database.url()).await;
+    let first = others.lock("hot").wait(LONG).await.unwrap();
+    let take_turn = |_| others.lock("hot").wait_forever().with(|_| RUNTIME.sleep(SECOND / 10));
+    let turns: Vec<_> = (0..1_000).map(take_turn).map(tokio::spawn).collect();
+    wait_for_waiters(&backend, first.key(), turns.len()).await;
+    drop(first);
+
+    let relays = [database.relay(), database.relay()];
+    let [sets, nests] =
+        [lenient_locker(relays[0].url()).await, lenient_locker(relays[1].url()).await];
+    let before = relays.each_ref().map(|relay| relay.operations());
+    let (set, nested) =
+        tokio::join!(sets.lock_all(["a", "hot"]), nests.with("b", |_| nests.lock("hot")));
+    assert!(set.unwrap_err().is_contended() && nested.unwrap().unwrap_err().is_contended());
+    turns.iter().for_each(tokio::task::JoinHandle::abort);
+
+    let [set, nested] = [0, 1].map(|index| relays[index].operations() - before[index]);
+    println!("{set}, nested {nested}");
+    assert!(set <= 2 * nested, "{set} operations, and nested {nested}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_all_takes_free_keys_in_one_operation() {
     let relay = Database::new().relay();

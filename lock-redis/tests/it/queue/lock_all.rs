@@ -3,9 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::Result;
+use leasehold_test_servers::Relay;
 
 use crate::support::{
-    RedisServer, exclusive, lenient_locker, process::Process, server::until, without_recovery,
+    RedisServer, eventually, exclusive, lenient_locker, process::Process, server::until,
+    without_recovery, without_recovery_at,
 };
 
 const WAIT: Duration = Duration::from_millis(500);
@@ -77,6 +79,36 @@ fn lock_all_costs_at_most_twice_as_much_as_nested_locks() {
 
     assert!(set.commands <= 2 * nested.commands, "{set:?}, and nested {nested:?}");
     assert!(set.commands <= behind_few.commands, "{set:?}, and behind 10 {behind_few:?}");
+}
+
+/// The set checks the age of the holder from time to time, which nested locks don't.
+#[tokio::test]
+async fn lock_all_costs_at_most_twice_as_much_in_a_moving_queue() {
+    let server = RedisServer::start();
+    let connect = async |url| lenient_locker(without_recovery_at(url).connect().await.unwrap());
+    let others = connect(server.url()).await;
+    let first = others.acquire("hot").await.unwrap();
+    let take_turn = |_| {
+        let runtime = others.runtime().clone();
+        others.lock("hot").wait_forever().with(move |_| runtime.sleep(Duration::from_millis(100)))
+    };
+    let _turns: Vec<_> = (0..1_000).map(take_turn).map(tokio::spawn).collect();
+    eventually("all waiters are queued", async || {
+        server.command(&["HLEN", "lh:{hot}:w"]).int() / 2 == 1_000
+    })
+    .await;
+    drop(first);
+
+    let relays = [Relay::to(&server), Relay::to(&server)];
+    let [sets, nests] = [connect(relays[0].url()).await, connect(relays[1].url()).await];
+    let before = relays.each_ref().map(Relay::round_trips);
+    let (set, nested) =
+        tokio::join!(sets.lock_all(["a", "hot"]), nests.with("b", |_| nests.lock("hot")));
+    assert!(set.unwrap_err().is_contended() && nested.unwrap().unwrap_err().is_contended());
+
+    let [set, nested] = [0, 1].map(|index| relays[index].round_trips() - before[index]);
+    println!("{set}, nested {nested}");
+    assert!(set <= 2 * nested, "{set} round trips, and nested {nested}");
 }
 
 #[test]
