@@ -16,7 +16,7 @@ use leasehold::{
 };
 use tokio::sync::Notify;
 
-use crate::MemoryBackend;
+use crate::{MemoryBackend, backend::respond};
 
 /// A call recorded by a [`MemoryBackend`].
 ///
@@ -122,7 +122,8 @@ impl FaultInjector {
             failure => failure,
         };
         let error = match failure {
-            Some(error) if error.effect() == Effect::None => error,
+            // Any other call yields in its `work`.
+            Some(error) if error.effect() == Effect::None => respond(error).await,
             Some(error) => {
                 let _lost_response = work(true).await;
                 error

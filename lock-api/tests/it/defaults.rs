@@ -2,14 +2,15 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use futures::FutureExt as _;
 use leasehold::{
     Config, ErrorKind, JobOutcome, Lease, LockBackend as _, Locker, Runtime, VirtualClock,
     backend::AdminBackend as _,
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_free, key, manual_locker, ms, poll_once, secs, spawn};
+use crate::support::{
+    assert_free, key, manual_locker, ms, poll_until_stalled, poll_without_yielding, secs, spawn,
+};
 
 /// Returns two lockers on one server, like two processes.
 fn two_lockers() -> (Locker, Locker, VirtualClock) {
@@ -47,7 +48,7 @@ async fn lock_all_is_renewed_after_a_wait_but_not_while_unpolled() {
         let mut request = Box::pin(locker.lock_all(["a", "b"]).wait_forever());
         let mut advance_polling = async |steps| {
             for _ in 0..steps {
-                assert!(poll_once(request.as_mut()).is_none());
+                assert!(poll_until_stalled(request.as_mut()).is_none());
                 clock.advance(ms(50)).await;
             }
         };
@@ -134,7 +135,7 @@ fn blocking_work_that_loses_its_lease() -> (Locker, impl Fn() + Clone) {
     let server = MemoryBackend::with_runtime(Runtime::manual(1).0);
     let locker = Locker::new(server.clone());
     (locker, move || {
-        assert_eq!(server.revoke(&key("k")).now_or_never().unwrap().unwrap().leases, 1);
+        assert_eq!(poll_without_yielding(server.revoke(&key("k"))).unwrap().leases, 1);
     })
 }
 

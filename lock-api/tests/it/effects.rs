@@ -9,6 +9,8 @@ use leasehold::{Effect, Error, ErrorKind, Lease, Locker, Result};
 use leasehold_memory::MemoryBackend;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::poll_without_yielding;
+
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -170,7 +172,7 @@ async fn election_run_has_unknown_effect_only_after_a_term() {
     assert_error(election.run(endless_work).await, ErrorKind::Denied, Effect::None);
 
     let leading = election.run(async |lease| {
-        locker.revoke("relay").await?;
+        poll_without_yielding(locker.revoke("relay"))?;
         // One error for the release of the lost lease, and one for the next campaign.
         backend.fail_next(denied());
         backend.fail_next(denied());

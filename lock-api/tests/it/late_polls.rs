@@ -5,7 +5,7 @@ use std::{pin::pin, sync::atomic::Ordering};
 use leasehold::{ErrorKind, Locker, Release, wrap::Timeout};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{FaultyBackend, manual_locker, ms, poll_once, secs, spawn};
+use crate::support::{FaultyBackend, manual_locker, ms, poll_until_stalled, secs, spawn};
 
 #[tokio::test]
 async fn multi_step_operation_succeeds_despite_late_polls() {
@@ -18,7 +18,7 @@ async fn multi_step_operation_succeeds_despite_late_polls() {
         let mut pair =
             pin!(async { locker.lock("k").ttl(secs(60)).fail_fast().await?.release().await });
         let result = loop {
-            match poll_once(pair.as_mut()) {
+            match poll_until_stalled(pair.as_mut()) {
                 Some(result) => break result,
                 None => clock.advance(delay).await,
             }
@@ -49,9 +49,9 @@ async fn late_polled_request_gets_one_extra_timeout() {
         let mut trying = pin!(locker.try_acquire("k"));
 
         for delay in [secs(5), ms(999), last_delay] {
-            assert!(poll_once(trying.as_mut()).is_none());
+            assert!(poll_until_stalled(trying.as_mut()).is_none());
             clock.advance(delay).await;
         }
-        assert_eq!(poll_once(trying).unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
+        assert_eq!(poll_until_stalled(trying).unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
     }
 }

@@ -11,7 +11,7 @@ use leasehold::{Backoff, Effect, Locker};
 use leasehold_memory::MemoryBackend;
 
 use crate::support::{
-    Faults, assert_free, manual_locker, poll_once, poll_without_yielding, secs, spawn,
+    Faults, assert_free, manual_locker, poll_until_stalled, poll_without_yielding, secs, spawn,
 };
 
 #[tokio::test]
@@ -113,10 +113,10 @@ async fn failed_release_sent_by_is_locked_is_retried() {
 
     let mut query = pin!(locker.is_locked("k"));
     faults.inspect_hangs.store(true, Ordering::SeqCst);
-    assert!(poll_once(query.as_mut()).is_none());
+    assert!(poll_until_stalled(query.as_mut()).is_none());
 
     clock.advance(secs(2)).await;
-    assert!(poll_once(query.as_mut()).is_none(), "a late poll gets a further timeout");
+    assert!(poll_until_stalled(query.as_mut()).is_none(), "a late poll gets a further timeout");
 
     clock.advance(secs(1)).await;
     query.await.unwrap_err();
@@ -137,7 +137,9 @@ async fn waiting_request_is_ordered_after_a_dropped_guard() {
 
     let once = Backoff::default().with_attempts(1).unwrap();
     for _ in 0..2 {
-        drop(poll_once(pin!(locker.lock("k").backoff(once))).expect("no backoff").unwrap());
+        drop(
+            poll_until_stalled(pin!(locker.lock("k").backoff(once))).expect("no backoff").unwrap(),
+        );
     }
 }
 
@@ -167,7 +169,7 @@ async fn try_acquire_waits_for_a_release_that_another_thread_sends() {
     gate.wait();
 
     let mut trying = pin!(locker.try_acquire("k"));
-    let early = poll_once(trying.as_mut());
+    let early = poll_until_stalled(trying.as_mut());
     gate.wait();
     query.join().unwrap().unwrap();
 

@@ -99,7 +99,7 @@ async fn with_does_not_resume_the_body_after_a_pause_past_expiry() {
         resumed.store(true, Ordering::SeqCst);
     });
     let mut with = std::pin::pin!(with);
-    assert!(support::poll_once(with.as_mut()).is_none());
+    assert!(support::poll_until_stalled(with.as_mut()).is_none());
 
     // The process is paused for longer than the TTL, and no timer has fired yet.
     clock.jump_to(locker.runtime().now() + secs(60));

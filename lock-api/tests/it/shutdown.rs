@@ -11,7 +11,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_free, key, manual_locker, ms, poll_once, secs, spawn};
+use crate::support::{assert_free, key, manual_locker, ms, poll_until_stalled, secs, spawn};
 
 #[tokio::test]
 async fn shutdown_waits_for_running_bodies() {
@@ -232,7 +232,7 @@ async fn taken_away_does_not_include_waiters() {
     let (locker, _, clock) = manual_locker();
     let guard = locker.acquire("k").await.unwrap();
     let mut waiting = Box::pin(locker.lock("k").wait_forever().acquire());
-    assert!(poll_once(waiting.as_mut()).is_none());
+    assert!(poll_until_stalled(waiting.as_mut()).is_none());
     clock.settle().await;
 
     let closing = locker.clone();
@@ -283,7 +283,7 @@ async fn grant_that_arrives_during_shutdown_is_released() {
     clock.settle().await;
 
     let mut shutdown = Box::pin(locker.shutdown(secs(5)));
-    assert!(poll_once(shutdown.as_mut()).is_none());
+    assert!(poll_until_stalled(shutdown.as_mut()).is_none());
 
     // This release grants the key to the waiter, which has not run since the shutdown began.
     assert_eq!(guard.release().await.unwrap(), Release::Released);
@@ -373,7 +373,7 @@ async fn unpolled_request_does_not_delay_shutdown() {
     let other = Locker::new(server);
     let _holder = other.lock("k").await.unwrap();
     let mut unpolled = Box::pin(locker.lock("k").wait_forever());
-    assert!(poll_once(unpolled.as_mut()).is_none());
+    assert!(poll_until_stalled(unpolled.as_mut()).is_none());
 
     let shutdown = spawn(async move { locker.shutdown(secs(10)).await });
     clock.advance(Duration::ZERO).await;

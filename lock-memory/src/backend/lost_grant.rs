@@ -1,5 +1,5 @@
-//! Notices a grant that an injected fault keeps from its caller. As on a server, the release of
-//! such a lease also ends its minimum hold.
+//! Notices a grant that a fault or a cancellation keeps from its caller. As on a server, the
+//! release of such a lease also ends its minimum hold.
 
 use leasehold::{Effect, Result, backend::AcquireRequest};
 

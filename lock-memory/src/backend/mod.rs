@@ -13,6 +13,7 @@ use std::{
 };
 
 use leasehold::{
+    __internal::yield_now,
     IntoLockKey, LeaseId, LockKey, Result, Runtime, Timestamp, VirtualClock,
     backend::RevocationListeners,
     runtime::{SeededEntropy, TokioSpawn},
@@ -40,12 +41,17 @@ use crate::{
 /// returning, and waiters detect expiry with their own timers, so no task is spawned. Fencing
 /// tokens increase for the lifetime of the backend, but a new backend starts from a low value.
 ///
-/// # Cancellation safety
-/// Dropping an [`acquire`] removes it from the queue immediately. If it had just been granted the
-/// key, the lease is released regardless of its minimum hold. Its lease id can't be reused.
+/// # Interleaving
+/// A call takes effect in its first poll, and yields once before it returns, which takes no virtual
+/// time. So `join!(pay(), pay())` interleaves as it does on a server, and a test finds a check that
+/// is made before the lock.
 ///
-/// Every other operation completes in one poll, unless you inject [latency](Self::set_latency) or
-/// an [outage](Self::set_unreachable).
+/// # Cancellation safety
+/// Dropping a queued [`acquire`] removes it from the queue immediately. If it had just been granted
+/// the key, the lease is released regardless of its minimum hold. Its lease id can't be reused.
+///
+/// Any other call keeps its effect if it is dropped after its first poll. As on a server, a
+/// `Locker` then releases a lease that nobody has received.
 ///
 /// [`LockBackend`]: leasehold::LockBackend
 /// [`acquire`]: leasehold::LockBackend::acquire
@@ -303,6 +309,12 @@ impl MemoryBackend {
         let call = Call { operation, keys: keys.into_iter().cloned().collect() };
         Box::pin(self.faults().pass(&self.shared.runtime, call, deadline, work))
     }
+}
+
+/// Yields once, in place of a network's round trip, and then returns the response.
+pub(crate) async fn respond<T>(response: T) -> T {
+    yield_now().await;
+    response
 }
 
 impl Default for MemoryBackend {

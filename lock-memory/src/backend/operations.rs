@@ -1,6 +1,6 @@
 //! The operations that every backend has.
 
-use std::time::Duration;
+use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use async_trait::async_trait;
 use leasehold::{
@@ -12,8 +12,19 @@ use leasehold::{
     },
 };
 
-use super::{MemoryBackend, Shared, with_faults};
+use super::{MemoryBackend, Shared, respond, with_faults};
 use crate::{state, wait::Wait, waiters::Wakers};
+
+impl MemoryBackend {
+    pub(super) fn extend_lease(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Extension {
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
+            let (extension, wake_ups) = entry.state.extend(now, id, ttl);
+            (extension, entry.waiters.wakers(&entry.state, &wake_ups))
+        });
+        extension.unwrap_or(Extension::Lost)
+    }
+}
 
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
@@ -37,10 +48,11 @@ impl LockBackend for MemoryBackend {
             })
         };
 
-        outcome.map_err(|refusal| {
+        let response = outcome.map_err(|refusal| {
             let error = Error::from(refusal).with_operation("try_acquire");
             error.with_key(request.key())
-        })
+        });
+        self.deliver(request, respond(response)).await
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
@@ -58,7 +70,11 @@ impl LockBackend for MemoryBackend {
         }
 
         let Shared { runtime, keys, .. } = &*self.shared;
-        let result = Wait::new(keys, runtime.clock(), request, deadline).await;
+        let mut wait = Wait::new(keys, runtime.clock(), request, deadline);
+        let result = match poll_fn(|context| Poll::Ready(Pin::new(&mut wait).poll(context))).await {
+            Poll::Ready(response) => return self.deliver(request, respond(response)).await,
+            Poll::Pending => wait.await,
+        };
 
         // An outage that began during the wait keeps the response from its caller.
         if self.injects_faults() {
@@ -74,25 +90,20 @@ impl LockBackend for MemoryBackend {
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
         with_faults!(self.extend(key, id, ttl), [key]);
-
-        let Shared { runtime, keys, .. } = &*self.shared;
-        let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
-            let (extension, wake_ups) = entry.state.extend(now, id, ttl);
-            (extension, entry.waiters.wakers(&entry.state, &wake_ups))
-        });
-        Ok(extension.unwrap_or(Extension::Lost))
+        respond(Ok(self.extend_lease(key, id, ttl))).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         with_faults!(self.release(key, id), [key]);
 
         let Shared { runtime, keys, .. } = &*self.shared;
-        Ok(keys.with(runtime.clock(), key, |entry, now| {
+        let outcome = keys.with(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = entry.state.release(now, id);
             let mut wakers = entry.waiters.wakers(&entry.state, &wake_ups);
             entry.waiters.add_wakers_of(id, &mut wakers);
             (outcome, wakers)
-        }))
+        });
+        respond(Ok(outcome)).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
@@ -102,7 +113,7 @@ impl LockBackend for MemoryBackend {
         let state = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.inspect(now), Wakers::default())
         });
-        Ok(state.unwrap_or_default())
+        respond(Ok(state.unwrap_or_default())).await
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
@@ -112,7 +123,7 @@ impl LockBackend for MemoryBackend {
         let summary = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.summary(now), Wakers::default())
         });
-        Ok(summary.unwrap_or_default())
+        respond(Ok(summary.unwrap_or_default())).await
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -146,7 +157,7 @@ impl LockBackend for MemoryBackend {
 
     async fn check_health(&self) -> Result<HealthReport> {
         with_faults!(self.check_health(), []);
-        Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
+        respond(Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))).await
     }
 
     fn fence_name(&self, key: &LockKey) -> String {

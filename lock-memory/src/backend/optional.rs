@@ -12,7 +12,7 @@ use leasehold::{
     },
 };
 
-use super::{MemoryBackend, Route, Shared, with_faults};
+use super::{MemoryBackend, Route, Shared, respond, with_faults};
 use crate::{
     list,
     state::{Refusal, State, WakeUp},
@@ -33,12 +33,8 @@ impl BatchBackend for MemoryBackend {
             return results.unwrap_or_else(|error| vec![Err(error); leases.len()]);
         }
 
-        let mut outcomes = Vec::with_capacity(leases.len());
-        for lease in leases {
-            outcomes.push(self.extend(&lease.key, lease.id, lease.ttl).await);
-        }
-
-        outcomes
+        let extend = |lease: &ExtendRequest| Ok(self.extend_lease(&lease.key, lease.id, lease.ttl));
+        respond(leases.iter().map(extend).collect()).await
     }
 }
 
@@ -51,7 +47,7 @@ impl AdminBackend for MemoryBackend {
         for id in &revoked {
             self.shared.revocation_listeners.notify_revoked_on(*id, key);
         }
-        Ok(Revoked { leases: revoked.len() })
+        respond(Ok(Revoked { leases: revoked.len() })).await
     }
 
     /// Lists the keys in sorted order, without duplicates. Every page except the last is full.
@@ -59,7 +55,7 @@ impl AdminBackend for MemoryBackend {
         with_faults!(self.list(request), []);
 
         let Shared { runtime, keys, .. } = &*self.shared;
-        Ok(list::list(keys, runtime.clock(), request))
+        respond(Ok(list::list(keys, runtime.clock(), request))).await
     }
 
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
@@ -74,12 +70,12 @@ impl AdminBackend for MemoryBackend {
 impl DowngradeBackend for MemoryBackend {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
         with_faults!(self.downgrade(key, id), [key]);
-        self.reduce_lease(key, |state, now| state.downgrade(now, id))
+        respond(self.reduce_lease(key, |state, now| state.downgrade(now, id))).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
         with_faults!(self.keep_permits(key, id, permits), [key]);
-        self.reduce_lease(key, |state, now| state.keep_permits(now, id, permits))
+        respond(self.reduce_lease(key, |state, now| state.keep_permits(now, id, permits))).await
     }
 }
 
@@ -113,7 +109,7 @@ impl VotingBackend for MemoryBackend {
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.raise(now, id, token), Wakers::default())
         });
-        Ok(outcome.unwrap_or(Raise::Lost))
+        respond(Ok(outcome.unwrap_or(Raise::Lost))).await
     }
 }
 
@@ -133,8 +129,9 @@ impl HandoverBackend for MemoryBackend {
             (entry.state.take_over(now, request), entry.waiters.wakers(&entry.state, &[]))
         });
 
-        outcome
+        let response = outcome
             .unwrap_or(Ok(Resume::Lost))
-            .map_err(|refusal| Error::from(refusal).with_operation("resume").with_key(key))
+            .map_err(|refusal| Error::from(refusal).with_operation("resume").with_key(key));
+        respond(response).await
     }
 }

@@ -15,11 +15,11 @@ use leasehold_memory::MemoryBackend;
 
 use crate::support::*;
 
+/// Returns the response to a call that does not wait, except for its one yield.
 fn expect_ready<F: Future>(future: F) -> F::Output {
-    match poll(pin!(future)) {
-        Poll::Ready(output) => output,
-        Poll::Pending => panic!("the future is pending"),
-    }
+    let mut future = pin!(future);
+    let response = (0..2).find_map(|_| future.as_mut().now_or_never());
+    response.unwrap_or_else(|| panic!("the future is pending"))
 }
 
 fn poll<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {

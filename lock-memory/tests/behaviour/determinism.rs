@@ -77,8 +77,8 @@ fn start_workload(
 
 fn on_tokio(seed: u64) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let history = start_workload(seed, |task| drop(runtime.spawn(task)));
-    runtime.block_on(history)
+    // Tasks that are spawned from outside would wait in another queue than those that yield.
+    runtime.block_on(async { start_workload(seed, |task| drop(tokio::spawn(task))).await })
 }
 
 fn on_futures(seed: u64) -> String {

@@ -2,7 +2,7 @@
 
 use std::{future::poll_fn, pin::pin, time::Duration};
 
-use futures::FutureExt as _;
+use futures::executor::block_on;
 use leasehold::{
     LeaseId, ListRequest, LockBackend as _, Locker, Mode, Timestamp,
     backend::{Acquire, AcquireRequest, AdminBackend as _},
@@ -155,9 +155,9 @@ async fn cancellation_wakes_no_other_waiter() {
     }
 }
 
-/// The bytes that `work` allocates. It must complete without yielding to another task.
+/// The bytes that `work` allocates. No other task runs meanwhile.
 fn allocated_by(work: impl Future<Output = ()>) -> u64 {
-    allocation_counter::measure(|| unconstrained(work).now_or_never().unwrap()).bytes_total
+    allocation_counter::measure(|| block_on(unconstrained(work))).bytes_total
 }
 
 /// Asserts that ten times the size costs at most twenty times as much.
@@ -211,7 +211,7 @@ fn list_allocates_linearly() {
         let (backend, _clock) = MemoryBackend::manual(1);
         for number in 0..size {
             let request = request(&format!("k{number}"), number, WRITE);
-            expect_granted(&backend.try_acquire(&request).now_or_never().unwrap().unwrap());
+            expect_granted(&block_on(backend.try_acquire(&request)).unwrap());
         }
 
         allocated_by(async {

@@ -7,6 +7,7 @@ mod determinism;
 mod fenced;
 mod growth;
 mod hosts;
+mod interleaving;
 mod multi_key;
 mod oracle;
 mod outcomes;

@@ -13,7 +13,7 @@ use leasehold::{Effect, Error, ErrorKind, FencingToken, Lease, Locker, timeout_a
 use leasehold_memory::MemoryBackend;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::spawn;
+use crate::support::{poll_until_stalled, spawn};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -78,7 +78,7 @@ async fn is_owner_is_true_for_clones_while_the_body_runs() {
     assert!(!clone.is_owner());
 
     let mut dropped = Box::pin(election.run(async |_| std::future::pending::<()>().await));
-    assert!(dropped.as_mut().now_or_never().is_none() && clone.is_owner());
+    assert!(poll_until_stalled(dropped.as_mut()).is_none() && clone.is_owner());
     drop(dropped);
     assert!(!clone.is_owner());
 }

@@ -8,7 +8,7 @@ use leasehold_memory::MemoryBackend;
 use leasehold_test_servers::Log;
 
 use super::with_recorder;
-use crate::support::{ms, poll_once, secs};
+use crate::support::{ms, poll_until_stalled, secs};
 
 /// What happens to a lease of 30 s before its end, and the cause under which that counts as a loss.
 const EVENTS: [(&str, Option<&str>); 8] = [
@@ -80,7 +80,7 @@ impl Case {
             "lock" if self.event == "revocation of the grant" => {
                 let other = locker.acquire("k").await.unwrap();
                 let mut waiting = Box::pin(locker.acquire("k"));
-                assert!(poll_once(waiting.as_mut()).is_none());
+                assert!(poll_until_stalled(waiting.as_mut()).is_none());
                 other.finish().await.unwrap();
                 assert_eq!(locker.revoke("k").await.unwrap().leases, 1);
                 hold!(waiting);

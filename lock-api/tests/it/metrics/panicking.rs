@@ -7,7 +7,7 @@ use std::{
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
-use crate::support::{manual_locker, poll_once};
+use crate::support::{manual_locker, poll_until_stalled};
 
 struct PanickingRecorder;
 
@@ -37,10 +37,11 @@ async fn recorder_panic_during_release_does_not_block_requests() {
     let (locker, _, clock) = manual_locker();
     drop((locker.read("k").await.unwrap(), locker.read("k").await.unwrap()));
 
-    let query = AssertUnwindSafe(|| poll_once(pin!(locker.is_locked("k"))));
+    let query = AssertUnwindSafe(|| poll_until_stalled(pin!(locker.is_locked("k"))));
     metrics::with_local_recorder(&PanickingRecorder, || catch_unwind(query)).unwrap_err();
 
     clock.settle().await;
-    let result = poll_once(pin!(locker.try_acquire("k"))).expect("no release may be pending");
+    let result =
+        poll_until_stalled(pin!(locker.try_acquire("k"))).expect("no release may be pending");
     assert!(result.unwrap().is_some());
 }

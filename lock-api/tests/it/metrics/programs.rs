@@ -18,7 +18,7 @@ use proptest::{
 };
 
 use super::{Recorded, with_recorder};
-use crate::support::{poll_once, secs};
+use crate::support::{poll_until_stalled, secs};
 
 const KEYS: &[&str] = &["a", "b", "c"];
 
@@ -180,7 +180,7 @@ impl Program {
     }
 
     fn poll(&mut self, mut request: BoxFuture<'static, Result<Held>>) {
-        match poll_once(pin!(&mut request)) {
+        match poll_until_stalled(pin!(&mut request)) {
             Some(Ok(held)) => self.held.push(held),
             Some(Err(_)) => self.errors += 1,
             None => self.waiting.push(request),
@@ -227,7 +227,7 @@ impl Program {
     }
 
     fn is_on_server(&self, lease: &Lease) -> bool {
-        let state = poll_once(pin!(self.server.inspect(lease.key()))).unwrap();
+        let state = poll_until_stalled(pin!(self.server.inspect(lease.key()))).unwrap();
         state.is_ok_and(|state| state.leases.iter().any(|info| info.token == lease.token()))
     }
 

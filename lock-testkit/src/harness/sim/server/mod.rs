@@ -3,6 +3,7 @@
 //! A [`deployment`] such as the simulated Redis can take its place.
 
 pub(super) mod deployment;
+mod eager;
 pub(super) mod halts;
 pub(super) mod warm_up;
 
@@ -22,6 +23,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
+use self::eager::eagerly;
 use crate::{
     call::{Request, Response},
     history::{History, QueueProbe, Recorder, Recording},
@@ -201,7 +203,7 @@ impl Server {
         let backend = Arc::clone(&state.backends[client - 1]);
         let quarantined_until = state.quarantined_until;
         drop(state);
-        execute(backend, request, max_wait, quarantined_until).boxed()
+        eagerly(execute(backend, request, max_wait, quarantined_until)).boxed()
     }
 
     /// Restarts the server without its data. No call may be in progress.
@@ -215,7 +217,7 @@ impl Server {
         match loss.admin() {
             Some(admin) if state.checked_history.is_none() => {
                 for key in &state.keys {
-                    let _recorded = admin.revoke(key).now_or_never();
+                    let _recorded = eagerly(admin.revoke(key)).now_or_never();
                 }
             }
             _ => state.stop_checking(&self.recording),
@@ -249,7 +251,7 @@ impl Server {
 
     /// Whether the lease with this token is live now.
     pub(super) fn has_lease(&self, key: &LockKey, token: FencingToken) -> bool {
-        let inspection = self.backend().inspect(key).now_or_never();
+        let inspection = eagerly(self.backend().inspect(key)).now_or_never();
         let leases = inspection.and_then(Result::ok).unwrap_or_default().leases;
         leases.iter().any(|lease| lease.token == token && !lease.released)
     }
@@ -261,7 +263,7 @@ impl Server {
 
         let mut live = Vec::new();
         for key in keys {
-            let inspection = backend.inspect(&key).now_or_never();
+            let inspection = eagerly(backend.inspect(&key)).now_or_never();
             let leases = inspection.and_then(Result::ok).unwrap_or_default().leases;
             let held = leases.iter().filter(|lease| !lease.released);
             live.extend(held.map(|lease| (key.clone(), lease.token)));
