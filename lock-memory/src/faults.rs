@@ -204,8 +204,7 @@ impl MemoryBackend {
 
     /// Delays every call by `latency` on the backend's clock before it takes effect.
     ///
-    /// By default, calls complete in their first poll. `join!(pay(), pay())` then runs
-    /// sequentially, which hides races that a real server would expose.
+    /// By default, a call takes effect in its first poll, and yields once before it returns.
     pub fn set_latency(&self, latency: Duration) {
         self.faults().settings().latency = latency;
     }

@@ -1,9 +1,9 @@
 //! Recipe: leader election in processes that keep running after they lose leadership.
 //!
 //! A common mistake is to take a lock once and then loop. The other candidates time out and never
-//! retry, so there is no failover. The leader keeps working after its lease expires, and a shutdown
-//! releases the lock while the loop still runs. Checking ownership before each step is not enough,
-//! because the result can be stale when the step begins.
+//! retry, so there is no failover, and the leader keeps working after it has lost its lease.
+//! Checking ownership before each step is not enough, because the result can be stale when the step
+//! begins.
 //!
 //! With `run_until`, candidates wait indefinitely. If the leader loses its lease, its loop is
 //! cancelled and it campaigns again. The term is the fencing token. Resources must reject older

@@ -96,7 +96,8 @@ impl ConfigBuilder {
     /// Sets how long a caller waits for a single backend operation.
     ///
     /// The default is 1 s, and the value must be between 1 ms and 1 minute. The backend may have a
-    /// shorter timeout of its own, such as `response_timeout` in `leasehold-redis`.
+    /// shorter timeout of its own, such as `response_timeout` in `leasehold-redis`. If the caller's
+    /// task is polled late, the operation gets this time once more.
     pub const fn op_timeout(mut self, op_timeout: Duration) -> Self {
         self.op_timeout = Some(op_timeout);
         self

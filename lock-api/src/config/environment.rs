@@ -29,8 +29,10 @@ impl ConfigBuilder {
     /// # Errors
     ///
     /// Returns [`Invalid`](crate::ErrorKind::Invalid) if a value cannot be parsed. The error names
-    /// the setting but omits the value, which could be a misplaced secret. A variable is also
-    /// refused if it is one typing error from a name of six or more characters. Other unknown
+    /// the setting but omits the value, which could be a misplaced secret.
+    ///
+    /// A variable is also refused if it is one typing error from a name of six or more characters,
+    /// unless it contains a digit or has the same value as that name's variable. Other unknown
     /// variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         reject_mistyped(prefix, &setting_names(|lookup| Self::default().variables(lookup)))?;

@@ -63,9 +63,10 @@ impl PostgresConfig {
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
     /// variable, and omits its value unless that is a certificate's path.
     ///
-    /// A variable is also refused if it is one typing error from a name of six or more characters.
-    /// With the prefix `LEASEHOLD_POSTGRES_` or `LEASEHOLD_`, so is a schema or certificate under
-    /// the other one, unless it is already in effect. Other unknown variables are ignored.
+    /// A [mistyped variable](leasehold::ConfigBuilder::env) is also refused. With the prefix
+    /// `LEASEHOLD_POSTGRES_` or `LEASEHOLD_`, so is a schema or certificate under the other one,
+    /// unless it is already in effect when this returns, or repeats the Redis prefix. Other unknown
+    /// variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;
@@ -113,9 +114,26 @@ impl PostgresConfig {
 
     /// Fills in options missing from the URLs from libpq's environment variables and password file.
     ///
-    /// `PGHOST`, `PGPORT` and `PGDATABASE` apply only if the URL has no host. The `postgres` page
-    /// of the [manual](leasehold::guide) lists the supported variables. `lookup` replaces the
-    /// [default](Self::new), so `|_| None` ignores all variables.
+    /// `lookup` replaces the [default](Self::new), so `|_| None` ignores all variables. A URL
+    /// option overrides its variable, but a refused variable must be unset or left out by `lookup`.
+    ///
+    /// | Variable | Used |
+    /// |---|---|
+    /// | `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGSSLROOTCERT`, `PGSSLNEGOTIATION`, `PGCHANNELBINDING` | Yes. |
+    /// | `PGSSLCERT`, `PGSSLKEY` | Unless `PGSSLCERT` names a file that does not exist at startup. As in libpq, no client certificate is then sent. |
+    /// | `PGSSLMODE`, `PGREQUIRESSL` | With libpq's meaning, so `require` does not verify. Ignored if you configure a root certificate, since they could weaken verification. |
+    /// | `PGHOST`, `PGHOSTADDR`, `PGPORT`, `PGDATABASE` | Only if the URL has no host, as in `postgres://`. A URL with a host always means the same database. |
+    /// | `PGUSER` | Unless the URL has a host but no database, since the user name would then select the database. |
+    /// | `PGREQUIREAUTH`, `PGSSLCRL`, `PGSSLCRLDIR`, `PGSSLCERTMODE=require`, `PGGSSENCMODE=require`, `PGSSLMINPROTOCOLVERSION=TLSv1.3` | Refused, since the connection would lack that protection. So are `PGREQUIREPEER` on a Unix socket, and `PGSSLCERTMODE=disable` with a client certificate. |
+    /// | `PGOPTIONS` | No. But its `search_path` can require [`lock_schema`](Self::lock_schema), even without this call. |
+    /// | `PGSERVICE`, `PGSSLMAXPROTOCOLVERSION`, certificates in `~/.postgresql` | No. |
+    ///
+    /// No `PGSSL…` variable applies to a Unix socket or with `sslmode=disable`, and none is refused
+    /// if `PGSSLMODE=disable` decides the mode.
+    ///
+    /// A password file is read as by `psql`. A `localhost` line also matches the socket in
+    /// `/var/run/postgresql`, `/run/postgresql` or `/tmp`, and trailing spaces belong to the
+    /// password.
     ///
     /// ```
     /// # use leasehold_postgres::PostgresConfig;

@@ -96,8 +96,9 @@ impl PostgresConfig {
     /// `gssencmode=require`, so that a connection is never less secure than you requested.
     ///
     /// # Environment
-    /// libpq's variables that demand protection apply where the URL is silent: a `PGSSLMODE` that
-    /// requires TLS, `PGSSLROOTCERT` if the server is verified, and `PGCHANNELBINDING=require`.
+    /// libpq's variables that demand protection apply where the URL is silent: a `PGSSLMODE` or
+    /// `PGREQUIRESSL` that requires TLS, `PGCHANNELBINDING=require` and `PGSSLROOTCERT=system`. So
+    /// does any other `PGSSLROOTCERT` if the mode is `require`, `verify-ca` or `verify-full`.
     /// Unsupported ones, such as `PGREQUIREAUTH`, are rejected. To read the other variables too, or
     /// none, call [`libpq_variables`](Self::libpq_variables).
     pub fn new(url: impl Into<String>) -> Self {

@@ -149,10 +149,10 @@ impl RedisConfig {
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be parsed. The error names the
     /// setting, but omits the value.
     ///
-    /// A variable is also refused if it is one typing error from a name of six or more characters.
-    /// With the prefix `LEASEHOLD_REDIS_` or `LEASEHOLD_`, so is a key prefix, certificate or full
-    /// quarantine under the other one, unless it is already in effect. Other unknown variables are
-    /// ignored.
+    /// A [mistyped variable](leasehold::ConfigBuilder::env) is also refused. With the prefix
+    /// `LEASEHOLD_REDIS_` or `LEASEHOLD_`, so is a key prefix, certificate or full quarantine under
+    /// the other one. It passes if it is already in effect when this returns, repeats the
+    /// PostgreSQL schema, or turns the full quarantine off. Other unknown variables are ignored.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
