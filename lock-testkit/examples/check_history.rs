@@ -22,26 +22,27 @@ use leasehold_testkit::history::{
     History, HistoryError, Limits, Options, Policy, Replay, Report, Slack, Verdict, check, html,
 };
 
-struct Arguments {
-    files: Vec<String>,
+pub(crate) struct Arguments {
+    pub(crate) files: Vec<String>,
     options: Options,
     html: Option<String>,
 }
 
-fn parse_arguments() -> Result<Arguments, String> {
+pub(crate) fn parse_arguments(
+    mut arguments: impl Iterator<Item = String>,
+) -> Result<Arguments, String> {
     let mut files = Vec::new();
     let mut slack = Slack::EXACT;
     let mut policy = Policy::STRICT;
     let mut limits = Limits::default();
     let mut html = None;
 
-    let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value =
             |expected| arguments.next().ok_or_else(|| format!("{argument} needs a {expected}"));
         let mut number = || {
             let text = value("number")?;
-            text.parse::<u64>().map_err(|error| format!("{argument} {text}: {error}"))
+            text.parse::<u64>().map_err(|error| format!("{argument} {}: {error}", excerpt(&text)))
         };
 
         match argument.as_str() {
@@ -51,7 +52,9 @@ fn parse_arguments() -> Result<Arguments, String> {
             "--any-order" => policy.fifo = false,
             "--limit" => limits.explored = number()?,
             "--html" => html = Some(value("file")?),
-            option if option.starts_with("--") => return Err(format!("unknown option {option}")),
+            option if option.starts_with("--") => {
+                return Err(format!("unknown option {}", excerpt(option)));
+            }
             _ => files.push(argument),
         }
     }
@@ -62,19 +65,32 @@ fn parse_arguments() -> Result<Arguments, String> {
     Ok(Arguments { files, options: Options { slack, policy, limits }, html })
 }
 
+/// The start of an argument, escaped so that it is safe to print.
+fn excerpt(argument: &str) -> String {
+    const MAX_CHARS: usize = 200;
+
+    let escape = |character: char| match character {
+        '\\' | '\'' | '"' => character.to_string(),
+        _ => character.escape_debug().to_string(),
+    };
+    let start: String = argument.chars().take(MAX_CHARS).map(escape).collect();
+    if argument.chars().count() > MAX_CHARS { start + "…" } else { start }
+}
+
 fn rate(ppm: u64) -> Result<u32, String> {
     let rate = u32::try_from(ppm).ok().filter(|rate| *rate < 1_000_000);
     rate.ok_or_else(|| format!("--rate-ppm {ppm}: must be below 1000000"))
 }
 
-fn read_history(files: &[String]) -> Result<History, String> {
+pub(crate) fn read_history(files: &[String]) -> Result<History, String> {
     let mut parts = Vec::new();
     for file in files {
+        let name = excerpt(file);
         let describe = |error: HistoryError| match error {
-            HistoryError::Io(cause) => format!("{file}: {cause}"),
-            error => format!("{file}: {error}"),
+            HistoryError::Io(cause) => format!("{name}: {cause}"),
+            error => format!("{name}: {error}"),
         };
-        let input = File::open(file).map_err(|error| format!("{file}: {error}"))?;
+        let input = File::open(file).map_err(|error| format!("{name}: {error}"))?;
         parts.push(History::read_from(BufReader::new(input)).map_err(describe)?);
     }
 
@@ -87,7 +103,7 @@ fn read_history(files: &[String]) -> Result<History, String> {
 
 fn main() -> ExitCode {
     let usage = "usage: check_history FILE… [--slack-us N] [--rate-ppm N] [--jitter-us N] [--any-order] [--limit N] [--html FILE]";
-    let arguments = match parse_arguments() {
+    let arguments = match parse_arguments(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
         Err(message) => {
             eprintln!("{message}\n{usage}");
@@ -108,7 +124,7 @@ fn main() -> ExitCode {
     if let Some(path) = &arguments.html
         && let Err(error) = std::fs::write(path, html(&history, &report, &[]))
     {
-        eprintln!("{path}: {error}");
+        eprintln!("{}: {error}", excerpt(path));
         return ExitCode::from(2);
     }
 

@@ -8,7 +8,7 @@ use leasehold::__internal::Excerpt;
 
 use super::line::{Event, Header, Line};
 use super::{Call, FORMAT_VERSION, History, HistoryBuilder, HistoryError, OpId};
-use crate::bom::strip_bom;
+use crate::{bom::strip_bom, escape::escape_controls};
 
 /// The maximum size of a history, which is enough for millions of operations.
 const MAX_MIB: u64 = 2_048;
@@ -179,6 +179,7 @@ fn parse<'a, T: serde::Deserialize<'a>>(
         // serde_json sees one line at a time, so the position in its message would be wrong.
         let message = error.to_string();
         let message = message.rsplit_once(" at line ").map_or(&*message, |(message, _)| message);
+        let message = escape_controls(message);
 
         // The message quotes what was found, and then says what was expected.
         let (found, expected) = message.split_at(message.rfind(", expected ").unwrap_or(0));

@@ -20,6 +20,7 @@ mod checker_width;
 #[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;
+mod escaped_names;
 #[cfg(feature = "__slow_tests")]
 mod false_positives;
 mod fenced_races;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::escape::escape_controls;
 use crate::history::{
     Call, CandidateState, ContentionReason, Effect, History, Impasse, LeaseView, Mode, Operation,
     Outcome, PossibleLease,
@@ -13,7 +14,8 @@ use crate::history::{
 pub(super) fn operation(op: &Operation) -> String {
     let returned = op.returned_at().map_or_else(|| "…".to_owned(), |at| format!("{} ns", at.at_ns));
     let interval = format!("[{} ns, {returned}]", op.invoked.at_ns);
-    format!("#{} {} {interval} {} → {}", op.id.0, op.client, call(&op.call), outcome(op))
+    let client = escape_controls(&op.client);
+    format!("#{} {client} {interval} {} → {}", op.id.0, call(&op.call), outcome(op))
 }
 
 /// Describes the response at which the check failed, and why no possible state allows it.
@@ -29,7 +31,7 @@ pub(super) fn unexplained(history: &History, impasse: &Impasse) -> String {
     format!(
         "{} by {} returned `{}` at {} ns, but {why}",
         call(&op.call),
-        op.client,
+        escape_controls(&op.client),
         outcome(op),
         impasse.at_ns
     )
@@ -46,7 +48,7 @@ fn call(call: &Call) -> String {
     let keys: Vec<String> = call.keys().iter().map(|key| format!("{key:?}")).collect();
     let keys = keys.join(" + ");
 
-    match call {
+    let description = match call {
         Call::TryAcquire(request) | Call::Acquire { request, .. } => {
             let mode = match request.mode {
                 Mode::Exclusive => "exclusive".to_owned(),
@@ -66,7 +68,8 @@ fn call(call: &Call) -> String {
             format!("{name} {lease} on {keys}")
         }
         Call::Inspect { .. } | Call::Revoke { .. } => format!("{name} {keys}"),
-    }
+    };
+    escape_controls(&description)
 }
 
 fn outcome(op: &Operation) -> String {
@@ -137,6 +140,7 @@ fn leases(state: &CandidateState) -> String {
 
 fn lease(lease: &PossibleLease) -> String {
     let PossibleLease { key, lease: name, token, ends, released } = lease;
+    let name = escape_controls(name);
     let token = token.map_or_else(String::new, |token| format!(" (token {token})"));
     let released = if *released { ", released but in its minimum hold" } else { "" };
     let until = if ends.lo == ends.hi {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use super::core::Core;
+use crate::escape::escape_controls;
 use crate::history::{Call, History, OpId, Operation, Options, Outcome};
 
 /// The nominal width of the timeline, in columns.
@@ -68,9 +69,9 @@ pub(super) fn draw(history: &History, options: &Options, core: &Core, culprit: O
     }
     let scale = Scale::new(&instants);
 
-    let mut clients: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
+    let mut clients: BTreeMap<String, Vec<&Operation>> = BTreeMap::new();
     for op in ops {
-        clients.entry(&op.client).or_default().push(op);
+        clients.entry(escape_controls(&op.client)).or_default().push(op);
     }
 
     let margin = clients.keys().map(|name| name.chars().count()).max().unwrap_or(0);

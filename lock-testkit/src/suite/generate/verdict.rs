@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::{
+    escape::escape_controls,
     history::{
         History, Impasse, LimitReached, Operation, Options, Replay, Report, Verdict,
         checker::{
@@ -117,7 +118,8 @@ impl fmt::Display for Finding {
             Self::Violation(impasse) => {
                 let Impasse { keys, op, at_ns, states, .. } = &**impasse;
                 let at_us = at_ns / 1_000;
-                write!(f, "operation {} on {} at {at_us} µs", op.0, keys.join(", "))?;
+                let keys = escape_controls(&keys.join(", "));
+                write!(f, "operation {} on {keys} at {at_us} µs", op.0)?;
                 f.write_str(" cannot have its outcome: ")?;
                 match states.first() {
                     Some(state) => f.write_str(&state.failed),

@@ -22,6 +22,7 @@ use std::fmt;
 
 use self::facts::Facts;
 use super::lock::Options;
+use crate::escape::escape_controls;
 use crate::history::{History, OpId};
 
 /// The guarantees that a history can break.
@@ -101,7 +102,8 @@ pub struct Bounds {
 #[must_use]
 pub fn broken(history: &History, options: &Options, bounds: Bounds) -> Vec<Broken> {
     let facts = Facts::new(history, options, bounds);
-    TABLE.iter().flat_map(|invariant| (invariant.find)(&facts)).collect()
+    let found = TABLE.iter().flat_map(|invariant| (invariant.find)(&facts));
+    found.map(|broken| Broken { sentence: escape_controls(&broken.sentence), ..broken }).collect()
 }
 
 #[cfg(test)]

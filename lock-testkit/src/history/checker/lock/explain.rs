@@ -3,6 +3,7 @@
 use super::configuration::{Configuration, LeaseEntry, UNSEEN_TOKEN};
 use super::partition::{OpKind, Partition};
 use super::preconditions::{Preconditions, is_compatible};
+use crate::escape::escape_controls;
 use crate::history::{ContentionReason, OpId, Span};
 
 /// A state that the backend may have been in just before the violation.
@@ -57,7 +58,7 @@ pub(super) fn impasse<const W: usize>(
         .iter()
         .map(|config| CandidateState {
             leases: leases(partition, config),
-            failed: obstacle(preconditions, config, op_index),
+            failed: escape_controls(&obstacle(preconditions, config, op_index)),
         })
         .collect();
 
