@@ -34,6 +34,8 @@ pub trait Subject: Send + Sync + 'static {
 
     /// Summarizes the data, as in `2 left`, for reports to show after each access. By default they
     /// show nothing.
+    ///
+    /// Reports also compare these summaries to tell which accesses changed the data.
     fn shows(_store: &Self::Store) -> Option<String> {
         None
     }

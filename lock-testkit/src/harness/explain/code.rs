@@ -1,7 +1,7 @@
 //! Says which code made the accesses.
 
 use super::facts::Facts;
-use crate::harness::sim::quote_name;
+use crate::harness::sim::{Caller, quote_name};
 
 /// How many lines of code a story lists. The trace has all.
 const MOST: usize = 10;
@@ -9,23 +9,36 @@ const MOST: usize = 10;
 /// The first access that panicked, as when an assertion in it failed.
 pub(super) fn failed_assertion(facts: &Facts<'_>) -> Option<String> {
     let access = facts.accesses.iter().find(|access| access.panicked)?;
-    Some(format!(
+    let mut words = format!(
         "Client {}'s {} panicked when the store executed it at {:?} ({}).",
         access.client(),
-        access.quoted_name(),
+        facts.name(access.record),
         access.at.time(),
         access.record.origin.line(),
-    ))
+    );
+
+    let leases = facts.leases_of(access.record).map(|lease| match lease.ended_before(access) {
+        Some(_) => format!("{lease}, which had ended"),
+        None => format!("{lease}, which was still valid"),
+    });
+    let leases: Vec<_> = leases.collect();
+    if !leases.is_empty() {
+        words += &format!(" It was sent under {}.", leases.join(", and "));
+    }
+    Some(words)
 }
 
 /// An access of a spawned task that may belong to an earlier lease than the one it came under.
 pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
     let of_tasks = facts.accesses.iter().filter(|access| access.record.origin.in_task);
     let strays = of_tasks.filter_map(|access| {
-        let lease = facts.held(access).find(|lease| !lease.in_task)?;
+        let lease = facts.held(access).find(|lease| matches!(lease.caller, Caller::Request(_)))?;
         let own = facts.before(access).filter(|other| other.client == access.client());
-        let mut earlier =
-            own.filter(|other| other.number < lease.number && other.keys.intersects(lease.keys));
+        let mut earlier = own.filter(|other| {
+            other.number < lease.number
+                && other.caller != lease.caller
+                && other.keys.intersects(lease.keys)
+        });
         earlier.next().map(|_| (access, lease))
     });
 
@@ -35,7 +48,7 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
          again. If an earlier request spawned the task, the new lease does not protect it: move \
          the guard into the task.",
         access.client(),
-        access.quoted_name(),
+        facts.name(access.record),
         lease.keys,
     ))
 }

@@ -1,108 +1,150 @@
-//! Says what the lock answered and to whom, what a client waits for, and what the clocks showed.
+//! Says what the lock server answered and to whom, and who was still waiting for it at the end.
 
-use std::{collections::BTreeMap, fmt::Debug, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    facts::{Facts, Lease},
-    marks::Marks,
-};
-use crate::harness::{
-    Called,
-    sim::{CallOutcome, Caller, Operation, RequestSummary, Run, Step, quote_name},
+use super::{facts::Facts, marks::Marks};
+use crate::harness::sim::{
+    CallOutcome, Caller, KeyList, Operation, RequestSummary, Run, Step, Tick,
 };
 
 /// How many answers a story lists. The trace has all.
 const MOST: usize = 10;
 
-/// A request to the lock server, and how it ended for its client.
-struct Exchange<'a> {
-    client: u32,
-    operation: Operation,
-    about: &'a RequestSummary,
-    /// Whether a spawned task sent it.
-    in_task: bool,
-    sent: Duration,
-    /// When the client stopped waiting, and the answer if one came.
-    end: Option<(Duration, Option<&'a CallOutcome>)>,
-    /// The place of its latest step in the trace. Many steps can have the same instant.
-    place: usize,
+/// How a call ended for its client.
+#[derive(Clone, Copy)]
+enum End<'a> {
+    Response(&'a CallOutcome),
+    /// The call timed out or was dropped.
+    GaveUp,
+    BrokenConnection,
 }
 
-impl Exchange<'_> {
-    fn went_well(&self) -> bool {
-        matches!(self.end, Some((_, Some(CallOutcome::Granted(_) | CallOutcome::Done))))
+/// A request to the lock server, and how it ended for its client.
+pub(super) struct Exchange<'a> {
+    pub(super) client: u32,
+    pub(super) caller: Caller,
+    operation: Operation,
+    about: &'a RequestSummary,
+    pub(super) sent: Tick,
+    /// Whether the request or the response was lost.
+    is_lost: bool,
+    /// `None` if the client was still waiting when its process or the run ended.
+    end: Option<(Tick, End<'a>)>,
+}
+
+impl<'a> Exchange<'a> {
+    pub(super) const fn keys(&self) -> &'a KeyList {
+        &self.about.keys
     }
 
-    fn answer(&self) -> String {
-        match self.end {
-            Some((_, Some(outcome))) => outcome.to_string(),
-            _ => "no response".to_owned(),
-        }
+    const fn went_well(&self) -> bool {
+        matches!(self.end, Some((_, End::Response(CallOutcome::Granted(_) | CallOutcome::Done))))
     }
+
+    /// When and how it ended.
+    pub(super) fn answer(&self) -> Option<(Tick, String)> {
+        let (at, end) = self.end?;
+        let words = match end {
+            End::Response(outcome) => outcome.to_string(),
+            End::GaveUp if self.is_lost => "no response, because a message was lost".to_owned(),
+            End::GaveUp => "the client stopped waiting".to_owned(),
+            End::BrokenConnection => "the connection broke".to_owned(),
+        };
+        Some((at, words))
+    }
+}
+
+/// The attempts of one request or task at the same keys, since it was last granted them.
+pub(super) struct Wait<'a> {
+    pub(super) first: &'a Exchange<'a>,
+    /// The last attempt that has ended.
+    pub(super) last_ended: Option<&'a Exchange<'a>>,
+    pub(super) attempts: usize,
 }
 
 /// The requests of a run to the lock server, by their numbers.
 pub(super) struct Exchanges<'a>(BTreeMap<u64, Exchange<'a>>);
 
 impl<'a> Exchanges<'a> {
-    pub(super) fn of(run: &'a Run, marks: &Marks<'_>) -> Self {
+    pub(super) fn of(run: &'a Run, marks: &Marks<'_>, facts: &Facts<'_>) -> Self {
         let mut all = BTreeMap::new();
-        for (place, (at_ns, step)) in run.trace.steps().enumerate() {
-            let at = Duration::from_nanos(at_ns);
-            let (call, outcome) = match step {
+        for (at, step) in run.trace.ticks() {
+            let (call, end) = match step {
                 Step::Sends { client, call, operation, about, caller }
                     if !marks.contains(&about.keys) =>
                 {
                     let exchange = Exchange {
                         client: *client,
+                        caller: *caller,
                         operation: *operation,
                         about,
-                        in_task: caller.is_task(),
                         sent: at,
+                        is_lost: false,
                         end: None,
-                        place,
                     };
                     all.insert(*call, exchange);
                     continue;
                 }
-                Step::Receives { call, outcome, .. } => (call, Some(outcome)),
-                Step::GivesUp { call, .. } | Step::Broken { call } => (call, None),
+                Step::Lost { call } => {
+                    all.entry(*call).and_modify(|exchange| exchange.is_lost = true);
+                    continue;
+                }
+                Step::Receives { call, outcome, .. } => (call, End::Response(outcome)),
+                Step::GivesUp { client, call, .. } if !facts.is_teardown(*client, at) => {
+                    (call, End::GaveUp)
+                }
+                Step::Broken { call } => (call, End::BrokenConnection),
                 _ => continue,
             };
-
-            if let Some(exchange) = all.get_mut(call) {
-                exchange.end = Some((at, outcome));
-                exchange.place = place;
-            }
+            all.entry(*call).and_modify(|exchange| exchange.end = Some((at, end)));
         }
+
+        // A locker follows a cancelled wait with a release, in case the server has granted it.
+        all.retain(|_, exchange| {
+            !matches!(exchange.end, Some((_, End::Response(CallOutcome::NeverGranted))))
+        });
         Self(all)
     }
 
     /// The calls that did not go well, in the order of their ends. With `all`, also the others,
-    /// except renewals. What repeats a client's last call is left out.
+    /// except renewals.
     pub(super) fn answers(&self, all: bool) -> Option<String> {
-        let matters =
-            |call: &&Exchange<'_>| !call.went_well() || all && call.operation != Operation::Renewal;
-        let mut ended: Vec<_> =
-            self.0.values().filter(matters).filter_map(|call| Some((call.end?.0, call))).collect();
-        ended.sort_by_key(|(_, exchange)| exchange.place);
+        self.list(|call| !call.went_well() || all && call.operation != Operation::Renewal)
+    }
+
+    /// The calls that did not go well, except the attempts of these waits.
+    pub(super) fn failures_outside(&self, waits: &[Wait<'_>]) -> Option<String> {
+        let is_attempt = |call: &Exchange<'_>| {
+            waits.iter().any(|Wait { first, .. }| {
+                (first.client, first.caller, first.keys())
+                    == (call.client, call.caller, call.keys())
+                    && !first.sent.follows(call.sent)
+            })
+        };
+        self.list(|call| !call.went_well() && !is_attempt(call))
+    }
+
+    /// The calls that matter. What repeats a client's last call for the same keys is left out.
+    fn list(&self, matters: impl Fn(&Exchange<'_>) -> bool) -> Option<String> {
+        let calls = self.0.values().filter(|call| matters(call));
+        let mut ended: Vec<_> = calls.filter_map(|call| Some((call, call.answer()?))).collect();
+        ended.sort_by_key(|(_, (at, _))| at.serial);
 
         let mut last = BTreeMap::new();
-        ended.retain(|(_, call)| {
-            let words = (call.about, call.answer());
-            last.insert(call.client, words.clone()) != Some(words)
+        ended.retain(|(call, (_, answer))| {
+            let words = (call.about, answer.clone());
+            last.insert((call.client, &call.keys().0), words.clone()) != Some(words)
         });
 
         let more = ended.len().saturating_sub(MOST);
         while ended.len() > MOST {
-            let least = ended.iter().rposition(|(_, call)| call.went_well());
+            let least = ended.iter().rposition(|(call, _)| call.went_well());
             ended.remove(least.unwrap_or(MOST));
         }
 
         let mut words = "Responses from the lock server:".to_owned();
-        for (at, call) in &ended {
-            words +=
-                &format!("\n  {at:?} to client {}, {}: {}", call.client, call.about, call.answer());
+        for (Exchange { client, about, .. }, (at, answer)) in &ended {
+            words += &format!("\n  {:?} to client {client}, {about}: {answer}", at.time());
         }
         if more > 0 {
             words += &format!("\n  and {more} more in the trace");
@@ -110,118 +152,47 @@ impl<'a> Exchanges<'a> {
         (!ended.is_empty()).then_some(words)
     }
 
-    /// What a client that did not finish is doing at the end of the run.
-    pub(super) fn wait_of<Op: Debug, Out>(
-        &self,
-        client: u32,
-        facts: &Facts<'_>,
-        calls: &[Called<Op, Out>],
-        end: Duration,
-    ) -> String {
-        // A request of an earlier process never finishes either.
-        let start_ns = facts.starts(client).next_back().map_or(0, |(_, start)| start.at_ns);
-        let mut own =
-            calls.iter().filter(|call| call.client == client && call.from.at_ns >= start_ns);
-        let open = own.rfind(|call| call.to.is_none());
-        let since = Duration::from_nanos(open.map_or(0, |call| call.from.at_ns));
-        let mut words = match open {
-            Some(call) => format!(
-                "Client {client}'s request `{:?}` started at {since:?} and never finished.",
-                call.op
-            ),
-            None => format!(
-                "Client {client} has no request in flight: it is starting, stopping or between requests."
-            ),
-        };
-
-        let live = || facts.leases.values().filter(|lease| lease.over.is_none());
-        let asked = self.0.values().rev().filter(|call| {
-            call.client == client && call.about.requests_lease() && call.sent >= since
-        });
-        let refused: Vec<_> = asked.take_while(|call| !call.went_well()).collect();
-
-        // A client that has been silent for longer than it kept trying has given up.
-        let is_retrying = |last: &Exchange<'_>| {
-            let first = refused[refused.len() - 1].sent;
-            last.end.is_none_or(|(at, _)| {
-                refused.len() > 1 && end.saturating_sub(at) <= at.saturating_sub(first)
-            })
-        };
-        let pending = facts.records.iter().find(|record| {
-            let is_of_request = matches!(record.caller, Caller::Request(_));
-            record.client == client && is_of_request && record.end.is_none()
-        });
-
-        match (&refused[..], pending) {
-            (_, Some(record)) => {
-                words += &format!(
-                    " It is waiting for the response to its {}.",
-                    quote_name(&record.name)
-                );
-            }
-            ([last, ..], _) if is_retrying(last) => {
-                let keys = &last.about.keys;
-                let first = refused[refused.len() - 1].sent;
-                words += &format!(
-                    " {} has been waiting for {keys} since {first:?}",
-                    subject(last.in_task)
-                );
-                if let Some(answered) = refused.iter().find(|call| call.end.is_some()) {
-                    let count = refused.len();
-                    let answer = answered.answer();
-                    words += &format!(", and has tried {count} times (last result: {answer})");
-                }
-                words += ".";
-
-                for lease in live().filter(|lease| lease.keys.intersects(keys)) {
-                    let from = lease.from.time();
-                    words += &format!(
-                        " Client {} has held {} since {from:?}.",
-                        lease.client, lease.keys
-                    );
-                }
-            }
-            _ => {
-                words += " It is waiting in its own code, not for a lock";
-                let access = facts.accesses.iter().rfind(|access| access.client() == client);
-                if let Some(access) = access {
-                    let at = access.at.time();
-                    words += &format!("; its last access was {} at {at:?}", access.quoted_name());
-                }
-                words += ".";
-            }
-        }
-
-        let awaited = |lease: &Lease<'_>| {
-            refused.first().is_some_and(|call| lease.keys.intersects(&call.about.keys))
-        };
-        for lease in live().filter(|lease| lease.client == client && !awaited(lease)) {
-            words += &format!(" {} holds {}.", subject(lease.in_task), lease.keys);
-        }
-        words
+    /// The calls that asked for a lease, in order.
+    pub(super) fn acquires(&self) -> impl Iterator<Item = &Exchange<'a>> {
+        self.0.values().filter(|call| call.about.requests_lease())
     }
-}
 
-/// Who acts, in a sentence that follows one about a client's request.
-const fn subject(in_task: bool) -> &'static str {
-    if in_task { "A task of that client" } else { "It" }
-}
+    /// The waits that are still going on at `end`, oldest first.
+    pub(super) fn waits(&self, facts: &Facts<'_>, end: Duration) -> Vec<Wait<'_>> {
+        let mut attempts = BTreeMap::<_, Vec<_>>::new();
+        for call in self.acquires().filter(|call| facts.has_run_since(call.client, call.sent)) {
+            let failed = attempts.entry((call.client, call.caller, &call.keys().0)).or_default();
+            if call.went_well() {
+                failed.clear();
+            } else {
+                failed.push(call);
+            }
+        }
 
-/// How far the clocks of the clients were apart, if they were.
-pub(super) fn clocks(run: &Run) -> Option<String> {
-    let begun = run.trace.steps().filter_map(|(_, step)| match step {
-        Step::Starts { client, ahead, .. } => Some((*ahead, *client)),
-        _ => None,
-    });
-    let begun: Vec<_> = begun.collect();
-    let (least, behind) = begun.iter().min()?;
-    let (most, ahead) = begun.iter().max()?;
+        let waits = attempts.into_values().filter_map(|calls| {
+            let first = *calls.first()?;
+            // A caller that has been silent for longer than it kept trying has given up.
+            let is_trying = calls.last()?.end.is_none_or(|(at, _)| {
+                let tried_for = at.time().saturating_sub(first.sent.time());
+                calls.len() > 1 && end.saturating_sub(at.time()) <= tried_for
+            });
+            let last_ended = calls.iter().copied().rfind(|call| call.end.is_some());
+            is_trying.then_some(Wait { first, last_ended, attempts: calls.len() })
+        });
+        let mut waits: Vec<_> = waits.collect();
+        waits.sort_by_key(|wait| wait.first.sent.serial);
+        waits
+    }
 
-    (least < most).then(|| {
-        format!(
-            "The wall clocks started {:?} apart, with client {ahead} ahead of client {behind}. \
-             `Harness::clock_offset` limits the clock skew.",
-            most.saturating_sub(*least)
-        )
-    })
+    /// The acquires of a client's process that were in flight at this moment.
+    pub(super) fn pending(&self, facts: &Facts<'_>, client: u32, at: Tick) -> Vec<&Exchange<'a>> {
+        let start = facts.starts(client).rfind(|(_, start)| at.follows(*start));
+        let is_pending = |call: &&Exchange<'_>| {
+            call.client == client
+                && start.is_some_and(|(_, start)| call.sent.follows(start))
+                && at.follows(call.sent)
+                && call.end.is_none_or(|(end, _)| end.follows(at))
+        };
+        self.acquires().filter(is_pending).collect()
+    }
 }

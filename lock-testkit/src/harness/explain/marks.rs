@@ -29,6 +29,11 @@ impl<'a> Marks<'a> {
         marks
     }
 
+    /// Whether this is the lock of a job, which is free between its runs.
+    pub(super) fn is_job(&self, key: &LockKey) -> bool {
+        self.prefixes.contains(key.as_str())
+    }
+
     pub(super) fn contains(&self, keys: &KeyList) -> bool {
         let [key] = &keys.0[..] else { return false };
         let has_prefix = prefix(key).is_some_and(|prefix| self.prefixes.contains(prefix));

@@ -26,7 +26,9 @@ pub(crate) use outcome::accesses::{AccessRecord, Caller, Ending, Tick};
 pub use outcome::coverage::Coverage;
 pub(crate) use outcome::summary::{CallOutcome, RequestSummary};
 pub use outcome::trace::Trace;
-pub(crate) use outcome::trace::{CallSite, Content, Ended, KeyList, Origin, Step, quote_name};
+pub(crate) use outcome::trace::{
+    CallSite, Content, Ended, KeyList, Origin, Parting, Step, quote_name,
+};
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub(crate) use plan::{Action, Change, Leg, Operation, Point, Span, Trigger, Who, lines};
 pub use plan::{Fault, FaultPlan, Kinds, ParsePlanError, plans};

@@ -225,7 +225,8 @@ fn failure_summary_matches_the_trace_of_any_run() {
         let late = text.contains(", whose lease ");
         let (summary, trace) = text.split_once("what happened:").unwrap();
         let without_lease = trace.contains(" without a lease");
-        assert_eq!(text.contains("` reached the store "), late, "{text}");
+        let names_late_access = ["` reached the store ", ") reached the store "];
+        assert_eq!(names_late_access.iter().any(|part| text.contains(part)), late, "{text}");
         assert_eq!(summary.contains(" without a lease"), without_lease, "{text}");
         assert!(failure.html().contains("id=\"story\""));
     }

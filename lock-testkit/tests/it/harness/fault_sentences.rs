@@ -138,7 +138,7 @@ fn client_fault_says_how_far_the_client_had_come() {
              disconnects. The request made no further access. The process kept running.\n",
         ),
         ("cancel ask after 9s", "The fault `cancel ask 1 after 9s` cancelled no request.\n"),
-        ("only 1 clients", "No client after client 1 started.\n"),
+        ("only 1 clients", "Only client 1 was started.\n"),
     ];
     assert_openings(&retrying(), &cases);
 }

@@ -158,7 +158,6 @@ fn failed_lease_precedes_an_access_that_needs_no_lock() {
     }
 }
 
-/// Whether the first access of a run changed the data is not recorded.
 #[test]
 fn faults_precede_a_notification_of_the_first_write() {
     let harness = harness(|service| async move {
@@ -255,7 +254,7 @@ fn guard_missing_from_one_handler_precedes_the_faults() {
 #[test]
 fn accesses_are_listed_by_request_and_lease() {
     let summary = summary_of(&appending(true), LATE_WRITE, 2);
-    let list = "\n  client 1, request 1 (`()`), lease 1 on \"log\": `read`\
+    let list = "\n  client 1, request 1 (`()`), lease 1 on \"log\": `read`*\
         \n  client 2, request 1 (`()`), lease 2 on \"log\": `read`*, `write`*\
         \n  client 1, request 1 (`()`), lease 1 on \"log\": `write` (after the lease had ended)\n";
     assert!(summary.contains(list), "{summary}");

@@ -8,7 +8,10 @@ use super::{
     accesses::{AccessRecord, Caller, Tick},
     summary::{CallOutcome, RequestSummary},
 };
-use crate::harness::sim::plan::{Change, Leg, Operation};
+use crate::{
+    escape::escape_controls,
+    harness::sim::plan::{Change, Leg, Operation},
+};
 
 /// The log of everything that happened in a run, in order.
 ///
@@ -18,6 +21,8 @@ use crate::harness::sim::plan::{Change, Leg, Operation};
 pub struct Trace {
     lines: Vec<Line>,
     accesses: Vec<AccessRecord>,
+    /// A rendering of the store's data before the first access.
+    initial_data: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -213,6 +218,11 @@ impl Origin {
         self.code == other.code && self.content == other.content
     }
 
+    /// The file and the line of its call site.
+    pub(crate) const fn site(&self) -> (&'static str, u32) {
+        (self.code.file(), self.code.line())
+    }
+
     /// The file and the line, as in `tests/shop.rs:12`, and the statement if there is one.
     pub(crate) fn line(&self) -> String {
         let statement = self.statement().map(|statement| format!(", {statement}"));
@@ -251,19 +261,6 @@ pub(crate) fn quote_name(name: &str) -> String {
     format!("`{}`", escape_controls(name))
 }
 
-/// Escapes control characters, so that a name can neither break a line nor control a terminal.
-fn escape_controls(text: &str) -> String {
-    let mut escaped = String::new();
-    for character in text.chars() {
-        if character.is_control() {
-            escaped.extend(character.escape_debug());
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
-}
-
 impl Trace {
     pub(in crate::harness::sim) fn add(&mut self, at_ns: u64, step: Step) {
         self.lines.push(Line { at: self.tick(at_ns), step });
@@ -296,6 +293,15 @@ impl Trace {
     /// The accesses, in the order in which their clients reached them.
     pub(crate) fn accesses(&self) -> &[AccessRecord] {
         &self.accesses
+    }
+
+    /// How the store's data looked before the first access, if the subject shows it.
+    pub(crate) fn initial_data(&self) -> Option<&str> {
+        self.initial_data.as_deref()
+    }
+
+    pub(crate) fn set_initial_data(&mut self, shows: Option<String>) {
+        self.initial_data = shows;
     }
 
     /// Every step, with its instant.
@@ -428,7 +434,7 @@ impl fmt::Display for Step {
             }
             Self::Servers(words) => f.write_str(words),
             Self::FaultPhaseEnded => f.write_str("fault injection ends"),
-            Self::Log { client, words } => write!(f, "client {client}: {words}"),
+            Self::Log { client, words } => write!(f, "client {client}: {}", escape_controls(words)),
         }
     }
 }
