@@ -67,7 +67,9 @@ impl PartialEq for Origin {
 }
 
 impl ConfigBuilder {
-    /// Sets how long a lease lasts, unless a request overrides it.
+    /// Sets how long a lease lasts after its last renewal, unless a request overrides it.
+    ///
+    /// Unlike a request's [`ttl`](crate::LockRequest::ttl), this does not turn renewal off.
     ///
     /// The default is 30 s, or `max_ttl` if that is lower. The value must be at least `op_timeout`
     /// plus the drift allowance, and at most `max_ttl`.
@@ -78,8 +80,8 @@ impl ConfigBuilder {
 
     /// Sets the longest TTL that a request may use.
     ///
-    /// This limits how long a crashed holder can block a key. The default and maximum is
-    /// [`Ttl::MAX`](crate::Ttl::MAX).
+    /// This limits how long a crashed holder can block a key, except with a minimum hold. The
+    /// default and maximum is [`Ttl::MAX`](crate::Ttl::MAX).
     pub const fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = Some(max_ttl);
         self

@@ -20,7 +20,7 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 ///
 /// | Setting | Default | Meaning |
 /// |---|---|---|
-/// | `ttl` | 30 s | How long a lease lasts, unless a request overrides it |
+/// | `ttl` | 30 s | How long a lease lasts after its last renewal, unless a request overrides it |
 /// | `max_ttl` | 30 days | The longest TTL that a request may use |
 /// | `wait` | 10 s | How long to wait for a lock, unless a request overrides it |
 /// | `op_timeout` | 1 s | How long a caller waits for a single backend operation |

@@ -35,7 +35,8 @@ use crate::{
 /// # Guarantees
 /// This backend implements the whole [`LockBackend`] contract, with one exception: an [`acquire`]
 /// of *several* keys is not fair (guarantee G6). It retries with jittered backoff instead of
-/// queueing, and takes all keys or none, so single-key waiters can starve it.
+/// queueing, and takes all keys or none, so single-key waiters can starve it. Without `min_hold` or
+/// `backoff`, [`Locker::lock_all`](leasehold::Locker::lock_all) queues for each busy key instead.
 ///
 /// Leases expire exactly on time. An operation that frees a key grants it to the next waiter before
 /// returning, and waiters detect expiry with their own timers, so no task is spawned. Fencing
