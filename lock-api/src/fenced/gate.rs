@@ -1,5 +1,7 @@
 //! The fencing token comparison, independent of any store.
 
+use std::fmt;
+
 use super::StaleFence;
 use crate::{Error, FencingToken, LeaseId, Result};
 
@@ -78,7 +80,7 @@ pub enum Admission {
 /// assert_eq!(gate.admit(reader(9)), Admission::Admitted);
 /// assert!(matches!(gate.admit(fence(8, 2)), Admission::Refused(_)));
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct FenceGate {
     newest: Option<Fence>,
     newest_exclusive: Option<Fence>,
@@ -105,6 +107,17 @@ impl FenceGate {
     #[must_use]
     pub const fn newest(&self) -> Option<Fence> {
         self.newest
+    }
+}
+
+/// Shows only the newest token, since a store is often printed with a gate for each of its keys.
+impl fmt::Debug for FenceGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut gate = f.debug_tuple("FenceGate");
+        if let Some(fence) = self.newest {
+            gate.field(&fence.token.get());
+        }
+        gate.finish()
     }
 }
 
