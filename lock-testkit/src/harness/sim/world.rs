@@ -12,8 +12,8 @@ use std::{
 
 use futures::{channel::oneshot::Sender, future::BoxFuture};
 use leasehold::{
-    __internal::Mutex, Clock as _, FencingToken, LeaseId, LockKey, Locker, Timestamp, VirtualClock,
-    backend::RevocationListeners,
+    __internal::Mutex, Clock as _, DriftAllowance, FencingToken, LeaseId, LockKey, Locker,
+    Timestamp, VirtualClock, backend::RevocationListeners,
 };
 
 use super::{
@@ -228,6 +228,8 @@ pub(super) struct ClientHost {
     pub(super) is_closing: bool,
     /// The lockers of its process, if the plan has a shutdown.
     pub(super) lockers: Vec<Locker>,
+    /// By how much its latest locker shortens each lease.
+    pub(super) drift_allowance: Option<DriftAllowance>,
     /// How many of its processes have ended.
     pub(super) life: u32,
 

@@ -4,12 +4,9 @@
 //! release is sent. The simulator can't see a guard move, so code that has no lease of its own may
 //! [borrow](Callers::may_borrow) those of its process.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use leasehold::{Extension, LeaseId, Result, Timestamp};
+use leasehold::{Extension, LeaseId, Timestamp, Ttl, backend::ExtendRequest};
 
 use super::ledger::ServerLease;
 use crate::{
@@ -100,12 +97,7 @@ impl State {
 
     /// Records that a client has received a grant or an extension, and considers the lease valid
     /// until the true instant `until`.
-    pub(in crate::harness::sim) fn record_validity(
-        &mut self,
-        id: LeaseId,
-        until: Timestamp,
-        now: Timestamp,
-    ) {
+    fn record_validity(&mut self, id: LeaseId, until: Timestamp, now: Timestamp) {
         let Some(lease) = self.leases.open.get_mut(&id) else { return };
         // Verifying a lease is a renewal with a tiny TTL, which does not shorten it.
         if lease.is_release_sent || lease.valid_until >= Some(until) {
@@ -148,31 +140,43 @@ impl State {
         }
     }
 
-    /// Records what the response to a renewal tells its client. `expiry` gives the true instant
-    /// until which an extension by this TTL lasts.
-    pub(in crate::harness::sim) fn record_renewals(
+    /// Records what a response tells its client about its leases. `sent_at` and the start of a
+    /// grant are on the client's clock, which `in_true_time` converts.
+    pub(in crate::harness::sim) fn record_receipt(
         &mut self,
         client: u32,
         (request, response): (&Request, &Response),
-        expiry: impl Fn(Duration) -> Timestamp,
+        sent_at: Timestamp,
+        in_true_time: impl Fn(Timestamp) -> Timestamp,
         now: Timestamp,
     ) {
-        let results: Vec<(_, Result<Extension>)> = match (request, response) {
-            (Request::Extend(lease), Response::Extend(result)) => vec![(lease, Ok(*result))],
-            (Request::ExtendMany { leases, .. }, Response::ExtendMany(results)) => {
-                leases.iter().zip(results.iter().cloned()).collect()
-            }
-            _ => return,
+        let drift = self.client_host(client).and_then(|host| host.drift_allowance);
+        let deadline = |since, ttl: Ttl| {
+            in_true_time(drift.map_or(since + ttl.get(), |drift| drift.valid_until(since, ttl)))
         };
 
-        for (lease, result) in results {
+        if let Some((acquire, grant)) = request.acquire_request().zip(response.grant()) {
+            self.record_validity(acquire.id(), deadline(grant.since, grant.ttl), now);
+        }
+        for (lease, result) in renewals(request, response) {
             match result {
-                Ok(Extension::Extended) => {
-                    self.record_validity(lease.id, expiry(lease.ttl.get()), now);
+                Extension::Extended => {
+                    self.record_validity(lease.id, deadline(sent_at, lease.ttl), now);
                 }
-                Ok(Extension::Lost) => self.record_parting(client, lease.id, Parting::Lost, now),
-                Err(_) => {}
+                Extension::Lost => self.record_parting(client, lease.id, Parting::Lost, now),
             }
         }
+    }
+}
+
+/// The leases of a renewal for which the response has a result.
+fn renewals<'a>(request: &'a Request, response: &Response) -> Vec<(&'a ExtendRequest, Extension)> {
+    match (request, response) {
+        (Request::Extend(lease), Response::Extend(result)) => vec![(lease, *result)],
+        (Request::ExtendMany { leases, .. }, Response::ExtendMany(results)) => {
+            let results = leases.iter().zip(results);
+            results.filter_map(|(lease, result)| Some((lease, *result.as_ref().ok()?))).collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -90,15 +90,14 @@ impl SimBackend {
             }
         })?;
 
-        let now = self.world.now();
-        let mut state = self.world.state();
-        if let (Some(acquire), Some(grant)) = (request.acquire_request(), response.grant_mut()) {
+        if let Some(grant) = response.grant_mut() {
             *grant = to_client_clock(*grant, sent_at, received_at);
-            let until = self.clock.true_time_of(grant.since + grant.ttl.get());
-            state.record_validity(acquire.id(), until, now);
         }
-        let expiry = |ttl| self.clock.true_time_of(sent_at + ttl);
-        state.record_renewals(self.client, (request, &response), expiry, now);
+
+        let now = self.world.now();
+        let in_true_time = |local| self.clock.true_time_of(local);
+        let exchange = (request, &response);
+        self.world.state().record_receipt(self.client, exchange, sent_at, in_true_time, now);
         Ok(response)
     }
 }

@@ -101,10 +101,10 @@ impl Node {
         let locker = Locker::from_arc(self.backend(), config);
 
         let mut state = self.world.state();
-        if state.triggers.has_shutdowns()
-            && let Some(host) = state.client_host(self.client)
-        {
-            host.lockers.push(locker.clone());
+        let has_shutdowns = state.triggers.has_shutdowns();
+        if let Some(host) = state.client_host(self.client) {
+            host.drift_allowance = Some(locker.config().drift());
+            host.lockers.extend(has_shutdowns.then(|| locker.clone()));
         }
         drop(state);
 

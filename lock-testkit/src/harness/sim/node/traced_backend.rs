@@ -146,11 +146,13 @@ impl TracedBackend {
         let in_true_time = |until: Timestamp| now + until.since(local_now);
 
         let mut state = self.world.state();
-        if let Some((acquire, grant)) = request.acquire_request().zip(reply.grant()) {
-            state.record_validity(acquire.id(), in_true_time(grant.since + grant.ttl.get()), now);
-        }
-        let expiry = |ttl| in_true_time(reply.received_at + ttl);
-        state.record_renewals(self.client, (request, response), expiry, now);
+        state.record_receipt(
+            self.client,
+            (request, response),
+            reply.received_at,
+            in_true_time,
+            now,
+        );
 
         // The server's expiry is only an estimate here, but it can't precede the client's.
         for lease in state.leases.open.values_mut() {

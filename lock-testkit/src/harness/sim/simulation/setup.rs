@@ -151,6 +151,7 @@ impl Sim {
             will_start: true,
             is_closing: false,
             lockers: Vec::new(),
+            drift_allowance: None,
             life: 0,
             pauses: 0,
             blocks: 0,
