@@ -1,6 +1,7 @@
 //! A case that breaks the subject, and the report on it.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     fs::File,
     hash::{BuildHasher as _, RandomState},
@@ -8,10 +9,16 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, CaseResult, explain, faults::fault_notes, fold::folded, table::table};
+use leasehold::Timestamp;
+
+use super::{Case, CaseResult, explain, faults::fault_notes, fold::folded, page, repeats};
 use crate::{
-    harness::sim::{FaultNote, Finding},
-    history::{Checked, FaultBand, Options, Replay, Report, Verdict, checker::lock::check, html},
+    harness::sim::{Ended, FaultNote, Finding, Run, Step},
+    history::{
+        Checked, FaultBand, Options, Replay, Report, Verdict,
+        checker::lock::check,
+        report::{Annotations, KnownLease, annotated_html},
+    },
 };
 
 /// A failing case after shrinking. Its `Display` output is the report.
@@ -77,7 +84,7 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
     /// Renders the report as an HTML page that shows the run's leases and faults.
     #[must_use]
     pub fn html(&self) -> String {
-        self.ran.html(&self.to_string(), self.first.seed, &self.command)
+        self.ran.html(&self.text("").to_string(), self.first.seed, &self.command)
     }
 
     /// Writes [the HTML report](Self::html) to a new temporary file, and returns its path.
@@ -90,6 +97,15 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
         let path = std::env::temp_dir().join(format!("leasehold-seed-{seed}-{unique:016x}.html"));
         File::create_new(&path)?.write_all(self.html().as_bytes())?;
         Ok(path)
+    }
+
+    /// Writes the HTML report, and returns the text report with the page's path as its last line.
+    pub(super) fn report_with_page(&self) -> String {
+        let page = match self.write_page() {
+            Ok(path) => path.display().to_string(),
+            Err(error) => format!("not written, {error}"),
+        };
+        format!("{}\npage: {page}", self.text(""))
     }
 }
 
@@ -128,12 +144,11 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
 
         // Without this story, the page shows the time line of the leases, which explains a failure
         // of the lock better.
-        let report = if self.is_about_the_service() {
-            report.with_story(explain::tell(run, &self.calls), table(run))
-        } else {
-            report
-        };
-        html(history, &report, &bands)
+        let story = self.is_about_the_service().then(|| {
+            let summary = explain::tell(run, &self.calls);
+            page::story(run, &summary, &repeats::lines(run, &summary))
+        });
+        annotated_html(history, &report, &bands, &Annotations { story, leases: known_leases(run) })
     }
 }
 
@@ -155,33 +170,69 @@ impl<Op: fmt::Debug> Case<Op> {
     }
 }
 
+/// What the trace knows about each lease, and the history does not.
+fn known_leases(run: &Run) -> Vec<KnownLease> {
+    let mut leases = BTreeMap::new();
+    for (at_ns, step) in run.trace.steps() {
+        match step {
+            Step::Granted { lease, keys, token, ttl, .. } => {
+                let keys = keys.0.iter().map(|key| key.as_str().into()).collect();
+                let lasts_until_ns = (Timestamp::from_nanos(at_ns) + *ttl).as_nanos();
+                leases.insert(
+                    lease,
+                    KnownLease { keys, token: *token, lasts_until_ns, handed_over_ns: None },
+                );
+            }
+            // On Redis, a grant is traced only when its response arrives.
+            Step::LeaseConfirmed { lease, until_ns, .. } => {
+                let known = leases.entry(lease);
+                known
+                    .and_modify(|known| known.lasts_until_ns = known.lasts_until_ns.min(*until_ns));
+            }
+            Step::Ended { lease, how: Ended::HandedOver } => {
+                leases.entry(lease).and_modify(|known| known.handed_over_ns = Some(at_ns));
+            }
+            _ => {}
+        }
+    }
+    leases.into_values().collect()
+}
+
 /// A fault as a band of the page.
 fn band(note: &FaultNote) -> FaultBand {
     let band = FaultBand::new(note.from_ns, note.to_ns, &*note.words);
     note.client.map_or_else(|| band.clone(), |client| band.clone().on(format!("c{client}")))
 }
 
+impl<Op: fmt::Debug, Out> Failure<Op, Out> {
+    /// The text report, with the lines of `hint` before the seed.
+    fn text(&self, hint: &str) -> impl fmt::Display {
+        fmt::from_fn(move |f| {
+            let run = &self.ran.run;
+            let summary = explain::tell(run, &self.ran.calls);
+            writeln!(f, "{}\n", self.sentence())?;
+            if self.ran.is_about_the_service() {
+                writeln!(f, "{}\n", summary.text)?;
+            }
+            writeln!(f, "{}\n", self.case)?;
+
+            writeln!(f, "what happened:")?;
+            for line in folded(run, &repeats::lines(run, &summary)) {
+                writeln!(f, "  {line}")?;
+            }
+
+            writeln!(f, "\nas a test:\n{}\n", self.case.test())?;
+            let Self { before, after, .. } = self;
+            if after.faults < before.faults || after.operations < before.operations {
+                writeln!(f, "shrunk from {before} to {after}")?;
+            }
+            write!(f, "{hint}seed: {}\nagain: {}", self.first.seed, self.command)
+        })
+    }
+}
+
 impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.sentence())?;
-        if self.ran.is_about_the_service() {
-            writeln!(f, "{}\n", explain::tell(&self.ran.run, &self.ran.calls))?;
-        }
-        writeln!(f, "{}\n", self.case)?;
-
-        writeln!(f, "what happened:")?;
-        for line in folded(&self.ran.run) {
-            writeln!(f, "  {line}")?;
-        }
-
-        writeln!(f, "\nas a test:\n{}", self.case.test())?;
-        writeln!(f)?;
-        if self.after.faults < self.before.faults || self.after.operations < self.before.operations
-        {
-            writeln!(f, "shrunk from {} to {}", self.before, self.after)?;
-        }
-        writeln!(f, "as HTML: call `Failure::write_page`")?;
-        writeln!(f, "seed: {}", self.first.seed)?;
-        write!(f, "again: {}", self.command)
+        self.text("as HTML: call `Failure::write_page`\n").fmt(f)
     }
 }

@@ -1,84 +1,89 @@
-//! The trace of a report, without what only repeats, such as the renewals of a client that hangs.
+//! The trace of a text report, without what only repeats, such as polls and renewals.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::faults::describe;
-use crate::harness::sim::{CallOutcome, Content, Origin, Run, Step};
+use super::{faults::describe, repeats::Line};
+use crate::harness::sim::{AccessRecord, Content, Origin, Run, Step};
 
-/// How often a line is shown after something new has happened, and how many lines before that.
-const KEPT: usize = 4;
+/// A trace of up to this many steps is shown whole.
+const SHORT_TRACE: usize = 80;
 
-/// The lines of the trace. A long stretch in which nothing new happens is one line.
-pub(super) fn folded(run: &Run) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut repeated = Vec::new();
-    // For each shape, the count of shapes when it was last seen, and how often it was since.
-    let mut seen = BTreeMap::<String, (usize, usize)>::new();
+/// The fewest consecutive repeats that are replaced by a note.
+const MIN_FOLD: usize = 3;
 
-    for (at_ns, step) in run.trace.steps() {
-        let known = seen.len();
-        let text = words(run, step);
-        let line = format!("{:?} {text}", Duration::from_nanos(at_ns));
-
-        let (since, count) = seen.entry(shape(step, text)).or_default();
-        let is_new = *count == 0;
-        *count = if *since == known { *count + 1 } else { 1 };
-        *since = known;
-
-        if is_new {
-            flush(&mut repeated, &mut lines);
-        }
-        if *count > KEPT || !repeated.is_empty() {
-            repeated.push(line);
-        } else {
-            lines.push(line);
-        }
+/// The text of the lines. A stretch in which nothing new happens is one line.
+pub(super) fn folded(run: &Run, lines: &[Line<'_>]) -> Vec<String> {
+    if lines.len() <= SHORT_TRACE {
+        return lines.iter().map(|line| text(run, line)).collect();
     }
 
-    flush(&mut repeated, &mut lines);
-    lines
+    let implied = implied_points(run);
+    let lines = lines.iter().zip(shown(lines));
+    let lines: Vec<_> = lines.filter(|(line, _)| !implied.contains(&line.at.serial)).collect();
+
+    let mut texts = Vec::new();
+    for stretch in lines.chunk_by(|(_, one), (_, next)| one == next) {
+        match stretch {
+            [.., (last, false)] if stretch.len() >= MIN_FOLD => texts.push(format!(
+                "… {} more lines like those above, until {:?}",
+                stretch.len(),
+                last.at.time()
+            )),
+            _ => texts.extend(stretch.iter().map(|(line, _)| text(run, line))),
+        }
+    }
+    texts
+}
+
+/// The serials of the steps in which a client reaches an access that is executed at that instant.
+fn implied_points(run: &Run) -> BTreeSet<usize> {
+    let is_immediate = |record: &&AccessRecord| {
+        record.executed.is_some_and(|executed| executed.at_ns == record.reached.at_ns)
+    };
+    run.trace.accesses().iter().filter(is_immediate).map(|record| record.reached.serial).collect()
+}
+
+/// Which lines are shown. A renewal is, if an access would otherwise seem to come after the
+/// deadline of its lease.
+fn shown(lines: &[Line<'_>]) -> Vec<bool> {
+    let mut shown: Vec<_> = lines.iter().map(|line| line.repeats.is_none()).collect();
+
+    let mut deadlines = BTreeMap::new();
+    let mut renewals = BTreeMap::new();
+    for (index, line) in lines.iter().enumerate() {
+        match line.step {
+            Step::LeaseConfirmed { lease, until_ns, .. } => {
+                renewals.insert(lease, (index, *until_ns));
+                deadlines.extend(shown[index].then_some((lease, *until_ns)));
+            }
+            Step::Access { held, .. } if shown[index] => {
+                for lease in held {
+                    let seems_late = deadlines.get(lease).is_some_and(|ns| *ns <= line.at.at_ns);
+                    if seems_late && let Some(&(renewal, until_ns)) = renewals.get(lease) {
+                        shown[renewal] = true;
+                        deadlines.insert(lease, until_ns);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    shown
 }
 
 /// A step as reports show it. They say more about an access than the text of a trace does.
-fn words(run: &Run, step: &Step) -> String {
-    match step {
+fn text(run: &Run, line: &Line<'_>) -> String {
+    let words = match line.step {
         Step::Access {
             client, origin: Origin { content: Content::Overhead(does), .. }, ..
         } => {
             format!("the driver of client {client} {does}")
         }
-        Step::Access { origin, .. } => format!("{step} ({})", origin.line()),
-        _ => describe(run, step),
-    }
-}
-
-fn flush(repeated: &mut Vec<String>, lines: &mut Vec<String>) {
-    if repeated.len() > KEPT * 6 {
-        let left_out = repeated.drain(..repeated.len() - KEPT * 2).count();
-        lines.push(format!("… {left_out} more lines like those above"));
-    }
-    lines.append(repeated);
-}
-
-/// The text of a step without the numbers that differ from one repetition to the next.
-fn shape(step: &Step, text: String) -> String {
-    match step {
-        Step::Sends { client, about, .. } => format!("{client} sends {about}"),
-        Step::GivesUp { client, about, .. } => format!("{client} gives up {about}"),
-        Step::Granted { client, keys, .. } => format!("{client} gets {keys}"),
-        Step::Receives { client, about, outcome: CallOutcome::Granted(_), .. } => {
-            format!("{client} has {about}")
+        Step::Access { origin, .. } => {
+            let access = line.step.describe_access(line.data.as_deref()).unwrap_or_default();
+            format!("store executes {access} ({})", origin.line())
         }
-        Step::Receives { client, about, outcome, .. } => {
-            format!("{client} receives {about} {outcome}")
-        }
-        Step::LeaseConfirmed { client, .. } => format!("{client} believes"),
-        Step::Arrives { .. }
-        | Step::Responds { .. }
-        | Step::Lost { .. }
-        | Step::Ended { .. }
-        | Step::Parts { .. }
-        | Step::Storm { .. } => text.replace(char::is_numeric, ""),
-        _ => text,
-    }
+        step => describe(run, step),
+    };
+    format!("{:?} {words}", line.at.time())
 }

@@ -4,7 +4,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 
 mod chromium;
+mod failures;
 mod pages;
+#[allow(dead_code, reason = "the tests of the summary use its other bugs")]
+#[path = "../it/harness/partition_worker.rs"]
+mod partition_worker;
 mod screen;
 
 use chromium::Chromium;

@@ -58,8 +58,14 @@ pub(crate) fn chart_centre(browser: &mut Chromium) -> (f64, f64) {
 }
 
 pub(crate) fn click(browser: &mut Chromium, id: &str) {
+    click_element(browser, &format!("$('{id}')"));
+}
+
+/// Scrolls to the element that a JavaScript expression gives, and clicks its first line.
+pub(crate) fn click_element(browser: &mut Chromium, element: &str) {
+    browser.eval(&format!("{element}.scrollIntoView({{ block: 'nearest' }}), 0"));
     let at = |side: &str, size: &str| {
-        format!("(box => box.{side} + box.{size} / 2)($('{id}').getBoundingClientRect())")
+        format!("(box => box.{side} + box.{size} / 2)({element}.getClientRects()[0])")
     };
     let point = (browser.eval_f64(&at("left", "width")), browser.eval_f64(&at("top", "height")));
 

@@ -9,14 +9,14 @@ use crate::harness::sim::{KeyList, Run, Step};
 /// Tells which keys of a run are marks. Only acquires carry a mark's label, so releases and
 /// inspections are recognized by their key, `NAME:ID`.
 #[derive(Default)]
-pub(super) struct Marks<'a> {
+pub(in crate::harness) struct Marks<'a> {
     prefixes: BTreeSet<&'a str>,
     /// The keys that the service locks itself, even if they look like marks.
     service_keys: BTreeSet<&'a LockKey>,
 }
 
 impl<'a> Marks<'a> {
-    pub(super) fn of(run: &'a Run) -> Self {
+    pub(in crate::harness) fn of(run: &'a Run) -> Self {
         let mut marks = Self::default();
         for (_, step) in run.trace.steps() {
             let Step::Sends { about, .. } = step else { continue };
@@ -34,7 +34,7 @@ impl<'a> Marks<'a> {
         self.prefixes.contains(key.as_str())
     }
 
-    pub(super) fn contains(&self, keys: &KeyList) -> bool {
+    pub(in crate::harness) fn contains(&self, keys: &KeyList) -> bool {
         let [key] = &keys.0[..] else { return false };
         let has_prefix = prefix(key).is_some_and(|prefix| self.prefixes.contains(prefix));
         has_prefix && !self.service_keys.contains(key)

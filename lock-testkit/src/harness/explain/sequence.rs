@@ -52,15 +52,20 @@ impl Item {
     }
 }
 
-/// The list. `cited` are the accesses that the sentences of the summary are about.
-pub(super) fn list<'a, Op: Debug, Out>(
+/// The accesses that the list must keep. `cited` are those that the summary's sentences are about.
+pub(super) fn involved<'a>(
     facts: &Facts<'a>,
-    calls: &[Called<Op, Out>],
-    cited: Vec<&'a AccessRecord>,
-) -> Option<String> {
+    cited: impl IntoIterator<Item = &'a AccessRecord>,
+) -> Involved {
     let wrong = facts.records.iter().copied().filter(|record| went_wrong(facts, record));
-    let involved = Involved::with(facts, wrong.chain(cited));
+    Involved::with(facts, wrong.chain(cited))
+}
 
+pub(super) fn list<Op: Debug, Out>(
+    facts: &Facts<'_>,
+    calls: &[Called<Op, Out>],
+    involved: &Involved,
+) -> Option<String> {
     // An access takes its place when the store executes it, or else when its client reaches it.
     let mut records = facts.records.clone();
     records.sort_by_key(|record| record.executed.unwrap_or(record.reached).serial);
@@ -69,8 +74,7 @@ pub(super) fn list<'a, Op: Debug, Out>(
     let stretches =
         records.chunk_by(|one, next| one.has_caller_of(next) && leases_of(one).eq(leases_of(next)));
     let lines = stretches.map(|stretch| {
-        let entries: Vec<_> =
-            stretch.iter().map(|record| entry(facts, &involved, record)).collect();
+        let entries: Vec<_> = stretch.iter().map(|record| entry(facts, involved, record)).collect();
         line(&heading(facts, calls, stretch[0]), &entries)
     });
 

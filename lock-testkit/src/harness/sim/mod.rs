@@ -24,6 +24,7 @@ pub use leases::waits::Wait;
 pub use node::Node;
 pub(crate) use outcome::accesses::{AccessRecord, Caller, Ending, Tick};
 pub use outcome::coverage::Coverage;
+pub(crate) use outcome::holdings::Holdings;
 pub(crate) use outcome::summary::{CallOutcome, RequestSummary};
 pub use outcome::trace::Trace;
 pub(crate) use outcome::trace::{

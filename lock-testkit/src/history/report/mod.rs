@@ -17,8 +17,9 @@ pub use self::core::Core;
 use self::core::core;
 pub use evidence::Evidence;
 pub use faults::FaultBand;
-pub(crate) use html::escape;
 pub use html::html;
+#[cfg(feature = "harness")]
+pub(crate) use html::{Annotations, KnownLease, annotated_html, escape};
 
 use crate::history::{
     Checked, History, Impasse, OpId, Options, Verdict,
@@ -61,20 +62,10 @@ pub struct Report {
     listing: String,
     /// The text given to [`because`](Self::because).
     details: String,
-    story: Option<Story>,
     /// The limit that ended the check without a verdict.
     limit: Option<String>,
     options: Options,
     replay: Replay,
-}
-
-/// The harness's account of a failure, which only the HTML page shows.
-#[derive(Clone, Debug)]
-struct Story {
-    /// How the failure came about, as plain text.
-    summary: String,
-    /// A table of the steps, as HTML that is already escaped.
-    steps_html: String,
 }
 
 impl Report {
@@ -93,7 +84,6 @@ impl Report {
             timeline: String::new(),
             listing: String::new(),
             details: String::new(),
-            story: None,
             limit: None,
             options: *options,
             replay,
@@ -115,11 +105,6 @@ impl Report {
     #[must_use]
     pub fn because(self, sentence: impl Into<String>, details: impl Into<String>) -> Self {
         Self { word: "violation", sentence: Some(sentence.into()), details: details.into(), ..self }
-    }
-
-    /// Adds a [`Story`] for the HTML page.
-    pub(crate) fn with_story(self, summary: String, steps_html: String) -> Self {
-        Self { story: Some(Story { summary, steps_html }), ..self }
     }
 
     /// Writes the checker's explanation of a violation, if it found one.

@@ -144,7 +144,7 @@ fn html_report_folds_retries_into_one_row() {
 
     let page = failure.html();
     assert_eq!(page.matches(">a message of its renewal is lost<small>").count(), 1);
-    assert!(page.contains(" times, until ") && page.matches("<tr><th>").count() < 35);
+    assert!(page.contains(" times, until ") && page.matches("<tr id").count() < 35);
 }
 
 #[test]

@@ -175,10 +175,11 @@ fn check_prints_path_of_html_report() {
     }));
 
     let panic = std::panic::catch_unwind(AssertUnwindSafe(|| harness.check(200))).unwrap_err();
-    let (_, path) = panic.downcast_ref::<String>().unwrap().rsplit_once("\npage: ").unwrap();
+    let (report, path) = panic.downcast_ref::<String>().unwrap().rsplit_once("\npage: ").unwrap();
     let page = std::fs::read_to_string(path).unwrap();
     std::fs::remove_file(path).unwrap();
     assert!(page.starts_with("<!doctype html>") && page.contains("twice: "));
+    assert!(!report.contains("write_page") && !page.contains("write_page"), "{report}");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod gaps;
 mod hangs;
 mod lease_owners;
 mod log_service;
+mod long_reports;
 mod misreadings;
 mod partition_worker;
 mod report_text;

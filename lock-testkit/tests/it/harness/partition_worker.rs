@@ -4,11 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{Config, Election};
-use leasehold_testkit::harness::{Harness, Node, Scenario, SimStore};
+use leasehold_testkit::harness::{Case, Failure, Harness, Node, Scenario, SimStore};
 use proptest::strategy::Strategy as _;
 use tokio::time::sleep;
-
-use super::log_service::TTL;
 
 const PARTITIONS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
@@ -38,7 +36,7 @@ impl Partition {
     }
 }
 
-type Queue = [Partition; PARTITIONS];
+type Queue = Vec<Partition>;
 
 /// A request that adds an item to this partition, and waits until it has been consumed.
 #[derive(Clone, Debug)]
@@ -135,21 +133,41 @@ async fn submit(queue: Arc<SimStore<Queue>>, Submit(index): Submit) -> Option<()
 pub(super) type WorkerHarness = Harness<Scenario<Queue, SimStore<Queue>, Submit, ()>>;
 
 pub(super) fn harness(bug: Option<Bug>) -> WorkerHarness {
+    harness_with(PARTITIONS, bug)
+}
+
+/// A long run on four partitions. After many commits, one of a paused client arrives late.
+pub(super) fn busy_failure() -> Failure<Submit, ()> {
+    let plan = "pause holder for 2 ttl while sending commit 30; \
+        delay request of ask 4 of client 2 by 3 ttl; delay request of ask 16 of client 3 by 6 ttl";
+    let programs = (0..3).map(|client| (0..16).map(|item| Submit((client + item) % 4)).collect());
+    let case =
+        Case { seed: 0, plan: plan.parse().unwrap(), choices: None, programs: programs.collect() };
+
+    let ran = harness_with(4, Some(Bug::UnfencedCommit)).run(&case);
+    let (before, after, command) = Default::default();
+    let failure = Failure { first: case.clone(), case, ran, before, after, tried: 0, command };
+    assert!(failure.sentence().starts_with("consumed twice"), "{failure}");
+    failure
+}
+
+fn harness_with(partitions: usize, bug: Option<Bug>) -> WorkerHarness {
     let start = move |node: Node, queue: SimStore<Queue>| async move {
         let locker = node.locker_with(Config::default());
-        for partition in 0..PARTITIONS {
+        for partition in 0..partitions {
             let consumer = Consumer { queue: queue.clone(), partition, bug, offset: None };
             tokio::spawn(consumer.run(locker.election(format!("partition:{partition}"))));
         }
         queue
     };
 
-    let requests = (0..PARTITIONS).prop_map(Submit);
-    let scenario = Scenario::new(Queue::default, start, requests, submit).holds(|end| {
+    let empty = move || (0..partitions).map(|_| Partition::default()).collect::<Queue>();
+    let requests = (0..partitions).prop_map(Submit);
+    let scenario = Scenario::new(empty, start, requests, submit).holds(|end| {
         let has_duplicate =
             |partition: &&Partition| !partition.consumed.is_sorted_by(|one, next| one < next);
         let duplicate = end.store.iter().find(has_duplicate);
         duplicate.map_or(Ok(()), |partition| Err(format!("consumed twice: {partition:?}")))
     });
-    Harness::new(scenario).ttl(TTL)
+    Harness::new(scenario).ttl(Config::default().ttl().get())
 }

@@ -104,7 +104,7 @@ fn report_and_html_show_late_access_with_server_leases() {
         "<th>lock server</th><th>client 2</th><th>client 3</th><th>store</th>",
         ">grants lease 2 on &quot;stock&quot; to client ",
         "<td class=\"wrong\">`write` for client ",
-        " has ended: ",
+        " has ended<small>",
         " left<small>",
     ];
     for part in steps {

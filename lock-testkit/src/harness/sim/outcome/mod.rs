@@ -2,6 +2,7 @@
 
 pub(super) mod accesses;
 pub(super) mod coverage;
+pub(super) mod holdings;
 pub(super) mod summary;
 pub(super) mod trace;
 

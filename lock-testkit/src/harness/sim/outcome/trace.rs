@@ -336,6 +336,28 @@ impl fmt::Display for Trace {
     }
 }
 
+impl Step {
+    /// For an access, its name, its client and its leases, followed by `data`.
+    pub(crate) fn describe_access(&self, data: Option<&str>) -> Option<String> {
+        let Self::Access { client, name, held, lease, live, panicked, .. } = self else {
+            return None;
+        };
+
+        let leases = match (lease, &held[..]) {
+            (None, _) => " without a lease".to_owned(),
+            (Some(lease), _) if !live => format!(", whose lease {lease} has ended"),
+            (Some(lease), [_]) => format!(", which holds lease {lease}"),
+            (Some(_), _) => {
+                let numbers: Vec<_> = held.iter().map(u32::to_string).collect();
+                format!(", which holds leases {}", numbers.join(", "))
+            }
+        };
+        let result = if *panicked { Some("the access panics") } else { data };
+        let result = result.map(|result| format!(": {result}")).unwrap_or_default();
+        Some(format!("{} for client {client}{leases}{result}", quote_name(name)))
+    }
+}
+
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -391,21 +413,9 @@ impl fmt::Display for Step {
             Self::Parts { client, lease, how } => {
                 write!(f, "client {client} {}", how.describe(*lease))
             }
-            Self::Access { client, name, held, lease, live, shows, panicked, .. } => {
-                write!(f, "store executes {} for client {client}", quote_name(name))?;
-                match (lease, &held[..]) {
-                    (None, _) => f.write_str(" without a lease")?,
-                    (Some(lease), _) if !live => write!(f, ", whose lease {lease} has ended")?,
-                    (Some(lease), [_]) => write!(f, ", which holds lease {lease}")?,
-                    (Some(_), _) => {
-                        let numbers: Vec<_> = held.iter().map(u32::to_string).collect();
-                        write!(f, ", which holds leases {}", numbers.join(", "))?;
-                    }
-                }
-                if *panicked {
-                    f.write_str(": the access panics")?;
-                }
-                shows.as_ref().map_or(Ok(()), |shows| write!(f, ": {shows}"))
+            Self::Access { shows, .. } => {
+                let access = self.describe_access(shows.as_deref()).unwrap_or_default();
+                write!(f, "store executes {access}")
             }
             Self::AccessResponseLost { client, name } => {
                 write!(f, "client {client} gets no response to its {}", quote_name(name))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::durations::humanize_durations;
-use super::leases::{LeaseBar, lease_bars};
+use super::leases::{KnownLease, LeaseBar, lease_bars};
 use crate::history::{
     Call, FaultBand, History, Operation, Outcome, Report, Stamp, report::describe,
 };
@@ -81,7 +81,12 @@ pub(super) struct Data {
 }
 
 impl Data {
-    pub(super) fn of(history: &History, report: &Report, faults: &[FaultBand]) -> Self {
+    pub(super) fn of(
+        history: &History,
+        report: &Report,
+        faults: &[FaultBand],
+        known: &[KnownLease],
+    ) -> Self {
         let core = report.core.iter().flat_map(|core| &core.operations);
         let core = core.filter_map(|id| history.get(*id));
         let slack = report.options.slack;
@@ -112,7 +117,7 @@ impl Data {
             command: report.replay.command.clone(),
             faults: faults.to_vec(),
             ops: history.operations().iter().map(Op::of).collect(),
-            leases: lease_bars(history, slack),
+            leases: lease_bars(history, slack, known),
         }
     }
 }

@@ -89,7 +89,7 @@ function drawBar(context, bar, [live, sure, dead], y, colour) {
   if (rest - solid > 2) context.strokeRect(solid, y + .5, rest - solid, BAR - 1);
   if (rest - live < 12) return;
   context.fillStyle = ink.ink;
-  if (bar.end === "released" || bar.end === "held") context.fillRect(rest - 1.5, y - 1, 3, BAR + 2);
+  if (["released", "held", "handed_over"].includes(bar.end)) context.fillRect(rest - 1.5, y - 1, 3, BAR + 2);
   else if (bar.end === "revoked") glyph(context, "error", rest, y + BAR / 2, ink.ink);
   else { context.fillRect(rest - .5, y - 1, 1, BAR + 2); context.fillRect(rest - 3, y - 1, 6, 1); context.fillRect(rest - 3, y + BAR, 6, 1); }
 }

@@ -38,21 +38,38 @@ pub(super) enum End {
     /// Released or expired, but it blocked the key until its minimum hold was over.
     Held,
     Revoked,
+    HandedOver,
     /// A release or revocation that may have happened.
     Unknown,
 }
 
+/// What a simulation knows about a lease beyond its history.
+pub(crate) struct KnownLease {
+    pub(crate) keys: Vec<Arc<str>>,
+    pub(crate) token: u64,
+    /// The earliest end of its first TTL. A history does not say when during a wait that began.
+    pub(crate) lasts_until_ns: u64,
+    /// When a resume took it over. A history shows that as an unrelated grant.
+    pub(crate) handed_over_ns: Option<u64>,
+}
+
 /// Returns the bars of a history, in the order in which their grants returned.
-pub(super) fn lease_bars(history: &History, slack: Slack) -> Vec<LeaseBar> {
+pub(super) fn lease_bars(history: &History, slack: Slack, known: &[KnownLease]) -> Vec<LeaseBar> {
     let mut by_return: Vec<&Operation> = history.operations().iter().collect();
     by_return.sort_by_key(|op| op.returned_at().unwrap_or(op.invoked).index);
 
-    let mut builder = BarBuilder { history, slack, bars: Vec::new(), open: BTreeMap::new() };
+    let known = known
+        .iter()
+        .flat_map(|lease| lease.keys.iter().map(move |key| ((&**key, lease.token), lease)))
+        .collect();
+
+    let mut builder = BarBuilder { history, slack, known, bars: Vec::new(), open: BTreeMap::new() };
     for op in by_return {
         builder.add_operation(op);
     }
     for bar in 0..builder.bars.len() {
         builder.add_hold_after_expiry(bar);
+        builder.add_handover(bar);
     }
     builder.bars
 }
@@ -67,6 +84,8 @@ struct EndBounds {
 struct BarBuilder<'a> {
     history: &'a History,
     slack: Slack,
+    /// By key and token.
+    known: BTreeMap<(&'a str, u64), &'a KnownLease>,
     bars: Vec<LeaseBar>,
     /// The indices of the bars that have not been released or revoked, by key and lease.
     open: BTreeMap<(&'a str, &'a str), usize>,
@@ -127,6 +146,7 @@ impl<'a> BarBuilder<'a> {
         }
 
         let expiry = self.end_bounds(op, ttl_ns);
+        let known = self.known.get(&(&**key, token)).map_or(0, |known| known.lasts_until_ns);
         self.open.insert((&**key, lease), self.bars.len());
         self.bars.push(LeaseBar {
             op: op.id.0,
@@ -134,7 +154,7 @@ impl<'a> BarBuilder<'a> {
             token,
             ttl_ns,
             from_ns: closed_ns(op),
-            surely_ns: expiry.earliest,
+            surely_ns: known.min(expiry.latest).max(expiry.earliest),
             possibly_ns: expiry.latest,
             end: End::Expired,
             more: Vec::new(),
@@ -210,6 +230,18 @@ impl<'a> BarBuilder<'a> {
         if let Some(lease) = self.history.get(grant).and_then(|op| op.call.lease()) {
             self.open.remove(&(key, &**lease));
         }
+    }
+
+    /// Ends a bar at the resume that took its lease over, if one did. That also ends its hold.
+    fn add_handover(&mut self, bar: usize) {
+        let LeaseBar { key, token, .. } = &self.bars[bar];
+        let known = self.known.get(&(&**key, *token));
+        let Some(at_ns) = known.and_then(|known| known.handed_over_ns) else { return };
+
+        let bar = &mut self.bars[bar];
+        bar.surely_ns = at_ns;
+        bar.possibly_ns = at_ns;
+        bar.end = End::HandedOver;
     }
 
     /// Prolongs a bar that nothing has ended to the end of its minimum hold.

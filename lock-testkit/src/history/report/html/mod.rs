@@ -12,7 +12,8 @@ use self::data::Data;
 use self::durations::humanize_durations;
 use self::escape::json;
 pub(crate) use self::escape::text as escape;
-use super::{FaultBand, Report, Story};
+pub(crate) use self::leases::KnownLease;
+use super::{FaultBand, Report};
 use crate::history::History;
 
 const TEMPLATE: &str = include_str!("report.html");
@@ -48,13 +49,31 @@ const SCRIPTS: [&str; 6] = [
 /// ```
 #[must_use]
 pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String {
-    let data = Data::of(history, report, faults);
+    annotated_html(history, report, faults, &Annotations::default())
+}
+
+/// What the harness knows about a run beyond its history.
+#[derive(Default)]
+pub(crate) struct Annotations {
+    /// Its account of the failure, as HTML that is already escaped.
+    pub(crate) story: Option<String>,
+    pub(crate) leases: Vec<KnownLease>,
+}
+
+/// Like [`html`], for a run of the harness.
+pub(crate) fn annotated_html(
+    history: &History,
+    report: &Report,
+    faults: &[FaultBand],
+    annotations: &Annotations,
+) -> String {
+    let data = Data::of(history, report, faults, &annotations.leases);
     fill(TEMPLATE, |name| match name {
         "style" => STYLE.to_owned(),
         "scripts" => SCRIPTS.join("\n"),
         "word" => escape(report.word),
         "headline" => escape(&headline(report)),
-        "story" => report.story.as_ref().map_or_else(String::new, story),
+        "story" => annotations.story.as_deref().map_or_else(String::new, story),
         "report" => escape(&text_report(report)),
         "data" => json(&data),
         _ => String::new(),
@@ -62,11 +81,8 @@ pub fn html(history: &History, report: &Report, faults: &[FaultBand]) -> String 
 }
 
 /// Renders the harness's account of the failure, which goes above the timeline.
-fn story(Story { summary, steps_html }: &Story) -> String {
-    let summary = escape(summary);
-    format!(
-        "<p id=\"story\">{summary}</p>\n{steps_html}\n<h2>Backend calls, as the clients saw them</h2>"
-    )
+fn story(html: &str) -> String {
+    format!("{html}\n<h2>Backend calls, as the clients saw them</h2>")
 }
 
 /// Returns the text version of the report, which is shown below the timeline.

@@ -119,7 +119,7 @@ function modeOf(request) {
 // All there is to say of an operation, as pairs.
 function details(op) {
   const { request } = op, bar = op.bars.find(each => each.op === op) ?? op.bars[0];
-  const ends = { expired: "expired", released: "released", held: "released or expired within its minimum hold", revoked: "revoked", unknown: "possibly released or revoked" };
+  const ends = { expired: "expired", released: "released", held: "released or expired within its minimum hold", revoked: "revoked", handed_over: "handed over", unknown: "possibly released or revoked" };
   return [
     ["response", said(op)],
     ["lease", op.lease],

@@ -12,7 +12,7 @@ fn bars(rows: Vec<(u64, u64, Call, Outcome)>, slack: Slack) -> Vec<LeaseBar> {
         let op = builder.invoke(invoked, "c1", call).unwrap();
         builder.returned(returned, op, outcome).unwrap();
     }
-    lease_bars(&builder.finish(), slack)
+    lease_bars(&builder.finish(), slack, &[])
 }
 
 fn try_acquire(ttl_ns: u64) -> Call {
