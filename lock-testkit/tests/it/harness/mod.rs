@@ -29,6 +29,7 @@ mod silent_passes;
 mod simulate_cli;
 mod subjects;
 mod summaries;
+mod views;
 
 #[allow(dead_code, reason = "its `main` is for the command")]
 #[path = "../../../examples/simulate.rs"]
