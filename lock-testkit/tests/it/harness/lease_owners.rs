@@ -101,6 +101,17 @@ fn access_does_not_rely_on_a_lease_that_it_replaced() {
 }
 
 #[test]
+fn retry_after_a_lost_grant_has_expired_gets_a_new_lease() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.lock("log").wait(TTL * 4).await.ok()?;
+        service.try_append("write").await
+    });
+
+    let plan = "lose reply of acquire 1; partition client 1 for 2 ttl at 1s";
+    assert_reports(&harness, plan, 1, &["lease 1 expired", "for client 1, which holds lease 2:"]);
+}
+
+#[test]
 fn trace_shows_each_renewal_of_keep_alive() {
     let harness = harness(|service| async move {
         let _guard = service.locker.lock("log").keep_alive().await.ok()?;

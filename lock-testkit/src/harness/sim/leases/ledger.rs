@@ -67,6 +67,7 @@ pub(in crate::harness::sim) struct ServerLease {
     pub(in crate::harness::sim) is_mark: bool,
     pub(in crate::harness::sim) keys: Vec<LockKey>,
     pub(in crate::harness::sim) mode: Mode,
+    pub(in crate::harness::sim) token: FencingToken,
     /// When it expires in true time, unless the server's clock is changed.
     pub(in crate::harness::sim) until: Timestamp,
     /// A lower bound on the expiry, if `until` was estimated when the response reached the client.

@@ -69,7 +69,10 @@ impl State {
         now: Timestamp,
     ) {
         let until = now + grant.ttl.get();
-        if let Some(known) = self.leases.open.get_mut(&acquire.id()) {
+        // A retry gets a new lease under the same id if the first one has ended meanwhile.
+        if let Some(known) = self.leases.open.get_mut(&acquire.id())
+            && known.token == grant.token
+        {
             known.until = until;
             return;
         }
@@ -90,7 +93,7 @@ impl State {
         self.expire_leases(now);
 
         // Any conflicting lease that remains has ended early, so the server must have lost it.
-        self.end_leases(now, Ended::Forgotten, |_, other| excludes(other));
+        self.end_leases(now, Ended::Forgotten, |id, other| id == acquire.id() || excludes(other));
 
         self.coverage.granted += 1;
         self.leases.count += 1;
@@ -116,6 +119,7 @@ impl State {
             is_mark,
             keys,
             mode,
+            token: grant.token,
             until,
             earliest_end: None,
             valid_until: None,
