@@ -69,9 +69,10 @@ impl State {
         now: Timestamp,
     ) {
         let until = now + grant.ttl.get();
-        // A retry gets a new lease under the same id if the first one has ended meanwhile.
+        // A retry gets a new lease under the same id if the first one has ended meanwhile. A
+        // client that has received the first grant never hears of a second one, to a duplicate.
         if let Some(known) = self.leases.open.get_mut(&acquire.id())
-            && known.token == grant.token
+            && (known.token == grant.token || known.valid_until.is_some())
         {
             known.until = until;
             return;
