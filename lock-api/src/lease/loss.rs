@@ -46,7 +46,9 @@ impl Loss {
     pub(crate) fn explain(self, fixed_ttl: Option<Ttl>) -> String {
         match (self, fixed_ttl) {
             (Self::Expired, Some(ttl)) => {
-                format!("{self}, and was not renewed: add `keep_alive()`, or set a TTL above {ttl}")
+                format!(
+                    "{self}, and was not renewed: remove its `ttl` of {ttl}, or add `keep_alive()`"
+                )
             }
             (Self::Expired, None) => format!(
                 "{self}: the server was unreachable, this process was paused, or renewal was off or had reached `max_lifetime`"

@@ -10,7 +10,7 @@ use crate::support::secs;
 
 #[tokio::test(start_paused = true)]
 async fn only_expiry_without_renewal_suggests_keep_alive() {
-    const ADVICE: &str = "add `keep_alive()`, or set a TTL above 30s";
+    const ADVICE: &str = "remove its `ttl` of 30s, or add `keep_alive()`";
     let log = Log::start();
     let server = MemoryBackend::new();
     let locker = Locker::new(server.clone());
