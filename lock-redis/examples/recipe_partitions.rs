@@ -328,13 +328,15 @@ async fn recipe(env: &Environment) -> Result<String, BoxError> {
     admin.revoke(partition_key(0)).await?;
     fleet.expect_moves(1).await?;
 
-    // Workers that lose their membership rejoin, and make room for the next one.
+    // Workers that lose their membership rejoin, and make room for the next one. More than its
+    // share may move, since the first to rejoin has seen only itself.
     admin.revoke(MEMBERS_KEY).await?;
     wait_until("the workers have rejoined", async || {
         Ok(admin.inspect(MEMBERS_KEY).await?.leases.len() == fleet.workers.len())
     })
     .await?;
-    fleet.join(env, "e").await?;
+    fleet.start("e", env.locker("e").await?);
+    fleet.settle().await?;
 
     let late_writes = expect_late_writes_refused(&fleet).await?;
     for worker in ["c", "d", "e"] {

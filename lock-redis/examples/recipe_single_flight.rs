@@ -11,7 +11,8 @@
 //! | The entry is missing. | The requests of a process share one task. One process fills, and the others wait as readers, so they continue together. |
 //! | The fill is slow. | The other processes fail with `Contended` after their `wait`, which is 10 s by default. |
 //! | The fill fails. | That process's requests share the error. Each other process tries once, in turn. |
-//! | A caller is cancelled. | The task continues. `Locker::shutdown` waits for a fill too, up to its timeout. |
+//! | A caller is cancelled. | The task continues. |
+//! | The process shuts down. | Await [`Tokens::finish_fills`] after the last request. `Locker::shutdown` would not wait for a fill whose lease is lost. |
 //! | The lease is lost. | The fill continues and stores its token. Another process may send the used token meanwhile, and its requests then fail. |
 //!
 //! No lock can save a token whose response is lost, or whose process crashes before storing it.
@@ -62,7 +63,7 @@ struct Tokens {
 
 impl Tokens {
     /// Returns the account's access token, and refreshes it if necessary. This is cancel safe.
-    async fn get(self: Arc<Self>, account: &str) -> Result<String, BoxError> {
+    async fn get(self: Arc<Self>, account: &str) -> Outcome {
         if let Some(token) = self.database.access_token(account).await? {
             return Ok(token);
         }
@@ -74,7 +75,16 @@ impl Tokens {
                 broadcast::Sender::new(1)
             })
             .subscribe();
-        Ok(outcome.recv().await??)
+        outcome.recv().await.map_err(BoxError::from)?
+    }
+
+    /// Waits for the fills that are running, even if all their callers were cancelled.
+    async fn finish_fills(&self) {
+        let flights: Vec<_> =
+            locked(&self.flights).values().map(broadcast::Sender::subscribe).collect();
+        for mut flight in flights {
+            let _outcome = flight.recv().await;
+        }
     }
 
     /// Fills the entry, and sends the outcome to the waiters in this process.
@@ -232,7 +242,7 @@ impl Service {
 
     /// Expires the access token and sends requests. Returns when they all wait for the provider,
     /// which is stalled.
-    async fn stall(&self, count: usize) -> Result<JoinSet<Result<String, BoxError>>, BoxError> {
+    async fn stall(&self, count: usize) -> Result<JoinSet<Outcome>, BoxError> {
         wait_until("earlier flights have ended", async || {
             Ok(self.processes.iter().all(|process| locked(&process.flights).is_empty()))
         })
@@ -264,12 +274,12 @@ impl Service {
     }
 
     /// Sends a request to a process other than the one that got the first request of `stall`.
-    async fn get_elsewhere(&self) -> Result<String, BoxError> {
+    async fn get_elsewhere(&self) -> Outcome {
         Arc::clone(&self.processes[1]).get(ACCOUNT).await
     }
 
-    async fn ensure_token_is_kept(&self) -> Result<(), BoxError> {
-        let stored = self.database.refresh_token(ACCOUNT).await?;
+    fn ensure_token_is_kept(&self) -> Result<(), BoxError> {
+        let stored = locked(&self.database.0)[ACCOUNT].refresh_token;
         ensure(stored == *locked(&self.provider.valid_token), "the refresh token is lost")
     }
 }
@@ -282,10 +292,11 @@ async fn recipe(env: &Environment) -> Result<String, BoxError> {
     let failed_calls = failing_provider(&service).await?;
     cancelled_caller(&service).await?;
     lost_lease(&service, &admin).await?;
+    shutdown_after_a_lost_lease(&service, &admin).await?;
 
     Ok(format!(
         "{served} requests shared one fill; as many made {failed_calls} calls to a failing \
-         provider; the token survived a cancellation and a lost lease"
+         provider; the token survived a cancellation, a lost lease and a shutdown"
     ))
 }
 
@@ -330,7 +341,7 @@ async fn cancelled_caller(service: &Service) -> Result<(), BoxError> {
 
     service.get_elsewhere().await?;
     ensure(service.calls() == 1, "the fill was repeated after a cancellation")?;
-    service.ensure_token_is_kept().await
+    service.ensure_token_is_kept()
 }
 
 async fn lost_lease(service: &Service, admin: &Locker) -> Result<(), BoxError> {
@@ -345,5 +356,14 @@ async fn lost_lease(service: &Service, admin: &Locker) -> Result<(), BoxError> {
     for result in request.join_all().await {
         ensure(result? == service.get_elsewhere().await?, "the rival's retry got another token")?;
     }
-    service.ensure_token_is_kept().await
+    service.ensure_token_is_kept()
+}
+
+async fn shutdown_after_a_lost_lease(service: &Service, admin: &Locker) -> Result<(), BoxError> {
+    service.stall(1).await?.shutdown().await;
+    admin.revoke(refresh_key(ACCOUNT)).await?;
+
+    service.resume();
+    service.processes[0].finish_fills().await;
+    service.ensure_token_is_kept()
 }
