@@ -1,15 +1,18 @@
 //! Notes which waiting acquires are in the queue.
 
-use std::{future::poll_fn, pin::pin};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 use leasehold::{Capability, LockBackend, Result};
 
 use super::Recording;
-use crate::call::{Request, Response, backend_by_call};
+use crate::{
+    call::{Request, Response, backend_by_call},
+    yields::{Polled, YieldDetector},
+};
 
 /// A wrapper for an in-process backend that records when a waiting acquire joins the queue.
 ///
-/// An acquire counts as queued once the backend's future has returned `Pending`.
+/// An acquire counts as queued once the backend's future is pending, other than for a yield.
 /// [`Recorder::in_process`](super::Recorder::in_process) adds this wrapper for you.
 ///
 /// Put it directly around the backend, inside any wrapper that delays calls, since a delayed
@@ -36,14 +39,19 @@ impl<B: LockBackend> QueueProbe<B> {
             _ => None,
         };
         let mut answer = pin!(ask.send_to(&self.inner));
+        let detector = Arc::<YieldDetector>::default();
+
         poll_fn(|context| {
-            let poll = answer.as_mut().poll(context);
-            if poll.is_pending()
-                && let Some(id) = unnoted.take()
-            {
-                self.recording.enqueued(id);
+            let Some(id) = unnoted else { return answer.as_mut().poll(context) };
+            match detector.poll(answer.as_mut(), context) {
+                Polled::Ready(response) => return Poll::Ready(response),
+                Polled::Yielded => context.waker().wake_by_ref(),
+                Polled::Waiting => {
+                    self.recording.enqueued(id);
+                    unnoted = None;
+                }
             }
-            poll
+            Poll::Pending
         })
         .await
     }

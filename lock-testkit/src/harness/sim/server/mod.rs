@@ -3,7 +3,6 @@
 //! A [`deployment`] such as the simulated Redis can take its place.
 
 pub(super) mod deployment;
-mod eager;
 pub(super) mod halts;
 pub(super) mod warm_up;
 
@@ -23,10 +22,10 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use self::eager::eagerly;
 use crate::{
     call::{Request, Response},
     history::{History, QueueProbe, Recorder, Recording},
+    yields::eagerly,
 };
 
 /// Creates the backend of a server that starts without data.
