@@ -5,7 +5,7 @@ use leasehold_postgres::PostgresConfig;
 use leasehold_test_servers::{Log, PostgresServer};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
-use crate::support::{Database, RUNTIME, SECOND, execute, lenient_config, wait_until};
+use crate::support::{Database, RUNTIME, SECOND, execute, lenient_config, session, wait_until};
 
 fn value_of(exporter: &PrometheusHandle, series: &str) -> f64 {
     let text = exporter.render();
@@ -79,6 +79,28 @@ async fn candidate_counts_failed_attempts_during_a_quarantine() {
     wait_until("the attempts are counted", || async { attempts() > 2.0 }).await;
 
     execute(&url, "UPDATE leasehold.meta SET closed_until = 0").await;
+    let _leadership = campaign.await.unwrap().unwrap();
+}
+
+/// The server responds to each attempt, with an error that is harmless if it is rare.
+#[tokio::test]
+async fn transaction_that_keeps_a_key_locked_counts_as_a_server_fault() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let exporter = recorder.handle();
+    let streaks = || value_of(&exporter, r#"leasehold_server_faults_total{kind="streak"}"#);
+
+    let url = Database::new().url();
+    let config = PostgresConfig::new(&url).runtime(Runtime::tokio());
+    let locker = Locker::new(config.connect().await.unwrap());
+    let stuck = session(&url).await;
+    let lock_key = r#"BEGIN; SELECT leasehold.apply('[{"op":"inspect","keys":["leader"]}]')"#;
+    stuck.batch_execute(lock_key).await.unwrap();
+
+    let campaign = tokio::spawn(locker.election("leader").campaign());
+    wait_until("the failures are a fault", || async { streaks() > 0.0 }).await;
+
+    stuck.batch_execute("ROLLBACK").await.unwrap();
     let _leadership = campaign.await.unwrap().unwrap();
 }
 

@@ -308,6 +308,39 @@ async fn rejections_count_as_server_faults_but_timeouts_do_not() {
 }
 
 #[tokio::test]
+async fn wait_that_keeps_failing_counts_as_a_server_fault() {
+    for (name, wait) in WAITS {
+        with_recorder(async |mut recorded| {
+            let (locker, faults, clock) = manual_locker();
+            faults.reject_with(Some("55P03"));
+
+            let _waiting = spawn(wait(locker));
+            clock.settle().await;
+            assert_eq!(recorded.count("server_faults_total streak"), 0, "{name}");
+
+            clock.advance(secs(30)).await;
+            assert!(recorded.count("server_faults_total streak") > 0, "{name}");
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn rejection_by_the_nodes_of_a_quorum_counts_as_a_server_fault() {
+    with_recorder(async |mut recorded| {
+        let (runtime, _clock) = leasehold::Runtime::manual(1);
+        let nodes = [(); 3].map(|()| MemoryBackend::with_runtime(runtime.clone()));
+        let full = leasehold::Error::new(ErrorKind::Unavailable, leasehold::Effect::None, "full");
+        nodes.iter().for_each(|node| node.fail_next(full.clone().with_code("OOM")));
+        let locker = Locker::new(leasehold::wrap::QuorumBackend::new(nodes).unwrap());
+
+        locker.try_acquire("k").await.unwrap_err();
+        assert_eq!(recorded.count("server_faults_total rejection"), 1);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn wait_for_a_held_key_counts_no_failed_attempt() {
     for (name, wait) in WAITS {
         with_recorder(async |mut recorded| {
