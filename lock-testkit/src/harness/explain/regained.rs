@@ -56,8 +56,9 @@ impl Story<'_> {
         let Regained { earlier, later, skipped, missed, .. } = regained;
         format!(
             "Client {} acquired {} again (lease {}), after the store had executed client {}'s {} \
-             under that key. The same {} had begun lease {} with {}, which it did not repeat. If \
-             it kept what it had read then, that may have been out of date.",
+             under that key. The {} that acquired it had begun its lease {} with {}, and did not \
+             repeat that access under the new lease. Any data that it kept from the earlier lease \
+             may have been out of date.",
             later.client,
             later.keys,
             later.number,

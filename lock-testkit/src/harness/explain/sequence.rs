@@ -118,7 +118,7 @@ fn heading<Op: Debug, Out>(
         return heading + ", no lease";
     }
     if leases.len() > 1 && facts.borrows_from_tasks(record) {
-        return heading + ", no lease of its own";
+        return heading + ", no lease of its own (other tasks hold some)";
     }
     for lease in leases {
         let owner = lease.other_task(record).map(|task| format!("task {task}'s "));

@@ -43,7 +43,7 @@ fn fault_names_every_lease_that_it_ends() {
             "while its task 2 was sending `commit`. Each of its leases on \"partition:0\", \
              \"partition:1\", \"partition:2\" expired meanwhile. Its `commit` arrived after its \
              lease on \"partition:1\" had ended",
-            "request 1 (`Submit(1)`), no lease of its own: `enqueue`*",
+            "request 1 (`Submit(1)`), no lease of its own (other tasks hold some): `enqueue`*",
         ],
     );
     assert_lacks(&summary, &["The store had executed"]);
@@ -87,7 +87,7 @@ fn regained_lease_is_named_with_the_read_that_it_skips() {
         &[
             "Client 1 acquired \"partition:1\" again (lease ",
             "after the store had executed client 2's `commit` under that key.",
-            "with `seek`, which it did not repeat.",
+            "with `seek`, and did not repeat that access under the new lease.",
         ],
     );
     assert_lacks(&summary, &["the same key"]);

@@ -370,7 +370,7 @@ impl fmt::Display for Step {
                     write!(f, ", with its clock {ahead:?} ahead")
                 }
             }
-            Self::Finishes { client } => write!(f, "client {client} finishes"),
+            Self::Finishes { client } => write!(f, "client {client}'s main task ends"),
             Self::Panics { client: 0 } => f.write_str("server panics"),
             Self::Panics { client } => write!(f, "client {client} panics"),
             Self::Stops { client } => write!(f, "the process of client {client} ends"),
