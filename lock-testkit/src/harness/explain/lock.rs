@@ -101,7 +101,7 @@ impl<'a> Exchanges<'a> {
 
         // A locker follows a cancelled wait with a release, in case the server has granted it.
         all.retain(|_, exchange| {
-            !matches!(exchange.end, Some((_, End::Response(CallOutcome::NeverGranted))))
+            !matches!(exchange.end, Some((_, End::Response(CallOutcome::NothingToRelease))))
         });
         Self(all)
     }

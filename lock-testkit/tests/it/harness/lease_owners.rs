@@ -132,7 +132,7 @@ fn release_of_a_cancelled_wait_names_no_ended_lease() {
     });
 
     let trace = failure_of(&harness, "nothing", 2).ran.run.trace.to_string();
-    assert!(trace.contains("release of \"log\": no lease had been granted\n"), "{trace}");
+    assert!(trace.contains("release of \"log\": there was no lease to release\n"), "{trace}");
     assert!(!trace.contains("had ended"), "{trace}");
 }
 
@@ -148,4 +148,68 @@ fn trace_shows_a_panic_outside_an_access() {
         let panic = trace.lines().find(|line| line.ends_with(" client 1 panics"));
         assert!(panic.is_some_and(|line| line.starts_with('1')), "{trace}");
     }
+}
+
+#[cfg(feature = "redis")]
+fn trace_on_redis(harness: LogHarness, plan: &str, clients: usize) -> String {
+    let harness = harness.on_redis(leasehold_testkit::harness::SimRedis::one_server());
+    failure_of(&harness, plan, clients).ran.run.trace.to_string()
+}
+
+/// A simulated Redis is observed from its clients, so the trace lacks the grant that is revoked.
+#[cfg(feature = "redis")]
+#[test]
+fn trace_denies_no_grant_whose_response_is_missing_on_redis() {
+    let harness = harness(|service| async move {
+        let locker = service.locker;
+        locker.acquire("connect").await.ok()?.finish().await.ok()?;
+        if service.node.number() == 1 {
+            sleep(SECOND * 5).await;
+            let _cancelled = timeout(SECOND, locker.acquire("log")).await;
+            sleep(SECOND * 10).await;
+            return Some(());
+        }
+
+        while !locker.is_locked("log").await.ok()? {
+            sleep(SECOND / 4).await;
+        }
+        locker.revoke("log").await.ok().map(drop)
+    });
+
+    let trace = trace_on_redis(harness, "delay reply of acquire 2 of client 1 by 2s", 2);
+    assert!(trace.contains("revocation of \"log\": done\n"), "{trace}");
+    assert!(trace.contains("release of \"log\": there was no lease to release\n"), "{trace}");
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn trace_calls_no_detached_lease_released_on_redis() {
+    let harness = harness(|service| async move {
+        let locker = service.locker;
+        let handover = locker.acquire("log").await.ok()?.detach().await.ok()?;
+        locker.resume(handover).await.ok()?.finish().await.ok()
+    });
+
+    let trace = trace_on_redis(harness, "nothing", 1);
+    assert!(trace.contains("lease 1 was handed over\n"), "{trace}");
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn grant_of_another_key_ends_no_lease_on_redis() {
+    let harness = harness(|service| async move {
+        if service.node.number() == 2 {
+            sleep(SECOND * 10).await;
+            return service.locker.acquire("other").await.ok()?.finish().await.ok();
+        }
+        let guard = service.locker.acquire("log").await.ok()?;
+        sleep(SECOND * 5).await;
+        drop(guard);
+        sleep(TTL * 2).await;
+        Some(())
+    });
+
+    let trace = trace_on_redis(harness, "partition client 1 for 2 ttl at 5s", 2);
+    assert!(trace.contains("client 1 releases lease 1\n"), "{trace}");
+    assert!(trace.contains("lease 1 expired\n"), "{trace}");
 }

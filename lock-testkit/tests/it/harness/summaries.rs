@@ -102,7 +102,7 @@ fn fencing_is_advised_only_for_a_write_that_got_through() {
     assert!(!rejected.contains("fencing token") && !rejected.contains("unfenced"), "{rejected}");
 
     let unrivalled = summary_of(&appending(true), "pause holder for 2 ttl before write", 1);
-    assert!(unrivalled.contains("No later lease on \"log\" had been granted"), "{unrivalled}");
+    assert!(unrivalled.contains("No client had received a later lease on \"log\""), "{unrivalled}");
     assert!(!unrivalled.contains("fencing token"), "{unrivalled}");
 }
 

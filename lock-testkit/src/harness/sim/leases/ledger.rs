@@ -74,8 +74,10 @@ pub(in crate::harness::sim) struct ServerLease {
     pub(in crate::harness::sim) earliest_end: Option<Timestamp>,
     /// The true instant until which its client considers it valid, once the grant has arrived.
     pub(in crate::harness::sim) valid_until: Option<Timestamp>,
-    /// Whether the client has sent a release.
+    /// Whether the client has sent a release or a detach.
     pub(in crate::harness::sim) is_release_sent: bool,
+    /// Whether that was a detach, which leaves the lease on the server.
+    pub(in crate::harness::sim) is_detached: bool,
     /// Whether the server has ended the lease.
     pub(in crate::harness::sim) has_ended: bool,
 }

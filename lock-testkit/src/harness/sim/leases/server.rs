@@ -14,7 +14,7 @@ use crate::{
     call::{Request, Response},
     harness::sim::{
         network::message::Reply,
-        outcome::trace::{Ended, KeyList, Step},
+        outcome::trace::{Ended, KeyList, Parting, Step},
         world::{Envelope, State},
     },
 };
@@ -125,6 +125,7 @@ impl State {
             earliest_end: None,
             valid_until: None,
             is_release_sent: false,
+            is_detached: false,
             has_ended: false,
         };
         self.leases.open.insert(acquire.id(), lease);
@@ -175,13 +176,19 @@ impl State {
         self.end_leases(now, Ended::Expired, |_, lease| lease.until <= now);
     }
 
-    /// Records that a client sends the release of a lease now.
-    pub(in crate::harness::sim) fn record_release(&mut self, id: LeaseId, now: Timestamp) {
+    /// Records that a client sends the release or the detach of a lease now.
+    pub(in crate::harness::sim) fn record_release(
+        &mut self,
+        id: LeaseId,
+        how: Parting,
+        now: Timestamp,
+    ) {
         let Some(lease) = self.leases.open.get_mut(&id).filter(|lease| !lease.is_release_sent)
         else {
             return;
         };
         lease.is_release_sent = true;
+        lease.is_detached = how == Parting::Detaches;
         self.coverage.outlived += u64::from(lease.until <= now);
 
         self.expire_leases(now);

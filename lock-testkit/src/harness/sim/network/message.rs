@@ -57,8 +57,8 @@ pub(in crate::harness::sim) struct Reply {
     pub(in crate::harness::sim) received_at: Timestamp,
     /// If an acquire was denied, the clients that held its keys. Used in reports.
     pub(in crate::harness::sim) holders: Vec<u32>,
-    /// Whether it answers the release of an id that never had a lease. Used in reports.
-    pub(in crate::harness::sim) was_never_granted: bool,
+    /// Whether it answers the release of an id whose grant was never seen. Used in reports.
+    pub(in crate::harness::sim) has_no_known_grant: bool,
 }
 
 impl Reply {
@@ -66,7 +66,7 @@ impl Reply {
         response: Result<Response>,
         received_at: Timestamp,
     ) -> Self {
-        Self { response, received_at, holders: Vec::new(), was_never_granted: false }
+        Self { response, received_at, holders: Vec::new(), has_no_known_grant: false }
     }
 
     pub(in crate::harness::sim) const fn grant(&self) -> Option<&Grant> {

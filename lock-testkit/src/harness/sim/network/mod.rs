@@ -107,7 +107,7 @@ impl World {
             let how = if is_detach { Parting::Detaches } else { Parting::Releases };
             state.forget_wait(id, now);
             state.record_parting(client, id, how, now);
-            state.record_release(id, now);
+            state.record_release(id, how, now);
         }
         about
     }
@@ -327,7 +327,7 @@ impl State {
         if let (Request::Release { id, .. }, Ok(Response::Release(Release::NotHeld))) =
             (&envelope.request, &reply.response)
         {
-            reply.was_never_granted = self.grants.values().all(|grant| grant.id != *id);
+            reply.has_no_known_grant = self.grants.values().all(|grant| grant.id != *id);
         }
     }
 

@@ -114,7 +114,9 @@ impl TracedBackend {
             state.end_wait(acquire.id(), reply.grant().is_some(), now);
             // The response to the release that preceded this grant may still be in flight.
             state.end_leases(now, Ended::Released, |_, lease| {
-                lease.is_release_sent && lease.until > now
+                let is_releasing = lease.is_release_sent && !lease.is_detached && lease.until > now;
+                let has_key = lease.keys.iter().any(|key| acquire.keys().contains(key));
+                is_releasing && has_key && reply.grant().is_some()
             });
         }
 

@@ -86,8 +86,9 @@ pub(crate) enum CallOutcome {
     Granted(u64),
     /// Any other success.
     Done,
-    /// The release of a lease that was never granted, as after a wait that its caller cancelled.
-    NeverGranted,
+    /// A release that found no lease and follows no known grant, as after a cancelled wait. On
+    /// Redis, there may have been a grant whose response never arrived.
+    NothingToRelease,
     /// A rejection. `holders` are the clients that held the requested keys.
     Refused { why: &'static str, holders: Vec<u32> },
     /// An error of this kind, with its whole message.
@@ -102,7 +103,7 @@ impl CallOutcome {
         match (&reply.response, reply.token()) {
             (_, Some(token)) => Self::Granted(token.get()),
             (Err(error), _) => failed(error),
-            (Ok(_), _) if reply.was_never_granted => Self::NeverGranted,
+            (Ok(_), _) if reply.has_no_known_grant => Self::NothingToRelease,
             (Ok(response), _) => match (rejection_reason(response), response) {
                 (Some(why), _) => Self::Refused { why, holders: reply.holders.clone() },
                 (None, Response::ExtendMany(results)) => results
@@ -145,7 +146,7 @@ impl fmt::Display for CallOutcome {
         match self {
             Self::Granted(token) => write!(f, "granted, token {token}"),
             Self::Done => f.write_str("done"),
-            Self::NeverGranted => f.write_str("no lease had been granted"),
+            Self::NothingToRelease => f.write_str("there was no lease to release"),
             Self::Refused { why, holders } => {
                 f.write_str(why)?;
                 holders.iter().try_for_each(|client| write!(f, ", held by client {client}"))

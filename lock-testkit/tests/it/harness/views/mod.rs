@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use self::{
     record::{Access, Leases, Record, nanos, numbers},
-    service::{BORROWER, Note, Notes},
+    service::{BORROWER, Note, Notes, Setup},
 };
 use crate::searches::seeds;
 
@@ -26,19 +26,28 @@ struct Views {
 
 #[test]
 fn every_view_matches_the_record_without_faults() {
-    check_runs(false, &["was handed over", "holds leases", "without a lease", "has ended"]);
+    let expected = ["was handed over", "holds leases", "without a lease", "has ended"];
+    check_runs(Setup::Healthy, 16, &expected);
 }
 
 #[test]
 fn every_view_matches_the_record_with_faults() {
-    check_runs(true, &["was handed over", "is unconfirmed", "the process of", "learns that"]);
+    let expected = ["was handed over", "is unconfirmed", "the process of", "learns that"];
+    check_runs(Setup::Faulty, 16, &expected);
+}
+
+/// On Redis, the record is made from the responses, so a fault can make it lag behind the server.
+#[cfg(feature = "redis")]
+#[test]
+fn every_view_matches_the_record_on_redis_without_faults() {
+    check_runs(Setup::HealthyRedis, 4, &["was handed over"]);
 }
 
 /// Checks generated runs, which together must have each of the `expected` steps.
-fn check_runs(has_faults: bool, expected: &[&str]) {
+fn check_runs(setup: Setup, runs: u64, expected: &[&str]) {
     let mut unseen = expected.to_vec();
-    for seed in seeds(16) {
-        let (failure, notes) = service::run(seed, has_faults);
+    for seed in seeds(runs) {
+        let (failure, notes) = service::run(seed, setup);
         let trace = failure.ran.run.trace.to_string();
         unseen.retain(|step| !trace.contains(step));
 

@@ -174,8 +174,17 @@ fn plan(text: &str) -> FaultPlan {
     text.parse().unwrap()
 }
 
+/// Where a case runs, and whether it keeps its faults.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setup {
+    Healthy,
+    Faulty,
+    #[cfg(feature = "redis")]
+    HealthyRedis,
+}
+
 /// Runs the generated case of a seed, and reports it as a failure.
-pub(super) fn run(seed: u64, has_faults: bool) -> (Failure<Op, ()>, Notes) {
+pub(super) fn run(seed: u64, setup: Setup) -> (Failure<Op, ()>, Notes) {
     let notes = Arc::<Mutex<Notes>>::default();
     let shared = Arc::clone(&notes);
     let start = move |node: Node, writes| {
@@ -191,7 +200,13 @@ pub(super) fn run(seed: u64, has_faults: bool) -> (Failure<Op, ()>, Notes) {
     let serve = |service: Arc<Service>, op| Service::clone(&service).serve(op);
     let scenario = Scenario::new(u32::default, start, select(&OPS[..]), serve);
     let harness = Harness::new(scenario).ttl(TTL).clients(2).operations(5).kinds(Kinds::Survivable);
+    let harness = match setup {
+        Setup::Healthy | Setup::Faulty => harness,
+        #[cfg(feature = "redis")]
+        Setup::HealthyRedis => harness.on_redis(leasehold_testkit::harness::SimRedis::one_server()),
+    };
 
+    let has_faults = setup == Setup::Faulty;
     let mut case = harness.case(seed);
     if !has_faults {
         case.plan.faults.clear();
