@@ -1,8 +1,12 @@
-//! Tests that the names in a history can't break a line of a report, or control a terminal.
+//! Tests that users' names and data can't break a line of a report, or control a terminal.
 
-use std::fs;
+use std::{fmt, fs, sync::Arc};
 
-use leasehold_testkit::history::{History, Options, Replay, Report, check};
+use leasehold_testkit::{
+    harness::{Case, Failure, Harness, Scenario, SimStore},
+    history::{History, Options, Replay, Report, check},
+};
+use proptest::strategy::Just;
 
 #[allow(dead_code, reason = "its `main` is for the command")]
 #[path = "../../examples/check_history.rs"]
@@ -56,4 +60,22 @@ fn check_history_quotes_only_the_escaped_start_of_an_argument() {
         assert_escaped(&message);
         assert!(message.len() < 400, "{message}");
     }
+}
+
+#[test]
+fn trace_escapes_the_data_of_a_store() {
+    let data = "\u{1b}[31m\n\u{202e}";
+    let store = move || fmt::from_fn(move |f| f.write_str(data));
+    let serve =
+        |store: Arc<SimStore<_>>, ()| async move { store.try_access("read", |_| ()).await.ok() };
+    let harness = Harness::new(Scenario::new(store, |_, store| async { store }, Just(()), serve));
+
+    let plan = "nothing".parse().unwrap();
+    let case = Case { seed: 0, plan, choices: None, programs: vec![vec![()]] };
+    let ran = harness.run(&case);
+    assert_escaped(&ran.run.trace.to_string());
+
+    let (before, after, command) = Default::default();
+    let failure = Failure { first: case.clone(), case, ran, before, after, tried: 0, command };
+    assert_escaped(&failure.to_string());
 }

@@ -353,7 +353,8 @@ impl Step {
             }
         };
         let result = if *panicked { Some("the access panics") } else { data };
-        let result = result.map(|result| format!(": {result}")).unwrap_or_default();
+        let result = result.map(|result| format!(": {}", escape_controls(result)));
+        let result = result.unwrap_or_default();
         Some(format!("{} for client {client}{leases}{result}", quote_name(name)))
     }
 }
