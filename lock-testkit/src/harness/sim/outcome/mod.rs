@@ -20,6 +20,9 @@ use crate::{
 #[must_use]
 pub struct Run {
     /// The lock requests and responses as the clients saw them, in true time.
+    ///
+    /// A history can't represent a handover, so a `resume` appears as a second holder's grant. Draw
+    /// a run with [`Failure::html`](crate::harness::Failure::html), which knows the difference.
     pub history: History,
     /// The lock requests and responses as the server saw them, which the lock checker verifies.
     ///
