@@ -37,10 +37,16 @@ fn link_leases(text: &str, granted: &BTreeSet<u32>) -> String {
     let mut parts = text.split(WORD);
     let mut html = escape(parts.next().unwrap_or_default());
     for part in parts {
+        // It may be the end of another word, such as `release`.
+        let is_whole_word = !html.ends_with(char::is_alphanumeric);
         let rest = part.trim_start_matches(|letter: char| letter.is_ascii_digit());
         let digits = &part[..part.len() - rest.len()];
         html += &match digits.parse() {
-            Ok(lease) if granted.contains(&lease) && rest.starts_with([' ', ',', '.']) => {
+            Ok(lease)
+                if is_whole_word
+                    && granted.contains(&lease)
+                    && rest.starts_with([' ', ',', '.']) =>
+            {
                 format!("<a href=\"#lease{lease}\">{WORD}{digits}</a>{}", escape(rest))
             }
             _ => format!("{WORD}{}", escape(part)),

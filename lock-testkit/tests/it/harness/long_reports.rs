@@ -69,3 +69,14 @@ fn fence_gate_shows_only_its_token() {
     let _admitted = gate.admit(Fence { token, owner: LeaseId::from_bytes([1; 16]), shared: false });
     assert_eq!(format!("{gate:?}"), "FenceGate(7)");
 }
+
+#[test]
+fn page_links_no_word_that_merely_ends_in_lease() {
+    let harness = harness(|service| async move {
+        let _guard = service.locker.acquire("release 1 notes").await.ok()?;
+        service.append(None).await
+    });
+
+    let page = failure_of(&harness, "nothing", 1).html();
+    assert!(page.contains("<a href=\"#lease1\">lease 1</a> on &quot;release 1 notes&quot;"));
+}
