@@ -46,7 +46,10 @@ impl Story<'_> {
 
         let may_write = |access: &&Access<'_>| !access.is_unchanged();
         let in_between = on_key.filter(|lease| lease.number > earlier.number);
-        let missed = in_between.flat_map(|lease| facts.made_under(lease)).rfind(may_write)?;
+        // Shared leases overlap, so an access under one of these may follow the later grant.
+        let missed = in_between
+            .flat_map(|lease| facts.made_under(lease))
+            .rfind(|access| may_write(access) && later.from.follows(access.at))?;
         let writes: Vec<_> = facts.made_under(later).filter(may_write).collect();
         let is_same_process = writes.first()?.record.has_caller_of(skipped.record);
         is_same_process.then_some(Regained { earlier, later, skipped, missed, writes })

@@ -267,3 +267,25 @@ fn log_message_is_escaped() {
     let report = failure_of_programs(&harness, "nothing", vec![vec![()]]).to_string();
     assert_says(&report, &[r"client 1: \u{1b}[31m\n"]);
 }
+
+#[test]
+fn regained_key_cites_no_access_that_came_after_it() {
+    let harness = harness(|service| async move {
+        let accesses: &[_] = match service.node.number() {
+            1 => &[("load", 0, 2), ("list", 0, 0)],
+            _ => &[("peek", 5, 0)],
+        };
+        for (name, before, after) in accesses {
+            let guard = service.locker.read("log").await.ok()?;
+            sleep(SECOND * *before).await;
+            service.dummy_accesses(name, 1).await;
+            guard.finish().await.ok()?;
+            sleep(SECOND * *after).await;
+        }
+        Some(())
+    });
+
+    let summary = summary_of(&harness, "start client 2 at 1s", 2);
+    assert_says(&summary, &["lease 3 on \"log\": `list`"]);
+    assert_lacks(&summary, &["after the store had executed client 2's `peek`"]);
+}
