@@ -31,6 +31,10 @@ impl Story<'_> {
 
     fn regained_as<'s>(&'s self, later: &'s Lease<'s>) -> Option<Regained<'s>> {
         let facts = &self.facts;
+        let may_write = |access: &&Access<'_>| !access.is_unchanged();
+        let writes: Vec<_> = facts.made_under(later).filter(may_write).collect();
+        let first_write = writes.first()?;
+
         let on_key = facts.leases.range(..later.number).map(|(_, lease)| lease);
         let on_key = on_key.filter(|lease| lease.keys.intersects(later.keys));
         let earlier = on_key.clone().rfind(|lease| {
@@ -44,14 +48,12 @@ impl Story<'_> {
             return None;
         }
 
-        let may_write = |access: &&Access<'_>| !access.is_unchanged();
         let in_between = on_key.filter(|lease| lease.number > earlier.number);
         // Shared leases overlap, so an access under one of these may follow the later grant.
         let missed = in_between
             .flat_map(|lease| facts.made_under(lease))
             .rfind(|access| may_write(access) && later.from.follows(access.at))?;
-        let writes: Vec<_> = facts.made_under(later).filter(may_write).collect();
-        let is_same_process = writes.first()?.record.has_caller_of(skipped.record);
+        let is_same_process = first_write.record.has_caller_of(skipped.record);
         is_same_process.then_some(Regained { earlier, later, skipped, missed, writes })
     }
 

@@ -80,3 +80,19 @@ fn page_links_no_word_that_merely_ends_in_lease() {
     let page = failure_of(&harness, "nothing", 1).html();
     assert!(page.contains("<a href=\"#lease1\">lease 1</a> on &quot;release 1 notes&quot;"));
 }
+
+/// The summary took cubic time for this, which was minutes.
+#[test]
+fn report_is_prompt_after_many_unused_leases() {
+    let harness = harness(|service| async move {
+        for _ in 0..2_000 {
+            service.locker.acquire("log").await.ok()?.finish().await.ok()?;
+        }
+        let _guard = service.locker.acquire("log").await.ok()?;
+        service.dummy_accesses("peek", 2_000).await;
+        Some(())
+    });
+
+    let report = failure_of(&harness, "nothing", 1).to_string();
+    assert!(report.contains("lease 2001 on \"log\": `peek` 2000 times"));
+}
