@@ -1,7 +1,12 @@
 //! Tests that `check_fenced_store` catches a store whose accesses are not atomic.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
-use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Mutex, time::Duration};
+use std::{
+    collections::HashMap,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use leasehold::{
@@ -24,6 +29,8 @@ enum Split {
     BeforeValue,
     /// After it has touched the value, and before it stores the raised fence.
     BeforeRaise,
+    /// After it has loaded the value, which it later stores again together with the raised fence.
+    AfterLoad,
 }
 
 /// What keeps other calls out of a split access.
@@ -65,10 +72,20 @@ impl SlowStore {
             Isolation::Fail => Some(self.turn.try_lock().map_err(conflict)?),
         };
 
+        let mut loaded = None;
+        if self.split == Some((access, Split::AfterLoad)) {
+            loaded = self.values.lock().unwrap().get(name).cloned();
+            self.round_trip().await;
+        }
+
         let mut gate = self.gates.lock().unwrap().get(name).copied().unwrap_or_default();
         if let Admission::Refused(stale) = gate.admit(fence) {
             return Ok(FencedAccess::Stale(stale));
         }
+        if let Some(loaded) = loaded {
+            self.values.lock().unwrap().insert(name.to_owned(), loaded);
+        }
+
         let raise = || self.gates.lock().unwrap().insert(name.to_owned(), gate);
         let touch = || touch(self.values.lock().unwrap().entry(name.to_owned()).or_default());
 
@@ -111,6 +128,41 @@ impl FencedStore for SlowStore {
     }
 }
 
+/// Runs each access in another task, where the caller can't suspend it.
+#[derive(Debug)]
+struct Spawning(Arc<SlowStore>);
+
+#[async_trait]
+impl FencedStore for Spawning {
+    async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
+        let store = Arc::clone(&self.0);
+        let name = name.to_owned();
+        tokio::spawn(async move { store.read(&name, fence).await }).await.unwrap()
+    }
+
+    async fn write(&self, name: &str, fence: Fence, new: &[u8]) -> Result<FencedAccess<()>> {
+        let store = Arc::clone(&self.0);
+        let name = name.to_owned();
+        let new = new.to_vec();
+        tokio::spawn(async move { store.write(&name, fence, &new).await }).await.unwrap()
+    }
+
+    async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>> {
+        let store = Arc::clone(&self.0);
+        let name = name.to_owned();
+        tokio::spawn(async move { store.remove(&name, fence).await }).await.unwrap()
+    }
+}
+
+async fn assert_caught(store: &impl FencedStore) {
+    let settings = format!("{store:?}");
+    let checked = AssertUnwindSafe(check_fenced_store(store)).catch_unwind().await;
+
+    let Err(panic) = checked else { panic!("passed: {settings}") };
+    let message = panic.downcast::<String>().unwrap();
+    assert!(message.contains("one atomic step"), "{settings}: {message}");
+}
+
 const UNSAFE_SPLITS: [(Access, Split); 5] = [
     (Access::Write, Split::BeforeValue),
     (Access::Remove, Split::BeforeValue),
@@ -124,12 +176,32 @@ async fn access_in_two_steps_is_caught() {
     for split in UNSAFE_SPLITS {
         for latency in [Duration::ZERO, Duration::from_secs(1)] {
             let store = SlowStore { split: Some(split), latency, ..SlowStore::default() };
-
-            let checked = AssertUnwindSafe(check_fenced_store(&store)).catch_unwind().await;
-            let Err(panic) = checked else { panic!("{split:?} passed with {latency:?}") };
-            let message = panic.downcast::<String>().unwrap();
-            assert!(message.contains("one atomic step"), "{split:?}: {message}");
+            assert_caught(&store).await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_steps_in_another_task_are_caught() {
+    for split in UNSAFE_SPLITS {
+        let latency = Duration::from_secs(1);
+        let store = SlowStore { split: Some(split), latency, ..SlowStore::default() };
+        assert_caught(&Spawning(Arc::new(store))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_that_undoes_a_finished_write_is_caught() {
+    let split = Some((Access::Read, Split::AfterLoad));
+    assert_caught(&SlowStore { split, ..SlowStore::default() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn isolated_steps_in_another_task_pass() {
+    for isolation in [Isolation::Wait, Isolation::Fail] {
+        let split = Some((Access::Write, Split::BeforeValue));
+        let store = SlowStore { split, isolation, ..SlowStore::default() };
+        check_fenced_store(&Spawning(Arc::new(store))).await;
     }
 }
 

@@ -18,9 +18,12 @@ const REALISTIC_TOKEN: u64 = 1_700_000_000_000_001;
 /// not return a wrong result for it.
 ///
 /// To test atomicity, the check suspends a call at each of its first 32 suspension points in turn,
-/// and meanwhile makes a call with another fence. The store may make that call wait, or fail either
-/// one with an error. Two steps with no suspension between them, such as two calls to a blocking
-/// driver, count as one.
+/// and meanwhile makes a call with another fence. It also starts both calls together, for a store
+/// that runs them in other tasks. The store may make a call wait, or fail either one with an error.
+/// Two steps with no suspension between them, such as two calls to a blocking driver, count as one.
+///
+/// The check waits for a blocked call in real time. On tokio's paused clock, a timeout around the
+/// check can therefore expire at once.
 ///
 /// # Examples
 ///

@@ -13,6 +13,9 @@ use super::{Value, reader, stale, writer};
 /// A store that polls in a loop can suspend any number of times.
 const MAX_SUSPENSIONS: u32 = 32;
 
+/// How often two calls begin together. Their order on a real server differs from time to time.
+const JOINT_STARTS: u32 = 4;
+
 /// The time that an access gets to overtake a suspended one is this, plus a multiple of the time
 /// that the store took for a write.
 const MIN_PATIENCE: Duration = Duration::from_millis(20);
@@ -39,10 +42,18 @@ enum Holder {
 struct Race {
     old: Call,
     new: Call,
-    /// Whose call begins first, and is suspended while the other one runs.
-    suspended: Holder,
-    /// At which of its suspension points, from 1.
-    at: u32,
+    /// Whose call begins first.
+    first: Holder,
+    overlap: Overlap,
+}
+
+/// When the second call begins.
+#[derive(Clone, Copy, Debug)]
+enum Overlap {
+    /// While the first is held at this suspension point, from 1.
+    SuspendedAt(u32),
+    /// Right after the first poll of the first. A call that runs in another task can't be held.
+    Together,
 }
 
 pub(super) async fn accesses_are_atomic<'a, S: FencedStore + ?Sized>(
@@ -50,12 +61,19 @@ pub(super) async fn accesses_are_atomic<'a, S: FencedStore + ?Sized>(
 ) {
     for old in [Call::Write, Call::Remove, Call::Read] {
         for new in [Call::Read, Call::SharedRead, Call::Write, Call::Remove] {
-            for suspended in [Holder::Old, Holder::New] {
+            for first in [Holder::Old, Holder::New] {
+                let name = format!("race:{old:?}:{new:?}:{first:?}");
+
                 for at in 1..=MAX_SUSPENSIONS {
-                    let value = value(&format!("race:{old:?}:{new:?}:{suspended:?}:{at}"));
-                    if !(Race { old, new, suspended, at }).run(value).await {
+                    let race = Race { old, new, first, overlap: Overlap::SuspendedAt(at) };
+                    if !race.run(value(&format!("{name}:{at}"))).await {
                         break;
                     }
+                }
+
+                for round in 1..=JOINT_STARTS {
+                    let race = Race { old, new, first, overlap: Overlap::Together };
+                    race.run(value(&format!("{name}:together:{round}"))).await;
                 }
             }
         }
@@ -77,15 +95,15 @@ impl Race {
 
         let old = self.old.make(&value, old_fence, b"old");
         let new = self.new.make(&value, new_fence, b"new");
-        let outcome = match self.suspended {
-            Holder::Old => interleave(old, self.at, new, timeout).await.map(|(_, new)| new),
-            Holder::New => interleave(new, self.at, old, timeout).await.map(|(new, _)| new),
+        let outcomes = match self.first {
+            Holder::Old => self.overlap.run(old, new, timeout).await,
+            Holder::New => self.overlap.run(new, old, timeout).await.map(|(new, old)| (old, new)),
         };
-        let Some(outcome) = outcome else { return false };
+        let Some((old_outcome, new_outcome)) = outcomes else { return false };
 
         // A store may fail a call that conflicts with another, as a serializable transaction does.
         // Whatever became of the old call, it must have no effect after the new one.
-        if let Ok(access) = outcome {
+        if let Ok(access) = new_outcome {
             let FencedAccess::Done(known) = access else {
                 panic!("the newest fence was rejected: {self:?}")
             };
@@ -94,7 +112,30 @@ impl Race {
             assert_eq!(late, Err(stale(old_fence, new_fence)), "{RULE}: {self:?}");
             assert_eq!(value.read(new_fence).await, Ok(known), "{RULE}: {self:?}");
         }
+
+        // An old change that was accepted came before the new call, and a read must not undo it.
+        if let Ok(FencedAccess::Done(changed)) = old_outcome
+            && matches!(self.old, Call::Write | Call::Remove)
+            && matches!(self.new, Call::Read | Call::SharedRead)
+        {
+            assert_eq!(value.read(new_fence).await, Ok(changed), "{RULE}: {self:?}");
+        }
         true
+    }
+}
+
+impl Overlap {
+    /// Returns `None` if `first` completes before its suspension point.
+    async fn run<A: Future, B: Future>(
+        self,
+        first: A,
+        second: B,
+        timeout: impl Future<Output = ()>,
+    ) -> Option<(A::Output, B::Output)> {
+        match self {
+            Self::SuspendedAt(nth) => interleave(first, nth, second, timeout).await,
+            Self::Together => Some(future::join(first, second).await),
+        }
     }
 }
 
