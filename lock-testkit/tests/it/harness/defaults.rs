@@ -138,6 +138,80 @@ fn leaked_guard_is_found() {
     assert!(matches!(failure.ran.run.finding(), Some(Finding::Leak { .. })), "{failure}");
 }
 
+#[track_caller]
+fn assert_leak(harness: &Harness<impl Subject>) {
+    let failure = harness.hunt(0, 8).failure.expect("the leak is found");
+    assert!(matches!(failure.ran.run.finding(), Some(Finding::Leak { .. })), "{failure}");
+}
+
+#[test]
+fn stored_guard_is_a_leak_without_any_fault() {
+    let harness = shop(0..2_u32, nothing, |shop, order| async move {
+        let guard = shop.lock(order).await?;
+        shop.guards.lock().unwrap().push(guard);
+        shop.charge_once(order).await
+    });
+
+    assert_leak(&harness);
+    assert!(harness.lenient().hunt(0, 2).failure.is_none());
+}
+
+#[test]
+fn early_return_is_a_leak_without_any_fault() {
+    let harness = shop(0..2_u32, nothing, |shop, order| async move {
+        let guard = shop.lock(order).await?;
+        shop.guards.lock().unwrap().push(guard);
+        if order == 0 {
+            return Some(());
+        }
+
+        shop.charge_once(order).await;
+        shop.guards.lock().unwrap().pop().map(drop)
+    });
+
+    assert_leak(&harness.faults(0).without_overlaps().without_cancellations());
+}
+
+/// Other clients time out on the owner's key, but the owner knows that it has it.
+#[test]
+fn key_that_a_client_owns_for_good_is_not_a_leak() {
+    let harness = shop(0..1_u32, nothing, |shop, order| async move {
+        if shop.guards.lock().unwrap().is_empty() {
+            let guard = shop.lock(order).await?;
+            shop.guards.lock().unwrap().push(guard);
+        }
+        shop.charge_once(order).await
+    });
+
+    harness.check(seeds(8).end);
+}
+
+#[test]
+fn session_that_a_rare_request_ends_is_not_a_leak() {
+    let harness = shop(0..10_u32, nothing, |shop, request| async move {
+        if request == 9 {
+            shop.guards.lock().unwrap().clear();
+        } else {
+            let guard = shop.lock(0).await?;
+            shop.guards.lock().unwrap().push(guard);
+        }
+        shop.charge_once(0).await
+    });
+
+    harness.faults(0).check(seeds(4).end);
+}
+
+#[test]
+fn lease_that_is_left_to_expire_is_not_a_leak() {
+    let harness = shop(0..1_u32, nothing, |shop, order| async move {
+        let guard = shop.locker.lock("cooldown").ttl(TTL * 15).await.ok()?;
+        shop.guards.lock().unwrap().push(guard);
+        shop.charge_once(order).await
+    });
+
+    assert_eq!(harness.faults(0).hunt(0, 4).failure.map(|failure| failure.to_string()), None);
+}
+
 #[test]
 fn second_charge_at_an_unlisted_access_is_found() {
     let harness = shop(0..2_u32, nothing, |shop, order| async move {

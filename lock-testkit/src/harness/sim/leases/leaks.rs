@@ -19,6 +19,8 @@ pub(crate) struct RetainedLease {
     /// The request's index among the calls of the run.
     pub(crate) request: usize,
     pub(crate) key: LockKey,
+    /// The lease's number in the trace.
+    pub(crate) number: u32,
 }
 
 impl Node {
@@ -52,7 +54,12 @@ impl Node {
             let is_held =
                 acquisition.phase == Phase::Holding && !lease.has_ended && lease.until > now;
             let key = acquisition.request.key().clone();
-            (is_ours && is_held).then_some(RetainedLease { client: self.client, request, key })
+            (is_ours && is_held).then_some(RetainedLease {
+                client: self.client,
+                request,
+                key,
+                number: lease.number,
+            })
         };
         state.waits.acquisitions.values().filter_map(retained).collect()
     }

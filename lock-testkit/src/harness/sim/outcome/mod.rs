@@ -248,10 +248,20 @@ pub enum Finding {
         /// When the first of them ended, in nanoseconds.
         at_ns: u64,
     },
-    /// A request has left a lease behind, which it releases when nothing goes wrong.
+    /// A request has left a lease behind by mistake.
     ///
-    /// A harness reports this ten TTLs after the client's last request, unless it is
-    /// [lenient](crate::harness::Harness::lenient). The leases of spawned tasks are exempt.
+    /// A harness looks for these ten TTLs after the client's last request, unless it is
+    /// [lenient](crate::harness::Harness::lenient). It then replays the client's requests without
+    /// faults or rivals. A lease is leaked in either of two cases:
+    ///
+    /// - In the replay, the request releases it.
+    /// - It is still renewed, and a wait for its key failed in a run without faults. The harness
+    ///   adds 100 generated requests to the replay: one of them waits for the key in vain, and none
+    ///   releases it.
+    ///
+    /// So a client may keep a session that another request ends, or own a key for which it does not
+    /// wait again. A key that is only ever tried, without a wait, counts as owned. The leases of
+    /// spawned tasks are exempt.
     Leak {
         /// The number of the client, from 1.
         client: u32,
@@ -356,8 +366,8 @@ impl fmt::Display for Finding {
             }
             Self::Leak { client, key } => write!(
                 f,
-                "leak: client {client} still holds {key:?} long after the end of the request that took it. That request releases \
-                 the key if nothing goes wrong. Let it own its guard, so that a drop or an early return releases the key too"
+                "leak: client {client} still holds {key:?} long after the end of the request that took it. Let that request \
+                 own its guard, so that a drop or an early return releases the key too"
             ),
             Self::Unjudged(message) => write!(f, "the invariant check panicked: {message}"),
         }
