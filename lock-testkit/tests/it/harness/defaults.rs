@@ -255,6 +255,71 @@ fn job_that_always_fails_is_a_gap() {
 }
 
 #[test]
+fn job_that_succeeds_only_under_a_fault_is_a_gap() {
+    let inverted = |shop: Arc<Shop>| async move {
+        let running = shop
+            .locker
+            .job("report", TTL)
+            .run(async |_, _| shop.charge_once(0).await.map_or(Ok(()), |()| Err("out of paper")));
+        running.await.unwrap();
+    };
+
+    let gap = r#"the work of the job "report" never returned `Ok`"#;
+    assert_only_gap(shop(0..1_u32, inverted, wait).operations(1), gap);
+}
+
+#[test]
+fn job_whose_work_is_never_called_is_a_gap() {
+    let blocked = |shop: Arc<Shop>| async move {
+        let locker = shop.locker.clone();
+        tokio::spawn(async move {
+            let _guard = locker.acquire("report").await;
+            std::future::pending::<()>().await;
+        });
+
+        sleep(TTL / 10).await;
+        report(shop).await;
+    };
+    let harness = shop(0..1_u32, blocked, |shop, order| async move {
+        shop.pay(order).await;
+        wait(shop, order).await
+    });
+
+    assert_only_gap(harness.operations(1), r#"the work of the job "report" was never called"#);
+}
+
+#[test]
+fn job_names_that_never_collide_are_a_gap() {
+    let harness = shop(1..u32::MAX, lead, |shop, order| async move {
+        let work = async |_lease| shop.charge_once(order).await.ok_or("no response");
+        shop.locker.job(format!("bill:{order}"), TTL).once("7", work).await.ok().map(drop)
+    });
+
+    assert_only_gap(harness.operations(1), "requested the same job in only 0 of");
+}
+
+#[test]
+fn election_keys_that_never_collide_are_a_gap() {
+    let harness = shop(1..u32::MAX, nothing, |shop, order| async move {
+        let _leadership = shop.locker.election(format!("leader:{order}")).campaign().await.ok()?;
+        shop.pay(0).await
+    });
+
+    assert_only_gap(harness.operations(1), "requested the same election in only 0 of");
+}
+
+#[test]
+fn single_seed_is_too_few_for_a_contention_gap() {
+    let pay = |shop: Arc<Shop>, order| async move { shop.pay(order).await };
+    let harness = shop(0..5_u32, nothing, pay).clients(2).operations(1);
+
+    for seed in 0..12 {
+        let gaps = harness.hunt(seed, 1).gaps;
+        assert!(!gaps.iter().any(|gap| gap.contains("the same key")), "{seed}: {gaps:?}");
+    }
+}
+
+#[test]
 fn keys_that_never_collide_are_a_gap() {
     let pay = |shop: Arc<Shop>, order| async move { shop.pay_without_lock(order).await };
     assert!(shop(0..2_u32, nothing, pay).hunt(0, 8).failure.is_some());

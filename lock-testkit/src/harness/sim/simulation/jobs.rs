@@ -42,9 +42,12 @@ impl JobAttempts {
         self.succeeded.extend(other.succeeded);
     }
 
-    /// Whether the job's work was called, but never returned `Ok`.
-    pub(crate) fn has_only_failed(&self, job: &LockKey) -> bool {
-        self.ran.contains(job) && !self.succeeded.contains(job)
+    pub(crate) fn has_run(&self, job: &LockKey) -> bool {
+        self.ran.contains(job)
+    }
+
+    pub(crate) fn has_succeeded(&self, job: &LockKey) -> bool {
+        self.succeeded.contains(job)
     }
 
     /// The jobs that were rejected and never ran, with their errors.
@@ -91,8 +94,12 @@ impl Jobs {
         self.attempts.lock().clone()
     }
 
-    pub(crate) fn is_job_or_election(&self, key: &LockKey) -> bool {
-        self.by_name.lock().contains_key(key) || self.elections.lock().contains(key)
+    pub(crate) fn is_job(&self, key: &LockKey) -> bool {
+        self.by_name.lock().contains_key(key)
+    }
+
+    pub(crate) fn is_election(&self, key: &LockKey) -> bool {
+        self.elections.lock().contains(key)
     }
 
     /// Records a job's schedule, and whether a process has now taken part in its second period.
