@@ -26,7 +26,7 @@ pub trait Subject: Send + Sync + 'static {
     /// The points that clients must reach: names of store accesses and of [`Node::point`] calls.
     ///
     /// [`Harness::check`](super::Harness::check) fails if one of them is never reached. The default
-    /// is `read` and `write`. Faults target every point, whether or not it is listed.
+    /// is `read` and `write`. Faults also target unlisted points, except one named `ask`.
     const POINTS: &'static [&'static str] = &["read", "write"];
 
     /// Creates the initial data. Called once per run.
