@@ -191,7 +191,7 @@ impl Relay {
     /// Delivers only the first half of the next response, and then closes its connection.
     ///
     /// The server has executed the request, but the client can't know that. Each call affects one
-    /// more response.
+    /// more response. Pub/Sub connections are spared, since their pings come at any time.
     pub fn cut_an_answer(&self) {
         self.shared.pending_cuts.fetch_add(1, SeqCst);
     }
@@ -328,6 +328,7 @@ impl Shared {
             thread::sleep(due.since(CLOCK.now()));
 
             let is_cut = is_response
+                && !connection.subscribed.load(SeqCst)
                 && self.pending_cuts.try_update(SeqCst, SeqCst, |cuts| cuts.checked_sub(1)).is_ok();
             let bytes = if is_cut { &bytes[..bytes.len() / 2] } else { &bytes };
 
