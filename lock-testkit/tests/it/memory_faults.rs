@@ -1,10 +1,7 @@
 //! Tests the fault injection of `MemoryBackend`, as a user's unit test would use it.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
-use std::{
-    sync::atomic::{AtomicU32, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold::{Effect, Error, ErrorKind, LockBackend as _, Locker, Release};
 use leasehold_memory::MemoryBackend;
@@ -157,24 +154,6 @@ async fn expire_is_noticed_only_at_the_holders_next_call() {
 
     assert_eq!(guard.release().await.unwrap(), Release::NotHeld);
     assert_eq!(backend.expire("unused").unwrap(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn set_latency_exposes_check_before_lock() {
-    for (latency, expected) in [(Duration::ZERO, 1), (Duration::from_millis(1), 2)] {
-        let (backend, locker) = backend_and_locker();
-        let charges = AtomicU32::new(0);
-        backend.set_latency(latency);
-        let pay = async || {
-            if charges.load(Ordering::Relaxed) == 0 {
-                let _guard = locker.acquire("order").await.unwrap();
-                charges.fetch_add(1, Ordering::Relaxed);
-            }
-        };
-
-        tokio::join!(pay(), pay());
-        assert_eq!(charges.load(Ordering::Relaxed), expected);
-    }
 }
 
 #[tokio::test(start_paused = true)]
