@@ -6,25 +6,15 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::log_service::{
-    LogHarness, Service, TTL, failure_of, failure_of_programs, harness, harness_with_startup,
+    LogHarness, TTL, assert_says, failure_of, failure_of_programs, harness, harness_with_startup,
+    hold_other_key,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[track_caller]
 fn assert_reports(harness: &LogHarness, plan: &str, clients: usize, parts: &[&str]) {
-    let report = failure_of(harness, plan, clients).to_string();
-    for part in parts {
-        assert!(report.contains(part), "{part:?} is missing from\n{report}");
-    }
-}
-
-/// Spawns a task that takes a lease on "other", and keeps its guard beyond the expiry.
-fn hold_other_key(service: Service) {
-    tokio::spawn(async move {
-        let _guard = service.locker.lock("other").ttl(TTL).await;
-        sleep(TTL * 3).await;
-    });
+    assert_says(&failure_of(harness, plan, clients).to_string(), parts);
 }
 
 #[test]

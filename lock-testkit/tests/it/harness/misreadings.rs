@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::log_service::{
     Service, TTL, assert_lacks, assert_says, failure_of_programs, harness, harness_with_startup,
-    summary_in, summary_of,
+    hold_other_key, summary_in, summary_of,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -215,14 +215,6 @@ fn common_key_is_advised_only_if_nothing_else_explains_the_failure() {
         let plan = format!("start client 2 at 1s; {fault}");
         assert_lacks(&summary_of(&own_keys(true), &plan, 2), &[ADVICE]);
     }
-}
-
-/// Spawns a task that holds "other" for one TTL, and keeps its guard for three.
-fn hold_other_key(service: Service) {
-    tokio::spawn(async move {
-        let _guard = service.locker.lock("other").ttl(TTL).await;
-        sleep(TTL * 3).await;
-    });
 }
 
 #[test]
