@@ -133,7 +133,7 @@ impl State {
         self.trace.add(now.as_nanos(), step);
     }
 
-    /// Records that a client is told that it can't rely on a lease until its next renewal.
+    /// Records that a client is notified that it can't rely on a lease until its next renewal.
     pub(in crate::harness::sim) fn record_doubt(&mut self, id: LeaseId, now: Timestamp) {
         if let Some(lease) = self.leases.open.get_mut(&id) {
             lease.valid_until = lease.valid_until.min(Some(now));

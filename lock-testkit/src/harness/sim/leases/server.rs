@@ -70,7 +70,7 @@ impl State {
     ) {
         let until = now + grant.ttl.get();
         // A retry gets a new lease under the same id if the first one has ended meanwhile. A
-        // client that has received the first grant never hears of a second one, to a duplicate.
+        // client that has received the first grant never receives one for a duplicate request.
         if let Some(known) = self.leases.open.get_mut(&acquire.id())
             && (known.token == grant.token || known.valid_until.is_some())
         {

@@ -137,7 +137,7 @@ pub(crate) enum Step {
     Ended { lease: u32, how: Ended },
     /// A client has received a grant or an extension of a lease.
     LeaseConfirmed { client: u32, lease: u32, until_ns: u64 },
-    /// A client is told that it can't rely on a lease, which the server still has.
+    /// A client is notified that it can't rely on a lease, which the server still has.
     Unconfirmed { client: u32, lease: u32 },
     /// A client stops considering a lease valid.
     Parts { client: u32, lease: u32, how: Parting },
