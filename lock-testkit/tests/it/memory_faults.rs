@@ -111,11 +111,7 @@ async fn set_unreachable_delays_unbounded_waits_until_recovery() {
     let both = async { locker.lock_all(["a", "b"]).wait_forever().await.map(|_| start.elapsed()) };
 
     let ((), leader, both) = tokio::join!(outage(&backend, SECOND * 600), leader, both);
-    assert_eq!(leader.unwrap(), SECOND * 600);
-
-    // A set retries its first attempt, so the outage can end during the backoff of up to 250 ms.
-    let both = both.unwrap();
-    assert!((SECOND * 600..=SECOND * 600 + SECOND / 4).contains(&both), "{both:?}");
+    assert_eq!([leader.unwrap(), both.unwrap()], [SECOND * 600; 2]);
 }
 
 #[tokio::test(start_paused = true)]
