@@ -115,6 +115,14 @@ impl Opened {
         assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
     }
 
+    /// Asserts a quarantine longer than that of a server which awaits no process.
+    async fn assert_stays_closed(&self) {
+        let deadline = self.backend.runtime().now() + Duration::from_secs(5);
+        let waited = self.backend.acquire(&ask("free", 1), deadline).await.unwrap();
+        let Acquire::TimedOut(held) = waited else { panic!("{waited:?}") };
+        assert_eq!(held.reason, ContentionReason::Quarantine);
+    }
+
     async fn granted(&self, request: &AcquireRequest) -> FencingToken {
         match self.backend.try_acquire(request).await {
             Ok(TryAcquire::Granted(grant)) => grant.token,
@@ -322,15 +330,17 @@ async fn the_leases_of_an_absent_process_are_restated_from_its_note() {
 #[tokio::test]
 async fn an_epoch_that_awaits_unnamed_processes_stays_closed() {
     let opened = opened("264d818-fleet").await;
-    let deadline = opened.backend.runtime().now() + Duration::from_secs(5);
-    let waited = opened.backend.acquire(&ask("free", 1), deadline).await.unwrap();
-    assert!(
-        matches!(&waited, Acquire::TimedOut(held) if held.reason == ContentionReason::Quarantine),
-        "{waited:?}"
-    );
+    opened.assert_stays_closed().await;
     for (name, byte) in [("held", 0x10), ("known", 0x11)] {
         opened.released(name, byte).await;
     }
+}
+
+/// The server has loaded an old snapshot. The stored entry of its only holder has expired, so only
+/// the field `lag` makes the server wait.
+#[tokio::test]
+async fn an_epoch_with_a_lag_awaits_an_expired_entry() {
+    opened("5c3e87c-lag").await.assert_stays_closed().await;
 }
 
 /// The server has lost its data, and one process has reclaimed `held` for another one, which the field `absent` names.
