@@ -14,7 +14,7 @@ use std::{
 
 use leasehold::{
     __internal::yield_now,
-    IntoLockKey, LeaseId, LockKey, Result, Runtime, Timestamp, VirtualClock,
+    IntoLockKey, LockKey, Result, Runtime, Timestamp, VirtualClock,
     backend::RevocationListeners,
     runtime::{SeededEntropy, TokioSpawn},
 };
@@ -24,7 +24,7 @@ use crate::{
     host::Host,
     keys::Keys,
     paused::{DEFAULT_START, PausedClock},
-    state::Retention,
+    state::{Retention, State, WakeUp},
 };
 
 /// An in-memory backend, for unit tests and single-process programs.
@@ -256,18 +256,23 @@ impl MemoryBackend {
     /// Expires all leases on `key` immediately, and returns how many there were.
     ///
     /// This is meant for tests. Unlike a revocation it notifies nobody, so a holder discovers the
-    /// loss at its next renewal or release.
+    /// loss at its next renewal or release. As after any expiry, a minimum hold continues.
     ///
     /// # Errors
     /// Returns [`Invalid`](leasehold::ErrorKind::Invalid) if `key` is not a valid key.
     pub fn expire(&self, key: impl IntoLockKey) -> Result<usize> {
-        Ok(self.end_leases(&key.into_lock_key()?).len())
+        Ok(self.end_leases(&key.into_lock_key()?, State::expire))
     }
 
-    fn end_leases(&self, key: &LockKey) -> Vec<LeaseId> {
+    /// Applies `end` to the key if it exists, and wakes the waiters that are granted as a result.
+    fn end_leases<T: Default>(
+        &self,
+        key: &LockKey,
+        end: fn(&mut State, Timestamp) -> (T, Vec<WakeUp>),
+    ) -> T {
         let Shared { runtime, keys, .. } = &*self.shared;
         let ended = keys.with_existing(runtime.clock(), key, |entry, now| {
-            let (ended, wake_ups) = entry.state.revoke(now);
+            let (ended, wake_ups) = end(&mut entry.state, now);
             (ended, entry.waiters.wakers(&entry.state, &wake_ups))
         });
         ended.unwrap_or_default()

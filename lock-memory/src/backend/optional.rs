@@ -43,7 +43,7 @@ impl AdminBackend for MemoryBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         with_faults!(self.revoke(key), [key]);
 
-        let revoked = self.end_leases(key);
+        let revoked = self.end_leases(key, State::revoke);
         for id in &revoked {
             self.shared.revocation_listeners.notify_revoked_on(*id, key);
         }

@@ -120,6 +120,16 @@ impl State {
         if held || waited { self.tick(now) } else { Vec::new() }
     }
 
+    /// Expires the leases that have a holder, and returns their number. Minimum holds continue.
+    pub(crate) fn expire(&mut self, now: Timestamp) -> (usize, Vec<WakeUp>) {
+        let held = self.leases.live(now).filter(|lease| lease.is_held(now));
+        let ids: Vec<_> = held.map(|lease| lease.claim.id).collect();
+        for &id in &ids {
+            self.leases.update(id, |lease| lease.expire(now));
+        }
+        (ids.len(), self.tick(now))
+    }
+
     /// Revokes all live leases, including minimum holds, and grants the next waiters.
     ///
     /// Returns the ids of the revoked leases. Later tokens are still greater than theirs.

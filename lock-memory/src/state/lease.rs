@@ -100,6 +100,12 @@ impl Lease {
         self.ends_at = self.ends_at.max(self.expires_at);
     }
 
+    /// Makes the lease expire now, which leaves the rest of its minimum hold.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        self.expires_at = now;
+        self.ends_at = now.max(self.granted_at + self.claim.min_hold.unwrap_or_default());
+    }
+
     /// What its holder was granted.
     pub(super) fn grant(&self) -> Grant {
         Grant { token: self.token, ttl: self.claim.ttl, since: self.granted_at }

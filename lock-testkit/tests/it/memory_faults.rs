@@ -157,6 +157,20 @@ async fn expire_is_noticed_only_at_the_holders_next_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn expire_leaves_the_minimum_hold() {
+    let (backend, locker) = backend_and_locker();
+    let start = Instant::now();
+    let guard = locker.lock("job").min_hold(SECOND * 5).await.unwrap();
+
+    assert_eq!(backend.expire("job").unwrap(), 1);
+    assert_eq!(backend.expire("job").unwrap(), 0);
+    assert_eq!(guard.release().await.unwrap(), Release::NotHeld);
+
+    let _next = locker.acquire("job").await.unwrap();
+    assert_eq!(start.elapsed(), SECOND * 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn record_calls_lists_each_call_once() {
     let (backend, locker) = backend_and_locker();
 
