@@ -9,7 +9,7 @@ use super::{
 use crate::{
     connect::{Encryption, Link, ValidatedConfig},
     error::TLS_ALGORITHM_REMEDY,
-    schema::LockSchema,
+    schema::{LockSchema, VERSION},
 };
 
 /// The findings about the server and the schema. `install` says whether connecting would run the
@@ -88,9 +88,16 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     } else if status.waits {
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
-        let remedy = "a request with a longer TTL waits for that long. To avoid the pause, see \"A \
-                      failover without the pause\" in docs/postgres-failovers.md";
-        (Note, reason, remedy.to_owned())
+        let longer_ttl = if status.version < VERSION {
+            "keep every TTL within that time until you upgrade the schema"
+        } else {
+            "a request with a longer TTL waits for that long"
+        };
+        let remedy = format!(
+            "{longer_ttl}. To avoid the pause, see \"A failover without the pause\" in \
+             docs/postgres-failovers.md"
+        );
+        (Note, reason, remedy)
     } else {
         let reason = "failover_wait is 0, but commits wait for no synchronous standby: after a \
                       failover, two processes can hold one key";
