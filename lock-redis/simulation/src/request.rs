@@ -85,6 +85,13 @@ impl Request {
             && self.clients.clone().any(|client| other.clients.contains(&client))
     }
 
+    /// Expands a range of keys, such as `1..600`, into a request for each.
+    pub(crate) fn for_each_key(self) -> Result<Vec<Self>> {
+        let Some((first, last)) = self.key.split_once("..") else { return Ok(vec![self]) };
+        let keys = first.parse::<u32>()?..=last.parse()?;
+        Ok(keys.map(|key| Self { key: key.to_string(), ..self.clone() }).collect())
+    }
+
     /// Rejects options that the workload would silently ignore.
     fn validate(self) -> Result<Self> {
         let is_plain_attempt = matches!(self.action, Action::Take(_))
