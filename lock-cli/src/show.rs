@@ -74,7 +74,7 @@ struct Lease<'a> {
     token: u64,
     age_ms: u64,
     remaining_ms: u64,
-    /// The lease was released, and only lasts for its minimum hold.
+    /// The lease was released or has expired, and only lasts for its minimum hold.
     released: bool,
 }
 

@@ -20,7 +20,8 @@ const VERSION: &str = "lh1";
 /// **Keep it out of logs**, because anyone who has it can take the lock. The [`Debug`](fmt::Debug)
 /// output omits the secret.
 ///
-/// Dropping a handover does not release the lock. The key stays locked until the lease expires.
+/// Dropping a handover does not release the lock. The key stays locked until the lease has expired
+/// and any minimum hold has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     feature = "serde",

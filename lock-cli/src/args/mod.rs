@@ -132,8 +132,8 @@ pub(crate) struct Check {
 /// Print the SQL that installs Leasehold in PostgreSQL.
 ///
 /// Add the output to a migration, or pipe it to psql. `run` and `elect` install the schema
-/// automatically if they have the privileges. Its name is $LEASEHOLD_POSTGRES_LOCK_SCHEMA, or
-/// leasehold by default.
+/// automatically if they have the privileges, unless that could stop a subscriber of logical
+/// replication. The schema's name is $LEASEHOLD_POSTGRES_LOCK_SCHEMA, or leasehold by default.
 #[derive(Debug, Args)]
 pub(crate) struct Schema {
     /// Install only the fence function, for locks that are stored on another server

@@ -40,7 +40,7 @@ pub(crate) struct Server {
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
-    /// The CA certificate for TLS, or a Redis server's own certificate, in PEM format [default: the
+    /// The CA certificate for TLS, or the server's own certificate, in PEM format [default: the
     /// system and public web root certificates]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,

@@ -48,7 +48,8 @@ pub struct LeaseRequest {
     pub permits: u32,
     /// The requested TTL, in nanoseconds.
     pub ttl_ns: u64,
-    /// The minimum hold, in nanoseconds: how long the key stays locked even if it is released.
+    /// The minimum hold, in nanoseconds: how long the key stays locked even if the lease is
+    /// released or expires.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub min_hold_ns: u64,
 }
