@@ -234,6 +234,16 @@ impl<'a> Facts<'a> {
         grants.iter().find(|grant| Some(grant.token) == token).or(grants.last())
     }
 
+    /// When [that grant](Self::grant) was revoked. A request whose grant is revoked in transit may
+    /// be granted again.
+    pub(super) fn grant_revoked_at(&self, index: usize) -> Option<Time> {
+        let lease = &self.observed.leases[index];
+        let token = self.grant(index)?.token;
+        let is_revoked =
+            lease.grants[..lease.revoked_grants].iter().any(|grant| grant.token == token);
+        lease.revoked.filter(|_| is_revoked)
+    }
+
     /// The outages up to `until` in which a server may have lost this lease.
     pub(super) fn losses(&self, index: usize, until: Time) -> impl Iterator<Item = &Outage> {
         let grant = self.grant(index);

@@ -62,7 +62,7 @@ pub(super) fn is_notified_late(facts: &Facts<'_>, index: usize) -> Option<Time> 
 /// resubscribes, or with its next renewal.
 pub(super) fn outlives_its_revocation(facts: &Facts<'_>, index: usize) -> Option<Time> {
     let lease = &facts.observed.leases[index];
-    let revoked = lease.revoked?;
+    let revoked = facts.grant_revoked_at(index)?;
     let at = lease.last_valid;
     let options = facts.log.acquisitions[index].options;
 
@@ -75,10 +75,7 @@ pub(super) fn outlives_its_revocation(facts: &Facts<'_>, index: usize) -> Option
     let must_know = has_renewed || has_message || has_resubscribed;
 
     let listens = facts.log.has_locker(facts.log.acquisitions[index].process);
-    // A request whose grant is revoked in transit may be granted again.
-    let is_same_grant = facts.grant(index)?.at <= revoked;
-
-    (must_know && listens && is_same_grant && facts.keeps_data(revoked, at)).then_some(at)
+    (must_know && listens && facts.keeps_data(revoked, at)).then_some(at)
 }
 
 /// A revocation must end all earlier leases on its key.

@@ -119,8 +119,7 @@ pub(super) fn hides_a_revocation(facts: &Facts<'_>, index: usize) -> Option<Time
     let Acquisition { requested_at, end, .. } = facts.log.acquisitions[index];
     let at = end?.released_at()?;
 
-    let is_revoked =
-        (facts.grant(index)?.at..end?.at).contains(&facts.observed.leases[index].revoked?);
+    let is_revoked = facts.grant_revoked_at(index)? < end?.at;
     (is_revoked && facts.keeps_data(requested_at, at) && facts.clock_steps.is_empty()).then_some(at)
 }
 
