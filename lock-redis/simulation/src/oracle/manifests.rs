@@ -186,12 +186,10 @@ pub(super) fn loses_its_revocation(facts: &Facts<'_>, index: usize) -> Option<Ti
         .revocation_forgotten
         .filter(|at| !may_be_left_behind(facts, index, *at))?;
 
-    // A request may be granted again after a revocation. A revocation also misses a lease that the
-    // server has just lost.
-    let revoked = facts.observed.leases[index].revoked?;
-    let is_same_grant =
-        facts.grant(index)?.at <= revoked && facts.losses(index, revoked).next().is_none();
-    (is_same_grant && facts.remembers_revocation(index, at) && facts.clock_steps.is_empty())
+    // A revocation misses a lease that the server has just lost.
+    let revoked = facts.grant_revoked_at(index)?;
+    let was_stored = facts.losses(index, revoked).next().is_none();
+    (was_stored && facts.remembers_revocation(index, at) && facts.clock_steps.is_empty())
         .then_some(at)
 }
 
