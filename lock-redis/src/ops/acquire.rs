@@ -67,6 +67,7 @@ impl Core {
             return Err(Error::unsupported(message));
         }
 
+        self.process.record_request();
         let call = self.nodes.call(request.key(), args.record(), retry_policy, |link| async move {
             let in_flight = self.sent_ids.sending(args);
             let result =
