@@ -56,6 +56,12 @@ fn during_stall(facts: &Facts<'_>, run: &Run) -> Option<String> {
     }
     let during = Time::from_nanos(stall.from_ns)..Time::from_nanos(stall.to_ns) + SETTLE_TIME;
 
+    // A stall can cause a failover to a primary that lacks its minimum of replicas. Processes
+    // reconnect after each rejection.
+    if facts.observed.write_rejections.overlaps(during.start, during.end) {
+        return None;
+    }
+
     facts.log.processes.iter().find_map(|&Lifetime { process, started, ended }| {
         let client = process.client;
         let allowed = allowance(facts, during.end - during.start)
