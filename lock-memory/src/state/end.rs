@@ -89,11 +89,7 @@ impl State {
         };
 
         let release = if lease.is_held(now) { Release::Released } else { Release::NotHeld };
-        let min_hold = lease.claim.min_hold.filter(|_| !lease.is_undelivered);
-        self.leases.update(id, |lease| {
-            lease.ends_at = now.max(lease.granted_at + min_hold.unwrap_or_default());
-            lease.released = true;
-        });
+        self.leases.update(id, |lease| lease.release(now));
         self.tombstones.bury(now, id);
         (release, self.tick(now))
     }

@@ -103,7 +103,17 @@ impl Lease {
     /// Makes the lease expire now, which leaves the rest of its minimum hold.
     pub(super) fn expire(&mut self, now: Timestamp) {
         self.expires_at = now;
-        self.ends_at = now.max(self.granted_at + self.claim.min_hold.unwrap_or_default());
+        self.ends_at = now.max(self.hold_ends_at());
+    }
+
+    /// Releases the lease, which leaves the rest of its minimum hold if a caller has received it.
+    pub(super) fn release(&mut self, now: Timestamp) {
+        self.released = true;
+        self.ends_at = if self.is_undelivered { now } else { now.max(self.hold_ends_at()) };
+    }
+
+    fn hold_ends_at(&self) -> Timestamp {
+        self.granted_at + self.claim.min_hold.unwrap_or_default()
     }
 
     /// What its holder was granted.
