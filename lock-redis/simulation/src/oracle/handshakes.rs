@@ -33,9 +33,7 @@ fn while_rejected(facts: &Facts<'_>, run: &Run) -> Option<String> {
     let during =
         Time::from_nanos(rejection.from_ns) + SETTLE_TIME..Time::from_nanos(rejection.to_ns);
 
-    // With jitter, the lanes and the subscription each back off for at least half a second.
-    let seconds = usize::try_from(during.end.checked_sub(during.start)?.as_secs()).ok()? + 1;
-    let allowed = POOL_ALLOWANCE + (facts.deployment.lanes + 1) * seconds * 2;
+    let allowed = POOL_ALLOWANCE + for_rejections(facts, during.end.checked_sub(during.start)?);
 
     facts.log.processes.iter().find_map(|lifetime| {
         let client = lifetime.process.client;
@@ -58,13 +56,14 @@ fn during_stall(facts: &Facts<'_>, run: &Run) -> Option<String> {
 
     // A stall can cause a failover to a primary that lacks its minimum of replicas. Processes
     // reconnect after each rejection.
-    if facts.observed.write_rejections.overlaps(during.start, during.end) {
-        return None;
-    }
+    let time = during.end - during.start;
+    let is_rejected = facts.observed.write_rejections.overlaps(during.start, during.end);
+    let for_rejections = if is_rejected { for_rejections(facts, time) } else { 0 };
 
     facts.log.processes.iter().find_map(|&Lifetime { process, started, ended }| {
         let client = process.client;
-        let allowed = allowance(facts, during.end - during.start)
+        let allowed = allowance(facts, time)
+            + for_rejections
             + for_first_subscriptions(facts, process, &during);
         let was_connected = started + SETTLE_TIME <= during.start;
         let made = count_handshakes(facts, client, &(during.start..during.end.min(ended)));
@@ -100,6 +99,13 @@ fn allowance(facts: &Facts<'_>, time: Duration) -> usize {
     let for_discovery = if deployment.setup == Setup::Cluster { nodes * reconnects } else { 0 };
 
     POOL_ALLOWANCE + for_failover + for_discovery
+}
+
+/// How many handshakes a process may need while a server rejects it for this duration. With
+/// jitter, the lanes and the subscription each back off for at least half a second.
+fn for_rejections(facts: &Facts<'_>, time: Duration) -> usize {
+    let seconds = usize::try_from(time.as_secs()).unwrap_or_default() + 1;
+    (facts.deployment.lanes + 1) * seconds * 2
 }
 
 /// The extra handshakes of a process that subscribes during the stall, and retries every 4 s. It

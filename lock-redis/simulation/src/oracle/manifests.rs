@@ -101,15 +101,14 @@ impl<'a> Inspection<'a> {
 
         // A multi-key request may have released an earlier lease on this key, which nobody revoked.
         let history = &self.state.observed.leases[index];
-        let was_granted_again = |revoked: Time| {
-            let mut grants = history.grants.iter().filter(|grant| grant.at <= revoked);
-            grants.any(|grant| {
+        let was_granted_again = || {
+            history.grants[..history.revoked_grants].iter().any(|grant| {
                 grant.shard == self.view.shard(server) && grant.token > published.claim.token
             })
         };
         if history
             .revoked
-            .is_some_and(|at| at + REMOVAL_DEADLINE <= self.now && !was_granted_again(at))
+            .is_some_and(|at| at + REMOVAL_DEADLINE <= self.now && !was_granted_again())
             && published.ends > wall_time
             && !self.registries_in_use(server).into_iter().any(remembers)
         {
