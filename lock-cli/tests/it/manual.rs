@@ -129,7 +129,9 @@ impl<'a> Fleet<'a> {
         fs::remove_file(self.env.file("busy")).unwrap();
         assert_eq!((self.status(line), self.count("runs")), (75, 1));
 
-        assert_eq!(self.status("leasehold revoke report"), 0);
+        let Host { process, link: _link } = self.start("leasehold revoke report");
+        let revoked = process.wait();
+        assert_eq!(revoked.status, 0, "{revoked:?}");
         assert_eq!((self.status(line), self.count("runs")), (0, 2));
     }
 }
