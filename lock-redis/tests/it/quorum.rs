@@ -9,7 +9,9 @@ use std::{
 };
 
 use leasehold::{
-    Extension, LockBackend, Locker, Release, Runtime, backend::AcquireRequest, wrap::QuorumBackend,
+    Extension, LockBackend, Locker, Release, Runtime,
+    backend::{AcquireRequest, TryAcquire},
+    wrap::QuorumBackend,
 };
 use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
@@ -56,6 +58,38 @@ async fn minority_outage_does_not_slow_down_try_acquire() {
     latencies.sort_unstable();
     // The 99th percentile.
     assert!(latencies[297] < Duration::from_millis(150), "{latencies:?}");
+}
+
+/// Such a follower would otherwise not learn of the next holder, and take its key after a restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn process_that_was_only_refused_replaces_its_silent_subscriptions() {
+    let servers = start_servers(3);
+    let holder = connect_quorum(&servers, &runtime()).await;
+    expect_granted(&holder, &AcquireRequest::new(key("k"), id(), ttl_ms(30_000))).await;
+    for server in &servers {
+        eventually("the server has voted", async || !is_free(server, "k").await).await;
+    }
+
+    let relays: Vec<_> = servers.iter().map(Relay::to).collect();
+    let connect = |relay: &Relay| defaults(relay.url()).connect();
+    let nodes = futures::future::try_join_all(relays.iter().map(connect)).await.unwrap();
+    let follower = QuorumBackend::new(nodes).unwrap();
+    let refused = follower.try_acquire(&exclusive("k")).await.unwrap();
+    assert!(matches!(refused, TryAcquire::Held(_)), "{refused:?}");
+
+    let subscribers = |server: &RedisServer| {
+        server.command(&["PUBSUB", "NUMSUB", "lh:entries:0:0"]).list().remove(1).int()
+    };
+    for (server, relay) in servers.iter().zip(&relays) {
+        eventually("both have subscribed", async || subscribers(server) == 2).await;
+        relay.silence_subscriptions();
+    }
+
+    let subscribes = |server: &RedisServer| server.calls("subscribe");
+    let before: Vec<_> = servers.iter().map(subscribes).collect();
+    for (server, before) in servers.iter().zip(before) {
+        eventually("the follower has subscribed again", async || subscribes(server) > before).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
