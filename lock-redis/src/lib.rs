@@ -28,6 +28,7 @@ mod key;
 mod reply;
 mod scripts;
 mod timing;
+mod uncancellable;
 mod watch;
 
 mod connection;

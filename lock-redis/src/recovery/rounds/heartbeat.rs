@@ -59,7 +59,7 @@ impl Session<'_> {
     }
 
     /// Makes the reads of an idle process. Returns a report if a heartbeat is needed after all.
-    async fn read_while_idle(self, _guard: &RoundGuard<'_>) -> IdlePart {
+    async fn read_while_idle(self, _guard: &RoundGuard) -> IdlePart {
         let mut next = self.with(idle::begin);
         if let IdlePart::Registry(request, read) = next {
             let response = self.send(request).await;

@@ -1,14 +1,17 @@
 //! The rounds before an operation is sent, and before its caller gets the response.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{LeaseId, Result, observe};
 
 use super::session::Session;
-use crate::recovery::decisions::{
-    Context, Reason,
-    admission::{Intent, Outcome, Verdict},
-    reliance::{self, Need, Reliance},
+use crate::{
+    recovery::decisions::{
+        Context, Reason,
+        admission::{Intent, Outcome, Verdict},
+        reliance::{self, Need, Reliance},
+    },
+    uncancellable::uncancellable,
 };
 
 impl Session<'_> {
@@ -96,9 +99,9 @@ impl Session<'_> {
             let is_reliable = match ended {
                 Some(is_reliable) => is_reliable,
                 None => {
-                    self.registration.query_majority().await;
+                    self.query_majority().await;
                     if self.with(|cx| reliance.has_missed_window(cx)) {
-                        self.registration.query_majority().await;
+                        self.query_majority().await;
                     }
                     self.with(|cx| reliance.end_attempt(cx))?
                 }
@@ -107,6 +110,12 @@ impl Session<'_> {
                 return Ok(());
             }
         }
+    }
+
+    async fn query_majority(self) {
+        let registration = Arc::clone(self.registration);
+        let query = Box::pin(async move { registration.query_majority().await });
+        uncancellable(&self.registration.process.runtime, query).await;
     }
 
     /// Determines whether the quarantine that rejected an acquire is still in effect.

@@ -1,15 +1,20 @@
 //! Reports to a server in three steps: the process announces itself so that the quarantine waits
 //! for it, reclaims its leases, and only then declares that it is done.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use leasehold::{Result, Timestamp, observe};
 
 use super::session::{RoundGuard, Session};
-use crate::recovery::decisions::{
-    Call, Context, Reason,
-    connect::{self, EpochLookup, Joined},
-    copying, reclaim, reliance,
-    report::{self, ReportPart},
+use crate::{
+    recovery::decisions::{
+        Call, Context, Reason,
+        connect::{self, EpochLookup, Joined},
+        copying, reclaim, reliance,
+        report::{self, ReportPart},
+    },
+    uncancellable::uncancellable,
 };
 
 impl<'a> Session<'a> {
@@ -57,15 +62,22 @@ impl<'a> Session<'a> {
     }
 
     /// Sends a report if there is still a reason, since an earlier holder of the round lock may
-    /// have sent one.
+    /// have sent one. The report is [`uncancellable`].
     pub(super) async fn report_if(
         self,
-        guard: &RoundGuard<'_>,
+        guard: &RoundGuard,
         reason: impl FnOnce(&mut Context<'_>) -> Option<Reason> + Send,
     ) -> Result<()> {
         let first = self.with(|cx| reason(cx).map(|reason| report::begin(cx, reason)));
         let Some(first) = first.transpose()? else { return Ok(()) };
-        self.report(guard, first).await
+
+        let Self { registration, connection, epoch } = self;
+        let owned = (Arc::clone(registration), connection.clone(), Arc::clone(guard));
+        let report = Box::pin(async move {
+            let (registration, connection, guard) = &owned;
+            Session { registration, connection, epoch }.report(guard, first).await
+        });
+        uncancellable(&registration.process.runtime, report).await
     }
 
     /// Sends a report from this part on. Each response decides which parts can be left out.
@@ -74,7 +86,7 @@ impl<'a> Session<'a> {
     /// settlement, and the leases are reclaimed in between.
     pub(super) fn report<'t>(
         self,
-        guard: &'t RoundGuard<'_>,
+        guard: &'t RoundGuard,
         mut next: ReportPart,
     ) -> BoxFuture<'t, Result<()>>
     where
@@ -118,7 +130,7 @@ impl<'a> Session<'a> {
     /// Reads pieces of the others' manifests. Returns whether there may be more.
     pub(super) async fn copy(
         self,
-        _guard: &RoundGuard<'_>,
+        _guard: &RoundGuard,
         (request, names): Call<Vec<String>>,
     ) -> Result<bool> {
         let response = self.send(request).await?;

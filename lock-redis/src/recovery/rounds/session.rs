@@ -9,7 +9,7 @@ use std::{
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use leasehold::{LeaseId, Result, observe, timeout_at};
 use redis::Value;
-use tokio::sync::MutexGuard;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::{
     connection::{Connection, Epoch},
@@ -34,19 +34,20 @@ const ORPHAN_RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// A registration on one connection. Its public methods are the rounds.
 #[derive(Clone, Copy)]
 pub(crate) struct Session<'a> {
-    pub(super) registration: &'a Registration,
+    pub(super) registration: &'a Arc<Registration>,
     pub(super) connection: &'a Connection,
     /// The number of the epoch that the connection is in.
     pub(super) epoch: u64,
 }
 
 /// The guard of the round lock, which allows one heartbeat in flight and keeps the epoch from
-/// changing. Long work that needs neither releases the lock.
-pub(super) type RoundGuard<'a> = MutexGuard<'a, ()>;
+/// changing. Long work that needs neither releases the lock. A report that outlives its round keeps
+/// a clone.
+pub(super) type RoundGuard = Arc<OwnedMutexGuard<()>>;
 
 impl<'a> Session<'a> {
     pub(crate) const fn new(
-        registration: &'a Registration,
+        registration: &'a Arc<Registration>,
         connection: &'a Connection,
         epoch: &Epoch,
     ) -> Self {
@@ -55,7 +56,7 @@ impl<'a> Session<'a> {
 
     /// Runs `decide` in one critical section, and then carries out its notices.
     pub(super) fn with<T>(self, decide: impl FnOnce(&mut Context<'_>) -> T) -> T {
-        let Registration { process, majority, keyspace, number, .. } = self.registration;
+        let Registration { process, majority, keyspace, number, .. } = &**self.registration;
         let keyspace = keyspace.lock().clone();
         // A failover ends the connection, so in this order an open one is not paired with the
         // successor's election.
@@ -113,28 +114,28 @@ impl<'a> Session<'a> {
     }
 
     /// Takes the round lock, and interrupts a round that only reads because its process is idle.
-    pub(super) async fn lock_round(self) -> Result<RoundGuard<'a>> {
+    pub(super) async fn lock_round(self) -> Result<RoundGuard> {
         self.lock_round_or(|registration| registration.round_lock_is_wanted.notify_one()).await
     }
 
     /// Takes the round lock without interrupting its holder.
-    pub(super) async fn lock_round_without_preempting(self) -> Result<RoundGuard<'a>> {
+    pub(super) async fn lock_round_without_preempting(self) -> Result<RoundGuard> {
         self.lock_round_or(|_| {}).await
     }
 
     /// Takes the round lock, and calls `if_taken` first if it has to wait.
-    async fn lock_round_or(self, if_taken: fn(&Registration)) -> Result<RoundGuard<'a>> {
+    async fn lock_round_or(self, if_taken: fn(&Registration)) -> Result<RoundGuard> {
         let registration = self.registration;
-        if let Ok(guard) = registration.round_lock.try_lock() {
-            return Ok(guard);
+        let lock = || Arc::clone(&registration.round_lock);
+        if let Ok(guard) = lock().try_lock_owned() {
+            return Ok(Arc::new(guard));
         }
 
         if_taken(registration);
         let until = registration.now() + registration.round_lock_timeout;
         let guard =
-            timeout_at(registration.process.runtime.clock(), until, registration.round_lock.lock())
-                .await;
-        guard.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
+            timeout_at(registration.process.runtime.clock(), until, lock().lock_owned()).await;
+        guard.map(Arc::new).ok_or_else(|| unavailable("timed out waiting for lease recovery"))
     }
 
     pub(super) fn send(self, request: Request) -> BoxFuture<'a, Result<Value>> {
@@ -145,7 +146,7 @@ impl<'a> Session<'a> {
     /// last response.
     pub(super) async fn heartbeat<T: Send>(
         self,
-        _guard: &RoundGuard<'_>,
+        _guard: &RoundGuard,
         (mut request, mut sent): Call<Box<Heartbeat>>,
         mut then: impl FnMut(&mut Context<'_>) -> T + Send,
     ) -> Result<T> {

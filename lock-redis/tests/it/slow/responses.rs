@@ -1,10 +1,10 @@
 //! Tests responses that arrive late or never.
 
-use futures::future::{join, join3};
-use leasehold::{ErrorKind, ListRequest, LockBackend as _};
+use futures::future::{join, join3, try_join_all};
+use leasehold::{ErrorKind, ListRequest, LockBackend as _, backend::AcquireRequest};
 
 use super::*;
-use crate::support::{Relay, eventually};
+use crate::support::{Relay, eventually, expect_granted, id, key, ttl_ms};
 
 /// The latency lasts for longer than the TTL.
 #[tokio::test(flavor = "multi_thread")]
@@ -46,6 +46,44 @@ async fn leases_waits_and_connections_survive_3_s_latency() {
         4,
         "a connection was replaced"
     );
+}
+
+/// Each grant needs a heartbeat, since its TTL is above 60 s. With one thread, the callers queue
+/// for it in the order in which they are cancelled.
+#[tokio::test]
+async fn cancelled_callers_do_not_each_repeat_a_heartbeat() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let config = RedisBackend::builder(relay.url()).response_timeout(SECOND * 10);
+    let backend = config.connect().await.unwrap();
+    let acquire = |number: usize| {
+        let backend = backend.clone();
+        let request = AcquireRequest::new(key(&format!("k{number}")), id(), ttl_ms(90_000));
+        tokio::spawn(async move { expect_granted(&backend, &request).await })
+    };
+    // Load the scripts, since the first use of each would take another round trip.
+    try_join_all((100..112).map(acquire)).await.unwrap();
+
+    relay.delay(SECOND);
+    let callers: Vec<_> = (0..12).map(acquire).collect();
+    let is_granted = |number| server.command(&["EXISTS", &format!("lh:{{k{number}}}")]).int() == 1;
+    eventually("all keys are granted", async || (0..12).all(is_granted)).await;
+    let clock = runtime();
+    let start = clock.now();
+    let before = server.calls("evalsha");
+
+    // The grants arrive after a second, and the response to the first heartbeat two seconds later.
+    clock.sleep(SECOND * 5 / 4).await;
+    for caller in callers {
+        caller.abort();
+        clock.sleep(SECOND / 20).await;
+    }
+    clock.sleep(SECOND * 5 / 4).await;
+
+    // One heartbeat per round trip, and the subscription's probe.
+    let round_trips = clock.now().since(start).as_secs() / 2 + 1;
+    let scripts = server.calls("evalsha") - before;
+    assert!((1..=round_trips + 1).contains(&scripts), "{scripts} scripts");
 }
 
 /// Opening and checking the listing's connection takes three round trips, which is longer than the
