@@ -7,9 +7,9 @@ use std::{
 };
 
 /// The modules, lowest first, as in ARCHITECTURE.md. Each may import only those before it.
-const ORDER: &str = "timing watch key error scripts reply args config info fitness connection \
-    recovery node topology ops queue startup backend health preflight plain fenced quorum \
-    __internal fuzzing vectors";
+const ORDER: &str = "timing uncancellable watch key error scripts reply args config info fitness \
+    connection recovery node topology ops queue startup backend health preflight plain fenced \
+    quorum __internal fuzzing vectors";
 
 /// Returns the Rust files and subfolders of `folder`, by module name.
 fn modules(folder: &Path) -> BTreeMap<String, PathBuf> {
